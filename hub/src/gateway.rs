@@ -8,6 +8,7 @@ mod ask;
 mod balance;
 mod bandwidth;
 mod contact;
+mod encrypted_bundles;
 mod enrol;
 mod outbox;
 mod registry;
@@ -62,6 +63,7 @@ pub struct Gateway {
     pub replica: Replica,
     pub trust: Arc<Trust>,
     pub bundles: Bundles,
+    encrypted: encrypted_bundles::EncryptedBundles,
     pub registry: Arc<Registry>,
     /// This hub's node id.
     pub node: u64,
@@ -91,6 +93,7 @@ impl Gateway {
             replica,
             trust,
             bundles,
+            encrypted: encrypted_bundles::EncryptedBundles::default(),
             registry,
             node,
             hubs: hubs.into(),

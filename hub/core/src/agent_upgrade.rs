@@ -4,6 +4,8 @@
 //! acknowledges also stays below the withheld work. Any hub can therefore deliver that work once the agent is upgraded
 //! or the restriction is removed, without a record of what was withheld.
 
+use std::collections::BTreeSet;
+
 use windlass_protocol::{
     agent_feature::AgentFeature,
     ids::{Generation, NamespacedName},
@@ -57,9 +59,21 @@ fn restriction(
 ///
 /// A withheld Application stays in [`Delta::known`], so the agent keeps the version that it has.
 pub fn withhold(state: &State, cluster: &str, missing: &[AgentFeature], parts: &mut [Delta]) -> bool {
+    withhold_with(state, cluster, missing, &BTreeSet::new(), parts)
+}
+
+/// Does the same as [`withhold`], and also removes the Applications in `others`, whose manifests need a missing feature.
+pub fn withhold_with(
+    state: &State,
+    cluster: &str,
+    missing: &[AgentFeature],
+    others: &BTreeSet<NamespacedName>,
+    parts: &mut [Delta],
+) -> bool {
     let Some(record) = state.cluster(cluster) else { return false };
-    let is_restricted =
-        |name: &NamespacedName| missing.iter().any(|feature| restriction(state, cluster, name, *feature).is_some());
+    let is_restricted = |name: &NamespacedName| {
+        others.contains(name) || missing.iter().any(|feature| restriction(state, cluster, name, *feature).is_some())
+    };
     let mut withheld: Vec<Generation> = Vec::new();
     for part in parts.iter_mut() {
         for assignment in part.assignments.extract_if(.., |it| is_restricted(&it.application)) {

@@ -9,7 +9,10 @@ mod admission;
 mod blobs;
 mod compression;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
@@ -21,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, State, agent_upgrade, command::ReceiptBatch, desired, feature::Feature};
 use windlass_hub_state::blobs::BundleError;
 use windlass_protocol::{
+    agent_feature::AgentFeature,
     handshake,
     ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq},
     message::{
@@ -370,7 +374,7 @@ impl Session {
                 HubAction::Acknowledged { epoch, generation } => {
                     self.gateway.outbox.acknowledged(&self.cluster, epoch, generation);
                 }
-                HubAction::Delta { epoch, generation } => self.send_delta(epoch, generation),
+                HubAction::Delta { epoch, generation } => Box::pin(self.send_delta(epoch, generation)).await,
                 HubAction::Serve(digests) => {
                     self.blobs.serve(&self.gateway, &self.cluster, BlobRequest::Want { digests })
                 }
@@ -409,7 +413,7 @@ impl Session {
     }
 
     /// Sends the desired state changes since `generation`, omitting those that need a feature that the agent lacks.
-    fn send_delta(&mut self, epoch: Epoch, generation: Generation) {
+    async fn send_delta(&mut self, epoch: Epoch, generation: Generation) {
         let state = self.gateway.replica.state();
         // Rules go first and come from the same state, so that the agent never starts an Application that they restrict.
         if generation == Generation::ZERO {
@@ -422,7 +426,11 @@ impl Session {
         let delta = if self.takes_ended { desired::delta_with_deletions } else { desired::delta };
         let mut parts = delta(&state, &self.cluster, epoch, generation);
         let newest = parts.last().map(|part| (part.epoch, part.to));
-        if agent_upgrade::withhold(&state, &self.cluster, self.machine.missing_features(), &mut parts)
+        let encrypted = match self.machine.missing_features().contains(&AgentFeature::Sops) {
+            true => self.gateway.encrypted.applications(&self.gateway.bundles, &parts).await,
+            false => BTreeSet::new(),
+        };
+        if agent_upgrade::withhold_with(&state, &self.cluster, self.machine.missing_features(), &encrypted, &mut parts)
             && let Some((epoch, generation)) = newest
         {
             self.machine.handle_withheld(epoch, generation);

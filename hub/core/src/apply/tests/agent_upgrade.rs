@@ -198,3 +198,14 @@ fn a_project_with_sops_keys_waits_for_the_upgrade() {
     assert_eq!(upgrade_messages(&hub, "shop").len(), 1);
     assert_eq!(agent.pull(&hub, &[]), ["shop"]);
 }
+
+#[test]
+fn encrypted_manifests_are_withheld_even_if_the_project_has_no_keys() {
+    let mut hub = Hub::new();
+    hub.application("shop", "shop", &[]);
+    hub.target("shop", "shop", "v1", true).unwrap();
+    let mut parts = desired::delta(&hub.state, CLUSTER, hub.state.meta().epoch, Generation::ZERO);
+    let encrypted = [NamespacedName::new("argocd", "shop")].into();
+    assert!(crate::agent_upgrade::withhold_with(&hub.state, CLUSTER, &[AgentFeature::Sops], &encrypted, &mut parts));
+    assert!(parts.iter().all(|part| part.assignments.is_empty()));
+}
