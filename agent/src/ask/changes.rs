@@ -5,7 +5,9 @@ use windlass_engine::Propagation;
 use windlass_protocol::{
     ask::{AskError, AskFailure, ObjectChange},
     json,
-    manifest::ResourceKey,
+    manifest::{self, ResourceKey},
+    secrets,
+    sops::FIELDS_ANNOTATION,
 };
 
 use super::{ManagedObjects, RequestHandler, failure, redacted};
@@ -34,6 +36,15 @@ impl RequestHandler {
             json::set(&mut patch, &["metadata", "uid"], Value::from(uid));
             Ok(patch)
         };
+        let patch = match change {
+            ObjectChange::Delete { .. } => Value::Null,
+            ObjectChange::Merge { patch } | ObjectChange::Strategic { patch } | ObjectChange::Operations { patch } => {
+                read(patch)?
+            }
+        };
+        if let Some(reason) = masking_violation(&live, &patch) {
+            return Err(AskError::new(AskFailure::Invalid, format!("cannot patch {key}: {reason}")));
+        }
         let options = WriteOptions::default();
         let done = match change {
             ObjectChange::Delete { orphan, force } => {
@@ -65,12 +76,78 @@ impl RequestHandler {
                 self.port.write(&target, Write::Operations(&Value::Array(operations)), options).await.map(drop)
             }
         };
-        let patch = match change {
-            ObjectChange::Delete { .. } => Value::Null,
-            ObjectChange::Merge { patch } | ObjectChange::Strategic { patch } | ObjectChange::Operations { patch } => {
-                read(patch)?
-            }
-        };
         done.map_err(|error| redacted(failure(&error), key, &[&live, &patch]))
+    }
+}
+
+/// Returns the reason why a patch would overwrite or reveal the values of an object that users see only with masks.
+fn masking_violation(live: &Value, patch: &Value) -> Option<&'static str> {
+    let is_decrypted = secrets::has_decrypted_values(live);
+    if !is_decrypted && !manifest::is_secret(live) {
+        return None;
+    }
+    if contains_mask(patch) {
+        return Some(
+            "the patch would replace a secret value with its mask. Leave masked fields out, or change them in Git",
+        );
+    }
+    let is_revealing = match patch {
+        Value::Array(operations) => operations.iter().any(|operation| {
+            let path = json::text(operation, &["path"]);
+            match json::text(operation, &["op"]) {
+                "test" => !matches!(path, "/metadata/resourceVersion" | "/metadata/uid"),
+                "add" | "replace" | "remove" => {
+                    format!("/metadata/annotations/{}/", FIELDS_ANNOTATION.replace('/', "~1"))
+                        .starts_with(&format!("{path}/"))
+                }
+                _ => true,
+            }
+        }),
+        _ => {
+            let annotations = json::at(patch, &["metadata", "annotations"]);
+            annotations
+                .is_some_and(|it| it.is_null() || it.get(FIELDS_ANNOTATION).is_some() || it.get("$patch").is_some())
+                || json::at(patch, &["metadata", "$patch"]).is_some()
+        }
+    };
+    (is_decrypted && is_revealing).then_some(
+        "the patch could reveal values from a SOPS file. It must not copy, move or test values, or change the annotation \
+         windlass.io/decrypted-fields",
+    )
+}
+
+/// The JSON parser limits the depth.
+fn contains_mask(value: &Value) -> bool {
+    match value {
+        Value::String(text) => text == secrets::MASK || text == secrets::CHANGED_MASK,
+        Value::Array(items) => items.iter().any(contains_mask),
+        Value::Object(fields) => fields.values().any(contains_mask),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_patch_can_neither_store_masks_nor_reveal_decrypted_values() {
+        let plain = json!({"apiVersion": "v1", "kind": "ConfigMap"});
+        let decrypted = json!({"kind": "ConfigMap", "metadata": {"annotations": {FIELDS_ANNOTATION: "data"}}});
+        for (patch, is_refused) in [
+            (json!({"data": {"a": "new"}, "metadata": {"annotations": {"note": null}}}), false),
+            (json!([{"op": "add", "path": "/metadata/annotations/note", "value": "x"}]), false),
+            (json!({"spec": {"containers": [{"name": secrets::MASK}]}}), true),
+            (json!([{"op": "replace", "path": "/data/a", "value": secrets::CHANGED_MASK}]), true),
+            (json!([{"op": "copy", "from": "/data/a", "path": "/metadata/labels/a"}]), true),
+            (json!([{"op": "test", "path": "/data/a", "value": "guess"}]), true),
+            (json!([{"op": "remove", "path": "/metadata/annotations"}]), true),
+            (json!({"metadata": {"annotations": {FIELDS_ANNOTATION: null}}}), true),
+        ] {
+            assert_eq!(masking_violation(&decrypted, &patch).is_some(), is_refused, "{patch}");
+            assert_eq!(masking_violation(&plain, &patch), None, "{patch}");
+        }
+        let secret = json!({"apiVersion": "v1", "kind": "Secret"});
+        assert!(masking_violation(&secret, &json!({"data": {"a": secrets::MASK}})).is_some());
     }
 }

@@ -30,6 +30,8 @@ impl RequestHandler {
     /// Returns the nodes of the resource tree: the managed objects that exist, followed by the objects that they own.
     pub(super) async fn tree(&self, view: &ManagedObjects) -> Result<Vec<TreeNode>, AskError> {
         let scripts = self.shared.scripts();
+        // The hosts of an Ingress, for example, may come from a SOPS file.
+        let is_masked = windlass_protocol::secrets::has_decrypted_values;
         let node = |object: &Value, owner: Option<TreeOwner>| TreeNode {
             key: ResourceKey::of(object),
             version: manifest::group_version(object).1.to_owned(),
@@ -38,8 +40,8 @@ impl RequestHandler {
             health: health::assess(object, &scripts).map(|(health, _)| health),
             created_at: json::text(object, &["metadata", "creationTimestamp"]).to_owned(),
             images: images(object),
-            info: super::node_info::info(object),
-            networking_info: super::node_info::networking(object),
+            info: if is_masked(object) { Vec::new() } else { super::node_info::info(object) },
+            networking_info: super::node_info::networking(object).filter(|_| !is_masked(object)),
             is_orphaned: false,
         };
         let managed = view.values().filter(|managed| managed.ours).filter_map(|managed| managed.live.as_ref());
