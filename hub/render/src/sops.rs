@@ -110,20 +110,21 @@ impl SopsFiles {
         let documents = match serde_json::from_str(text) {
             Ok(document) => vec![document],
             Err(_) => {
-                let documents = yaml::values(content, &yaml::Options::default()).unwrap_or_default();
+                // Parsing the SOPS file reports a duplicate key.
+                let options = yaml::Options { duplicates: yaml::DuplicateKeys::LastWins, ..yaml::Options::default() };
+                let documents = yaml::values(content, &options).unwrap_or_default();
                 documents.into_iter().map(|document| document.value).collect()
             }
         };
-        let Some(first) = documents.iter().find(|document| self.needs_agent(document)) else { return Ok(None) };
+        if !documents.iter().any(|document| self.needs_agent(document)) {
+            return Ok(None);
+        }
         for field in ["apiVersion", "kind", "metadata"] {
             if documents.iter().filter_map(|document| document.get(field)).any(has_encrypted_value) {
                 return Err(refusal(ResourceError::Field(field.to_owned())).in_file(path));
             }
         }
-        let file = SopsFile::parse(path, text).map_err(|error| match secrets::find_unresolved_secret(first) {
-            Some(problem) => problem.with_context(error).in_file(path),
-            None => refusal(error).in_file(path),
-        })?;
+        let file = SopsFile::parse(path, text).map_err(|error| refusal(error).in_file(path))?;
         let replaced = file.with_references();
         self.add(&file);
         Ok(Some(replaced))

@@ -61,6 +61,8 @@ pub enum ResourceError {
          .sops.yaml"
     )]
     Field(String),
+    #[error("{0} cannot be encrypted, because the status of an Application shows its images. Exclude it in .sops.yaml")]
+    Image(String),
     #[error("{0} contains part of an encrypted value. An encrypted value can be copied only as a whole field")]
     Embedded(String),
     #[error("{0} refers to a value that is in none of the source's SOPS files")]

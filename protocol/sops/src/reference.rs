@@ -98,6 +98,10 @@ pub(crate) fn replace_references(resource: &mut Value, replace: &mut Replace<'_>
         let mut has_references = false;
         descend(value, &mut name.clone(), &mut |field, reference| {
             has_references = true;
+            // Images are copied into statuses, resource trees and air-gap exports.
+            if !is_secret && field.ends_with("].image") {
+                return Err(ResourceError::Image(field.to_owned()));
+            }
             if is_masked { replace(field, reference) } else { Err(ResourceError::Field(field.to_owned())) }
         })?;
         fields.extend(has_references.then(|| name.clone()));

@@ -110,6 +110,11 @@ fn the_hub_refuses_files_that_no_agent_may_decrypt() -> Result<()> {
     refused(&text.replace("    age:\n", "    gcp_kms:\n"), &permitting, "Google Cloud KMS")?;
     refused(&text.replace("Secret", "ConfigMap").replace("stringData", "data"), &permitting, "windlass.io/sops-kinds")?;
     refused(&sops.encrypt("all.yaml", secret("db", "db", ""))?, &permitting, "apiVersion cannot be encrypted")?;
+    refused(&text.replace("stringData:\n", "stringData:\n    password: merged\n"), &permitting, "already defined")?;
+    let pod = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{image: private}]}}";
+    let config = format!("creation_rules: [{{encrypted_regex: image, age: {}}}]", ALICE.1);
+    let files: [(&str, &str); 1] = [("app/pod.yaml", &sops.encrypt_with(&config, "a.yaml", pod)?)];
+    refusal(&files, &source, &in_project(policy(&["Pod"])), &["containers[0].image cannot be encrypted"])?;
     let (start, end) = (text.find(",data:").context("a value")? + 6, text.find("    version:").context("a version")?);
     for length in start..end {
         refused(text.get(..length).context("ASCII")?, &permitting, "").with_context(|| format!("{length} bytes"))?;

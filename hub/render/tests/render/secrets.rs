@@ -124,10 +124,14 @@ fn ciphertext_in_generator_inputs_is_refused() {
 
 #[test]
 fn only_custom_resources_may_carry_ciphertext() {
-    let secret = resource("v1", "Secret", json!({"stringData": {"key": CIPHERTEXT}, "sops": {"mac": CIPHERTEXT}}));
+    let secret = resource(
+        "v1",
+        "Secret",
+        json!({"stringData": {"key": format!("a={CIPHERTEXT}")}, "sops": {"mac": CIPHERTEXT}}),
+    );
     assert_resource_refused(&secret, &["Secret 'login': stringData.key contains SOPS"]);
     assert_resource_refused(
-        &resource("apps/v1", "Deployment", json!({"spec": {"env": [CIPHERTEXT]}})),
+        &resource("apps/v1", "Deployment", json!({"spec": {"env": [format!("a={CIPHERTEXT}")]}})),
         &["spec.env[0]"],
     );
     assert_resource_refused(&resource("a.b/v1", CIPHERTEXT, json!({"metadata": {"name": CIPHERTEXT}})), &["SOPS"]);
