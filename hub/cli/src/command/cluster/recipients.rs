@@ -54,7 +54,8 @@ pub(crate) fn recipient_of(cluster: &Value) -> Result<String> {
 pub(crate) fn print_rule(recipients: &[(String, String)], output: &mut Output) -> Result<()> {
     output.line("creation_rules:")?;
     // Manifests keep their kind and metadata readable. Other files are encrypted as a whole.
-    for rule in [r"  - path_regex: \.enc\.ya?ml$", "    encrypted_regex: ^(data|stringData)$", "    key_groups: &keys"]
+    for rule in
+        [r"  - path_regex: \.enc\.(ya?ml|json)$", "    encrypted_regex: ^(data|stringData)$", "    key_groups: &keys"]
     {
         output.line(rule)?;
     }
