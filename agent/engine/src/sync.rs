@@ -404,6 +404,7 @@ impl Reconciler {
     /// Discards the manifests of a bundle, so that nothing of it is applied until they are supplied again.
     pub fn unload_bundle(&mut self, digest: Digest) {
         self.bundles.remove(&digest);
+        self.oversized.remove(&digest);
         self.comparisons.remove(&digest);
     }
 

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_engine::{
-    Packed,
+    Metadata as _, Packed,
     hook::{self, Role},
 };
 use windlass_protocol::{ids::Digest, manifest::ResourceKey, message::ResourceRef};
@@ -93,7 +93,7 @@ enum LoadResult {
     Whole(Vec<Packed>),
     HooksOnly(Vec<Packed>),
     Refused { error: MemoryExceeded, keys: Vec<ResourceKey>, largest_tree: u64 },
-    Undecryptable(String),
+    Undecryptable { error: String, keys: Vec<ResourceKey> },
     Failed(BundleError),
 }
 
@@ -110,9 +110,10 @@ impl LoadedBatch {
             let (LoadResult::Whole(manifests) | LoadResult::HooksOnly(manifests)) = result else { continue };
             request.is_encrypted = manifests.iter().any(decryption::is_encrypted);
             if request.is_encrypted {
+                let keys = manifests.iter().map(Packed::key).collect();
                 match decrypter.decrypt(std::mem::take(manifests), &request.context).await {
                     Ok(decrypted) => *manifests = decrypted,
-                    Err(message) => *result = LoadResult::Undecryptable(message),
+                    Err(error) => *result = LoadResult::Undecryptable { error, keys },
                 }
             }
         }
@@ -237,12 +238,13 @@ impl Executor {
                 }
                 slot.reconciler.handle_oversized(digest, keys, error.to_string());
             }
-            LoadResult::Undecryptable(error) => {
+            LoadResult::Undecryptable { error, keys } => {
                 if !slot.reconciler.has_failed_to_load(digest) {
                     tracing::warn!(application = %key.0, bundle = %digest.short(), error, "cannot decrypt the Application's SOPS files");
                 }
                 slot.encrypted.retry_at = Some(self.clock.now().plus(decryption::RETRY_INTERVAL));
-                slot.reconciler.handle_packed_desired(digest, Err(error));
+                // With the keys of the resources known, other Applications can still prune.
+                slot.reconciler.handle_oversized(digest, keys, error);
             }
             LoadResult::Failed(error) => {
                 tracing::warn!(application = %key.0, bundle = %digest.short(), %error, "cannot load the Application's manifests from the agent's disk");

@@ -1,4 +1,4 @@
-//! Handles bundles that are not loaded because they exceed the agent's memory limit.
+//! Handles bundles that are not loaded because they exceed the agent's memory limit, or cannot be decrypted.
 //!
 //! Such a bundle is reported like an unreadable one, but the keys of its resources are known. Other Applications can
 //! therefore still prune, which they may not do while another Application's resources are unknown.
