@@ -62,7 +62,7 @@ impl std::fmt::Debug for PluginOutput {
 pub enum PluginError {
     #[error(
         "the hub has no config management plugin named {0:?}. Add its sidecar to every hub, and write the name as \
-         NAME-VERSION if the plugin has a version"
+         NAME-VERSION if the plugin has a version. ksops needs no plugin: remove spec.source.plugin (how-to/use-sops.md)"
     )]
     Unknown(String),
     #[error("the `discover` rule of plugin {0} does not match the source. Check spec.source.path")]

@@ -94,7 +94,7 @@ impl Installation {
 
         // The API server quotes the invalid value in its error.
         let service = format!("apiVersion: v1\nkind: Service\nmetadata: {{name: a}}\nspec:\n  type: {MARKER}\n");
-        self.commit("invalid/a.yaml", &config.replace("data|stringData", "type"), &service)?;
+        self.commit("invalid/a.yaml", &config.replace("|type|", "|"), &service)?;
         set_project(hub, "web", json!({"windlass.io/sops-keys": "cluster", "windlass.io/sops-kinds": "Service"}))
             .await?;
         self.deploy("invalid", "web", "invalid").await?;
@@ -113,6 +113,16 @@ impl Installation {
         self.deploy("changed", "shop", "changed").await?;
         self.reports("changed", "changed/db.yaml: the MAC").await?;
         ensure!(look.find("configmaps", "changed", "plain").await?.is_none(), "a part of the revision was applied");
+
+        // The undecryptable Application must not block the pruning of another one.
+        self.repository.write("other/kept.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: kept}}")?;
+        self.repository.write("other/gone.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: gone}}")?;
+        let both = self.repository.commit_and_push("other")?;
+        self.deploy("other", "shop", "other").await?;
+        hub.settled("other", &both).await?;
+        self.repository.remove("other/gone.yaml")?;
+        self.repository.commit_and_push("prune")?;
+        look.until_gone("configmaps", "other", "gone").await?;
         Ok(())
     }
 

@@ -5,7 +5,10 @@
 
 mod key_file;
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
@@ -253,15 +256,15 @@ impl GroupWithKeys {
     /// Reads the key file, and checks that it has the group's current key.
     async fn keys(&self, client: &Client) -> Result<GroupKeys> {
         let keys = GroupKeys::read(&self.key_file)?;
-        self.check(&keys, &self.group.get(client).await?)?;
+        self.check(&keys, &self.key_file, &self.group.get(client).await?)?;
         Ok(keys)
     }
 
-    fn check(&self, keys: &GroupKeys, record: &Value) -> Result<()> {
+    fn check(&self, keys: &GroupKeys, origin: &Path, record: &Value) -> Result<()> {
         ensure!(
             keys.recipient(generation(record)) == json::text(record, &["data", RECIPIENT]),
             "{} lacks the current key of group {}: it belongs to another group, or predates a rotation",
-            self.key_file.display(),
+            origin.display(),
             self.group.name
         );
         Ok(())
@@ -313,10 +316,10 @@ async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Res
         }
     };
     if let Some(record) = group.group.find(client).await? {
-        group.check(&keys, &record)?;
+        group.check(&keys, from.as_ref().unwrap_or(&group.key_file), &record)?;
     }
     if from.is_some() {
-        keys.create(&group.key_file)?;
+        keys.create(&group.key_file).context("--from restores a lost key file; omit it to use the existing one")?;
     }
     group.group.distribute(client, &keys, output).await?;
     output.line(format!("key group '{}' restored", group.group.name))

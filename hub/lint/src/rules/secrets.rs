@@ -45,6 +45,7 @@ const HELP: &str = "commit the secret encrypted (SOPS, SealedSecret) or as a ref
 
 pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
     unrendered_resources(repository, fleet, findings);
+    unencrypted_sops_files(repository, findings);
     fleet.applications.iter().for_each(|application| unrendered_charts(application, findings));
     for secret in repository.of_kind("", "Secret") {
         if let Some((field, message)) = manifest::malformed_secret_field(secret.value) {
@@ -59,6 +60,23 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
     for file in repository.files.iter().filter(|file| is_kustomization(&file.path)) {
         file.documents().for_each(|document| generators(repository, document, findings));
+    }
+}
+
+/// Reports files that look encrypted although the rule in `.sops.yaml` matched none of their values.
+fn unencrypted_sops_files(repository: &Repository<'_>, findings: &mut Findings) {
+    let has_ciphertext = |document: Document<'_>| {
+        let mut fields = document.value.as_object().into_iter().flatten();
+        fields.any(|(key, value)| key != "sops" && value.to_string().contains(windlass_sops::CIPHERTEXT_START))
+    };
+    for file in &repository.files {
+        let first = file.documents().find(|document| json::at(document.value, &["sops", "mac"]).is_some());
+        if let Some(document) = first.filter(|_| !file.documents().any(has_ciphertext)) {
+            let message = "the file has SOPS metadata, but none of its values is encrypted";
+            let finding = Finding::new(&PLAIN, file, document.at(&["sops"]).place(), message).severity(Severity::Error);
+            findings
+                .push(finding.help("correct the rule in .sops.yaml, encrypt the file again, and rotate the values"));
+        }
     }
 }
 

@@ -106,7 +106,7 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
         let silence = ApplicationStatus::of(app).health().message();
         if options.finalizer().is_some() && view::health(app) == "Unknown" && !silence.is_empty() {
             output.print_message(format!(
-                "{name}: its resources cannot be deleted until its cluster is reachable again: {silence}"
+                "{name}: its health is unknown, so the deletion of its resources may be delayed: {silence}"
             ));
         }
         deleted.push(key(app));

@@ -53,10 +53,12 @@ pub(crate) fn recipient_of(cluster: &Value) -> Result<String> {
 /// Prints a `.sops.yaml` for recipients with their labels, which `windlass lint` reads.
 pub(crate) fn print_rule(recipients: &[(String, String)], output: &mut Output) -> Result<()> {
     output.line("creation_rules:")?;
-    // Manifests keep their kind and metadata readable. Other files are encrypted as a whole.
-    for rule in
-        [r"  - path_regex: \.enc\.(ya?ml|json)$", "    encrypted_regex: ^(data|stringData)$", "    key_groups: &keys"]
-    {
+    // Manifests keep their kind and metadata readable. Listing the readable fields encrypts a file that is no manifest too.
+    for rule in [
+        r"  - path_regex: \.enc\.(ya?ml|json)$",
+        "    unencrypted_regex: ^(apiVersion|kind|metadata|type|immutable)$",
+        "    key_groups: &keys",
+    ] {
         output.line(rule)?;
     }
     output.line("      - age:")?;

@@ -1,0 +1,3 @@
+password: example
+sops:
+  mac: ENC[AES256_GCM,data:eA==]
