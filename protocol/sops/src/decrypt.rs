@@ -101,7 +101,11 @@ impl SopsFile {
         let groups = self.metadata.groups.iter();
         let mut shares: Vec<Vec<u8>> = groups.filter_map(|group| group.iter().find_map(unwrap)).take(needed).collect();
         if shares.len() < needed {
-            return Err(SopsError::NoKey(self.metadata.describe_recipients()));
+            let mut recipients = self.metadata.describe_recipients();
+            if self.metadata.threshold.is_some() {
+                recipients.push_str(&format!("; it needs keys of {needed} key groups, and has {}", shares.len()));
+            }
+            return Err(SopsError::NoKey(recipients));
         }
         if self.metadata.threshold.is_some() { shamir::combine(&shares) } else { shares.pop() }
             .ok_or_else(invalid_data_key)

@@ -177,6 +177,11 @@ impl Installation {
         windlass(hub, &[&["key-group", "restore", "ring"][..], &files].concat()).await?;
         ensure!(fs::read(&restored)? == fs::read(&key_file)?);
 
+        // A deleted Cluster loses its annotation in the same way.
+        hub.kubectl.run(&["annotate", "clusters.windlass.io", "east", "key-group.windlass.io/ring-"]).await?;
+        ensure!(windlass(hub, &["key-group", "list"]).await?.contains("RotationDue"));
+        group("add", &["east"]).await?;
+        ensure!(windlass(hub, &["key-group", "list"]).await?.contains("Ready"));
         windlass(hub, &["key-group", "remove", "ring", "east"]).await?;
         ensure!(windlass(hub, &["key-group", "list"]).await?.contains("RotationDue"));
         self.reports("ring", "not a member of the group").await?;

@@ -112,7 +112,9 @@ impl Reconciler {
             if !all.contains_key(key) && !comparison.is_some_and(|comparison| comparison.excludes(key)) {
                 let version = live.object.group_version().1.to_owned();
                 let hook = crate::hook::role(&live.object) != crate::hook::Role::Resource;
-                all.insert(key.clone(), self.managed_one(key, version, None, !hook, hook));
+                // If the manifests cannot be loaded, it is unknown whether the resource is still in Git.
+                let is_unknown = target.is_some_and(|target| self.has_failed_to_load(target.digest));
+                all.insert(key.clone(), self.managed_one(key, version, None, !hook && !is_unknown, hook));
             }
         }
         all.retain(|key, managed| match self.assignment.policy.permitted.check_key(key) {

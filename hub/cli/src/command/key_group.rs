@@ -6,6 +6,7 @@
 mod key_file;
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
 };
@@ -35,6 +36,9 @@ const GROUP_LABEL: &str = "windlass.io/key-group";
 const NAME_CHARS_MAX: usize = 63;
 /// The key in a group's ConfigMap that is set from the removal of a member until the next rotation.
 const ROTATION_DUE: &str = "rotationDue";
+/// The start of the keys in a group's ConfigMap that name the clusters that have received the newest key. They outlive a
+/// deleted Cluster.
+const HOLDER_PREFIX: &str = "holder.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyGroupCommand {
@@ -134,7 +138,9 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
         }
         KeyGroupCommand::Add(Members { group, clusters }) => {
             let keys = group.keys(client).await?;
-            group.group.add(client, &keys, &selected(client, &clusters).await?, output).await
+            let members = selected(client, &clusters).await?;
+            group.group.add(client, &keys, &members, output).await?;
+            group.group.record_holders(client, &members).await
         }
         KeyGroupCommand::Remove { group, clusters } => remove(client, &group, &clusters, output).await,
         KeyGroupCommand::Rotate(group) => {
@@ -227,6 +233,12 @@ impl GroupName {
         Ok(())
     }
 
+    async fn record_holders(&self, client: &Client, clusters: &[Value]) -> Result<()> {
+        let key = |cluster: &Value| (format!("{HOLDER_PREFIX}{}", manifest::name(cluster)), Value::from(""));
+        let data: serde_json::Map<String, Value> = clusters.iter().map(key).collect();
+        Ok(client.patch_without_response(&self.path(client).await?, &json!({"data": data})).await?)
+    }
+
     /// Gives the newest key to the members that were added with these keys, and then publishes it.
     async fn distribute(&self, client: &Client, keys: &GroupKeys, output: &mut Output) -> Result<()> {
         let (mut outdated, mut unverified) = (Vec::new(), Vec::new());
@@ -242,6 +254,10 @@ impl GroupName {
         let unfinished = || format!("some members lack the newest key; run `windlass key-group restore {name}`");
         self.add(client, keys, &outdated, output).await.with_context(unfinished)?;
         self.publish(client, keys, self.find(client).await?).await.with_context(unfinished)?;
+        let members = self.members(client).await?.into_iter();
+        let holders: Vec<Value> =
+            members.filter(|(_, it)| it.generation == keys.generation()).map(|(it, _)| it).collect();
+        self.record_holders(client, &holders).await?;
         ensure!(
             unverified.is_empty(),
             "these clusters did not get the newest key, because their age key has changed or they were not added with this \
@@ -282,7 +298,8 @@ async fn create(client: &Client, Members { group, clusters }: &Members, output: 
     group.publish(client, &keys, None).await.with_context(retry)?;
     output.line(format!("key group '{}' created", group.name))?;
     output.print_message(format!("Back up {}: the hub has no readable copy of the key.", key_file.display()));
-    group.add(client, &keys, &members, output).await
+    group.add(client, &keys, &members, output).await?;
+    group.record_holders(client, &members).await
 }
 
 async fn remove(client: &Client, group: &GroupName, clusters: &ClusterSelection, output: &mut Output) -> Result<()> {
@@ -317,6 +334,10 @@ async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Res
     };
     if let Some(record) = group.group.find(client).await? {
         group.check(&keys, from.as_ref().unwrap_or(&group.key_file), &record)?;
+    } else {
+        output.print_message(
+            "The hub has no record of this group. Rotate its key if a cluster has left since the last rotation.",
+        );
     }
     if from.is_some() {
         keys.create(&group.key_file).context("--from restores a lost key file; omit it to use the existing one")?;
@@ -339,7 +360,13 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
             format!("{}{}", manifest::name(cluster), if is_current { "" } else { " (outdated)" })
         };
         let members = memberships.iter().filter_map(|(cluster, groups)| Some(describe(cluster, groups.get(name)?)));
-        let status = if json::at(record, &["data", ROTATION_DUE]).is_some() { "RotationDue" } else { "Ready" };
+        let current = memberships.iter().filter(|(_, groups)| groups.contains_key(name));
+        let current: BTreeSet<&str> = current.map(|(cluster, _)| manifest::name(cluster)).collect();
+        let is_due = |key: &String| {
+            key == ROTATION_DUE || key.strip_prefix(HOLDER_PREFIX).is_some_and(|it| !current.contains(it))
+        };
+        let data = record.get("data").and_then(Value::as_object);
+        let status = if data.is_some_and(|data| data.keys().any(is_due)) { "RotationDue" } else { "Ready" };
         table.row([name, &generation(record).to_string(), status, &members.collect::<Vec<_>>().join(", ")]);
     }
     output.table(&table)

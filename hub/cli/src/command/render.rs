@@ -82,7 +82,8 @@ async fn kustomization(options: &Render) -> Result<KustomizeOutput> {
     // Unresolved secret placeholders are only a warning, because the output may be piped to the tool that resolves
     // them.
     let unresolved = built.manifests.iter().filter_map(windlass_render::find_unresolved_secret);
-    built.warnings.extend(unresolved.map(|problem| problem.to_string()));
+    let note = "This does not apply to complete SOPS files, which agents decrypt: `windlass render --app` shows the hub's result";
+    built.warnings.extend(unresolved.map(|problem| format!("{problem}. {note}")));
     Ok(built)
 }
 

@@ -182,6 +182,13 @@ fn check_built_in(config: &Resource) -> Result<(), Problem> {
     if gvk.group.is_empty() && gvk.version == "builtin" {
         return Ok(());
     }
+    if ksops::is_ksops(config) {
+        return Err(Problem::unsupported(
+            "a ksops generator is rendered only for an Application, without the annotation \
+             windlass.io/allow-unresolved-secrets and after all hubs are upgraded: use `windlass render --app FILE` \
+             (how-to/use-sops.md)",
+        ));
+    }
     let message = format!(
         "external plugins disabled; '{}' would run an executable or container, which Windlass does not support: \
          commit its output instead",

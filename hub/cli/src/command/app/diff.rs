@@ -182,7 +182,8 @@ pub(super) fn change(item: &Value) -> Option<Change> {
     let key = key(item);
     let (live, predicted) = (state(item, "normalizedLiveState"), state(item, "predictedLiveState"));
     let target = if state(item, "targetState").is_null() { Value::Null } else { predicted };
-    let same = item.get("modified") == Some(&Value::Bool(false)) && live.is_null() == target.is_null();
+    // An unmodified resource has no target if the agent cannot load the manifests.
+    let same = item.get("modified") == Some(&Value::Bool(false)) && (target.is_null() || !live.is_null());
     (!same && live != target).then_some(Change { key, live, target })
 }
 
@@ -366,6 +367,7 @@ mod tests {
             item("same", map("same", "1"), map("same", "1"), map("same", "1"), false),
             item("other", map("other", "2"), map("other", "1"), map("other", "2"), true),
             item("old", Value::Null, map("old", "1"), map("old", "1"), true),
+            item("unknown", Value::Null, map("unknown", "1"), Value::Null, false),
         ];
         let changes: Vec<Change> = items.iter().filter_map(change).collect();
         let names: Vec<&str> = changes.iter().map(|change| change.key[3].as_str()).collect();
