@@ -122,6 +122,8 @@ pub struct Reconciler {
     bundles: BTreeMap<Digest, Result<Vec<Packed>, String>>,
     /// The resource keys of the bundles that exceed the memory limit.
     oversized: BTreeMap<Digest, Vec<ResourceKey>>,
+    /// The bundles whose last load failed because their SOPS values could not be decrypted.
+    undecryptable: BTreeSet<Digest>,
     is_observation_deferred: bool,
     comparisons: BTreeMap<Digest, Comparison>,
     world: LiveCache,
@@ -222,6 +224,7 @@ impl Reconciler {
             kinds: None,
             bundles: BTreeMap::new(),
             oversized: BTreeMap::new(),
+            undecryptable: BTreeSet::new(),
             is_observation_deferred: false,
             comparisons: BTreeMap::new(),
             world,

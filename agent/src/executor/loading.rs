@@ -244,7 +244,7 @@ impl Executor {
                 }
                 slot.encrypted.retry_at = Some(self.clock.now().plus(decryption::RETRY_INTERVAL));
                 // With the keys of the resources known, other Applications can still prune.
-                slot.reconciler.handle_oversized(digest, keys, error);
+                slot.reconciler.handle_undecryptable(digest, keys, error);
             }
             LoadResult::Failed(error) => {
                 tracing::warn!(application = %key.0, bundle = %digest.short(), %error, "cannot load the Application's manifests from the agent's disk");

@@ -126,6 +126,23 @@ impl Installation {
         Ok(())
     }
 
+    async fn heals_while_a_commit_is_undecryptable(&self) -> Result<()> {
+        let (hub, site) = (&self.fleet.hub, self.fleet.first()?);
+        let config = windlass(hub, &["cluster", "recipients", "east"]).await?;
+        let good = self.commit("healed/db.yaml", &config, &secret("db", "good", ""))?;
+        self.deploy("healed", "shop", "healed").await?;
+        hub.settled("healed", &good).await?;
+        let bad = self.sops.encrypt_with(&config, "a.enc.yaml", secret("other", "bad", ""))?;
+        self.repository.write("healed/db.yaml", &bad.replace("name: other", "name: db"))?;
+        self.repository.commit_and_push("edited without sops")?;
+        self.reports("healed", "healed/db.yaml: the MAC").await?;
+        ensure!(!hub.windlass(&["app", "diff", "healed"]).await?.1.contains("Secret"), "the diff shows a deletion");
+        site.plane.kubectl(&["delete", "secret", "db", "-n", "healed"]).await?;
+        has_password(&site.look, "healed", "good").await?;
+        hub.settled("healed", &self.commit("healed/db.yaml", &config, &secret("db", "fixed", ""))?).await?;
+        has_password(&site.look, "healed", "fixed").await
+    }
+
     async fn separates_tenants(&self) -> Result<()> {
         let (hub, site) = (&self.fleet.hub, self.fleet.first()?);
         let annotations =
@@ -265,6 +282,7 @@ fn values_are_decrypted_only_in_the_cluster_and_only_for_their_project() -> Resu
         fleet.hub.look.until("clusters", "", "east", has_key).await?;
         let mut installation = Installation { repository: fleet.repository("shop")?, fleet, sops };
         Box::pin(installation.uses_the_cluster_key()).await?;
+        Box::pin(installation.heals_while_a_commit_is_undecryptable()).await?;
         Box::pin(installation.separates_tenants()).await?;
         Box::pin(installation.uses_a_key_group()).await?;
         Box::pin(installation.reveals_no_plaintext()).await?;

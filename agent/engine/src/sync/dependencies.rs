@@ -161,7 +161,9 @@ impl Reconciler {
 
     /// Returns the applied bundle if a newer one may have to wait. Its manifests stay loaded for self-heal.
     pub(super) fn bundle_kept_while_waiting(&self) -> Option<&BundleRef> {
-        self.dependant_rules()?;
+        if !self.is_release_undecryptable() {
+            self.dependant_rules()?;
+        }
         let (applied, released) = (self.record.applied.as_ref()?, self.assignment.released.as_ref()?);
         // After a failed sync of another bundle, or a change of the destination, self-heal would be an update.
         let is_intact = self.record.placement_change.is_none()
@@ -169,10 +171,13 @@ impl Reconciler {
         (applied.digest != released.digest && is_intact).then_some(applied)
     }
 
-    /// Starts an automated sync, or only self-heal if the released bundle waits for a dependency.
+    /// Starts an automated sync, or only self-heal if the released bundle waits for a dependency or cannot be decrypted.
     pub(super) fn decide_after_dependencies(&mut self, now: Millis) {
-        let Some(obstacle) = self.release_obstacle() else { return self.decide_automatic(now) };
-        self.blocked_reason = Some(obstacle);
+        match self.release_obstacle() {
+            Some(obstacle) => self.blocked_reason = Some(obstacle),
+            None if self.is_release_undecryptable() => {}
+            None => return self.decide_automatic(now),
+        }
         let heals = self.assignment.policy.automated.is_some_and(|automated| automated.self_heal);
         let kept = self.bundle_kept_while_waiting().filter(|kept| heals && self.is_ready(&kept.digest));
         if let Some(kept) = kept.cloned() {
@@ -183,7 +188,9 @@ impl Reconciler {
     /// Returns whether the running operation is a self-heal that the released bundle cannot replace yet.
     pub(super) fn heals_while_waiting(&mut self) -> bool {
         let is_healing = self.record.running.as_ref().is_some_and(|running| matches!(running.cause, Cause::Heal(_)));
-        let Some(obstacle) = is_healing.then(|| self.release_obstacle()).flatten() else { return false };
+        let Some(obstacle) = is_healing.then(|| self.release_obstacle()).flatten() else {
+            return is_healing && self.is_release_undecryptable();
+        };
         self.blocked_reason = Some(obstacle);
         true
     }

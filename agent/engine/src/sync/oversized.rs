@@ -19,6 +19,18 @@ impl Reconciler {
         }
     }
 
+    /// Records that a bundle cannot be decrypted. If it is the released one, self-heal continues with the applied bundle.
+    pub fn handle_undecryptable(&mut self, digest: Digest, keys: Vec<ResourceKey>, message: String) {
+        self.handle_oversized(digest, keys, message);
+        self.undecryptable.insert(digest);
+        self.undecryptable.retain(|known| self.oversized.contains_key(known));
+    }
+
+    pub(super) fn is_release_undecryptable(&self) -> bool {
+        let released = self.assignment.released.as_ref().map(|released| released.digest);
+        released.is_some_and(|digest| self.undecryptable.contains(&digest) && self.has_failed_to_load(digest))
+    }
+
     /// Returns the required bundles that exceed the memory limit.
     pub fn oversized_bundles(&self) -> impl Iterator<Item = Digest> {
         self.oversized.keys().copied()
