@@ -85,6 +85,8 @@ struct Entry {
     waiting: Option<ReceiptSeq>,
     detail: Option<Digest>,
     detail_at: Option<Millis>,
+    /// Whether the last offered status had the condition `SyncPending`.
+    is_pending: bool,
     end: Option<ReportedDeletion>,
 }
 
@@ -92,6 +94,11 @@ impl Entry {
     fn told(&self) -> Option<&AssignmentReceipt> {
         self.told.as_ref()?.assignment()
     }
+}
+
+/// Returns whether a status has the condition `SyncPending`.
+fn is_pending(view: &StatusView) -> bool {
+    view.conditions.iter().any(|condition| condition.kind == windlass_protocol::status::conditions::SYNC_PENDING)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -191,6 +198,7 @@ impl Reporter {
         let (detail, due) = self.due_detail(view, now);
         let entry = self.assignments.entry(view.application.clone()).or_default();
         entry.retrying = retrying(view);
+        entry.is_pending = is_pending(view);
         let digest = detail.as_ref().map_or(entry.detail, |(digest, _)| Some(*digest));
         let mut receipt = view.receipt(now, digest);
         let unheard = entry.waiting.and_then(|seq| self.waiting.get(&seq)).map(|waiting| &waiting.receipt);
@@ -369,13 +377,15 @@ impl Reporter {
         // The per-resource details must not contradict a new sync or health status.
         let told = entry.and_then(Entry::told);
         let judged = told.is_some_and(|told| told.health != view.health || told.sync != view.sync);
+        // Only the detail explains why a sync does not start, and a user may be waiting for that sync.
+        let waits = entry.is_some_and(|entry| entry.is_pending != is_pending(view));
         if before.is_none() && is_blank(view) {
             return (None, None);
         }
         let due = entry
             .and_then(|entry| entry.detail_at)
             .map_or(now, |at| at.plus(Millis::from_secs(self.limits.detail_interval_seconds)));
-        if !ended && !retried && !judged && due > now {
+        if !ended && !retried && !judged && !waits && due > now {
             // Skip serializing too. With thousands of objects, that would be most of the work of a sync.
             return (None, Some(due));
         }

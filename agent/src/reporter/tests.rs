@@ -112,6 +112,19 @@ fn the_first_failure_of_an_operation_is_reported_immediately() {
 }
 
 #[test]
+fn the_start_and_the_end_of_a_wait_are_not_rate_limited() {
+    let mut reporter = reporter();
+    let with = |kind: &str, message: &str| StatusView {
+        conditions: vec![Condition::new(kind, message)],
+        ..view(HealthStatus::Healthy)
+    };
+    let pending = windlass_protocol::status::conditions::SYNC_PENDING;
+    let views = [with("Other", "a"), with(pending, "b"), with(pending, "c"), with("Other", "d")];
+    let offered = views.map(|view| reporter.offer(&view, Millis(0)).is_none());
+    assert_eq!(offered, [true, true, false, true], "only a changed reason waits for the interval");
+}
+
+#[test]
 fn an_empty_status_does_not_delay_the_first_useful_detail() {
     let mut reporter = reporter();
     reporter.offer(&StatusView { sync: SyncStatus::Unknown, ..view(HealthStatus::Unknown) }, Millis(0));

@@ -262,6 +262,7 @@ impl<'a> StatusInputs<'a> {
             Some(silence) => format!(": {silence}"),
             None if self.is_air_gapped() => ": it is air-gapped, so it needs an export and then a report".to_owned(),
             None if cluster.session.is_none() => ": it is not connected".to_owned(),
+            None if self.awaits_dependencies() => return "waiting for the Application's dependencies".to_owned(),
             None => String::new(),
         };
         format!("waiting for the agent of cluster {}{why}", cluster.name)
@@ -274,6 +275,11 @@ impl<'a> StatusInputs<'a> {
         let same = self.tried.filter(|tried| target.is_some() && tried.outcome == TriedOutcome::Same);
         let named = record.bundles().chain(self.replaced).find(|bundle| bundle.digest == *digest);
         same.map(|tried| tried.revision.as_str()).or_else(|| named.map(|bundle| bundle.revision.as_str()))
+    }
+
+    fn awaits_dependencies(&self) -> bool {
+        let dependant = self.stored.and_then(|(state, name)| crate::dependencies::Dependant::of(state, name));
+        dependant.is_some_and(|dependant| dependant.wait_reason().is_some())
     }
 
     fn is_air_gapped(&self) -> bool {

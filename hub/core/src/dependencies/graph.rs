@@ -61,7 +61,7 @@ pub enum DependencyProblem {
 
 fn unavailable(name: &NamespacedName) -> String {
     format!(
-        "the dependency {name} is not on the same cluster, or its project does not list this project in \
+        "the dependency {name} does not exist on the same cluster, or its project does not list this project in \
          {ALLOW_DEPENDANTS_ANNOTATION}"
     )
 }

@@ -104,6 +104,16 @@ fn a_bundle_that_is_rendered_first_waits_for_the_dependency_at_its_commit() {
 }
 
 #[test]
+fn a_manual_sync_that_waits_does_not_blame_the_agent() {
+    let mut site = ungated();
+    let message = |site: &Site| site.state().status_inputs(&app("0a"), "0a").pending_operation_message();
+    site.commit("v2");
+    assert!(message(&site).contains("dependencies"), "{}", message(&site));
+    site.report("a", Healthy);
+    assert!(message(&site).contains("agent"), "{}", message(&site));
+}
+
+#[test]
 fn a_dependency_that_the_commit_does_not_change_is_enough() {
     let mut site = ungated();
     site.push(&["0a"], "v2");
