@@ -47,6 +47,11 @@ pub(crate) struct Fleet<'r> {
     /// The ApplicationSets that failed to generate, each with its error message.
     pub(crate) failed_sets: Vec<(Document<'r>, String)>,
     pub(crate) policies: Vec<PolicyReach>,
+    /// The Applications that ApplicationSets would generate for assumed clusters, if the repository defines no Cluster.
+    /// Only their dependencies are checked.
+    pub(crate) assumed: Vec<Application<'r>>,
+    /// Whether an ApplicationSet generates nothing here, so that its Applications are unknown.
+    pub(crate) has_unknown_applications: bool,
 }
 
 /// An AppProject whose spec parsed successfully.
@@ -107,13 +112,20 @@ impl<'r> Fleet<'r> {
             .collect();
         let mut failed_sets = Vec::new();
         let clusters = clusters(repository);
-        let mut generated_bytes = 0;
+        let (mut generated_bytes, mut empty_sets) = (0, Vec::new());
         for set in repository.of_kind("argoproj.io", "ApplicationSet") {
             match generate_applications(repository.tree, set, control_namespace, &clusters, &mut generated_bytes) {
+                Ok(made) if made.is_empty() => empty_sets.push(set),
                 Ok(made) => applications.extend(made),
                 Err(message) => failed_sets.push((set, message)),
             }
         }
+        let assumed_clusters = if clusters.is_empty() { assumed_clusters(&applications) } else { Vec::new() };
+        let assume = |set| generate_applications(repository.tree, set, control_namespace, &assumed_clusters, &mut 0);
+        let assumed: Vec<Vec<Application<'r>>> =
+            empty_sets.into_iter().map(|set| assume(set).unwrap_or_default()).collect();
+        let has_unknown_applications = assumed.iter().any(Vec::is_empty);
+        let assumed = assumed.into_iter().flatten().collect();
         // Policy analysis needs only labels, so run it on all Applications before applying the limit.
         let policies = policies::policy_impacts(repository, &projects, &applications, &clusters);
         if applications.len() > limits.applications {
@@ -129,7 +141,7 @@ impl<'r> Fleet<'r> {
             let sops = windlass_render::SopsOptions { project, helm: windlass_render::HelmSecrets::Placeholders };
             application.render(repository.tree, control_namespace, build_options, jsonnet, &sops);
         }
-        Self { control_namespace, projects, applications, failed_sets, policies }
+        Self { control_namespace, projects, applications, failed_sets, policies, assumed, has_unknown_applications }
     }
 }
 
@@ -346,6 +358,18 @@ fn application(set: Document<'_>, made: GeneratedApplication) -> Option<Applicat
         spec: parse("spec", &made.spec).ok()?.value,
         sources: Vec::new(),
     })
+}
+
+/// Returns the clusters that Applications name as their destination, or one example if they name none.
+fn assumed_clusters(applications: &[Application<'_>]) -> Vec<ClusterView> {
+    let named = applications.iter().map(|it| it.spec.destination.name.as_str()).filter(|name| !name.is_empty());
+    let mut names: std::collections::BTreeSet<&str> = named.collect();
+    if names.is_empty() {
+        names.insert("example");
+    }
+    let view =
+        |name: &str| ClusterView { name: name.to_owned(), server: format!("https://{name}"), ..ClusterView::default() };
+    names.into_iter().map(view).collect()
 }
 
 /// Returns the Clusters defined in the repository.

@@ -35,7 +35,7 @@ pub(super) static RULES: &[&Rule] = &[&INVALID, &CYCLE, &MISSING, &DENIED];
 
 pub(super) fn check(fleet: &Fleet<'_>, findings: &mut Findings) {
     let mut clusters: BTreeMap<&str, Vec<&Application<'_>>> = BTreeMap::new();
-    for application in &fleet.applications {
+    for application in fleet.applications.iter().chain(&fleet.assumed) {
         clusters.entry(application.cluster()).or_default().push(application);
     }
     // A project that is defined elsewhere may allow the dependency.
@@ -53,7 +53,10 @@ pub(super) fn check(fleet: &Fleet<'_>, findings: &mut Findings) {
         let resolved = resolve(&described.collect::<Vec<_>>(), allows);
         for application in applications {
             for problem in resolved.get(&application.name).into_iter().flat_map(|it| &it.problems) {
-                findings.push_for(application, finding(application, problem));
+                let found = finding(application, problem);
+                // An ApplicationSet that cannot be expanded here may generate the dependency.
+                let is_uncertain = fleet.has_unknown_applications && *found.rule == MISSING;
+                findings.push_for(application, if is_uncertain { found.severity(Severity::Info) } else { found });
             }
         }
     }
