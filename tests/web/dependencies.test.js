@@ -1,6 +1,7 @@
 // Tests that the web UI shows what an Application is waiting for, including one that the hub syncs itself.
 
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import { BrowserUser, launch } from "./browser-user.js";
 import { ARGO, Fleet, until, workload } from "./fleet.js";
@@ -70,4 +71,34 @@ test("app-of-apps parents are synced and deleted in order", async () => {
   assert.ok((await names()).includes("first-child"));
   await fleet.api("DELETE", `${ARGO}/applications/second`);
   await until(async () => !(await names()).includes("first"));
+});
+
+test("a dependant waits for a change that a parent makes to the spec of its dependency", async () => {
+  const child = (name, path, annotations) => {
+    const metadata = { name, namespace: "argocd", annotations };
+    return { apiVersion: "argoproj.io/v1alpha1", kind: "Application", metadata, spec: fleet.spec(path, "edge", name) };
+  };
+  const wave = (number) => ({ "argocd.argoproj.io/sync-wave": String(number) });
+  // The last wave makes the parent wait for the dependant.
+  const children = (path) => [
+    child("queue", path, wave(0)),
+    child("worker", "worker", { ...wave(1), "windlass.io/depends-on": "queue" }),
+    child("report", "report", wave(2)),
+  ];
+  for (const name of ["queue", "worker", "report"]) fleet.commit(name, workload(name, "1"));
+  fleet.commit("queue-bad", workload("queue", "bad"));
+  fleet.commit("root", children("queue"));
+  await create("root", "", fleet.spec("root", "in-cluster", "argocd"));
+  await until(async () => (await names()).includes("report"));
+
+  writeFileSync(
+    `${fleet.folder}/gitops/worker/all.yaml`,
+    workload("worker", "2")
+      .map((object) => JSON.stringify(object))
+      .join("\n---\n"),
+  );
+  fleet.commit("root", children("queue-bad"));
+  const status = async (name) => (await fleet.api("GET", `${ARGO}/applications/${name}`)).status;
+  await until(async () => (await status("queue")).health.status === "Degraded");
+  assert.deepEqual((await status("worker")).summary.images, ["registry.example.com/worker:1"]);
 });

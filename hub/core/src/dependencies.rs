@@ -7,6 +7,7 @@
 mod annotation;
 mod deadlock;
 pub mod graph;
+pub(crate) mod parents;
 mod progress;
 pub(crate) mod refresh;
 

@@ -7,9 +7,10 @@ use windlass_protocol::{
 };
 
 use crate::{
+    app_of_apps,
     apply::Transaction,
     command::Command,
-    dependencies::refresh,
+    dependencies::{parents::ParentWaves, refresh},
     effect::Effect,
     feature::Feature,
     state::{ObjectKey, ObjectRecord},
@@ -23,10 +24,12 @@ impl Transaction {
         }
         let (state, changed) = (self.state.clone(), self.changed_applications(command));
         let (clusters, unassigned) = (self.clusters_to_resolve(&changed), OnceCell::new());
+        let waves = ParentWaves::default();
         for cluster in &clusters {
             let old = state.dependencies.get(cluster).cloned().unwrap_or_default();
-            let new =
-                refresh::records(&state, cluster, &old, || unassigned.get_or_init(|| refresh::unassigned(&state)));
+            let new = refresh::records(&state, cluster, &old, &waves, || {
+                unassigned.get_or_init(|| refresh::unassigned(&state))
+            });
             let new = Arc::new(new);
             if new.is_empty() {
                 self.state.dependencies.remove_mut(cluster);
@@ -79,15 +82,25 @@ impl Transaction {
         } else if !changed.is_empty() {
             clusters.extend(refresh::clusters_with_departures(state, changed));
         }
+        // A parent or an ApplicationSet may have written the spec of a dependency on any cluster.
+        let is_parent =
+            |name: &NamespacedName| state.assignment(name).is_some_and(|it| it.cluster == app_of_apps::CLUSTER);
+        let is_set =
+            |effect: &Effect| matches!(effect, Effect::Object(change) if change.kind() == Kind::ApplicationSet);
+        if changed.iter().any(is_parent) || self.effects.iter().any(is_set) {
+            clusters.extend(refresh::clusters_awaiting_renders(state).cloned());
+        }
         clusters
     }
 }
 
-/// Returns whether a command only reports sessions and statuses. Those are frequent, and change no dependency.
+/// Returns whether a command only has sessions and statuses of agents. Those are frequent, and change no dependency.
 fn has_only_statuses(command: &Command) -> bool {
     let is_status = |receipt: &Receipt| !matches!(receipt, Receipt::Ended { .. });
     match command {
-        Command::Receipts { receipts, .. } => receipts.iter().all(is_status),
+        Command::Receipts { cluster, receipts, .. } => {
+            cluster != app_of_apps::CLUSTER && receipts.iter().all(is_status)
+        }
         Command::Batch { receipts, .. } => receipts.iter().flat_map(|batch| &batch.receipts).all(is_status),
         _ => false,
     }

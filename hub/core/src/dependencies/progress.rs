@@ -200,6 +200,11 @@ impl<'a> Dependant<'a> {
     fn describe(&self, name: &NamespacedName, progress: DependencyProgress) -> String {
         match progress {
             DependencyProgress::Ready | DependencyProgress::ReadyBehindTarget => "is synced and healthy".to_owned(),
+            DependencyProgress::Unrendered
+                if let Some(parent) = crate::app_of_apps::ancestors(self.state, name).first() =>
+            {
+                format!("has not been rendered at the same commit, or its parent {parent} has not synced that commit")
+            }
             DependencyProgress::Unrendered => "has not been rendered at the same commit".to_owned(),
             DependencyProgress::Unreleased => {
                 let rollout = self.state.ledger().track(name).and_then(|(_, scope, track)| {

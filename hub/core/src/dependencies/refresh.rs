@@ -16,6 +16,7 @@ use windlass_protocol::{
 use super::{
     ClusterDependencies, DependencyRecord,
     graph::{self, ClusterApplication},
+    parents::{self, ParentWaves},
 };
 use crate::{
     app_of_apps, planner, rules,
@@ -55,6 +56,12 @@ pub(crate) fn clusters_with_departures(state: &State, changed: &BTreeSet<Namespa
     state.dependencies.iter().filter(|(_, records)| is_affected(records)).map(|(uid, _)| uid.clone()).collect()
 }
 
+/// Returns the clusters on which a bundle waits for its dependencies to be rendered.
+pub(crate) fn clusters_awaiting_renders(state: &State) -> impl Iterator<Item = &String> {
+    let waiting = state.dependencies.iter().filter(|(_, records)| records.values().any(|it| !it.unrendered.is_empty()));
+    waiting.map(|(uid, _)| uid)
+}
+
 /// Returns the dependants whose status changes with the records, or because a dependency is among `changed`.
 pub(crate) fn outdated_statuses(
     state: &State,
@@ -79,6 +86,7 @@ pub(crate) fn records<'a, 'u>(
     state: &'a State,
     cluster: &'a str,
     old: &ClusterDependencies,
+    waves: &ParentWaves,
     unassigned: impl FnOnce() -> &'u Unassigned<'a>,
 ) -> ClusterDependencies
 where
@@ -117,8 +125,10 @@ where
         }
         records.insert(name, record);
     }
-    let positioned: Vec<_> =
-        records.keys().filter_map(|name| Some((name.clone(), with_positions(state, &records, name, now)?))).collect();
+    let positioned: Vec<_> = records
+        .keys()
+        .filter_map(|name| Some((name.clone(), with_positions(state, &records, name, waves, now)?)))
+        .collect();
     records.extend(positioned);
     records
 }
@@ -199,6 +209,7 @@ fn with_positions(
     state: &State,
     records: &ClusterDependencies,
     name: &NamespacedName,
+    waves: &ParentWaves,
     now: LogPosition,
 ) -> Option<DependencyRecord> {
     let (known, assignment) = (records.get(name).filter(|it| it.is_dependant())?, state.assignment(name)?);
@@ -215,7 +226,11 @@ fn with_positions(
     let own = RenderedSources::of(state, name);
     let is_rendered = |dependency: &NamespacedName| {
         let theirs = RenderedSources::of(state, dependency).filter(|it| it.is_planned);
-        own.as_ref().zip(theirs).is_some_and(|(own, theirs)| own.agrees_with(&theirs))
+        own.as_ref().zip(theirs).is_some_and(|(own, theirs)| {
+            let mut above = parents::ancestors(state, dependency).into_iter().filter(|(parent, _)| parent != name);
+            own.agrees_with(&theirs)
+                && above.all(|(parent, child)| own.agrees_with_parent(state, waves, &parent, &child))
+        })
     };
     let mut record = known.clone();
     record.unrendered = known.requires.iter().filter(|it| !is_rendered(it)).cloned().collect();
@@ -276,6 +291,24 @@ impl<'a> RenderedSources<'a> {
     /// Returns whether a dependency was rendered from a commit that produces this Application's target.
     fn agrees_with(&self, dependency: &Self) -> bool {
         self.is_at(self.first, dependency) || self.is_at(self.newest, dependency)
+    }
+
+    /// Returns whether an ancestor of a dependency has written `child` as of this Application's commit. One that follows
+    /// another reference, or that users sync manually, is not waited for.
+    fn agrees_with_parent(
+        &self,
+        state: &State,
+        waves: &ParentWaves,
+        parent: &NamespacedName,
+        child: &ObjectKey,
+    ) -> bool {
+        let is_automated = state.assignment(parent).is_some_and(|it| it.policy.automated.is_some());
+        let Some(theirs) = RenderedSources::of(state, parent).filter(|_| is_automated) else { return true };
+        if !self.references.iter().any(|reference| theirs.references.contains(reference)) {
+            return true;
+        }
+        let is_same_commit = sources::split(self.first).iter().any(|it| sources::split(theirs.first).contains(it));
+        theirs.is_planned && self.agrees_with(&theirs) && waves.has_written(state, parent, child, is_same_commit)
     }
 
     fn agrees_with_newest(&self, state: &State, record: &DependencyRecord) -> bool {

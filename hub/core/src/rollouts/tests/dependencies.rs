@@ -104,6 +104,31 @@ fn a_bundle_that_is_rendered_first_waits_for_the_dependency_at_its_commit() {
 }
 
 #[test]
+fn a_bundle_waits_for_the_parent_that_writes_the_spec_of_its_dependency() {
+    let mut site = ungated();
+    let spec = json!({"source": {"repoURL": "https://git.example.com/fleet", "path": "root"}});
+    let body = json!({"kind": "Application", "metadata": {"name": "root"}, "spec": spec});
+    site.hub.create(Kind::Application, "argocd", "root", "root", body).unwrap();
+    let mut root =
+        TargetChange { cluster: Some(crate::app_of_apps::CLUSTER.to_owned()), ..change("root", "root", "v1", true) };
+    let spec = parse::<ApplicationSpec>("spec", &spec).unwrap().value;
+    root.policy.parameters = planner::parameters(site.state(), &spec, true).unwrap();
+    site.git.insert("root".to_owned(), root);
+    site.plan();
+    site.report("root", Healthy);
+    let tracking = json!({windlass_protocol::manifest::TRACKING_ANNOTATION: "root:argoproj.io/Application:argocd/a"});
+    site.edit(Kind::Application, "a", |value| value["metadata"]["annotations"] = tracking);
+
+    site.push(&["0a"], "v2");
+    site.record_tried("a", "v2", TriedOutcome::Same);
+    assert!(!site.accepts("v1"), "the parent is not rendered yet");
+    site.push(&["root"], "v2");
+    assert!(!site.accepts("v1"), "the parent has not synced yet");
+    site.report("root", Healthy);
+    assert!(site.accepts("v1"));
+}
+
+#[test]
 fn a_manual_sync_that_waits_does_not_blame_the_agent() {
     let mut site = ungated();
     let message = |site: &Site| site.state().status_inputs(&app("0a"), "0a").pending_operation_message();
