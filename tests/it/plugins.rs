@@ -153,6 +153,10 @@ fn a_plugin_gets_the_repository_and_variables_that_argo_cd_sends() -> Result<()>
 
         site.create("base", "default", json!({"name": "script"})).await?;
         site.has_condition("base", "ComparisonError", "no config management plugin named \"script\"").await?;
+        site.has_condition("base", "ComparisonError", "Did you mean \"script-v1\"?").await?;
+        site.push("encrypted/kustomization.yaml", "generators: [ksops.yaml]")?;
+        site.create("encrypted", "default", json!({"name": "ksops"})).await?;
+        site.has_condition("encrypted", "ComparisonError", "remove spec.source.plugin").await?;
         let project = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject",
             "metadata": {"name": "team", "annotations": {"windlass.io/plugins": "found"}},
@@ -177,12 +181,14 @@ fn a_failing_plugin_changes_nothing_and_delays_no_other_application() -> Result<
         for (failing, message) in [
             ("echo 'vault is sealed' >&2; exit 3", "vault is sealed"),
             ("kill -9 $$", "killed"),
-            ("echo 'not: [yaml'", "failed to unmarshal manifest"),
+            ("echo 'password: *hunter2'", "failed to unmarshal manifest"),
+            ("echo hello world", "plugin script-v1: the plugin's output"),
             ("echo '{\"apiVersion\": \"v1\", \"kind\": \"ConfigMap\"}'", "has no metadata.name"),
             (script("$(head -c 5000000 /dev/zero | tr -c a a)").as_str(), "limits.bundle_bytes"),
         ] {
             site.push("web/generate.sh", failing)?;
-            site.has_condition("web", "ComparisonError", message).await?;
+            let application = site.has_condition("web", "ComparisonError", message).await?;
+            ensure!(!application.to_string().contains("hunter2"), "the status quotes the plugin's output");
             site.deployed("web", "one").await?;
         }
 
@@ -243,7 +249,7 @@ fn a_discovered_source_is_never_rendered_without_its_plugin() -> Result<()> {
 }
 
 #[test]
-fn a_new_leader_does_not_run_a_plugin_again() -> Result<()> {
+fn only_a_hard_refresh_replaces_the_output_and_no_rollback_undoes_it() -> Result<()> {
     scenario(async {
         let Some(sidecars) = Sidecars::start().await? else { return Ok(()) };
         let hub = Hub::start_with(|config: &Path, _: &Path| {
@@ -270,7 +276,20 @@ fn a_new_leader_does_not_run_a_plugin_again() -> Result<()> {
             let counted = fs::read_to_string(sidecars.home.join("runs"))?.lines().count().to_string();
             ensure!(counted == runs, "the plugin has run {counted} times after a {refresh} refresh");
             fleet.first()?.look.until("configmaps", "web", "web", |it| same(it, "/data/content", runs)).await?;
+            let has_entries = |it: &Value| {
+                ensure!(it["status"]["history"].as_array().map_or(0, Vec::len).to_string() == runs, "no history entry");
+                Ok(())
+            };
+            fleet.hub.until("web", has_entries).await?;
         }
+
+        ensure!(fleet.hub.windlass(&["app", "rollback", "web", "0"]).await?.0 != 0, "the rollback reported success");
+        let is_refused = |it: &Value| {
+            ensure!(it["status"]["operationState"].to_string().contains("a hard refresh has since replaced"));
+            Ok(())
+        };
+        fleet.hub.until("web", is_refused).await?;
+        ensure!(fleet.hub.windlass(&["app", "rollback", "web", "1"]).await?.0 == 0, "the newest output was refused");
         Ok(())
     })
 }

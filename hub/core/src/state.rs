@@ -47,7 +47,7 @@ pub use self::{
     owners::Owner,
     parsed_fields::ParsedFields,
     plans::{Members, PlanRecord},
-    plugin_runs::{PLUGIN_RUNS_MAX, PluginRun, PluginRunChange, PluginRuns},
+    plugin_runs::{PLUGIN_RUNS_MAX, PluginRun, PluginRunChange, PluginRuns, ReplacedOutput},
     quarantine::QuarantineRecord,
     rerendering::{RenderingRecord, Rerendered},
     revision_advance::RevisionAdvance,

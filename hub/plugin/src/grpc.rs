@@ -29,6 +29,8 @@ const GRACE: Duration = Duration::from_secs(6);
 const HEADER_BYTES_MAX: u32 = 1 << 20;
 /// The number of characters that an error keeps from each end of a plugin's message.
 const MESSAGE_END_CHARS: usize = 1_500;
+/// The words with which `argocd-cmp-server` reports invalid YAML. The parser's message follows, and can quote a secret.
+const INVALID_OUTPUT: &str = "failed to unmarshal manifest";
 
 type RequestBody = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
 
@@ -144,6 +146,10 @@ fn read_status(headers: &HeaderMap) -> Option<Result<(), CallError>> {
     }
     let message = headers.get("grpc-message").map(|message| message.as_bytes()).unwrap_or_default();
     let message = percent_encoding::percent_decode(message).decode_utf8_lossy();
+    let message = match message.split_once(INVALID_OUTPUT) {
+        Some((start, _)) => format!("{start}{INVALID_OUTPUT}: the output is not valid YAML. See the sidecar's log"),
+        None => message.to_string(),
+    };
     Some(Err(CallError::Failed(if message.is_empty() { format!("gRPC status {code:?}") } else { shorten(&message) })))
 }
 

@@ -60,11 +60,8 @@ impl std::fmt::Debug for PluginOutput {
 /// The reason why no plugin rendered a source.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum PluginError {
-    #[error(
-        "the hub has no config management plugin named {0:?}. Add its sidecar to every hub, and write the name as \
-         NAME-VERSION if the plugin has a version. ksops needs no plugin: remove spec.source.plugin (how-to/use-sops.md)"
-    )]
-    Unknown(String),
+    #[error("the hub has no config management plugin named {name:?}. {advice}")]
+    Unknown { name: String, advice: String },
     #[error("the `discover` rule of plugin {0} does not match the source. Check spec.source.path")]
     Unmatched(String),
     #[error(
@@ -148,7 +145,7 @@ impl Plugins {
     ) -> Result<Option<PluginOutput>, PluginError> {
         let (endpoints, is_named) = (self.0.settings.endpoints(), !call.name.is_empty());
         for plugin in if is_named { std::slice::from_ref(&call.name) } else { candidates } {
-            let endpoint = endpoints.get(plugin).ok_or_else(|| PluginError::Unknown(plugin.clone()))?;
+            let endpoint = endpoints.get(plugin).ok_or_else(|| unknown_plugin(plugin, &endpoints))?;
             let failed = |error| PluginError::Call { plugin: plugin.clone(), error };
             let undecided =
                 |error| if is_named { failed(error) } else { PluginError::Discovery { plugin: plugin.clone(), error } };
@@ -224,6 +221,19 @@ impl Plugins {
         let timeout = Duration::from_secs(self.0.settings.timeout_seconds);
         Call { method, timeout, response_bytes_max: self.0.limits.bundle_bytes }.send(endpoint, messages).await
     }
+}
+
+/// Returns the error for a plugin without an endpoint, with the most likely fix.
+fn unknown_plugin(name: &str, endpoints: &BTreeMap<String, Endpoint>) -> PluginError {
+    let prefix = format!("{name}-");
+    let advice = match endpoints.keys().find(|known| known.starts_with(&prefix)) {
+        Some(known) => format!("Did you mean {known:?}? The name includes the plugin's version"),
+        None if name.contains("ksops") => {
+            "ksops needs no plugin: remove spec.source.plugin (how-to/use-sops.md)".into()
+        }
+        None => "Add its sidecar to every hub, and write the name as NAME-VERSION if the plugin has a version".into(),
+    };
+    PluginError::Unknown { name: name.to_owned(), advice }
 }
 
 /// Returns the `AppStreamRequest` messages of a call: its metadata, and then the archive in chunks.

@@ -13,7 +13,7 @@ use windlass_protocol::{
 
 use super::{
     Applications, PreparedApplication, RenderableApplication, has_rollback_request, references::RefSnapshot,
-    rollback_version, with_sources,
+    rerendering::restored_entry, rollback_version, with_sources,
 };
 use crate::{
     rules::{self, observe::ObservedCluster, pause::PausedCluster},
@@ -207,6 +207,28 @@ impl RequestedSync {
         }
         Ok(status.assignment.and_then(|assignment| assignment.target.clone()))
     }
+}
+
+/// Returns the message that rejects a rollback to a deployment whose plugin output a hard refresh has replaced.
+/// `bundle` is what the rollback would apply at `revision`, or `None` for the target.
+#[must_use]
+pub fn replaced_output_message(
+    state: &State,
+    (name, record): (&NamespacedName, &ObjectRecord),
+    asked: &ApplicationOperation,
+    revision: &str,
+    bundle: Option<&BundleRef>,
+) -> Option<String> {
+    let digest = bundle.or_else(|| state.assignment(name)?.target.as_ref())?.digest;
+    let runs = state.plugin_runs(name, &record.uid).iter().filter(|run| run.bundle == digest);
+    let replaced = runs.filter_map(|run| run.replaced.as_ref()).find(|replaced| replaced.revision == revision)?;
+    let id = restored_entry(&record.value(), asked)?.get("id")?.as_u64()?;
+    (id <= replaced.history_id).then(|| {
+        format!(
+            "cannot roll back to history ID {id}: a hard refresh has since replaced the plugin's output for revision \
+             {revision}; restore the earlier values where the plugin reads them, then request a hard refresh"
+        )
+    })
 }
 
 /// Returns the message that rejects a sync of the newest commit, if that commit has no manifests.

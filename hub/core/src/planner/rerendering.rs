@@ -69,6 +69,12 @@ impl OutdatedTarget {
 /// `None` means the present rules: the operation is not a rollback, or its history entry is newer than the last upgrade.
 #[must_use]
 pub fn rollback_version(state: &State, application: &Value, operation: &ApplicationOperation) -> Option<u32> {
+    let entry = restored_entry(application, operation)?;
+    state.earlier_version_at(Millis::parse_rfc3339(json::text(entry, &["deployedAt"]))?)
+}
+
+/// Returns the history entry that an operation restores, or `None` if it is not a rollback.
+pub(super) fn restored_entry<'a>(application: &'a Value, operation: &ApplicationOperation) -> Option<&'a Value> {
     let sync = operation.sync.as_ref().filter(|sync| sync.source.is_some() || sync.sources.is_some())?;
     let id =
         operation.info.iter().find(|info| info.name == HISTORY_ID_INFO).and_then(|info| info.value.parse::<u64>().ok());
@@ -77,8 +83,7 @@ pub fn rollback_version(state: &State, application: &Value, operation: &Applicat
         // A client that names no entry means the newest deployment of the revision.
         None => !sync.revision.is_empty() && json::text(entry, &["revision"]) == sync.revision,
     };
-    let entry = ApplicationStatus::of(application).history().iter().rfind(is_restored)?;
-    state.earlier_version_at(Millis::parse_rfc3339(json::text(entry, &["deployedAt"]))?)
+    ApplicationStatus::of(application).history().iter().rfind(is_restored)
 }
 
 #[cfg(test)]

@@ -27,6 +27,17 @@ pub struct PluginRun {
     pub warnings: Vec<String>,
     /// For each source, the files that were skipped because they cannot be parsed as manifests.
     pub unreadable: Vec<Vec<String>>,
+    /// Set if a hard refresh has changed the output for these inputs.
+    pub replaced: Option<ReplacedOutput>,
+}
+
+/// The deployments whose plugin output a hard refresh has replaced. A rollback cannot restore them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplacedOutput {
+    /// The revision that was rendered again.
+    pub revision: String,
+    /// The ID of the newest history entry at the time of the refresh.
+    pub history_id: u64,
 }
 
 /// The recorded runs of one Application, oldest first.
@@ -83,6 +94,7 @@ mod tests {
             inputs: Digest::of(&[inputs]),
             bundle: Digest::of(&[bundle]),
             plugins: Vec::new(),
+            replaced: None,
             source_type: String::new(),
             warnings: Vec::new(),
             unreadable: Vec::new(),

@@ -201,13 +201,22 @@ impl Planner {
         let requested =
             RequestedSync::prepare(&state, &repositories.applications(&state), (application, record), asked)?;
         let RequestedSync { render, sync, .. } = &requested;
-        let begin = |bundle, commit| Ok(ResolvedOperation::Begin(Box::new(planner::operation(asked, bundle)), commit));
         let status = state.status_inputs(application, &record.uid);
         let revisions = sources::requested_revisions(render.sources.len(), &sync.revision, &sync.revisions);
         let revisions = revisions.map_err(|error| error.to_string())?;
         let own = SourceRef::followed(render, repositories);
         let named = SourceRef::with_revisions(render, &revisions, repositories);
         let revision = sources::join(named.iter().map(|named| named.reference.as_str()));
+        let begin = |bundle: Option<BundleRef>, commit| match requests::replaced_output_message(
+            &state,
+            (application, record),
+            asked,
+            &revision,
+            bundle.as_ref(),
+        ) {
+            Some(message) => Err(message),
+            None => Ok(ResolvedOperation::Begin(Box::new(planner::operation(asked, bundle)), commit)),
+        };
         match requested.source(&status, &revision, named == own) {
             SyncSource::Released(bundle) => begin(bundle, None),
             SyncSource::Shown => {

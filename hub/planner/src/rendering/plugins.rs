@@ -7,14 +7,15 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::Semaphore;
 use windlass_hub_core::{
-    Command,
+    Command, ObjectKey,
     planner::{RenderableApplication, RenderedSources, inputs},
     projects::PLUGINS_ANNOTATION,
-    state::{PluginRun, PluginRunChange},
+    state::{PluginRun, PluginRunChange, ReplacedOutput},
 };
 use windlass_hub_state::{replica::Replica, repositories::Repositories};
 use windlass_plugin::{CallError, PluginError, Plugins, Repository};
 use windlass_protocol::{
+    application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
     message::BundleRef,
 };
@@ -336,7 +337,13 @@ impl PluginWork {
             return Ok(None);
         }
         let rendered = renderer.render_sources(&self.application, &self.opened, repositories, &outputs).await;
-        let mut rendering = rendered.map_err(Failure::Render)?;
+        let mut rendering = rendered.map_err(|mut error| {
+            // With several sources, a problem may come from another tool.
+            if let ([plugin], [_]) = (plugins.as_slice(), self.calls.as_slice()) {
+                error.problems = error.problems.iter().map(|problem| format!("plugin {plugin}: {problem}")).collect();
+            }
+            Failure::Render(error)
+        })?;
         rendering.observed.warnings.extend(warnings);
         Ok(Some((Rendering { read: None, inputs: self.commit_inputs(), ..rendering }, plugins)))
     }
@@ -383,7 +390,7 @@ impl PluginWork {
         let _permit = if is_retry { self.shared.retries.acquire().await.ok() } else { None };
         let repositories = Repositories::new(&self.shared.replica.state(), &renderer.surroundings.sealer);
         let result = match self.run(&renderer, &repositories, is_refreshing).await {
-            Ok(Some((rendering, plugins))) => self.record(&renderer, rendering, plugins).await,
+            Ok(Some((rendering, plugins))) => self.record(&renderer, rendering, plugins, is_refreshing).await,
             Ok(None) if key.1 == Purpose::Target && !self.runs.is_empty() => {
                 self.propose(None).await.map(|()| JobResult::Undiscovered(self.directories))
             }
@@ -403,8 +410,13 @@ impl PluginWork {
         renderer: &Renderer,
         rendering: Rendering,
         plugins: Vec<String>,
+        is_refreshing: bool,
     ) -> Result<JobResult, NotRendered> {
         renderer.replicate(&rendering.lease).await.map_err(|error| transient(&error))?;
+        let replaced = match self.recorded() {
+            Some(run) if is_refreshing && run.bundle != rendering.observed.bundle.digest => self.replaced_output(),
+            recorded => recorded.and_then(|run| run.replaced.clone()),
+        };
         let run = PluginRun {
             inputs: self.inputs,
             bundle: rendering.observed.bundle.digest,
@@ -412,8 +424,17 @@ impl PluginWork {
             source_type: rendering.observed.source_type.clone(),
             warnings: rendering.observed.warnings.iter().take(WARNINGS_MAX).cloned().collect(),
             unreadable: rendering.unreadable.to_vec(),
+            replaced,
         };
         self.propose(Some(run)).await.map(|()| JobResult::Recorded)
+    }
+
+    /// Returns the deployments so far, which have used an earlier output. Returns `None` if there are none.
+    fn replaced_output(&self) -> Option<ReplacedOutput> {
+        let state = self.shared.replica.state();
+        let application = state.object(&ObjectKey::application(self.application.application()))?.value();
+        let history_id = ApplicationStatus::of(&application).history().last()?.get("id")?.as_u64()?;
+        Some(ReplacedOutput { revision: revision(self.opened.iter().map(|it| &it.commit)), history_id })
     }
 
     async fn propose(&self, run: Option<PluginRun>) -> Result<(), NotRendered> {
