@@ -379,6 +379,8 @@ mod tests {
         let mut rules = ClusterRules::default();
         rules.settings.insert("resource.exclusions".to_owned(), "x".repeat(1024 * 1024));
         let limits = CheckLimits { min: Some("0.001".into()), max: Some("0.999".into()), passes_without_data: true };
+        // The hub limits the dependencies of one cluster to 1 MiB in total.
+        let dependencies = crate::dependencies::DependencyRules { blocked: "b".repeat(1024), ..Default::default() };
         for number in 0..1_000 {
             let name = format!("{}/{number:0>253}", "n".repeat(63));
             let said = ApplicationRules {
@@ -402,6 +404,7 @@ mod tests {
                 keeps_data: true,
                 min_ready: Some(Millis(u64::MAX)),
                 site: Some(SiteRules { rolls_back: true, deadline: Millis(u64::MAX), soak: Millis(u64::MAX) }),
+                dependencies: Some(Box::new(dependencies.clone())),
             };
             rules.applications.insert(name, said);
         }
