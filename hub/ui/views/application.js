@@ -5,6 +5,7 @@ import * as api from "../lib/api.js";
 import { confirm } from "../lib/dialog.js";
 import { h } from "../lib/dom.js";
 import { editButton } from "../lib/editor.js";
+import { favouriteButton } from "../lib/favourites.js";
 import * as live from "../lib/live.js";
 import { manifest, syncDiff } from "../lib/manifest.js";
 import {
@@ -80,7 +81,7 @@ class Application extends View {
     const result = this.request("whole", () => api.get("applications", app), [app.version, every(10)]);
     const buttons = result.value && operationButtons([app], result.value, editButton("applications", app));
     return [
-      heading(app.name, [status(app.health), status(app.sync), status(app.activity)], buttons),
+      heading(app.name, [status(app.health), status(app.sync), status(app.activity), favouriteButton(app)], buttons),
       renderResult(result, (fullApp) => [
         overview(app, fullApp, applicationLinks(this, app, fullApp)),
         h(

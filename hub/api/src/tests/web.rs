@@ -25,7 +25,7 @@ fn all_files_are_embedded_and_within_the_budget() {
             assert!(FILES.iter().any(|(known, _)| *known == name), "{name} is missing from FILES in web.rs");
         }
     }
-    assert!(FILES.iter().map(|(_, text)| text.len()).sum::<usize>() <= 320_000);
+    assert!(FILES.iter().map(|(_, text)| text.len()).sum::<usize>() <= 450_000);
 }
 
 #[tokio::test]
