@@ -50,6 +50,18 @@ test("an Application lists its dependencies, with their states while it waits", 
   await admin.find("heading", "operator").waitFor();
 });
 
+test("the sync dialog can ignore dependencies", async () => {
+  fleet.commit("urgent", workload("urgent", "1"));
+  await create("urgent", "missing", { ...fleet.spec("urgent", "edge"), syncPolicy: { syncOptions: ["CreateNamespace=true"] } });
+  await admin.open("/applications/argocd/urgent");
+  await admin.waitForText("The dependencies cannot be met");
+  await admin.waitForStatus("OutOfSync");
+  await admin.press("Sync");
+  await admin.page.getByLabel("Ignore dependencies").check();
+  await admin.clickInDialog("Sync");
+  await admin.waitForStatus("Healthy");
+});
+
 test("app-of-apps parents are synced and deleted in order", async () => {
   for (const name of ["first", "second"]) {
     fleet.commit(`${name}-child`, workload(name, "1"));

@@ -95,6 +95,7 @@ export function sync(apps, fullApp, resource) {
   const remaining = new Set(apps);
   const own = asArray(fullApp?.spec.syncPolicy?.syncOptions);
   const sources = sourcesOf(fullApp?.spec);
+  const hasDependencies = Boolean(fullApp?.metadata.annotations?.["windlass.io/depends-on"]);
   const review = fullApp && new SyncReview(apps[0], fullApp, resource);
   const more = columns(
     Object.entries(SYNC_OPTIONS).map(([option, label]) => checkbox(label, option, own.includes(option))),
@@ -118,6 +119,8 @@ export function sync(apps, fullApp, resource) {
         false,
         "Sync even if a rollout has not reached the Application yet or has rolled the revision back.",
       ),
+      hasDependencies &&
+        checkbox("Ignore dependencies", "unordered", false, "Otherwise the sync waits for them. Needs the override permission."),
       sources.length === 1 && field("Revision", "revision", { placeholder: sources[0].targetRevision || "HEAD" }),
       h("details", {}, h("summary", {}, "More options"), more),
     ],
@@ -135,7 +138,7 @@ export function sync(apps, fullApp, resource) {
         const kept = asArray(now.spec.syncPolicy?.syncOptions).filter((option) => !(fullApp && option in SYNC_OPTIONS));
         const canOverride = blocker?.type === "Quarantined" && values.pass && (await api.review("override", "applications", app));
         const body = {
-          ...syncRequest(values, canOverride ? [...kept, "Override=true"] : kept),
+          ...syncRequest(values, canOverride || values.unordered ? [...kept, "Override=true"] : kept),
           appNamespace: app.namespace,
           resources,
           ...expectations(app, shown?.fullApp, shown?.revisions ?? []),
