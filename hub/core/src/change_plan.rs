@@ -6,6 +6,7 @@
 //! Invariant: the draft decides what *would happen*, and only the live state decides what a plan *may read*.
 
 mod builder;
+mod dependencies;
 mod draft;
 mod report;
 mod rollouts;
@@ -15,6 +16,7 @@ mod usage;
 
 pub use self::{
     builder::{ApplicationChange, PlanBuilder},
+    dependencies::dependency_findings,
     draft::{Draft, SetChanges},
     report::{
         ApplicationAction, ChangePlan, ChangedApplication, ChangedResource, Finding, PlanDiff, PlanGroup,

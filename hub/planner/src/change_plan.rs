@@ -24,7 +24,7 @@ use windlass_generate::GenerateLimits;
 use windlass_hub_core::{
     ObjectKey, State,
     access::PlanAccess,
-    change_plan::{ChangePlan, Draft, PlanBuilder, PlanRequest},
+    change_plan::{ChangePlan, Draft, PlanBuilder, PlanRequest, dependency_findings},
     planner::Applications,
     projects::{PermittedPlugins, SourceRules},
     rules::access::masked_annotations,
@@ -198,6 +198,11 @@ impl PlanRun {
             }
         }
         off_thread(move || {
+            for (name, findings) in dependency_findings(&self.live.state, &stage.state) {
+                if self.access.may_plan(&[&self.live.state, &stage.state], &name) {
+                    builder.add_findings(&ObjectKey::application(&name), findings);
+                }
+            }
             builder.add_rollouts(&stage.state, &renders, &changed, &CronCalendar);
             builder.finish()
         })

@@ -199,7 +199,7 @@ pub struct PlanProblem {
 /// The kind of a problem, most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ProblemType {
-    /// Rendering or generation fails.
+    /// Rendering or generation fails, or the dependencies of an Application cannot be met.
     Error,
     /// A project or the hub's API rejects the result.
     Denied,

@@ -95,15 +95,13 @@ where
     let mut objects = deployed(state, cluster);
     let deployed: BTreeSet<&NamespacedName> = objects.keys().copied().collect();
     // On a new cluster, a dependant can be rendered before its dependencies.
-    if objects.iter().any(|it| graph::may_refer_to_others(&describe(it), |name| deployed.contains(name))) {
+    let is_deployed = |name: &NamespacedName| deployed.contains(name);
+    if objects.iter().any(|(name, object)| graph::may_refer_to_others(&describe(name, object), is_deployed)) {
         let (unassigned, names) = (unassigned(), rules::names(state, cluster));
         objects.extend(names.iter().filter_map(|name| unassigned.get(name)).flatten().copied());
     }
-    let allows = |dependency: &str, dependant: &str| {
-        let project = state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), dependency));
-        project.is_some_and(|project| graph::allows_dependants(&project.value(), dependant))
-    };
-    let resolved = graph::resolve(&objects.iter().map(describe).collect::<Vec<_>>(), allows);
+    let described: Vec<_> = objects.iter().map(|(name, object)| describe(name, object)).collect();
+    let resolved = graph::resolve(&described, |dependency, dependant| allows(state, dependency, dependant));
     let required: BTreeSet<NamespacedName> = resolved.values().flat_map(|it| it.requires.clone()).collect();
     let now = LogPosition(state.meta().applied.saturating_add(1));
     let mut records = ClusterDependencies::new();
@@ -146,7 +144,13 @@ fn deployed<'a>(state: &'a State, cluster: &'a str) -> BTreeMap<&'a NamespacedNa
     assigned.chain(deleted).filter_map(object).collect()
 }
 
-fn describe<'a>((name, object): (&&'a NamespacedName, &&'a ObjectRecord)) -> ClusterApplication<'a> {
+/// Returns whether the project `dependency` lets the Applications of the project `dependant` depend on its own.
+pub(crate) fn allows(state: &State, dependency: &str, dependant: &str) -> bool {
+    let project = state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), dependency));
+    project.is_some_and(|project| graph::allows_dependants(&project.value(), dependant))
+}
+
+pub(crate) fn describe<'a>(name: &'a NamespacedName, object: &'a ObjectRecord) -> ClusterApplication<'a> {
     ClusterApplication {
         name,
         project: object.project(),

@@ -14,6 +14,7 @@ use super::{CANARY, Site, app, site};
 use crate::{
     Command, ObjectKey, STATE_VERSION, agent_upgrade,
     apply::tests::{at, bundle, change},
+    change_plan::dependency_findings,
     command::TargetChange,
     desired, planner,
     state::{TriedOutcome, TriedRecord},
@@ -310,4 +311,18 @@ fn the_annotation_takes_effect_when_every_hub_is_upgraded() {
     assert!(site.state().dependencies.is_empty() && !site.condition("0a", DEPENDENCY_ERROR).is_empty());
     site.hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
     assert!(site.accepts("v1") && site.condition("0a", DEPENDENCY_ERROR).is_empty());
+}
+
+#[test]
+fn a_plan_reports_the_dependency_problems_that_a_change_causes() {
+    let mut site = ungated();
+    let live = site.state().clone();
+    site.edit(Kind::Application, "0a", |value| {
+        value["metadata"]["annotations"][DEPENDS_ON_ANNOTATION] = json!("0a, a, typo");
+    });
+    let findings = dependency_findings(&live, site.state());
+    assert_eq!(findings.keys().collect::<Vec<_>>(), [&app("0a")]);
+    let messages: Vec<&str> = findings[&app("0a")].iter().map(|it| it.message.as_str()).collect();
+    assert!(matches!(messages[..], [a, b] if a.contains("cycle") && b.contains("argocd/typo")), "{messages:?}");
+    assert!(dependency_findings(site.state(), site.state()).is_empty());
 }
