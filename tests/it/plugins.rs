@@ -261,7 +261,8 @@ fn only_a_hard_refresh_replaces_the_output_and_no_rollback_undoes_it() -> Result
         });
         let mut fleet = fleet::Fleet::start_around(hub, ["east"], AgentOptions::default()).await?;
         let repository = fleet.repository("shop")?;
-        repository.write("web/generate.sh", &script("$(echo >>$SHARED/runs; wc -l <$SHARED/runs)"))?;
+        let counting = script("$(echo >>$SHARED/runs; wc -l <$SHARED/runs)");
+        repository.write("web/generate.sh", &format!("[ ! -e $SHARED/sealed ] || exit 3\n{counting}"))?;
         let commit = repository.commit_and_push("first")?;
         let mut application = fleet.application("web", &repository, "web", automated(true, true))?;
         application["spec"]["source"]["plugin"] = named();
@@ -283,13 +284,26 @@ fn only_a_hard_refresh_replaces_the_output_and_no_rollback_undoes_it() -> Result
             fleet.hub.until("web", has_entries).await?;
         }
 
+        // A new leader continues a hard refresh that has failed so far.
+        sidecars.home.write("sealed", "")?;
+        fleet.hub.patch("web", &json!({"metadata": {"annotations": {REFRESH: "hard"}}})).await?;
+        let has_failed = |it: &Value| {
+            same(it, "/metadata/annotations/argocd.argoproj.io~1refresh", Value::Null)?;
+            same(it, "/status/conditions/0/type", "ComparisonError")
+        };
+        fleet.hub.until("web", has_failed).await?;
+        fleet.hub.restart().await?;
+        fs::remove_file(sidecars.home.join("sealed"))?;
+        fleet.first()?.look.until("configmaps", "web", "web", |it| same(it, "/data/content", "3")).await?;
+        fleet.hub.until("web", |it| same(it, "/status/history/2/id", 2)).await?;
+
         ensure!(fleet.hub.windlass(&["app", "rollback", "web", "0"]).await?.0 != 0, "the rollback reported success");
         let is_refused = |it: &Value| {
             ensure!(it["status"]["operationState"].to_string().contains("a hard refresh has since replaced"));
             Ok(())
         };
         fleet.hub.until("web", is_refused).await?;
-        ensure!(fleet.hub.windlass(&["app", "rollback", "web", "1"]).await?.0 == 0, "the newest output was refused");
+        ensure!(fleet.hub.windlass(&["app", "rollback", "web", "2"]).await?.0 == 0, "the newest output was refused");
         Ok(())
     })
 }

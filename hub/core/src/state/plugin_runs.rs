@@ -29,6 +29,8 @@ pub struct PluginRun {
     pub unreadable: Vec<Vec<String>>,
     /// Set if a hard refresh has changed the output for these inputs.
     pub replaced: Option<ReplacedOutput>,
+    /// Whether a hard refresh has started and not yet succeeded. A new leader continues it.
+    pub is_refreshing: bool,
 }
 
 /// The deployments whose plugin output a hard refresh has replaced. A rollback cannot restore them.
@@ -95,6 +97,7 @@ mod tests {
             bundle: Digest::of(&[bundle]),
             plugins: Vec::new(),
             replaced: None,
+            is_refreshing: false,
             source_type: String::new(),
             warnings: Vec::new(),
             unreadable: Vec::new(),

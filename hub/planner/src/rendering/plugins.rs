@@ -135,7 +135,7 @@ impl Renderer {
             return self.render_sources(application, opened, repositories, &[]).await.map(Some);
         };
         let (jobs, key) = (&work.shared.jobs, (application.application().clone(), purpose));
-        let is_refreshing = jobs.is_refreshing(&key);
+        let is_refreshing = jobs.is_refreshing(&key) || (purpose == Purpose::Target && work.has_unfinished_refresh());
         if !is_refreshing && let Some(rendering) = Box::pin(work.restore(self)).await? {
             return Ok(Some(rendering));
         }
@@ -252,6 +252,13 @@ impl PluginWork {
 
     fn recorded(&self) -> Option<&PluginRun> {
         self.runs.iter().find(|run| run.inputs == self.inputs)
+    }
+
+    /// Returns whether the current state has a hard refresh of these inputs that has not succeeded.
+    fn has_unfinished_refresh(&self) -> bool {
+        let state = self.shared.replica.state();
+        let runs = state.plugin_runs(self.application.application(), self.application.uid());
+        runs.iter().any(|run| run.inputs == self.inputs && run.is_refreshing)
     }
 
     /// Returns the rendering that is recorded for these inputs, if its bundle still exists.
@@ -387,6 +394,13 @@ impl PluginWork {
     }
 
     async fn run_job(self, renderer: Renderer, key: JobKey, is_retry: bool, is_refreshing: bool) {
+        if let Some(run) = self.recorded().filter(|run| is_refreshing && !run.is_refreshing)
+            && let Err(NotRendered { problems, is_transient }) =
+                self.propose(Some(PluginRun { is_refreshing: true, ..run.clone() })).await
+        {
+            self.shared.jobs.finish(&key, JobResult::Failed { problems, is_transient });
+            return;
+        }
         let _permit = if is_retry { self.shared.retries.acquire().await.ok() } else { None };
         let repositories = Repositories::new(&self.shared.replica.state(), &renderer.surroundings.sealer);
         let result = match self.run(&renderer, &repositories, is_refreshing).await {
@@ -425,6 +439,7 @@ impl PluginWork {
             warnings: rendering.observed.warnings.iter().take(WARNINGS_MAX).cloned().collect(),
             unreadable: rendering.unreadable.to_vec(),
             replaced,
+            is_refreshing: false,
         };
         self.propose(Some(run)).await.map(|()| JobResult::Recorded)
     }
