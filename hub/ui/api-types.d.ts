@@ -422,6 +422,8 @@ declare namespace Api {
     baseCommit: string;
     revision: string;
     commit: string;
+    containsBase: boolean | null;
+    baseUnused: boolean;
     partial: boolean;
     summary: Record<"created" | "updated" | "deleted" | "dataDeletions" | "errors" | "approvalsRequired" | "notPlanned", number>;
     problems: PlanProblem[];
@@ -440,6 +442,7 @@ declare namespace Api {
     name: string;
     action: "Create" | "Update" | "Delete";
     cluster: string;
+    previousCluster?: string;
     manualSync: boolean;
     group: number | null;
     step: string | null;

@@ -1,5 +1,6 @@
 //! Tests `windlass plan` with real hubs, the CLI, a Git server, and agents on simulated clusters.
 
+mod caveats;
 mod confinement;
 mod equivalence;
 mod reports;

@@ -54,3 +54,9 @@ test("a plan shows grouped diffs, errors and endangered data, and its link can b
   await admin.checkAccessibility("plan");
   assert.deepEqual(admin.errors, []);
 });
+
+test("a plan warns that the branch is behind", async () => {
+  fleet.commit("tools", workload("tools", "3"));
+  await admin.press("Plan");
+  await admin.waitForText("change is behind main");
+});

@@ -215,6 +215,7 @@ test("the hub refuses to sync or delete another version than the dialog shows", 
   assert.equal((await stored("race")).status.operationState, undefined);
   await admin.press("Review");
   await admin.waitForText(second, "wl-sync-review");
+  await dialog().getByText("The action failed").waitFor({ state: "detached" });
   await admin.clickInDialog("Sync");
   await admin.waitForStatus("Synced");
   assert.deepEqual(await liveValues("race"), { race: "2" });

@@ -178,7 +178,9 @@ impl ChangePlanner {
 impl PlanRun {
     async fn finish(self: Arc<Self>) -> Result<ChangePlan, PlanError> {
         let Followed { draft, stage, affected, findings, mut renders, .. } = self.follow().await?;
-        let mut builder = PlanBuilder::new(ChangePlan { partial: self.access.is_partial(), ..self.change.header() });
+        let (run, partial) = (Arc::clone(&self), self.access.is_partial());
+        let base_unused = !off_thread(move || run.is_base_tracked()).await?;
+        let mut builder = PlanBuilder::new(ChangePlan { partial, base_unused, ..self.change.header() });
         for (key, findings) in findings.into_iter().filter(|(key, _)| living(draft.state(), key).is_some()) {
             builder.add_findings(&key, findings);
         }

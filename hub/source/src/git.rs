@@ -1,5 +1,6 @@
 //! Git repositories: mirrors on disk, fetching, references, trees and signatures.
 
+pub(crate) mod ancestry;
 pub(crate) mod authorship;
 pub(crate) mod backend;
 pub(crate) mod check;

@@ -22,6 +22,7 @@ use super::{Repository, SourceConfig, SourceError, SourceMetrics, normalize_url}
 use crate::{
     credentials::repository::{Fingerprint, Remote},
     git::{
+        ancestry,
         backend::Backend,
         reference::{CommitId, TargetRevision},
         resolve::ResolvedRevision,
@@ -184,6 +185,20 @@ impl Sources {
             .map_err(|error| error.to_string())
             .and_then(|result| result.map_err(|error| error.to_string()));
         compared.map_err(|reason| SourceError::Damaged { repository: remote.label.clone(), reason })
+    }
+
+    /// Returns whether `ancestor` is `commit` or in its history. Returns `None` if the mirror's history is too short to
+    /// tell, or if a commit cannot be read.
+    pub async fn contains(&self, repository: &Repository, commit: &CommitId, ancestor: &CommitId) -> Option<bool> {
+        let remote = Arc::new(self.backend.admit(repository).ok()?);
+        if remote.chart.is_some() {
+            return None;
+        }
+        let new = self.backend.tree(&remote, commit).await.ok()?;
+        let old = self.backend.tree(&remote, ancestor).await.ok()?;
+        let (commit, ancestor) = (commit.object_id(), ancestor.object_id());
+        let walk = move || ancestry::contains(&[new.repository(), old.repository()], commit, ancestor);
+        tokio::task::spawn_blocking(walk).await.ok()?
     }
 
     /// Resolves a reference once, without starting a poller. Used for previews and one-off commands.

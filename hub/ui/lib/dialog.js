@@ -95,6 +95,8 @@ export function dialog({ title, body, verb, run, check, isDangerous }) {
       if (event.key === "Escape") element.oncancel?.(event);
     };
   };
+  // The body sends this event when its content has changed, so that the last outcome no longer applies.
+  form.addEventListener("reviewed", () => draw());
   element.onclose = () => element.remove();
   element.ariaLabel = title;
   draw();

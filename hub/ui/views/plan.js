@@ -28,6 +28,8 @@ const REMOVALS = {
   Delete: "Deleted",
   DeleteAfterConfirmation: "Deleted after a confirmation",
   DeleteWhenPruned: "Deleted by a manual sync with pruning",
+  Recreate: "Deleted and created again",
+  RecreateIfRefused: "Deleted and created again if the update is refused",
   Keep: "Stays in the cluster",
   Move: "Moves to another Application",
 };
@@ -45,22 +47,31 @@ function applicationName({ name: qualified, action }) {
 }
 
 /** @param {Api.Plan} plan */
-function summary({ summary: totals, revision, commit, base, baseCommit, partial, omitted }) {
+function summary({ summary: totals, revision, commit, base, baseCommit, containsBase, baseUnused, partial, omitted }) {
   const changes = totals.created + totals.updated + totals.deleted;
   const isQuiet = changes + totals.errors + totals.notPlanned + totals.approvalsRequired === 0;
   const title = isQuiet
-    ? "No changes"
+    ? `No changes${partial ? " to the Applications that you may read and plan" : ""}`
     : `Applications: ${number(totals.created)} to create, ${number(totals.updated)} to update, ${number(totals.deleted)} to delete`;
   return [
-    notice(isQuiet ? "good" : "idle", title, [
+    containsBase === false &&
+      notice(
+        "warn",
+        `${revision} is behind ${base}`,
+        "This plan shows the newer commits as reverted, although a merge would keep them. Rebase the branch, and plan again.",
+      ),
+    baseUnused && notice("warn", `No Application that you may read tracks ${base}`, "Check the base branch."),
+    notice(isQuiet && !partial ? "good" : "idle", title, [
       h("code", {}, revision),
       " at ",
       revisions([commit]),
-      ", merged into ",
+      ", as the new head of ",
       h("code", {}, base),
-      " at ",
+      ", which is at ",
       revisions([baseCommit]),
-      partial && ". This plan covers only the Applications that you may read and plan.",
+      containsBase === null && ". The hub does not merge. If the branch is behind, this plan shows the newer commits as reverted",
+      partial && ". This plan covers only the Applications that you may read and plan",
+      ".",
     ]),
     totals.dataDeletions > 0 &&
       notice("bad", `${count(totals.dataDeletions, "deleted resource")} may contain data`, "See the removed resources below."),
@@ -84,7 +95,7 @@ function removals(applications) {
   const rows = applications.flatMap((application) =>
     application.resources
       .filter(({ action }) => REMOVALS[action])
-      .map((resource) => ({ ...resource, application, isData: resource.mayHoldData && resource.action.startsWith("Delete") })),
+      .map((resource) => ({ ...resource, application, isData: resource.mayHoldData && /^(Delete|Recreate)/.test(resource.action) })),
   );
   rows.sort((a, b) => Number(b.isData) - Number(a.isData));
   return (
@@ -94,7 +105,7 @@ function removals(applications) {
       table(rows, [
         ["Resource", (one) => `${one.kind} ${[one.namespace, one.name].filter(Boolean).join("/")}`, "prose"],
         ["Effect", (one) => row(REMOVALS[one.action], one.isData && status("May contain data", "bad")), "prose"],
-        ["Cluster", (one) => one.application.cluster],
+        ["Cluster", (one) => one.application.previousCluster ?? one.application.cluster],
         ["Application", (one) => applicationName(one.application), "minor"],
       ]),
     )
@@ -187,7 +198,7 @@ class Plan extends View {
         columns(
           field("Repository URL", "repo", { value: spec.repoURL, required: true }),
           field("Branch or commit", "revision", { value: spec.revision, required: true }),
-          field("Merged into", "base", { value: spec.base, placeholder: "the default branch" }),
+          field("Base branch", "base", { value: spec.base, placeholder: "the default branch" }),
         ),
         row(h("button.primary", { type: "submit" }, "Plan")),
       ),

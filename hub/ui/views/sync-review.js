@@ -149,7 +149,11 @@ class ReviewView extends View {
     const isModified = generation > (review.fullApp.metadata.generation ?? 0);
     if (!isModified && String(now.revisions) === String(review.revisions)) return false;
     // After a failure, the notice and its button remain.
-    const reload = () => review.reload().then(this.#redraw, this.#redraw);
+    const reload = () =>
+      review
+        .reload()
+        .then(() => this.dispatchEvent(new Event("reviewed", { bubbles: true })))
+        .then(this.#redraw, this.#redraw);
     const title = isModified ? "The Application has changed" : "A newer revision is available";
     return notice("warn", title, "Review the changes before you sync.", button("Review", reload));
   }

@@ -16,7 +16,7 @@ use windlass_hub_core::change_plan::{ChangePlan, PlanRequest};
 use self::outline::{Line, Outline};
 use crate::{
     args::Global,
-    client::Client,
+    client::{ApiError, Client},
     command::app::diff::{self, Change, ExitCodes},
     output::{Document, Output, clean},
 };
@@ -97,10 +97,22 @@ fn spec(options: &Plan) -> Result<PlanRequest> {
 
 async fn request(client: &Client, spec: &PlanRequest) -> Result<Value> {
     let object = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Plan", "spec": spec});
-    let body = client.create_stream(PLANS, &object).await?;
+    let body = client.create_stream(PLANS, &object).await.map_err(|error| explain_size(error, spec))?;
     let bytes = client.with_timeout(Limited::new(body, RESPONSE_BYTES_MAX).collect()).await?;
     let bytes = bytes.map_err(|error| anyhow!("cannot receive the plan: {error}"))?.to_bytes();
     serde_json::from_slice(&bytes).context("cannot read the hub's plan")
+}
+
+/// Adds the largest uploaded file and the next step to the error for a request that is too large.
+fn explain_size(error: ApiError, spec: &PlanRequest) -> anyhow::Error {
+    let largest = spec.files.iter().max_by_key(|(_, content)| content.as_ref().map_or(0, String::len));
+    match largest {
+        Some((path, _)) if matches!(error, ApiError::Refused { code: 413, .. }) => anyhow!(
+            "{error}. The largest changed file is {path}: remove it, add it to .gitignore, or push the change and use \
+             --revision"
+        ),
+        _ => error.into(),
+    }
 }
 
 fn print_text(plan: &ChangePlan, output: &mut Output) -> Result<()> {

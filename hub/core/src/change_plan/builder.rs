@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
-use windlass_protocol::{ids::Digest, manifest::ResourceKey};
+use windlass_protocol::{
+    ids::{Digest, NamespacedName},
+    manifest::{self, ResourceKey, Scope},
+};
 
 use super::{
     ApplicationAction, ChangePlan, ChangedApplication, Finding, PlanDiff, PlanGroup, PlanProblem, ProblemType,
@@ -28,6 +31,10 @@ const PROBLEMS_MAX: usize = 200;
 const PROBLEM_OBJECTS_MAX: usize = 100;
 /// The maximum length of a message.
 const MESSAGE_CHARS_MAX: usize = 4_000;
+/// The warning for a deleted Application whose resources another Application gains.
+const RENAMED: &str = "another Application gains resources of this deleted one, as in a rename. The agent keeps \
+    them if that Application exists when the deletion starts. A plan cannot guarantee that, so it lists them as \
+    deleted. To keep them in any case, first merge a change that gives them the sync option Delete=false";
 
 /// The change to one Application.
 #[derive(Debug)]
@@ -132,7 +139,12 @@ impl PlanBuilder {
             }
             let mut group = PlanGroup { example: change.application.to_string(), ..PlanGroup::default() };
             group.diffs.extend(is_moved.then(|| PlanDiff {
-                key: ResourceKey { kind: "Destination".to_owned(), ..ResourceKey::default() },
+                key: ResourceKey {
+                    group: String::new(),
+                    kind: "Destination".to_owned(),
+                    namespace: change.application.namespace.clone(),
+                    name: change.application.name.clone(),
+                },
                 before: json!({"destination": destination.before}),
                 after: json!({"destination": destination.after}),
             }));
@@ -142,7 +154,10 @@ impl PlanBuilder {
                     continue;
                 }
                 self.diff_bytes += resource.bytes();
-                let ResourceDiff { key, states, .. } = resource;
+                let ResourceDiff { mut key, states, .. } = resource;
+                if key.namespace.is_empty() && manifest::scope(&key.group, &key.kind) != Some(Scope::Cluster) {
+                    key.namespace.clone_from(&change.to.placement.namespace);
+                }
                 group.diffs.push(PlanDiff { key, before: states.before, after: states.after });
             }
             self.groups.insert(identity, (self.plan.groups.len(), BTreeSet::new()));
@@ -155,8 +170,22 @@ impl PlanBuilder {
         Some(*index)
     }
 
+    fn warn_of_renames(&mut self) {
+        let is_renamed = |application: &&ChangedApplication| {
+            let mut deleted = application.resources.iter().filter(|it| it.action.is_deletion());
+            application.action == ApplicationAction::Delete
+                && deleted.any(|it| self.created.contains(&(application.cluster.clone(), it.key.clone())))
+        };
+        let names = self.plan.applications.iter().filter(is_renamed).filter_map(|it| it.name.split_once('/'));
+        let names: Vec<NamespacedName> = names.map(|(namespace, name)| NamespacedName::new(namespace, name)).collect();
+        for name in names {
+            self.add_findings(&ObjectKey::application(&name), vec![Finding::new(ProblemType::Warning, RENAMED)]);
+        }
+    }
+
     #[must_use]
-    pub fn finish(self) -> ChangePlan {
+    pub fn finish(mut self) -> ChangePlan {
+        self.warn_of_renames();
         let Self { mut plan, problems, created, .. } = self;
         plan.problems = problems.into_values().flat_map(BTreeMap::into_values).collect();
         let mut groups: Vec<(usize, PlanGroup)> = std::mem::take(&mut plan.groups).into_iter().enumerate().collect();
@@ -167,8 +196,9 @@ impl PlanBuilder {
             application.group = application.group.and_then(|old| positions.get(&old).copied());
             // An agent does not prune a resource that another Application wants. A deletion gives no such guarantee.
             let is_updated = application.action == ApplicationAction::Update;
+            let cluster = application.previous_cluster.as_ref().unwrap_or(&application.cluster);
             for resource in application.resources.iter_mut().filter(|it| is_updated && it.action.is_deletion()) {
-                if created.contains(&(application.cluster.clone(), resource.key.clone())) {
+                if created.contains(&(cluster.clone(), resource.key.clone())) {
                     plan.summary.data_deletions -= usize::from(resource.endangers_data());
                     resource.action = ResourceAction::Move;
                 }

@@ -30,6 +30,10 @@ pub struct ChangePlan {
     pub base_commit: String,
     pub revision: String,
     pub commit: String,
+    /// Whether `commit` contains `base_commit`. `None` if the hub has too little of the history to tell.
+    pub contains_base: Option<bool>,
+    /// Whether none of the sources that the caller may read tracks `base`.
+    pub base_unused: bool,
     /// The number of uploaded files that replace those of `commit`.
     pub local_files: usize,
     /// Whether the caller's permissions may hide some Applications.
@@ -86,6 +90,9 @@ pub struct ChangedApplication {
     pub action: ApplicationAction,
     pub project: String,
     pub cluster: String,
+    /// The cluster that the Application leaves, if the change moves it to another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_cluster: Option<String>,
     pub namespace: String,
     /// Whether the change reaches the cluster only after a manual sync.
     pub manual_sync: bool,
@@ -94,6 +101,14 @@ pub struct ChangedApplication {
     /// The rollout step that updates the Application.
     pub step: Option<String>,
     pub resources: Vec<ChangedResource>,
+}
+
+impl ChangedApplication {
+    /// Returns the cluster in which one of the Application's resources changes.
+    #[must_use]
+    pub fn cluster_of(&self, resource: &ChangedResource) -> &String {
+        self.previous_cluster.as_ref().filter(|_| !resource.action.is_applied()).unwrap_or(&self.cluster)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,7 +133,7 @@ impl ChangedResource {
     /// Returns whether the resource may contain data and would be deleted, at once or after a user's action.
     #[must_use]
     pub const fn endangers_data(&self) -> bool {
-        self.may_hold_data && self.action.is_deletion()
+        self.may_hold_data && (self.action.is_deletion() || self.action.is_recreation())
     }
 }
 
@@ -126,6 +141,10 @@ impl ChangedResource {
 pub enum ResourceAction {
     Create,
     Update,
+    /// The sync deletes the resource and creates it again.
+    Recreate,
+    /// The sync recreates the resource if the API server refuses the update.
+    RecreateIfRefused,
     Delete,
     /// The resource is deleted once a user confirms it.
     DeleteAfterConfirmation,
@@ -141,6 +160,17 @@ impl ResourceAction {
     #[must_use]
     pub const fn is_deletion(self) -> bool {
         matches!(self, Self::Delete | Self::DeleteAfterConfirmation | Self::DeleteWhenPruned)
+    }
+
+    #[must_use]
+    pub const fn is_recreation(self) -> bool {
+        matches!(self, Self::Recreate | Self::RecreateIfRefused)
+    }
+
+    /// Returns whether the Application's new manifests contain the resource.
+    #[must_use]
+    pub const fn is_applied(self) -> bool {
+        matches!(self, Self::Create | Self::Update) || self.is_recreation()
     }
 }
 

@@ -32,6 +32,7 @@ fn entry(name: &str, cluster: &str, resources: &[(ResourceAction, &str)]) -> Cha
         action: ApplicationAction::Update,
         project: "default".to_owned(),
         cluster: cluster.to_owned(),
+        previous_cluster: None,
         namespace: "shop".to_owned(),
         manual_sync: false,
         group: None,

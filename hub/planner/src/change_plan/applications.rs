@@ -103,7 +103,8 @@ impl PlanRun {
         if !self.access.may_read(&[&self.live.state, &stage.state], &name) {
             return Ok(None);
         }
-        let Evaluation { findings, comparison, render } = Box::pin(self.evaluate(&stage, &name)).await;
+        let Evaluation { mut findings, comparison, render } = Box::pin(self.evaluate(&stage, &name)).await;
+        findings.extend(comparison.iter().flat_map(resources::new_duplicates));
         let key = ObjectKey::application(&name);
         let is_same_object = is_same_record(&self.live.state, &stage.state, &key);
         let change = match comparison {
@@ -360,9 +361,9 @@ impl PlanRun {
         let current = self.live.state.newest_version(&key.name);
         let version = comparison.as_ref().and_then(|it| it.to.clone()).or_else(|| current.clone());
         let written = |field| json::text(&value, &["spec", "destination", field]);
-        let cluster = match version.as_ref().map(|version| version.placement.cluster.as_str()) {
-            Some(app_of_apps::CLUSTER) => IN_CLUSTER_NAME,
-            Some(uid) => draft.cluster(uid).map_or(uid, |cluster| &cluster.name),
+        let previous = current.as_deref().map(|version| cluster_name(draft, version));
+        let cluster = match version.as_deref() {
+            Some(version) => cluster_name(draft, version),
             None if written("name").is_empty() => written("server"),
             None => written("name"),
         };
@@ -371,6 +372,7 @@ impl PlanRun {
             action,
             project: record.project().to_owned(),
             cluster: cluster.to_owned(),
+            previous_cluster: previous.filter(|previous| *previous != cluster).map(str::to_owned),
             namespace: written("namespace").to_owned(),
             manual_sync: planned.is_some() && comparison.as_ref().is_some_and(|it| it.policy.automated.is_none()),
             group: None,
@@ -388,6 +390,13 @@ impl PlanRun {
             (change, changed_resources(before, after, &self.masked))
         });
         Some(ApplicationChange { entry, diff })
+    }
+}
+
+fn cluster_name<'a>(state: &'a State, version: &'a Version) -> &'a str {
+    match version.placement.cluster.as_str() {
+        app_of_apps::CLUSTER => IN_CLUSTER_NAME,
+        uid => state.cluster(uid).map_or(uid, |cluster| &cluster.name),
     }
 }
 

@@ -9,7 +9,7 @@ use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use windlass_engine::prepare::prepare;
 use windlass_hub_core::{
-    ObjectKey,
+    ObjectKey, State,
     access::{hub_objects, sets},
     app_of_apps::{self, is_hub_object},
     change_plan::{Draft, Finding, ProblemType, ResourceAction, SourceUse},
@@ -114,8 +114,9 @@ impl PlanRun {
             let Some(comparison) = evaluation.comparison.filter(|it| !it.is_denied && it.is_synced_by_hub()) else {
                 continue;
             };
-            let parent = key.name.clone();
-            let (findings, removed) = edit(&mut followed.draft, move |draft| sync(draft, &parent, &comparison)).await?;
+            let (parent, live) = (key.name.clone(), Arc::clone(&self.live.state));
+            let (findings, removed) =
+                edit(&mut followed.draft, move |draft| sync(&live, draft, &parent, &comparison)).await?;
             followed.removed.extend(removed.into_iter().map(|object| (key.name.clone(), object)));
             followed.findings.insert(key, findings);
         }
@@ -185,7 +186,12 @@ impl Followed {
 }
 
 /// Applies the changed hub objects of a parent. Returns the rejections, and the objects that the parent would delete.
-fn sync(draft: &mut Draft, parent: &NamespacedName, comparison: &Comparison) -> (Vec<Finding>, Vec<ObjectKey>) {
+fn sync(
+    live: &State,
+    draft: &mut Draft,
+    parent: &NamespacedName,
+    comparison: &Comparison,
+) -> (Vec<Finding>, Vec<ObjectKey>) {
     let control = draft.state().control_namespace().to_owned();
     let tracking = tracking_name(parent, &control);
     let hub_key = |key: &ResourceKey, object: &Value| {
@@ -200,11 +206,16 @@ fn sync(draft: &mut Draft, parent: &NamespacedName, comparison: &Comparison) -> 
         let Some(key) = new.or(old).and_then(|object| hub_key(&resource.key, object)) else { continue };
         let prepared = |object: &&Value| prepare(object, &resource.key, &tracking);
         match (resource.action, new) {
-            (ResourceAction::Create | ResourceAction::Update, Some(new)) => {
+            (action, Some(new)) if action.is_applied() => {
                 let (old, new) = (old.map(prepared), prepared(new));
                 let allowed = hub_objects::authorize(draft.state(), parent, &key, &new).map_err(|it| it.to_string());
                 let applied = allowed.and_then(|()| draft.apply_manifest(&key, old.as_ref(), &new));
-                findings.extend(applied.err().map(|rejection| Finding::new(ProblemType::Denied, rejection)));
+                if let Err(rejection) = applied {
+                    let known = old.as_ref().and_then(|old| hub_objects::authorize(live, parent, &key, old).err());
+                    let is_known = known.map(|it| it.to_string()).as_ref() == Some(&rejection);
+                    let kind = if is_known { ProblemType::Existing } else { ProblemType::Denied };
+                    findings.push(Finding::new(kind, rejection));
+                }
                 if key.kind == Kind::Secret {
                     let message = format!("a plan uses the current credentials and clusters, not the changed {key}");
                     findings.push(Finding::new(ProblemType::Warning, message));

@@ -153,6 +153,22 @@ impl PlanRun {
         applications.chain(sets).filter(|(_, record)| !record.deleting).map(|(key, _)| key.clone()).collect()
     }
 
+    /// Returns whether an Application or ApplicationSet that the caller may read can get changes to the base branch.
+    pub(super) fn is_base_tracked(&self) -> bool {
+        let (live, check) = (self.live.state.as_ref(), ReadCheck::new(&self.change));
+        let may_track = |GitGenerator { repo_url, revision, .. }: &GitGenerator| {
+            repo_url.contains("{{") || revision.contains("{{") || self.change.reaches(repo_url, revision)
+        };
+        live.objects(Kind::Application, None).any(|(key, record)| {
+            SourceUse::of(record).sources().iter().any(|source| check.reaches(source))
+                && self.access.may_read(&[live], &key.name)
+        }) || live.objects(Kind::ApplicationSet, None).any(|(key, record)| {
+            let set = record.value();
+            git_generators(&set).iter().any(|generator| generator.as_ref().is_none_or(may_track))
+                && self.access.may_plan_set(live, &key.name, &set)
+        })
+    }
+
     fn affects_set(&self, set: &Value) -> bool {
         git_generators(set).iter().any(|generator| generator.as_ref().is_none_or(|it| self.affects_generator(it)))
     }

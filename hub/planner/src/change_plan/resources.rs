@@ -1,6 +1,6 @@
 //! Determines what a sync does with each resource, by the agent's rules for pruning and deletion.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_engine::{
@@ -11,7 +11,7 @@ use windlass_engine::{
 };
 use windlass_hub_core::{
     app_of_apps,
-    change_plan::{ChangedResource, ResourceAction},
+    change_plan::{ChangedResource, Finding, ProblemType, ResourceAction},
 };
 use windlass_protocol::{
     json,
@@ -26,10 +26,30 @@ type Resources<'a> = BTreeMap<ResourceKey, &'a Value>;
 
 /// Returns the resources before and after a change, without hooks, and with the destination namespace filled in.
 pub(super) fn by_key(comparison: &Comparison) -> (Resources<'_>, Resources<'_>) {
-    (index(&comparison.before, comparison.from.as_deref()), index(&comparison.after, comparison.to.as_deref()))
+    let before = with_keys(&comparison.before, comparison.from.as_deref());
+    (before.into_iter().collect(), with_keys(&comparison.after, comparison.to.as_deref()).into_iter().collect())
 }
 
-fn index<'a>(manifests: &'a [Value], version: Option<&Version>) -> Resources<'a> {
+/// Returns a warning for each resource that only the new manifests contain more than once.
+pub(super) fn new_duplicates(comparison: &Comparison) -> Vec<Finding> {
+    let before = duplicates(&comparison.before, comparison.from.as_deref());
+    let after = duplicates(&comparison.after, comparison.to.as_deref());
+    let warn = |key: &ResourceKey| {
+        Finding::new(
+            ProblemType::Warning,
+            format!("Resource {key} appeared more than once among application resources."),
+        )
+    };
+    after.difference(&before).map(warn).collect()
+}
+
+fn duplicates(manifests: &[Value], version: Option<&Version>) -> BTreeSet<ResourceKey> {
+    let mut seen = BTreeSet::new();
+    let keys = with_keys(manifests, version).into_iter().map(|(key, _)| key);
+    keys.filter(|key| !key.name.is_empty() && !seen.insert(key.clone())).collect()
+}
+
+fn with_keys<'a>(manifests: &'a [Value], version: Option<&Version>) -> Vec<(ResourceKey, &'a Value)> {
     let namespace = version.map_or("", |version| &version.placement.namespace);
     let keyed = manifests.iter().filter(|object| matches!(hook::role(*object), Role::Resource)).map(|object| {
         let mut key = ResourceKey::of(object);
@@ -57,13 +77,27 @@ pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
     };
     let applied = after.iter().filter_map(|(key, object)| match before.get(key).filter(|_| !is_moved) {
         None => Some(describe(key, object, ResourceAction::Create)),
-        Some(old) => (old != object).then(|| describe(key, object, ResourceAction::Update)),
+        Some(old) => (old != object).then(|| describe(key, object, update(key, old, object, &options))),
     });
     let removed = before.iter().filter(|(key, _)| is_moved || !after.contains_key(*key)).map(|(key, object)| {
         // Resources on the previous cluster are left unmanaged.
         describe(key, object, if is_moved { ResourceAction::Keep } else { removal(comparison, object, &options) })
     });
     applied.chain(removed).collect()
+}
+
+fn update(key: &ResourceKey, old: &Value, new: &Value, options: &SyncOptions) -> ResourceAction {
+    // The agent never recreates these kinds, because that would delete the resources that depend on them.
+    let contains_others = matches!(key.kind.as_str(), "Namespace" | "CustomResourceDefinition");
+    if contains_others || !options.is(new, "Force", "true") {
+        ResourceAction::Update
+    } else if options.is(new, "Replace", "true") {
+        ResourceAction::Recreate
+    } else if old.get("spec") == new.get("spec") {
+        ResourceAction::Update
+    } else {
+        ResourceAction::RecreateIfRefused
+    }
 }
 
 fn removal(comparison: &Comparison, object: &Value, options: &SyncOptions) -> ResourceAction {

@@ -40,6 +40,8 @@ pub(super) struct ProposedChange {
     pub(super) base_commit: CommitId,
     revision: String,
     commit: CommitId,
+    /// Whether `commit` contains `base_commit`, if that is known.
+    contains_base: Option<bool>,
     /// The ID that renders see. It differs from `commit` if files were uploaded, so that no cache confuses the two.
     pub(super) label: CommitId,
     pub(super) files: Arc<LocalFiles>,
@@ -84,6 +86,7 @@ impl ProposedChange {
         let base_tree = sources.tree(repository, &base_commit).await?;
         let tree = files.over(sources.tree(repository, &commit).await?);
         let has_same_submodules = sources.changes(repository, &base_commit, &commit).await?.is_some();
+        let contains_base = Box::pin(sources.contains(repository, &commit, &base_commit)).await;
         let (old, new) = (Arc::clone(&base_tree), Arc::clone(&tree));
         let new_submodules = off_thread(move || new_submodules(old.as_ref(), new.as_ref())).await?;
         Ok(Self {
@@ -97,6 +100,7 @@ impl ProposedChange {
             base_commit,
             revision,
             commit,
+            contains_base,
             files,
             base_tree,
             tree,
@@ -114,6 +118,7 @@ impl ProposedChange {
             base_commit: self.base_commit.to_string(),
             revision: self.revision.clone(),
             commit: self.commit.to_string(),
+            contains_base: self.contains_base,
             local_files: self.files.len(),
             ..ChangePlan::default()
         }

@@ -1,6 +1,11 @@
 //! Collects the changes in a local checkout with the `git` binary.
 
-use std::{collections::BTreeMap, fs, io, path::Path, process::Command};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::Path,
+    process::Command,
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -41,10 +46,14 @@ pub(super) fn changed_files(directory: &Path, base: Option<&str>) -> Result<BTre
     let tracked =
         git(root, &["diff", "--name-only", "--no-renames", "--ignore-submodules=dirty", "-z", fork.trim(), "--"])?;
     let untracked = git(root, &["ls-files", "--others", "--exclude-standard", "-z"])?;
+    let indexed = git(root, &["ls-files", "--cached", "-z"])?;
+    let committable: BTreeSet<&str> = indexed.split('\0').chain(untracked.split('\0')).collect();
     let (mut files, mut bytes) = (BTreeMap::new(), 0_u64);
     for path in tracked.split('\0').chain(untracked.split('\0')).filter(|path| !path.is_empty()) {
         let file = root.join(path);
         let content = match fs::symlink_metadata(&file) {
+            // After `git rm --cached`, an ignored file is still on the disk, but the next commit deletes it.
+            Ok(metadata) if !metadata.is_dir() && !committable.contains(path) => None,
             Ok(metadata) if metadata.is_file() => {
                 bytes = bytes.saturating_add(metadata.len());
                 ensure!(

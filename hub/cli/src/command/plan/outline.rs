@@ -1,5 +1,7 @@
 //! The wording of a plan, which the text and Markdown output share.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use windlass_hub_core::change_plan::{
     ApplicationAction, ChangePlan, ChangedApplication, ChangedResource, PlanOmissions, PlanProblem, PlanStep,
     PlanSummary, ProblemType, ResourceAction,
@@ -11,6 +13,10 @@ const NAMES_MAX: usize = 10;
 const LINES_MAX: usize = 200;
 /// The length to which commit IDs are shortened.
 const COMMIT_CHARS: usize = 7;
+const BEHIND: &str = "Warning: the revision is behind the base branch, so this plan shows the newer commits as \
+    reverted. A merge would keep them. Rebase the revision, and plan again.";
+const PERHAPS_BEHIND: &str = "The hub does not merge. If the revision is behind the base branch, this plan shows the \
+    newer commits as reverted.";
 
 /// A line of text. Parts that come from Git or from the hub are kept apart, so that each format can quote them.
 #[derive(Clone, Debug, Default)]
@@ -92,7 +98,10 @@ impl Outline {
             ("Deleted Applications", applications(ApplicationAction::Delete)),
             ("Created Applications", applications(ApplicationAction::Create)),
             ("Rollout steps", steps.collect()),
-            ("Deleted resources", resources(plan, |_, it| it.action.is_deletion() && !it.may_hold_data)),
+            (
+                "Deleted resources",
+                resources(plan, |_, it| (it.action.is_deletion() || it.action.is_recreation()) && !it.may_hold_data),
+            ),
             (
                 "Removed but not deleted",
                 resources(plan, |_, it| matches!(it.action, ResourceAction::Keep | ResourceAction::Move)),
@@ -109,7 +118,7 @@ impl Outline {
         };
         Self {
             subject: subject(plan),
-            verdict: verdict(&plan.summary),
+            verdict: verdict(plan),
             notes: notes(plan),
             sections: sections.into_iter().filter_map(section).collect(),
             groups: groups(plan),
@@ -124,18 +133,20 @@ fn subject(plan: &ChangePlan) -> Line {
         0 => line.quote(&plan.revision).text(" at ").quote(short(&plan.commit)),
         files => line.text(count(files, "local file")),
     };
-    line.text(", merged into ")
+    line.text(if plan.local_files == 0 { ", as the new head of " } else { ", on top of " })
         .quote(&plan.base)
-        .text(" at ")
+        .text(", which is at ")
         .quote(short(&plan.base_commit))
-        .text(" of ")
+        .text(" in ")
         .quote(&plan.repo_url)
 }
 
-fn verdict(summary: &PlanSummary) -> String {
+fn verdict(plan: &ChangePlan) -> String {
+    let summary = &plan.summary;
     let PlanSummary { created, updated, deleted, data_deletions, errors, approvals_required, not_planned } = *summary;
     if !summary.may_change() && errors == 0 {
-        return "No changes.".to_owned();
+        let scope = if plan.partial { " to the Applications that you may read and plan" } else { "" };
+        return format!("No changes{scope}.");
     }
     let extras = [
         (errors, format!(" {}.", count(errors, "error"))),
@@ -153,7 +164,15 @@ fn notes(plan: &ChangePlan) -> Vec<String> {
     let omitted: Vec<String> =
         omitted.into_iter().filter(|(number, _)| *number > 0).map(|(number, noun)| count(number, noun)).collect();
     let manual = plan.applications.iter().filter(|application| application.manual_sync).count();
+    let history = match plan.contains_base {
+        Some(false) => Some(BEHIND),
+        None if plan.commit != plan.base_commit => Some(PERHAPS_BEHIND),
+        _ => None,
+    };
     let notes = [
+        history.map(str::to_owned),
+        plan.base_unused
+            .then(|| "Warning: no Application that you may read tracks the base branch. Check --base.".to_owned()),
         plan.partial.then(|| "This plan covers only the Applications that you may read and plan.".to_owned()),
         (!omitted.is_empty()).then(|| format!("The hub's size limits omit {}.", omitted.join(", "))),
         (manual > 0).then(|| format!("A manual sync is needed for {}.", count(manual, "Application"))),
@@ -201,17 +220,19 @@ fn step(owner: &str, number: usize, PlanStep { name, applications, canaries, gat
 
 /// Returns one line for each selected resource and action, with the clusters that it applies to.
 fn resources(plan: &ChangePlan, is_selected: impl Fn(&ChangedApplication, &ChangedResource) -> bool) -> Vec<Line> {
-    let mut clusters = std::collections::BTreeMap::<_, Vec<&String>>::new();
+    let mut clusters = BTreeMap::<_, BTreeSet<&String>>::new();
     for application in &plan.applications {
         for resource in application.resources.iter().filter(|resource| is_selected(application, resource)) {
             let condition = match resource.action {
                 ResourceAction::DeleteAfterConfirmation => " (after a confirmation)",
                 ResourceAction::DeleteWhenPruned => " (by a manual sync with pruning)",
+                ResourceAction::Recreate => " (deleted and created again)",
+                ResourceAction::RecreateIfRefused => " (deleted and created again if the update is refused)",
                 ResourceAction::Keep => " (stays in the cluster)",
                 ResourceAction::Move => " (moves to another Application)",
                 ResourceAction::Create | ResourceAction::Update | ResourceAction::Delete => "",
             };
-            clusters.entry((&resource.key, condition)).or_default().push(&application.cluster);
+            clusters.entry((&resource.key, condition)).or_default().insert(application.cluster_of(resource));
         }
     }
     let lines = clusters.into_iter().map(|((key, condition), clusters)| {
@@ -220,4 +241,16 @@ fn resources(plan: &ChangePlan, is_selected: impl Fn(&ChangedApplication, &Chang
         line.names(clusters.iter().copied(), clusters.len()).text(condition)
     });
     lines.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_verdict_of_a_partial_plan_states_its_scope() {
+        assert_eq!(verdict(&ChangePlan::default()), "No changes.");
+        let partial = ChangePlan { partial: true, ..ChangePlan::default() };
+        assert_eq!(verdict(&partial), "No changes to the Applications that you may read and plan.");
+    }
 }
