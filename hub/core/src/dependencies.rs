@@ -38,6 +38,8 @@ pub(crate) struct DependencyRecord {
     is_unassigned: bool,
     requires: Vec<NamespacedName>,
     problems: Vec<DependencyProblem>,
+    /// The last known dependencies, while a problem hides the current ones. They still order deletions.
+    retained: Vec<NamespacedName>,
     deleted_after: Vec<NamespacedName>,
     /// The target when the record was last computed.
     target: Option<Digest>,

@@ -59,6 +59,13 @@ pub enum DependencyProblem {
     ClusterFull,
 }
 
+impl DependencyProblem {
+    /// Returns whether the Application has no edges in the graph because of this problem.
+    pub(super) const fn hides_dependencies(&self) -> bool {
+        matches!(self, Self::Invalid(_) | Self::Cycle(_) | Self::TooMany | Self::ClusterFull)
+    }
+}
+
 fn unavailable(name: &NamespacedName) -> String {
     format!(
         "the dependency {name} does not exist on the same cluster, or its project does not list this project in \

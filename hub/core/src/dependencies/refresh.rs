@@ -15,7 +15,7 @@ use windlass_protocol::{
 
 use super::{
     ClusterDependencies, DependencyRecord,
-    graph::{self, ClusterApplication},
+    graph::{self, ClusterApplication, DependencyProblem},
     parents::{self, ParentWaves},
 };
 use crate::{
@@ -109,7 +109,10 @@ where
         let Some(object) = objects.get(&name) else { continue };
         let known = old.get(&name).filter(|known| known.uid == object.uid).cloned().unwrap_or_default();
         let has_new_dependency = resolved.requires.iter().any(|it| !known.requires.contains(it));
+        let is_hidden = resolved.problems.iter().any(DependencyProblem::hides_dependencies);
+        let retained = known.requires.iter().chain(&known.retained).filter(|_| is_hidden).cloned().collect();
         let mut record = DependencyRecord {
+            retained,
             uid: object.uid.clone(),
             is_unassigned: !deployed.contains(&name),
             requires: resolved.requires,
@@ -128,7 +131,35 @@ where
         .filter_map(|name| Some((name.clone(), with_positions(state, &records, name, waves, now)?)))
         .collect();
     records.extend(positioned);
+    order_retained_deletions(&mut records, &objects);
     records
+}
+
+/// Makes deletions wait for the dependants whose annotation is broken, so that a typo cannot cause a loss of data.
+fn order_retained_deletions(records: &mut ClusterDependencies, objects: &BTreeMap<&NamespacedName, &ObjectRecord>) {
+    let mut edges = Vec::new();
+    for (dependant, record) in &*records {
+        edges.extend(record.retained.iter().map(|dependency| (dependant.clone(), dependency.clone())));
+    }
+    for (dependant, dependency) in edges {
+        let Some(object) = objects.get(&dependency).filter(|object| object.deleting) else { continue };
+        // Two deletions must not wait for each other.
+        if !is_deleted_after(records, &dependant, &dependency) {
+            let new = || DependencyRecord { uid: object.uid.clone(), ..DependencyRecord::default() };
+            records.entry(dependency).or_insert_with(new).deleted_after.push(dependant);
+        }
+    }
+}
+
+/// Returns whether the deletion of `later` waits for that of `earlier`, directly or through other Applications.
+fn is_deleted_after(records: &ClusterDependencies, later: &NamespacedName, earlier: &NamespacedName) -> bool {
+    let (mut seen, mut pending) = (BTreeSet::new(), vec![later]);
+    while let Some(name) = pending.pop() {
+        if seen.insert(name) {
+            pending.extend(records.get(name).into_iter().flat_map(|record| &record.deleted_after));
+        }
+    }
+    seen.contains(earlier)
 }
 
 /// Returns the Applications that a cluster runs, or whose resources it is deleting.

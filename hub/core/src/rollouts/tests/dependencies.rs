@@ -305,6 +305,33 @@ fn an_older_agent_gets_neither_the_dependant_nor_the_ordered_deletion() {
 }
 
 #[test]
+fn a_broken_annotation_keeps_the_deletion_order_until_it_is_corrected() {
+    let annotate = |site: &mut Site, name: &str, text: &str| {
+        site.edit(Kind::Application, name, |value| {
+            value["metadata"]["annotations"][DEPENDS_ON_ANNOTATION] = json!(text);
+            value["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]);
+        });
+    };
+    let awaited = |site: &Site, name: &str| site.rules_on("a", name).map(|it| it.deleted_after).unwrap_or_default();
+    for broken in ["a, tier=infra", "a, 0a"] {
+        let mut site = ungated();
+        annotate(&mut site, "a", "");
+        annotate(&mut site, "0a", broken);
+        site.delete(Kind::Application, "a");
+        assert_eq!(awaited(&site, "a"), [app("0a")], "{broken}");
+        annotate(&mut site, "0a", "");
+        assert_eq!(awaited(&site, "a"), [], "{broken}");
+    }
+
+    let mut site = ungated();
+    annotate(&mut site, "0a", "a, tier=infra");
+    annotate(&mut site, "a", "0a");
+    site.delete(Kind::Application, "a");
+    site.delete(Kind::Application, "0a");
+    assert_eq!((awaited(&site, "a"), awaited(&site, "0a")), (Vec::new(), vec![app("a")]));
+}
+
+#[test]
 fn the_annotation_takes_effect_when_every_hub_is_upgraded() {
     let mut site = Site::without_policy(STATE_VERSION - 1);
     site.add_dependants("fleet", "0a");
