@@ -55,6 +55,14 @@ const DELETION_REASONS: &[CatalogueEntry] = &[
     ),
 ];
 
+/// The states in an Application's `status.dependencies`.
+const DEPENDENCY_STATES: &[CatalogueEntry] = &[
+    entry("Ready", "The dependency is synced and healthy with the required manifests.", NO_ACTION),
+    entry("Waiting", "The dependency is not ready yet.", "Read the message next to the state."),
+    entry("Failed", "The dependency has failed, and blocks the Application.", "Fix the dependency."),
+    entry("RolledBack", "The required change of the dependency was rolled back.", "Push a fix of the dependency."),
+];
+
 const SET_CONDITIONS: &[CatalogueEntry] = &[
     entry("ErrorOccurred", "`True` if some or all Applications could not be generated or updated.", "See the reason."),
     entry(
@@ -208,6 +216,8 @@ pub(super) fn blocks() -> Vec<String> {
         entry_table("type", &application),
         text("The message of a `DeletionError` condition can begin with one of these reasons:"),
         entry_table("reason", DELETION_REASONS),
+        text("While an Application waits for its [dependencies](../how-to/order-applications.md), each has a state:"),
+        entry_table("state", DEPENDENCY_STATES),
         text("## ApplicationSet"),
         text(
             "An ApplicationSet's condition has a type, a status, a reason and a message. Run `windlass appset get NAME` \
@@ -282,7 +292,8 @@ fn the_catalogue_has_exactly_the_conditions_of_the_source_code() -> Result<()> {
         }
     }
     let listed: BTreeSet<String> = CATALOGUE.concat().iter().map(|entry| entry.name.to_owned()).collect();
-    let missing: Vec<&String> = defined.difference(&listed).collect();
+    let is_dependency_state = |name: &String| DEPENDENCY_STATES.iter().any(|state| state.name == name);
+    let missing: Vec<&String> = defined.difference(&listed).filter(|name| !is_dependency_state(name)).collect();
     ensure!(missing.is_empty(), "add {missing:?} to protocol/src/status/catalogue.rs or to {}", file!());
     let obsolete: Vec<&String> = listed.difference(&defined).collect();
     ensure!(obsolete.is_empty(), "the catalogue lists {obsolete:?}, which the source code no longer defines");
