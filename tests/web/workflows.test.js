@@ -553,7 +553,7 @@ sequentialTest("a user sees only permitted actions, and the audit log records th
   await kim.press("Sync");
   await kim.clickInDialog("Sync");
   await kim.waitForStatus("Healthy");
-  assert.deepEqual(await kim.page.locator("main header button").allInnerTexts(), ["Sync", "Refresh", "Hard refresh"]);
+  assert.deepEqual(await kim.page.locator("main header button:not(.star)").allInnerTexts(), ["Sync", "Refresh", "Hard refresh"]);
   await kim.press("Refresh");
   await kim.waitForText("Requested a refresh");
   assert.equal(await kim.find("link", "Audit").count(), 0);
@@ -574,7 +574,7 @@ sequentialTest("a user sees only permitted actions, and the audit log records th
   const review = kim.page.waitForResponse((response) => response.request().postData()?.includes('"verb":"sync"'));
   await kim.open("/applications/shop-dublin");
   assert.equal((await (await review).json()).status.allowed, false);
-  assert.deepEqual(await kim.page.locator("main header button").allInnerTexts(), ["Refresh", "Hard refresh"]);
+  assert.deepEqual(await kim.page.locator("main header button:not(.star)").allInnerTexts(), ["Refresh", "Hard refresh"]);
   await kim.page.close();
   assert.deepEqual(kim.errors, []);
 
