@@ -1,7 +1,9 @@
 //! Requests blobs in ranges and joins the ranges, for hubs with [`DOWNLOAD_CAPABILITY`](crate::message::DOWNLOAD_CAPABILITY).
 //!
 //! The agent requests only about as many bytes as the link delivers in [`WINDOW_TIME`]. An urgent blob therefore waits
-//! behind little other data, however large the other blobs are.
+//! behind little other data, however large the other blobs are. The window grows only with the bytes that the current
+//! download has received: a short response passes even a slow link at once, and the link may have changed since the
+//! previous download.
 //!
 //! Invariant: the buffer of a partial blob is always a prefix of one encoding. A part that does not continue that prefix
 //! is dropped and requested again.
@@ -22,7 +24,7 @@ use crate::{
 const WINDOW_TIME: Millis = Millis::from_secs(2);
 /// The initial and minimum number of requested bytes.
 const WINDOW_BYTES_MIN: u64 = 16 * 1024;
-/// The maximum factor by which one response enlarges the window.
+/// The maximum ratio of the window to the bytes from which the link's rate was measured.
 const WINDOW_GROWTH_MAX: u64 = 8;
 /// The number of ranges of partial blobs that share the window. Overlapping requests keep the link busy.
 const RANGES_MAX: u64 = 4;
@@ -96,8 +98,9 @@ impl Transfers {
         self.partial = prefixes.into_iter().filter(is_prefix).map(|part| (part.digest, part)).collect();
     }
 
-    /// Drops all partial blobs, once no blob is needed.
-    pub(super) fn discard_partial_blobs(&mut self, actions: &mut VecDeque<AgentAction>) {
+    /// Drops all partial blobs and forgets the link's rate, once no blob is needed.
+    pub(super) fn finish_download(&mut self, actions: &mut VecDeque<AgentAction>) {
+        self.window = WINDOW_BYTES_MIN;
         let digests = std::mem::take(&mut self.partial).into_keys();
         actions.extend(digests.map(|digest| AgentAction::Transfer(TransferAction::RemoveParts(digest))));
     }
@@ -235,7 +238,8 @@ impl Transfers {
         let measured = delivered.saturating_mul(WINDOW_TIME.0) / now.since(request.sent_at).0.max(1);
         // A short response shows the round-trip time, not the link's limit.
         if request.received == request.bytes_max || measured > self.window {
-            self.window = measured.min(self.window * WINDOW_GROWTH_MAX).clamp(WINDOW_BYTES_MIN, FETCH_BYTES_MAX);
+            let supported = self.window.max(delivered.saturating_mul(WINDOW_GROWTH_MAX));
+            self.window = measured.min(supported).clamp(WINDOW_BYTES_MIN, FETCH_BYTES_MAX);
         }
         Ok(())
     }

@@ -187,7 +187,7 @@ impl AgentSession {
         self.downloads.refresh();
         if self.downloads.are_all_ready() {
             self.is_downloading = false;
-            self.transfers.discard_partial_blobs(&mut self.actions);
+            self.transfers.finish_download(&mut self.actions);
             return self.checkpoint();
         }
         self.request_blobs();

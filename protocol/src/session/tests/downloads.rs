@@ -278,6 +278,33 @@ fn a_small_change_overtakes_a_large_one() {
     link.finish();
 }
 
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn earlier_fast_responses_do_not_put_a_large_change_in_the_way(
+        earlier in prop::collection::vec(1_u32..200_000, 0..4),
+    ) {
+        let mut link = Link::new();
+        for size in earlier {
+            link.commit("earlier", &[size]);
+            while link.deliver(true, 0) {}
+        }
+        link.commit("large", &[500_000]);
+        // The index fits into the burst that a rate limiter allows.
+        while link.agent.download_progress().is_none_or(|progress| progress.total_bytes != 500_000) {
+            prop_assert!(link.deliver(true, 0));
+        }
+        link.deliver(false, 0);
+        let before = link.received_bytes;
+        link.commit("small", &[100]);
+        while link.order.last().is_none_or(|name| name != "small") {
+            prop_assert!(link.deliver(true, 1_000));
+        }
+        prop_assert!(link.received_bytes - before < 40_000, "{} bytes came first", link.received_bytes - before);
+    }
+}
+
 #[test]
 fn resources_are_protected_as_soon_as_a_delta_arrives() {
     let mut link = Link::new();
