@@ -130,6 +130,20 @@ impl<'a> StatusInputs<'a> {
         self.assignment.is_some_and(|record| record.receipt.is_none())
     }
 
+    /// Returns whether a connected agent has yet to report how the target compares with the cluster.
+    #[must_use]
+    pub fn awaits_comparison(&self) -> bool {
+        let Some((record, target)) = self.assignment.and_then(|record| Some((record, record.target.as_ref()?))) else {
+            return false;
+        };
+        // A report with the status Unknown has a message unless the comparison is still running.
+        let is_compared = record.receipt.as_ref().is_some_and(|receipt| {
+            receipt.target == Some(target.digest)
+                && (receipt.sync != SyncStatus::Unknown || !receipt.message.is_empty())
+        });
+        !is_compared && !self.is_failing() && self.cluster.is_some_and(|cluster| cluster.session.is_some())
+    }
+
     /// Returns the revision for `status.sync.revision`: the latest one that the hub rendered or tried to render.
     #[must_use]
     pub fn revision(&self) -> Option<&'a str> {

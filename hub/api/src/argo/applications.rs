@@ -26,6 +26,8 @@ use super::{
 
 /// How long a `get` with `refresh` waits for the refresh to finish. After that, it returns the current Application.
 const REFRESH_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long such a `get` then waits for the agent to compare new manifests with the cluster.
+const COMPARISON_TIME_MAX: Duration = Duration::from_secs(5);
 const FINALIZER_FOREGROUND: &str = "resources-finalizer.argocd.argoproj.io/foreground";
 const FINALIZER_BACKGROUND: &str = "resources-finalizer.argocd.argoproj.io/background";
 
@@ -147,7 +149,8 @@ async fn get(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     Ok(request::json(&Fields::parse(gate.query("fields"), &[]).apply(application)))
 }
 
-/// Waits until the hub has removed an Application's refresh annotation, or until `REFRESH_TIME_MAX` has passed.
+/// Waits until the hub has removed an Application's refresh annotation, and its agent has compared the result. Argo CD's
+/// clients read the status and the diff immediately afterwards.
 async fn wait_for_refresh(gate: &ArgoRequest<'_>, name: &str) {
     let replica = &gate.api.context.replica;
     let key = ObjectKey::new(Kind::Application, gate.namespace(), name);
@@ -158,6 +161,11 @@ async fn wait_for_refresh(gate: &ArgoRequest<'_>, name: &str) {
     });
     // A timeout is not an error: the caller returns the Application as it is.
     let _ = tokio::time::timeout(REFRESH_TIME_MAX, done).await;
+    let compared = revisions.wait_for(|_| {
+        let state = replica.state();
+        !state.object(&key).is_some_and(|record| state.status_inputs(&key.name, &record.uid).awaits_comparison())
+    });
+    let _ = tokio::time::timeout(COMPARISON_TIME_MAX, compared).await;
 }
 
 /// Replaces the empty project that Go clients send for the default project.
