@@ -3,6 +3,7 @@
 //! It consists of ordered persistent maps, so cloning is cheap and the same log always produces the same bytes.
 
 mod assigned;
+mod body;
 mod clocks;
 mod control_namespace;
 mod disconnection;
@@ -39,13 +40,18 @@ use windlass_protocol::{
     time::Millis,
 };
 
+pub(crate) use self::{
+    body::PartialStatus,
+    failures::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
+    owners::{Origin, is_shared},
+};
 pub use self::{
     clocks::{CLOCKS_DIFFER_MAX, apart},
     disconnection::DisconnectionRecord,
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},
     keys::{GroupKey, HeldKeys, KeyId},
     owners::Owner,
-    parsed_fields::ParsedFields,
+    parsed_fields::{HeadId, ParsedFields},
     plans::{Members, PlanRecord},
     plugin_runs::{PLUGIN_RUNS_MAX, PluginRun, PluginRunChange, PluginRuns, ReplacedOutput},
     quarantine::QuarantineRecord,
@@ -56,10 +62,6 @@ pub use self::{
     sources::{ReplacedRecord, TriedOutcome, TriedRecord},
     sync_counts::{PhaseCounts, SyncCounters, SyncCounts},
     waits::{SuggestedCommand, Wait},
-};
-pub(crate) use self::{
-    failures::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
-    owners::{Origin, is_shared},
 };
 pub use crate::legacy::NewApplication;
 use crate::{
