@@ -15,7 +15,6 @@ mod registry;
 mod review;
 mod rules;
 mod session;
-mod shared_frames;
 mod watch;
 
 use std::{
@@ -72,7 +71,6 @@ pub struct Gateway {
     hubs: Arc<[String]>,
     outbox: Arc<Outbox>,
     rules: Arc<RulesCache>,
-    frames: Arc<shared_frames::SharedFrames>,
     /// Whether this hub has been without a leader for too long. No agents are admitted while it is set.
     cut_off: Arc<AtomicBool>,
 }
@@ -101,7 +99,6 @@ impl Gateway {
             hubs: hubs.into(),
             outbox,
             rules: Arc::default(),
-            frames: Arc::default(),
             cut_off: Arc::default(),
         }
     }

@@ -32,9 +32,7 @@ where
         .context("failed to start the Tokio runtime")?;
     runtime.block_on(ENDINGS.scope(RefCell::default(), async {
         let result = test.await;
-        if let Err(error) = &result {
-            // The error comes first too, because CI systems shorten long output.
-            eprintln!("---- the test failed ----\n{error:#}");
+        if result.is_err() {
             ENDINGS.with(|endings| endings.take().iter().for_each(print));
         }
         result

@@ -17,7 +17,6 @@ mod membership;
 mod notifications;
 mod objects;
 mod rollout;
-mod statuses;
 
 pub use self::{
     applications::{

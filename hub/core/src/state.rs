@@ -3,7 +3,6 @@
 //! It consists of ordered persistent maps, so cloning is cheap and the same log always produces the same bytes.
 
 mod assigned;
-mod body;
 mod clocks;
 mod control_namespace;
 mod disconnection;
@@ -40,18 +39,13 @@ use windlass_protocol::{
     time::Millis,
 };
 
-pub(crate) use self::{
-    body::PartialStatus,
-    failures::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
-    owners::{Origin, is_shared},
-};
 pub use self::{
     clocks::{CLOCKS_DIFFER_MAX, apart},
     disconnection::DisconnectionRecord,
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},
     keys::{GroupKey, HeldKeys, KeyId},
     owners::Owner,
-    parsed_fields::{HeadId, ParsedFields},
+    parsed_fields::ParsedFields,
     plans::{Members, PlanRecord},
     plugin_runs::{PLUGIN_RUNS_MAX, PluginRun, PluginRunChange, PluginRuns, ReplacedOutput},
     quarantine::QuarantineRecord,
@@ -62,6 +56,10 @@ pub use self::{
     sources::{ReplacedRecord, TriedOutcome, TriedRecord},
     sync_counts::{PhaseCounts, SyncCounters, SyncCounts},
     waits::{SuggestedCommand, Wait},
+};
+pub(crate) use self::{
+    failures::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
+    owners::{Origin, is_shared},
 };
 pub use crate::legacy::NewApplication;
 use crate::{

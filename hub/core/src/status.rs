@@ -51,29 +51,12 @@ pub fn health_status(record: &AssignmentRecord) -> HealthStatus {
 }
 
 /// Updates an Application's sync status, health, operation state and history. `reported` contains the agent's operation
-/// reports since the last update. Of the Application `value`, only the spec is read.
-pub(crate) fn application(
-    status: &mut Value,
-    value: &Value,
-    standing: &StatusInputs<'_>,
-    reported: &[OperationUpdate],
-    wall: Millis,
-) {
-    let (before, now) = (status.clone(), wall.rfc3339());
-    update_application(status, value, standing, reported, &now);
-    if *status != before {
-        ApplicationStatusMut::new(status).set_reconciled_at(&now);
-    }
-}
-
-fn update_application(
-    status: &mut Value,
-    value: &Value,
-    standing: &StatusInputs<'_>,
-    reported: &[OperationUpdate],
-    now: &str,
-) {
-    let mut writer = ApplicationStatusMut::new(status);
+/// reports since the last update. The object is untouched if nothing changed.
+pub(crate) fn application(value: &mut Value, standing: &StatusInputs<'_>, reported: &[OperationUpdate], wall: Millis) {
+    let before = value.get("status").cloned().unwrap_or_else(|| json!({}));
+    let mut status = before.clone();
+    let now = wall.rfc3339();
+    let mut writer = ApplicationStatusMut::new(&mut status);
     writer.set_sync_status(standing.sync());
     match standing.revision() {
         Some(revision) => writer.set_sync_revision(revision),
@@ -86,7 +69,8 @@ fn update_application(
     }
     let health = standing.health();
     let Some(record) = standing.assignment else {
-        ApplicationStatusMut::new(status).set_health_status(health);
+        ApplicationStatusMut::new(&mut status).set_health_status(health);
+        finish(value, &before, status, &now);
         return;
     };
     let mut compared = json!({
@@ -94,8 +78,8 @@ fn update_application(
         "destination": value.pointer("/spec/destination").cloned().unwrap_or_default(),
     });
     sources::list(&mut compared, listed);
-    let has_health_changed = ApplicationStatus::new(status).health().status() != Some(health);
-    let mut writer = ApplicationStatusMut::new(status);
+    let has_health_changed = ApplicationStatus::new(&status).health().status() != Some(health);
+    let mut writer = ApplicationStatusMut::new(&mut status);
     writer.set_compared_to(compared);
     if has_health_changed {
         writer.set_health(json!({"status": health.as_str(), "lastTransitionTime": now}));
@@ -107,13 +91,14 @@ fn update_application(
         writer.set_health_message(&message);
     }
     if Feature::ShownOperations.is_in(standing.version) {
-        reported.iter().for_each(|reported| operation::record_report(status, value, standing, reported, now));
-        if operation::awaits_first_report(status) {
-            ApplicationStatusMut::new(status).set_operation_message(&standing.pending_operation_message());
+        reported.iter().for_each(|reported| operation::record_report(&mut status, value, standing, reported, &now));
+        if operation::awaits_first_report(&status) {
+            ApplicationStatusMut::new(&mut status).set_operation_message(&standing.pending_operation_message());
         }
     } else if let Some(report) = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref()) {
-        version5::operation(status, value, record, report, now);
+        version5::operation(&mut status, value, record, report, &now);
     }
+    finish(value, &before, status, &now);
 }
 
 /// Adds the conditions that are computed on every read, such as `Quarantined`, to an Application's stored conditions.
@@ -279,5 +264,12 @@ pub fn set_conditions(status: &mut Value, conditions: &[Condition], now: &str) {
         json::remove(status, &["conditions"]);
     } else {
         json::set(status, &["conditions"], serde_json::to_value(new).unwrap_or_default());
+    }
+}
+
+fn finish(value: &mut Value, before: &Value, mut status: Value, now: &str) {
+    if *before != status {
+        ApplicationStatusMut::new(&mut status).set_reconciled_at(now);
+        json::set(value, &["status"], status);
     }
 }

@@ -240,7 +240,7 @@ impl Transaction {
         self.set_version_label(key, &mut value, previous.as_deref());
         if let Some(previous) = &previous {
             json::set(&mut value, &["metadata", "resourceVersion"], json!(previous.revision.to_string()));
-            let text = to_text(&value);
+            let text = value.to_string();
             if text == previous.body && sealed == previous.sealed && !self.touched.contains(key) {
                 return;
             }
@@ -371,16 +371,10 @@ fn main_part(value: &Value) -> BTreeMap<&String, &Value> {
     fields.filter(|(name, _)| !matches!(name.as_str(), "metadata" | "status")).collect()
 }
 
-/// Returns the compact JSON of a value. It is faster than `to_string`, which writes through a formatter.
-fn to_text(value: &Value) -> String {
-    // Serializing JSON values cannot fail.
-    serde_json::to_string(value).unwrap_or_default()
-}
-
 fn record(value: &Value, revision: windlass_protocol::ids::StateRevision, sealed: Option<Vec<u8>>) -> ObjectRecord {
     let labels = value.pointer("/metadata/labels").and_then(Value::as_object).into_iter().flatten();
     let owners = value.pointer("/metadata/ownerReferences").and_then(Value::as_array).into_iter().flatten();
-    let mut body = to_text(value);
+    let mut body = value.to_string();
     // The string is long-lived, and its buffer can be up to twice as large as needed.
     body.shrink_to_fit();
     ObjectRecord {

@@ -124,7 +124,7 @@ impl Applications {
         let (mut uids, mut limits) = (BTreeMap::new(), BTreeMap::new());
         let mut entries = Vec::new();
         for (key, record) in state.objects(Kind::Cluster, None) {
-            let value = record.value_without_status();
+            let value = record.value();
             let spec: ClusterSpec =
                 serde_json::from_value(value.get("spec").cloned().unwrap_or_default()).unwrap_or_default();
             let name = key.name.name.clone();
@@ -178,7 +178,7 @@ impl Applications {
     /// Checks an Application's spec, project and destination before its sources are fetched.
     #[must_use]
     pub fn prepare(&self, name: &NamespacedName, record: &ObjectRecord) -> PreparedApplication {
-        let value = record.value_without_status();
+        let value = record.value();
         let mut change = unplanned(&self.control_namespace, name, record, &value);
         let spec = value.get("spec").cloned().unwrap_or_default();
         let mut spec = match parse::<ApplicationSpec>("spec", &spec) {
@@ -274,7 +274,7 @@ impl Applications {
     /// Returns the UID of an Application's destination Cluster.
     #[must_use]
     pub fn cluster_of(&self, application: &ObjectRecord) -> Option<String> {
-        let spec = application.spec().unwrap_or_default();
+        let spec = application.value().get("spec").cloned().unwrap_or_default();
         let spec = parse::<ApplicationSpec>("spec", &spec).ok()?.value;
         self.uids.get(&self.destinations.resolve(&spec.destination).ok()?.name).cloned()
     }
@@ -377,8 +377,7 @@ impl RenderableApplication {
 /// part of the spec.
 #[must_use]
 pub fn allows_unresolved_secrets(record: &ObjectRecord) -> bool {
-    record.head_text().contains(ALLOW_UNRESOLVED_SECRETS_ANNOTATION)
-        && resource::allows_unresolved_secrets(&record.value())
+    record.body.contains(ALLOW_UNRESOLVED_SECRETS_ANNOTATION) && resource::allows_unresolved_secrets(&record.value())
 }
 
 /// Returns the `kustomize.buildOptions` setting from `argocd-cm`.
@@ -480,7 +479,7 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
             return true;
         }
     }
-    let status = json::remove(&mut record.brief_status(), &["status"]).unwrap_or_default();
+    let status = record.value().get("status").cloned().unwrap_or_default();
     if has_no_status(Some(&status)) {
         return true;
     }

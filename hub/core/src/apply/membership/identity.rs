@@ -13,7 +13,7 @@ use windlass_protocol::{
 };
 
 use crate::{
-    apply::{Transaction, not_found, statuses::partial_status},
+    apply::{Transaction, not_found},
     command::{Rejection, Reply, SessionChange},
     effect::Effect,
     feature::Feature,
@@ -314,42 +314,50 @@ impl Transaction {
         let silent = self.state.silent(uid).map(|silence| silence.since.rfc3339());
         let site = self.state.air_gaps.get(uid).cloned();
         let air_gap = self.state.air_gap_status(uid);
-        let Some(object) = self.state.object(&key).cloned() else { return };
-        let mut partial = partial_status(&object);
-        let status = &mut partial.value;
-        if let Some(site) = site {
-            site.write_status(status, air_gap);
-        }
-        if json::text(status, &["phase"]) != phase.as_str() {
-            // While the agent has no session, the time stays that of its last contact.
-            let absent = [ClusterPhase::Scheduled.as_str(), ClusterPhase::Disconnected.as_str()];
-            let stays_absent = absent.contains(&json::text(status, &["phase"])) && absent.contains(&phase.as_str());
-            json::set(status, &["phase"], json!(phase.as_str()));
-            if !(has_schedules && stays_absent) {
-                json::set(status, &["lastTransitionTime"], json!(now));
+        self.edit_status(&key, |status| {
+            if let Some(site) = site {
+                site.write_status(status, air_gap);
             }
-        }
-        if has_schedules {
-            set_schedule(status, schedule);
-        }
-        json::set(status, &["generation"], json!(record.generation.0));
-        json::set(status, &["acknowledgedGeneration"], json!(record.acknowledged.0));
-        json::set(status, &["assignments"], json!(assignments));
-        match silent {
-            Some(since) => json::set(status, &["silentSince"], json!(since)),
-            None => drop(json::remove(status, &["silentSince"])),
-        }
-        match record.session {
-            Some(hub) => json::set(status, &["hub"], json!(hub)),
-            None => drop(json::remove(status, &["hub"])),
-        }
-        let orphaned: Vec<String> = record.orphaned.keys().map(ToString::to_string).collect();
-        if orphaned.is_empty() {
-            json::remove(status, &["orphaned"]);
-        } else {
-            json::set(status, &["orphaned"], json!(orphaned));
-        }
-        self.put_status(&key, &object, &partial);
+            if json::text(status, &["phase"]) != phase.as_str() {
+                // While the agent has no session, the time stays that of its last contact.
+                let absent = [ClusterPhase::Scheduled.as_str(), ClusterPhase::Disconnected.as_str()];
+                let stays_absent = absent.contains(&json::text(status, &["phase"])) && absent.contains(&phase.as_str());
+                json::set(status, &["phase"], json!(phase.as_str()));
+                if !(has_schedules && stays_absent) {
+                    json::set(status, &["lastTransitionTime"], json!(now));
+                }
+            }
+            if has_schedules {
+                set_schedule(status, schedule);
+            }
+            json::set(status, &["generation"], json!(record.generation.0));
+            json::set(status, &["acknowledgedGeneration"], json!(record.acknowledged.0));
+            json::set(status, &["assignments"], json!(assignments));
+            match silent {
+                Some(since) => json::set(status, &["silentSince"], json!(since)),
+                None => drop(json::remove(status, &["silentSince"])),
+            }
+            match record.session {
+                Some(hub) => json::set(status, &["hub"], json!(hub)),
+                None => drop(json::remove(status, &["hub"])),
+            }
+            let orphaned: Vec<String> = record.orphaned.keys().map(ToString::to_string).collect();
+            if orphaned.is_empty() {
+                json::remove(status, &["orphaned"]);
+            } else {
+                json::set(status, &["orphaned"], json!(orphaned));
+            }
+        });
+    }
+
+    /// Edits the `status` of an object, if the object exists.
+    pub(in crate::apply) fn edit_status(&mut self, key: &ObjectKey, edit: impl FnOnce(&mut serde_json::Value)) {
+        let Some(record) = self.state.object(key).cloned() else { return };
+        let mut value = record.value();
+        let mut status = value.get("status").cloned().unwrap_or_else(|| json!({}));
+        edit(&mut status);
+        json::set(&mut value, &["status"], status);
+        self.put(key, value, record.sealed.clone());
     }
 }
 
