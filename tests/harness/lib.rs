@@ -3,6 +3,7 @@
 //! A test is a `#[test]` function that returns [`scenario`]`(async { ... })`. It can use:
 //! - [`ControlPlane`]: a real Kubernetes control plane (kube-apiserver, etcd, kube-controller-manager, and kwok as the
 //!   node);
+//! - [`ArgoCdInstallation`]: the real Argo CD;
 //! - [`GitServer`] and [`GitRepo`]: a smart HTTP Git server, and a work tree that pushes to it;
 //! - [`OciRegistry`]: a password-protected OCI registry;
 //! - [`S3Server`]: an S3-compatible server that checks signatures;
@@ -15,6 +16,7 @@
 //! Files are stored in a temporary [`Workdir`]. Each service stops when its value is dropped or the test process dies.
 //! `WINDLASS_KEEP=1` keeps the files. All services use only the loopback interface.
 
+mod argocd;
 mod binaries;
 mod git;
 pub mod keys;
@@ -27,6 +29,7 @@ mod s3;
 pub mod skip;
 mod tools;
 
+pub use crate::argocd::{ArgoCdInstallation, ArgoCdOptions};
 pub use crate::binaries::Binaries;
 pub use crate::git::{Access, GitRepo, GitServer};
 pub use crate::kubectl::Kubectl;

@@ -13,6 +13,7 @@ use std::{
     path::{Path, PathBuf},
     process::Command,
     sync::Arc,
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -36,7 +37,7 @@ pub struct ControlPlane {
     node: Option<Process>,
     controllers: Option<Process>,
     api_server: Process,
-    _etcd: Arc<Etcd>,
+    etcd: Arc<Etcd>,
     dir: Workdir,
     tools: Tools,
     kubectl: Kubectl,
@@ -126,6 +127,12 @@ impl ControlPlane {
         &mut self.api_server
     }
 
+    /// Returns the CPU time of all components, including the whole etcd even if other control planes share it.
+    pub fn cpu_time(&self) -> Result<Duration> {
+        let servers = [&self.api_server, &self.etcd.process];
+        servers.into_iter().chain(&self.controllers).chain(&self.node).map(Process::cpu_time).sum()
+    }
+
     async fn start_over(etcd: Arc<Etcd>, name: &str) -> Result<Self> {
         let tools = Tools::locate()?;
         let dir = Workdir::new(name)?;
@@ -148,7 +155,7 @@ impl ControlPlane {
             node: None,
             controllers: None,
             api_server,
-            _etcd: etcd,
+            etcd,
             dir,
             tools,
         };

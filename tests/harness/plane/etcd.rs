@@ -10,7 +10,7 @@ use crate::{Process, START_DEADLINE, Tools, Workdir, free_port, wait_until};
 /// A single-member etcd whose data is deleted when it is dropped.
 #[derive(Debug)]
 pub(super) struct Etcd {
-    _process: Process,
+    pub(super) process: Process,
     _dir: Workdir,
     url: String,
 }
@@ -41,7 +41,7 @@ impl Etcd {
             Ok(Some(()))
         })
         .await?;
-        Ok(Self { _process: process, _dir: dir, url })
+        Ok(Self { process, _dir: dir, url })
     }
 
     /// Returns the client URL.

@@ -1,0 +1,80 @@
+//! Compares Windlass with Argo CD on the same Git repository and the same two Kubernetes API servers.
+//!
+//! `tests/compare/run` installs the peers, builds the binaries and starts this program. kubectl, Argo CD and Windlass
+//! take turns, and each turn starts on empty clusters.
+
+mod argocd;
+mod baseline;
+mod clusters;
+mod observer;
+mod product;
+mod report;
+mod repository;
+mod steps;
+mod windlass;
+
+use std::{path::PathBuf, process::ExitCode, time::Duration};
+
+use anyhow::Result;
+use clap::Parser;
+use windlass_tests::{Binaries, ControlPlane, scenario};
+
+use crate::{clusters::Clusters, report::Report, repository::Repository};
+
+/// Run Argo CD and Windlass in turn on the same workload, and print the ratios of their times, CPU times and memory
+#[derive(Debug, Parser)]
+#[command(
+    bin_name = "tests/compare/run",
+    after_help = "Examples:\n  # Run a short comparison\n  tests/compare/run --applications 20 --idle-seconds 10"
+)]
+struct Arguments {
+    /// Number of Applications, each with five objects
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(2..=1_000))]
+    applications: u16,
+    /// Duration of the idle measurement. The default includes one Git poll of each product
+    #[arg(long, default_value_t = 180, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    idle_seconds: u64,
+    /// Path of the argocd binary
+    #[arg(long, env = "WINDLASS_ARGOCD")]
+    argocd: PathBuf,
+    /// Path of the redis-server binary
+    #[arg(long, env = "WINDLASS_REDIS")]
+    redis: PathBuf,
+}
+
+#[allow(clippy::print_stdout, reason = "the output of the program")]
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    // `scenario` prints the error and the logs.
+    scenario(async {
+        println!("{}", Box::pin(compare(&arguments)).await?);
+        Ok(())
+    })
+    .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+async fn compare(arguments: &Arguments) -> Result<Report> {
+    let (applications, idle) = (usize::from(arguments.applications), Duration::from_secs(arguments.idle_seconds));
+    // A missing binary is reported now, and not after the turn of Argo CD.
+    let binaries = Binaries::locate()?;
+    let (hub, agent) = (binaries.path("windlass-hub")?, binaries.path("windlass-agent")?);
+    let version = argocd::version(&arguments.argocd)?;
+    eprintln!("starting two Kubernetes control planes");
+    let clusters = Clusters::start().await?;
+    let mut repository = Repository::create(applications).await?;
+
+    let kubectl = baseline::measure(&clusters, &mut repository).await?;
+    clusters.clear().await?;
+
+    eprintln!("starting Argo CD and its own control plane");
+    let home = ControlPlane::start("argocd").await?;
+    let product = argocd::start(arguments, &home, &clusters).await?;
+    let argocd = steps::measure(product, &clusters, &mut repository, idle).await?;
+    drop(home);
+    clusters.clear().await?;
+
+    eprintln!("starting Windlass");
+    let product = windlass::start(&hub, &agent, &clusters).await?;
+    let windlass = steps::measure(product, &clusters, &mut repository, idle).await?;
+    Ok(Report { version, applications, kubectl, argocd, windlass })
+}

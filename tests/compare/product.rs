@@ -1,0 +1,113 @@
+//! A running product, which is controlled and measured in the same way whether it is Argo CD or Windlass.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use kube::{
+    Api, Client,
+    api::{ApiResource, DynamicObject, GroupVersionKind, ListParams, PostParams},
+};
+use ring::hmac;
+use serde_json::{Value, json};
+use windlass_tests::{Process, Workdir, wait_until};
+
+use crate::{
+    clusters::wait_for_quiet,
+    observer::STEP_TIMEOUT,
+    repository::{Change, Repository},
+};
+
+pub(crate) const WEBHOOK_SECRET: &str = "compare";
+/// The CPU time in two seconds below which a product is considered to have finished its work.
+const QUIET_CPU_TIME: Duration = Duration::from_millis(200);
+
+/// The processes and the API clients of a product. Dropping it stops the processes.
+pub(crate) struct Product {
+    pub(crate) name: &'static str,
+    /// The client of the API that stores Applications.
+    pub(crate) api: Client,
+    /// The client of the server that receives webhooks.
+    pub(crate) webhooks: Client,
+    pub(crate) processes: Vec<Process>,
+    pub(crate) _directory: Workdir,
+}
+
+impl Product {
+    /// Returns the CPU time of all processes, including their exited children such as `git` and `kustomize`.
+    pub(crate) fn cpu_time(&self) -> Result<Duration> {
+        self.processes.iter().map(Process::cpu_time).sum()
+    }
+
+    /// Returns the resident memory of all processes, in KiB.
+    pub(crate) fn memory_kib(&self) -> Result<u64> {
+        self.processes.iter().map(|process| Ok(process.memory_kib()?.0)).sum()
+    }
+
+    /// Fails if a process has exited, because the measurements would then be wrong.
+    pub(crate) fn ensure_running(&mut self) -> Result<()> {
+        self.processes.iter_mut().try_for_each(Process::ensure_running)
+    }
+
+    /// Creates an Application or an ApplicationSet.
+    pub(crate) async fn create(&self, object: Value) -> Result<()> {
+        let kind = object.get("kind").and_then(Value::as_str).context("the object has no kind")?;
+        self.resource(kind).create(&PostParams::default(), &serde_json::from_value(object)?).await?;
+        Ok(())
+    }
+
+    /// Pushes a commit, and sends the webhook that GitHub would send.
+    pub(crate) async fn publish(&self, repository: &Repository, change: &Change) -> Result<()> {
+        repository.git.push()?;
+        let url = repository.git.url();
+        let event = json!({
+            "ref": "refs/heads/main", "before": change.before, "after": change.after,
+            "repository": {"clone_url": url, "html_url": url.trim_end_matches(".git"), "default_branch": "main"},
+            "commits": [{"id": change.after, "added": [], "removed": [], "modified": change.files}],
+        });
+        let body = event.to_string().into_bytes();
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, WEBHOOK_SECRET.as_bytes()), &body);
+        let digits: Vec<String> = tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let headers = [
+            ("Content-Type", "application/json".to_owned()),
+            ("X-GitHub-Event", "push".to_owned()),
+            ("X-Hub-Signature-256", format!("sha256={}", digits.concat())),
+        ];
+        let request = headers
+            .into_iter()
+            .fold(http::Request::post("/api/webhook"), |request, (name, value)| request.header(name, value));
+        let response = self.webhooks.request_text(request.body(body)?).await;
+        response.map(drop).with_context(|| format!("{} rejected the webhook", self.name))
+    }
+
+    /// Waits until the product is idle and shows `count` Applications as Synced and Healthy. Returns its CPU time from
+    /// before that last list request, which is not part of the product's work.
+    pub(crate) async fn wait_until_settled(&self, count: usize) -> Result<Duration> {
+        wait_until(STEP_TIMEOUT, format!("the Applications of {}", self.name), async || {
+            wait_for_quiet(self.name, QUIET_CPU_TIME, || self.cpu_time()).await?;
+            let cpu_time = self.cpu_time()?;
+            let applications = self.resource("Application").list(&ListParams::default()).await?;
+            let is_settled = |application: &&DynamicObject| {
+                let read = |pointer: &str| application.data.pointer(pointer).and_then(Value::as_str);
+                (read("/status/sync/status"), read("/status/health/status")) == (Some("Synced"), Some("Healthy"))
+            };
+            let settled = applications.iter().filter(is_settled).count();
+            ensure!(settled == count, "{settled} of {count} are Synced and Healthy");
+            Ok(Some(cpu_time))
+        })
+        .await
+    }
+
+    fn resource(&self, kind: &str) -> Api<DynamicObject> {
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("argoproj.io", "v1alpha1", kind));
+        Api::namespaced_with(self.api.clone(), "argocd", &resource)
+    }
+}
+
+/// Waits until a GET request for `path` succeeds.
+pub(crate) async fn wait_for_path(client: &Client, path: &str) -> Result<()> {
+    wait_until(windlass_tests::START_DEADLINE, path, async || {
+        client.request_text(http::Request::get(path).body(Vec::new())?).await?;
+        Ok(Some(()))
+    })
+    .await
+}

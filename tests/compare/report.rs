@@ -1,0 +1,147 @@
+//! The results of a comparison, and their Markdown tables.
+
+use std::{fmt, time::Duration};
+
+/// The cost of one step.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Cost {
+    /// The time until the last object was applied.
+    pub(crate) time: Duration,
+    /// The CPU time of the product.
+    pub(crate) cpu: Duration,
+    /// The CPU time of the two control planes during `time`.
+    pub(crate) kubernetes_cpu: Duration,
+}
+
+impl Cost {
+    pub(crate) fn mean(costs: &[Self]) -> Self {
+        let mean = |field: fn(&Self) -> Duration| {
+            let total: Duration = costs.iter().map(field).sum();
+            u32::try_from(costs.len()).ok().and_then(|count| total.checked_div(count)).unwrap_or_default()
+        };
+        Self {
+            time: mean(|cost| cost.time),
+            cpu: mean(|cost| cost.cpu),
+            kubernetes_cpu: mean(|cost| cost.kubernetes_cpu),
+        }
+    }
+}
+
+/// The costs of the steps that kubectl can perform.
+#[derive(Debug, Default)]
+pub(crate) struct BaselineCosts {
+    pub(crate) creation: Cost,
+    pub(crate) base: Cost,
+    pub(crate) overlay: Cost,
+}
+
+/// The costs of one product's turn.
+#[derive(Debug, Default)]
+pub(crate) struct ProductCosts {
+    pub(crate) creation: Cost,
+    pub(crate) base: Cost,
+    pub(crate) overlay: Cost,
+    pub(crate) edits: usize,
+    pub(crate) healing: Cost,
+    pub(crate) idle: Duration,
+    pub(crate) idle_cpu: Duration,
+    pub(crate) memory_kib: u64,
+}
+
+/// The results of all turns.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    /// The version of Argo CD.
+    pub(crate) version: String,
+    pub(crate) applications: usize,
+    pub(crate) kubectl: BaselineCosts,
+    pub(crate) argocd: ProductCosts,
+    pub(crate) windlass: ProductCosts,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { version, applications, kubectl, argocd, windlass } = self;
+        let deployments = [
+            ("new ApplicationSet", argocd.creation, windlass.creation, kubectl.creation),
+            ("shared base changed", argocd.base, windlass.base, kubectl.base),
+            ("one overlay changed", argocd.overlay, windlass.overlay, kubectl.overlay),
+        ];
+        let healed = format!("{} manual edits healed", argocd.edits);
+        let steps = deployments.iter().map(|(name, theirs, ours, _)| (*name, *theirs, *ours));
+        writeln!(out, "Argo CD {version} and Windlass, with {applications} Applications on two clusters\n")?;
+        writeln!(out, "| step | measurement | Argo CD | Windlass | ratio |\n|---|---|--:|--:|--:|")?;
+        for (name, theirs, ours) in steps.chain([(healed.as_str(), argocd.healing, windlass.healing)]) {
+            writeln!(out, "| {name} | time | {} |", compare(theirs.time, ours.time))?;
+            writeln!(out, "| {name} | CPU time | {} |", compare(theirs.cpu, ours.cpu))?;
+        }
+        let idle = argocd.idle.as_secs();
+        writeln!(out, "| idle for {idle} s | CPU time | {} |", compare(argocd.idle_cpu, windlass.idle_cpu))?;
+        let [theirs, ours] =
+            [argocd, windlass].map(|costs| f64::from(u32::try_from(costs.memory_kib).unwrap_or(u32::MAX)) / 1024.0);
+        writeln!(out, "| at the end | resident memory | {theirs:.0} MiB | {ours:.0} MiB | {} |", ratio(theirs, ours))?;
+
+        writeln!(
+            out,
+            "\nkubectl apply --server-side of the changed objects, and the CPU time of Kubernetes meanwhile\n"
+        )?;
+        writeln!(out, "| step | measurement | kubectl | Windlass | ratio |\n|---|---|--:|--:|--:|")?;
+        for (name, _, ours, theirs) in deployments {
+            writeln!(out, "| {name} | time | {} |", compare(theirs.time, ours.time))?;
+            let cpu = compare(theirs.kubernetes_cpu, ours.kubernetes_cpu);
+            writeln!(out, "| {name} | CPU time of Kubernetes | {cpu} |")?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns three table cells: both durations and their ratio.
+fn compare(theirs: Duration, ours: Duration) -> String {
+    let (theirs, ours) = (theirs.as_secs_f64(), ours.as_secs_f64());
+    format!("{theirs:.2} s | {ours:.2} s | {}", ratio(theirs, ours))
+}
+
+fn ratio(theirs: f64, ours: f64) -> String {
+    if theirs > 0.0 && ours > 0.0 { format!("{:.1}", theirs / ours) } else { "too small to measure".to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cost(milliseconds: u64, cpu_milliseconds: u64) -> Cost {
+        Cost {
+            time: Duration::from_millis(milliseconds),
+            cpu: Duration::from_millis(cpu_milliseconds),
+            ..Cost::default()
+        }
+    }
+
+    #[test]
+    fn ratios_divide_the_peer_by_windlass() {
+        let report = Report {
+            kubectl: BaselineCosts { base: cost(1_000, 0), ..BaselineCosts::default() },
+            argocd: ProductCosts { base: cost(30_000, 9_000), memory_kib: 512 << 10, ..ProductCosts::default() },
+            windlass: ProductCosts {
+                base: Cost::mean(&[cost(1_000, 200), cost(3_000, 400)]),
+                memory_kib: 64 << 10,
+                ..ProductCosts::default()
+            },
+            ..Report::default()
+        };
+        let report = report.to_string();
+        for row in [
+            "| shared base changed | time | 30.00 s | 2.00 s | 15.0 |",
+            "| shared base changed | CPU time | 9.00 s | 0.30 s | 30.0 |",
+            "| shared base changed | time | 1.00 s | 2.00 s | 0.5 |",
+            "| at the end | resident memory | 512 MiB | 64 MiB | 8.0 |",
+        ] {
+            assert!(report.lines().any(|line| line == row), "{row} is not in\n{report}");
+        }
+    }
+
+    #[test]
+    fn a_value_below_the_resolution_has_no_ratio() {
+        assert_eq!(compare(Duration::from_secs(1), Duration::ZERO), "1.00 s | 0.00 s | too small to measure");
+    }
+}
