@@ -101,6 +101,10 @@ impl Transfers {
     /// Drops all partial blobs and forgets the link's rate, once no blob is needed.
     pub(super) fn finish_download(&mut self, actions: &mut VecDeque<AgentAction>) {
         self.window = WINDOW_BYTES_MIN;
+        // The end of a response follows its last blob, and must not enlarge the window again.
+        for request in &mut self.requests {
+            request.delivered_before = self.delivered;
+        }
         let digests = std::mem::take(&mut self.partial).into_keys();
         actions.extend(digests.map(|digest| AgentAction::Transfer(TransferAction::RemoveParts(digest))));
     }
