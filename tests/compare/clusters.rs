@@ -120,6 +120,7 @@ async fn delete_namespaces(plane: &ControlPlane) -> Result<()> {
         api.delete(&name, &DeleteParams::default()).await?;
     }
     wait_until(STEP_TIMEOUT, format!("the deletion of the namespaces in {}", plane.name()), async || {
+        // Deleting namespaces takes many seconds, and frequent list requests would slow the API server down.
         sleep(Duration::from_secs(1)).await;
         let left = list().await?.len();
         ensure!(left == 0, "{left} namespaces are left");
@@ -132,6 +133,7 @@ async fn delete_namespaces(plane: &ControlPlane) -> Result<()> {
 pub(crate) async fn wait_for_quiet(name: &str, limit: Duration, cpu_time: impl Fn() -> Result<Duration>) -> Result<()> {
     for _ in 0..QUIET_PERIODS_MAX {
         let before = cpu_time()?;
+        // CPU use is a rate, so it can only be measured over a period.
         sleep(QUIET_PERIOD).await;
         if cpu_time()?.saturating_sub(before) < limit {
             return Ok(());

@@ -58,6 +58,7 @@ pub(crate) async fn measure(
 
     eprintln!("{}: idle for {} s", product.name, idle.as_secs());
     let before = product.cpu_time()?;
+    // This period is the measurement, not a wait for an event.
     sleep(idle).await;
     let idle_cpu = product.cpu_time()?.saturating_sub(before);
     product.ensure_running()?;
