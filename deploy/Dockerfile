@@ -31,8 +31,6 @@ COPY --from=collect --chown=65532:65532 /collected/empty/ /var/lib/windlass/
 COPY ${BINARIES}/windlass-hub /usr/local/bin/
 LABEL org.opencontainers.image.title=windlass-hub \
       org.opencontainers.image.description="Windlass hub, which computes the desired state of each cluster"
-# Memory freed in one malloc arena cannot be reused by the others.
-ENV MALLOC_ARENA_MAX=2
 EXPOSE 7443/tcp 7443/udp 7444/udp
 ENTRYPOINT ["/usr/local/bin/windlass-hub"]
 

@@ -29,7 +29,7 @@ mod journal;
 pub mod limits;
 mod liveness;
 mod metrics;
-mod reporter;
+pub mod reporter;
 mod site;
 pub mod telemetry;
 mod term;

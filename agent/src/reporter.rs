@@ -8,9 +8,11 @@
 //! A detailed status (JSON) is created at most once per interval for each assignment. It is created immediately if it
 //! is the first, if the sync or health status changes, or if an operation first fails or finishes.
 //!
-//! This module does no I/O; the hub connection calls [`Reporter::next_upload`].
+//! This module does no I/O; the hub connection calls [`Reporter::next_stamped_upload`]. It is public so that load
+//! tests send the same reports as an agent.
 
 mod deltas;
+mod frames;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +30,7 @@ use windlass_protocol::{
 };
 
 use self::deltas::SentDetails;
+pub use self::frames::encode_frames;
 use crate::limits::Limits;
 
 /// The maximum number of status reports per upload. The hub accepts up to 500.
@@ -39,7 +42,7 @@ const RECEIPT_COST: u64 = 512;
 
 /// The queue of status reports that the hub has not committed yet.
 #[derive(Debug)]
-pub(crate) struct Reporter {
+pub struct Reporter {
     limits: Limits,
     next: u64,
     waiting: BTreeMap<ReceiptSeq, QueuedReport>,
@@ -109,7 +112,7 @@ enum ReportedDeletion {
 
 /// One connection's position in the report queue, and the report types that its hub supports.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Cursor {
+pub struct Cursor {
     sent: Option<ReceiptSeq>,
     has_started: bool,
     /// Whether the hub supports the results of rollout checks.
@@ -120,7 +123,7 @@ pub(crate) struct Cursor {
 
 impl Cursor {
     /// Creates a cursor at the start of the queue. `knows` returns whether the hub supports a capability.
-    pub(crate) fn new(knows: impl Fn(&str) -> bool) -> Self {
+    pub fn new(knows: impl Fn(&str) -> bool) -> Self {
         Self {
             sent: None,
             has_started: false,
@@ -132,7 +135,7 @@ impl Cursor {
 }
 
 impl Reporter {
-    pub(crate) fn new(limits: &Limits) -> Self {
+    pub fn new(limits: &Limits) -> Self {
         Self {
             limits: limits.clone(),
             next: 1,
@@ -152,9 +155,9 @@ impl Reporter {
         self.clock_offset = offset;
     }
 
-    /// Like [`Self::next_upload`], but stamps each report with the time of sending, using the clock offset from when
-    /// the report was created. A difference from the hub's time then indicates clock skew, not queueing delay.
-    pub(crate) fn next_stamped_upload(&mut self, cursor: &mut Cursor, now: Millis) -> Option<Vec<ReceiptUpload>> {
+    /// Returns the next batch of reports, stamped with the time of sending by the clock offset from when each was
+    /// created. A difference from the hub's time then indicates clock skew, not queueing delay.
+    pub fn next_stamped_upload(&mut self, cursor: &mut Cursor, now: Millis) -> Option<Vec<ReceiptUpload>> {
         let mut uploads = self.next_upload(cursor)?;
         for upload in &mut uploads {
             let ReceiptUpload::Receipts { receipts } = upload else { continue };
@@ -180,7 +183,7 @@ impl Reporter {
 
     /// Queues a report if the assignment's status has changed. If a detailed status had to be postponed, returns the
     /// time at which to call this again.
-    pub(crate) fn offer(&mut self, view: &StatusView, now: Millis) -> Option<Millis> {
+    pub fn offer(&mut self, view: &StatusView, now: Millis) -> Option<Millis> {
         self.statuses.insert(view.application.clone(), (view.sync, view.health));
         let entry = self.assignments.entry(view.application.clone()).or_default();
         if entry.told().is_some_and(|told| told.uid != view.uid) {
@@ -283,7 +286,7 @@ impl Reporter {
 
     /// Removes the reports up to `up_to`, which the hub has committed. Returns the name and uid of each Application
     /// whose finished deletion was among them.
-    pub(crate) fn committed(&mut self, up_to: ReceiptSeq) -> Vec<(NamespacedName, String)> {
+    pub fn committed(&mut self, up_to: ReceiptSeq) -> Vec<(NamespacedName, String)> {
         self.sent_details.record_commit(up_to);
         let done: Vec<ReceiptSeq> = self.waiting.range(..=up_to).map(|(seq, _)| *seq).collect();
         let mut ended = Vec::new();

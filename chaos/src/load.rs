@@ -1,22 +1,27 @@
 //! Load tests with many agents against real hub processes: `windlass-chaos load`.
 //!
-//! Each agent enrols with a real token and runs the real session protocol over QUIC, but has no Kubernetes cluster. The
-//! tests therefore measure the hub and the connections to it.
-//!
 //! | module | purpose |
 //! |---|---|
-//! | `agent` | one agent that enrols, connects with backoff and keeps a session |
-//! | `agent_pool` | a set of agents and their statistics |
-//! | `measure` | memory per session, and reconnect time after all hubs restart |
-//! | `deliver` | latency from a commit to the last agent, and from a cluster change to the API |
-//! | `rollout` | duration of a rollout and a rollback on simulated clusters |
-//! | `fixture` | the Git repository, the ApplicationSet and complete agents |
+//! | `agent` | one light agent: the real protocol over QUIC, without a disk or a cluster |
+//! | `agent_pool` | a set of light agents and their statistics |
+//! | `fixture` | the hubs, the Git repository and the ApplicationSets |
+//! | `fleet` | the agents of a measurement: light, complete or separate processes |
+//! | `monitor` | the latency of API reads, and the leader, during a measurement |
+//! | `synced` | a watch that records when Applications are Synced |
+//! | `usage` | the CPU time, memory and disk space of processes |
+//! | `sessions`, `commit`, `rollout`, `reports`, `soak` | the measurements |
 //! | `cli` | command-line arguments |
 
-pub mod agent;
-pub mod agent_pool;
+mod agent;
+mod agent_pool;
 pub mod cli;
-pub mod deliver;
+pub mod commit;
 mod fixture;
-pub mod measure;
+pub mod fleet;
+mod monitor;
+mod reports;
 pub mod rollout;
+mod sessions;
+mod soak;
+mod synced;
+mod usage;

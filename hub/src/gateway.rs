@@ -15,6 +15,7 @@ mod registry;
 mod review;
 mod rules;
 mod session;
+mod shared_frames;
 mod watch;
 
 use std::{
@@ -71,6 +72,7 @@ pub struct Gateway {
     hubs: Arc<[String]>,
     outbox: Arc<Outbox>,
     rules: Arc<RulesCache>,
+    frames: Arc<shared_frames::SharedFrames>,
     /// Whether this hub has been without a leader for too long. No agents are admitted while it is set.
     cut_off: Arc<AtomicBool>,
 }
@@ -99,6 +101,7 @@ impl Gateway {
             hubs: hubs.into(),
             outbox,
             rules: Arc::default(),
+            frames: Arc::default(),
             cut_off: Arc::default(),
         }
     }

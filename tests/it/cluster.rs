@@ -2,12 +2,17 @@
 //!
 //! A failure prints the seed. `windlass-chaos cluster --list` shows the other scenarios.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use windlass_chaos::cluster::{
     group::{GroupOptions, Network},
     kill::{KillOptions, kill},
     programs::Programs,
     scenarios::Scenario,
+};
+use windlass_chaos::load::{
+    commit::{self, CommitOptions},
+    fleet::{AgentType, FleetOptions},
+    rollout,
 };
 use windlass_tests::{Binaries, scenario, skip};
 
@@ -48,6 +53,24 @@ fn an_agent_whose_hub_is_killed_is_served_by_another() -> Result<()> {
 #[test]
 fn a_rolling_restart_shows_no_error() -> Result<()> {
     run(Scenario::RollingRestart)
+}
+
+/// Runs the benchmarks of `windlass-chaos load` on a few clusters. They fail unless every cluster gets the commit.
+#[test]
+fn the_load_benchmarks_deliver_to_every_cluster() -> Result<()> {
+    scenario(async {
+        let mut lines = Vec::new();
+        let mut print = |line: String| lines.push(line);
+        let agents = FleetOptions { agents: 12, agent_type: AgentType::Light };
+        let commits = CommitOptions { applications: 2, commits: 1 };
+        Box::pin(commit::measure(group(Network::Direct)?, agents, commits, &mut print)).await?;
+        Box::pin(rollout::measure(group(Network::Direct)?, agents, 1, &mut print)).await?;
+        let output = lines.join("\n");
+        for expected in ["commit 1: first Synced", "commit 1: 3 steps rolled out", "a bad commit was rolled back"] {
+            ensure!(output.contains(expected), "{output}");
+        }
+        Ok(())
+    })
 }
 
 fn run(what: Scenario) -> Result<()> {

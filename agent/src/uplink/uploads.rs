@@ -5,13 +5,12 @@ use std::{sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 use windlass_compression::MessageHistory;
-use windlass_protocol::{
-    codec::{self, MAX_FRAME},
-    message::ReceiptUpload,
-};
 use windlass_transport::stream::{FrameSender, StreamError};
 
-use crate::{executor::ExecutorShared, reporter::Cursor};
+use crate::{
+    executor::ExecutorShared,
+    reporter::{Cursor, encode_frames},
+};
 
 /// The delay before resending status reports that the hub could not commit.
 const BUSY_WAIT: Duration = Duration::from_secs(2);
@@ -63,19 +62,4 @@ async fn send_reports(
             }
         }
     }
-}
-
-/// Returns the frames of `uploads`, one after the other. They are compressed if there is a history.
-fn encode_frames(
-    uploads: Vec<ReceiptUpload>,
-    mut history: Option<&mut MessageHistory>,
-) -> Result<Vec<u8>, StreamError> {
-    let mut frames = Vec::new();
-    for mut upload in uploads {
-        if let Some(history) = &mut history {
-            upload = history.pack(upload);
-        }
-        frames.extend(codec::encode(&upload, MAX_FRAME)?);
-    }
-    Ok(frames)
 }

@@ -168,10 +168,17 @@ impl Api {
     /// # Errors
     /// Fails if the request fails or times out.
     pub async fn download(&self, hub: usize, path: &str, within: Duration) -> Result<Vec<u8>> {
+        Ok(self.stream(hub, path, within).await?.bytes().await?.into())
+    }
+
+    /// Starts a request whose response the caller reads in pieces, such as a watch. It ends after `within`.
+    ///
+    /// # Errors
+    /// Fails unless the hub responds with success.
+    pub async fn stream(&self, hub: usize, path: &str, within: Duration) -> Result<reqwest::Response> {
         let address = self.access.inner.hubs.get(hub).with_context(|| format!("there is no hub {hub}"))?;
         let request = self.client.get(format!("https://{address}{path}")).timeout(within);
-        let response = request.bearer_auth(&self.access.inner.token).send().await?.error_for_status()?;
-        Ok(response.bytes().await?.into())
+        Ok(request.bearer_auth(&self.access.inner.token).send().await?.error_for_status()?)
     }
 
     /// Returns the status of the hub cluster as reported by one hub.

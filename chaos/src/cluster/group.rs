@@ -84,6 +84,11 @@ impl Group {
     /// # Errors
     /// Fails if a hub does not start or join. If the hub exited, the error includes the end of its log.
     pub async fn start(options: GroupOptions) -> Result<Self> {
+        Self::start_with(options, "[git]\npoll_seconds = 1\njitter_seconds = 0\n").await
+    }
+
+    /// Starts the hubs like [`Self::start`], which polls Git every second, but with these TOML tables in their configuration.
+    pub async fn start_with(options: GroupOptions, tables: &str) -> Result<Self> {
         ensure!((1..=7).contains(&options.size), "a hub cluster must have 1 to 7 hubs");
         let program = options.programs.path("windlass-hub")?;
         let dir = Workdir::new("cluster")?;
@@ -102,7 +107,7 @@ impl Group {
         for (number, place) in places.iter().enumerate() {
             let front = links.as_ref().and_then(|links| links.front(number)).unwrap_or(place.peers);
             let advertised = if let Network::AgentsThrough(relay) = options.network { relay } else { place.api };
-            let text = configuration(&dir, number, place, front, advertised);
+            let text = configuration(&dir, number, place, front, advertised) + tables;
             let config = dir.write(format!("hub-{}.toml", number + 1), text)?;
             hubs.push(Hub {
                 config,
@@ -208,6 +213,11 @@ impl Group {
     /// Returns the process ID of a running hub.
     pub fn pid(&mut self, hub: usize) -> Result<u32> {
         self.process(hub)?.pid().with_context(|| format!("hub {} is not running", hub + 1))
+    }
+
+    /// Returns the processes of the hubs that were started.
+    pub fn processes(&self) -> impl Iterator<Item = &Process> {
+        self.hubs.iter().filter_map(|hub| hub.process.as_ref())
     }
 
     /// Sends a signal to a running hub.
@@ -415,8 +425,7 @@ fn configuration(dir: &Workdir, hub: usize, place: &HubAddresses, front: SocketA
     format!(
         "data = {data:?}\noperator_key_file = {key:?}\n\
          listen_agents = \"{api}\"\nlisten_api = \"{api}\"\nadvertise = [\"{advertised}\"]\n\
-         listen_peers = \"{peers}\"\nadvertise_peers = \"{front}\"\n\
-         [git]\npoll_seconds = 1\njitter_seconds = 0\n"
+         listen_peers = \"{peers}\"\nadvertise_peers = \"{front}\"\n"
     )
 }
 

@@ -32,7 +32,9 @@ where
         .context("failed to start the Tokio runtime")?;
     runtime.block_on(ENDINGS.scope(RefCell::default(), async {
         let result = test.await;
-        if result.is_err() {
+        if let Err(error) = &result {
+            // The error comes first too, because CI systems shorten long output.
+            eprintln!("---- the test failed ----\n{error:#}");
             ENDINGS.with(|endings| endings.take().iter().for_each(print));
         }
         result

@@ -1,192 +1,150 @@
-//! A large set of lightweight agents and their shared statistics.
+//! A large set of light agents and their shared statistics.
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use reqwest::Method;
-use serde_json::{Value, json};
-use tokio::{sync::watch, task::JoinSet};
-use windlass_transport::endpoint::{Connection, Dialer, Tuning};
+use tokio::task::JoinSet;
+use windlass_transport::{
+    endpoint::{CloseCode, Connection, Dialer, Tuning},
+    identity::KeyMaterial,
+};
 
-use super::agent::Agent;
-use crate::cluster::group::Group;
+use super::{
+    agent::LightAgent,
+    fixture::{LoadFixture, PHASE_TIMEOUT},
+};
+use crate::host::{WAIT_DEADLINE, wait_until};
 
 /// The number of concurrent enrolments. It stays below a hub's limit of 256 unauthenticated connections.
-const CONCURRENT_ENROLMENTS: usize = 48;
+pub(super) const CONCURRENT_ENROLMENTS: usize = 48;
 /// The number of agents that share a UDP socket. Its buffers can absorb a burst from this many.
-const AGENTS_PER_SOCKET: usize = 250;
-const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
+const AGENTS_PER_SOCKET: usize = 100;
+/// The time between the starts of two agents. `load reconnect` measures agents that all connect at once.
+const START_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Statistics of all load-test agents. Clones share the same data.
-#[derive(Clone, Debug)]
-pub struct AgentStatistics {
-    connected: Arc<watch::Sender<usize>>,
-    /// Each agent's latest connection since [`AgentStatistics::begin`].
-    connections: Arc<Mutex<BTreeMap<u64, Connection>>>,
-    failures: Arc<AtomicU64>,
-    last_failure: Arc<Mutex<String>>,
-    /// The last commit that each agent received.
-    commits: Arc<watch::Sender<BTreeMap<u64, String>>>,
+/// The statistics of all light agents. Clones share the same data.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AgentStatistics(Arc<Mutex<SessionRecords>>);
+
+#[derive(Debug, Default)]
+struct SessionRecords {
+    open: usize,
+    /// Each agent's latest connection since [`AgentStatistics::reset`].
+    connections: BTreeMap<u64, Connection>,
+    /// The number of failed attempts and sessions, by error message without its digits.
+    failures: BTreeMap<String, u64>,
 }
 
-/// A guard that counts a session as connected until it is dropped.
+/// A guard that counts a session as open until it is dropped.
 #[derive(Debug)]
-pub struct SessionGuard {
-    connected: Arc<watch::Sender<usize>>,
-}
+pub(super) struct SessionGuard(AgentStatistics);
 
 impl Drop for SessionGuard {
     fn drop(&mut self) {
-        self.connected.send_modify(|count| *count = count.saturating_sub(1));
-    }
-}
-
-impl Default for AgentStatistics {
-    fn default() -> Self {
-        Self {
-            connected: Arc::new(watch::Sender::new(0)),
-            connections: Arc::default(),
-            failures: Arc::default(),
-            last_failure: Arc::default(),
-            commits: Arc::default(),
-        }
+        let mut records = self.0.lock();
+        records.open = records.open.saturating_sub(1);
     }
 }
 
 impl AgentStatistics {
+    fn lock(&self) -> MutexGuard<'_, SessionRecords> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Records that `agent` has established a session on `connection`.
     #[must_use]
-    pub fn connected(&self, agent: u64, connection: &Connection) -> SessionGuard {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner).insert(agent, connection.clone());
-        self.connected.send_modify(|count| *count += 1);
-        SessionGuard { connected: Arc::clone(&self.connected) }
+    pub(super) fn record_session(&self, agent: u64, connection: &Connection) -> SessionGuard {
+        let mut records = self.lock();
+        records.connections.insert(agent, connection.clone());
+        records.open += 1;
+        SessionGuard(self.clone())
     }
 
     /// Records a failed connection attempt or session.
-    pub fn failed(&self, error: &anyhow::Error) {
-        self.failures.fetch_add(1, Ordering::Relaxed);
-        *self.last_failure.lock().unwrap_or_else(PoisonError::into_inner) = format!("{error:#}");
+    pub(super) fn record_failure(&self, error: &anyhow::Error) {
+        let message: String = format!("{error:#}").chars().filter(|it| !it.is_ascii_digit()).collect();
+        *self.lock().failures.entry(message).or_default() += 1;
     }
 
-    /// Returns the number of failed attempts and sessions, and the last error message.
-    #[must_use]
-    pub fn failures(&self) -> (u64, String) {
-        let last = self.last_failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        (self.failures.load(Ordering::Relaxed), last)
+    /// Returns the numbers of failed attempts and sessions by cause, and starts counting again.
+    pub(super) fn take_failures(&self) -> String {
+        let failures = std::mem::take(&mut self.lock().failures);
+        let lines = failures.iter().map(|(message, count)| format!("\n  {count} times: {message}"));
+        format!("failed or lost connections: {}{}", failures.values().sum::<u64>(), lines.collect::<String>())
     }
 
-    /// Waits until `count` sessions are open and `count` agents have connected since [`Self::begin`].
-    ///
-    /// # Errors
-    /// Fails on timeout.
-    pub async fn wait(&self, count: usize, within: Duration) -> Result<()> {
-        let mut connected = self.connected.subscribe();
-        let agents = || self.connections.lock().unwrap_or_else(PoisonError::into_inner).len();
-        let waiting = connected.wait_for(|connected| *connected >= count && agents() >= count);
-        let waited = tokio::time::timeout(within, waiting).await.map(|found| found.is_ok());
-        if waited == Ok(true) {
-            return Ok(());
-        }
-        let (failures, last) = self.failures();
-        bail!(
-            "timed out with {} of {count} sessions open and {} agents seen; {failures} failures, last error: {last}",
-            *self.connected.borrow(),
-            agents()
-        )
+    /// Waits until `count` sessions are open and `count` agents have connected since [`Self::reset`].
+    pub(super) async fn wait_for_sessions(&self, count: usize) -> Result<()> {
+        wait_until(PHASE_TIMEOUT, format!("{count} agents to connect"), async || {
+            let (open, agents) = {
+                let records = self.lock();
+                (records.open, records.connections.len())
+            };
+            ensure!(open.min(agents) >= count, "{open} sessions are open");
+            Ok(Some(()))
+        })
+        .await
     }
 
-    /// Records that `agent` has received `commit`.
-    pub fn has(&self, agent: u64, commit: &str) {
-        self.commits.send_if_modified(|commits| commits.insert(agent, commit.to_owned()).as_deref() != Some(commit));
+    /// Starts a new measurement by clearing the recorded connections and failures.
+    pub(super) fn reset(&self) {
+        let mut records = self.lock();
+        records.connections.clear();
+        records.failures.clear();
     }
 
-    /// Waits until `count` agents have received `commit`.
-    ///
-    /// # Errors
-    /// Fails on timeout.
-    pub async fn delivered(&self, count: usize, commit: &str, within: Duration) -> Result<()> {
-        let having = |commits: &BTreeMap<u64, String>| commits.values().filter(|known| *known == commit).count();
-        let mut commits = self.commits.subscribe();
-        let waiting = commits.wait_for(|commits| having(commits) >= count);
-        let waited = tokio::time::timeout(within, waiting).await.map(|found| found.is_ok());
-        if waited == Ok(true) {
-            Ok(())
-        } else {
-            bail!("timed out: only {} of {count} agents received commit {commit}", having(&self.commits.borrow()))
-        }
+    /// Closes the connections of `count` agents, starting with the agent at position `first`. They reconnect.
+    pub(super) fn disconnect(&self, first: usize, count: usize) {
+        let records = self.lock();
+        let chosen = records.connections.values().cycle().skip(first).take(count);
+        chosen.for_each(|connection| connection.close(CloseCode::DONE, "the load test closed the connection"));
     }
 
-    /// Starts a new measurement by clearing the recorded connections and the failure count.
-    pub fn begin(&self) {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        self.failures.store(0, Ordering::Relaxed);
-    }
-
-    /// Returns the UDP payload bytes that agents sent and received on the connections opened since [`Self::begin`].
-    #[must_use]
-    pub fn traffic(&self) -> (u64, u64) {
-        let connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
-        connections.values().map(Connection::traffic).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+    /// Returns the UDP payload bytes that agents have sent and received on their latest connections.
+    pub(super) fn traffic(&self) -> (u64, u64) {
+        let records = self.lock();
+        records.connections.values().map(Connection::traffic).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
     }
 }
 
-/// A set of enrolled agents, which [`AgentPool::start`] runs.
+/// A set of enrolled light agents, which [`AgentPool::start`] runs.
 #[derive(Debug)]
-pub struct AgentPool {
-    agents: Vec<Agent>,
-    dialers: Vec<Dialer>,
-}
+pub(super) struct AgentPool(Vec<(LightAgent, Dialer)>);
 
 impl AgentPool {
     /// Registers `count` clusters and enrols an agent for each.
-    ///
-    /// # Errors
-    /// Fails if a registration or enrolment fails.
-    pub async fn enrol(group: &Group, count: usize) -> Result<Self> {
-        let sockets = count.div_ceil(AGENTS_PER_SOCKET).max(1);
-        let dialers = (0..sockets).map(|_| Ok(Dialer::bind(Tuning::default())?)).collect::<Result<Vec<_>>>()?;
-        let agents = stream::iter(0..count)
-            .map(|number| {
-                let dialer = dialers.get(number / AGENTS_PER_SOCKET).cloned();
-                async move { enrol(group, dialer.context("no socket was allocated for the agent")?, number).await }
+    pub(super) async fn enrol(fixture: &LoadFixture, count: usize) -> Result<Self> {
+        let sockets = count.div_ceil(AGENTS_PER_SOCKET);
+        let dialers = (0..sockets).map(|_| Ok(Dialer::bind(Tuning::default())?)).collect::<Result<Vec<Dialer>>>()?;
+        let enrol = async |number: usize| {
+            let dialer = dialers.get(number / AGENTS_PER_SOCKET).context("no socket was allocated for the agent")?;
+            let token = fixture.register(number).await?;
+            let (key, index) = (KeyMaterial::generate()?, u64::try_from(number)?);
+            // Like a real agent, it tries again with the same key if a hub is busy.
+            let agent = wait_until(WAIT_DEADLINE, format!("agent {number} to enrol"), async || {
+                LightAgent::enrol(dialer, fixture.group.agents(), (&token, key.clone()), index).await.map(Some)
             })
-            .buffered(CONCURRENT_ENROLMENTS)
-            .try_collect()
             .await?;
-        Ok(Self { agents, dialers })
+            anyhow::Ok((agent, dialer.clone()))
+        };
+        Ok(Self(stream::iter(0..count).map(enrol).buffered(CONCURRENT_ENROLMENTS).try_collect().await?))
     }
 
-    /// Runs all agents until the result is dropped.
+    /// Starts the agents one after the other, and runs them until the result is dropped.
     #[must_use]
-    pub fn start(self, seen: &AgentStatistics) -> JoinSet<()> {
-        let mut running = JoinSet::new();
-        for (number, agent) in self.agents.into_iter().enumerate() {
-            if let Some(dialer) = self.dialers.get(number / AGENTS_PER_SOCKET) {
-                running.spawn(agent.run(dialer.clone(), seen.clone()));
+    pub(super) fn start(self, statistics: &AgentStatistics) -> JoinSet<()> {
+        let run = |(number, (agent, dialer)): (u32, (LightAgent, Dialer))| {
+            let statistics = statistics.clone();
+            async move {
+                tokio::time::sleep(START_INTERVAL * number).await;
+                agent.run(dialer, statistics).await;
             }
-        }
-        running
+        };
+        (0..).zip(self.0).map(run).collect()
     }
-}
-
-async fn enrol(group: &Group, dialer: Dialer, number: usize) -> Result<Agent> {
-    let name = format!("load-{number}");
-    let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": name}});
-    group.request_until_accepted(Method::POST, CLUSTERS, Some(&cluster)).await?;
-    let token =
-        group.request_until_accepted(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({}))).await?;
-    let text = |pointer: &str| {
-        token.pointer(pointer).and_then(Value::as_str).context("the join token response lacks a required field")
-    };
-    let pin = text("/status/rootPin")?.parse()?;
-    let number = u64::try_from(number).unwrap_or(u64::MAX);
-    Agent::enrol(&dialer, group.agents(), text("/status/token")?, pin, number).await
 }

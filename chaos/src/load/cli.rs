@@ -6,9 +6,11 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 
 use super::{
-    deliver,
-    measure::{self, Restart},
-    rollout,
+    commit::{self, CommitOptions},
+    fleet::{AgentType, FleetOptions},
+    reports, rollout,
+    sessions::{self, Restart},
+    soak,
 };
 use crate::{
     cli::examples,
@@ -33,7 +35,7 @@ pub struct LoadArguments {
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 enum LoadCommand {
-    /// Measure hub memory per idle agent session
+    /// Measure the CPU time, memory and traffic of idle agent sessions
     #[command(after_help = examples(&[("Measure with 5,000 agents", "load --agents 5000 sessions")]))]
     Sessions,
     /// Measure the time and traffic for all agents to reconnect after all hubs restart
@@ -43,12 +45,35 @@ enum LoadCommand {
         #[arg(long, value_enum, default_value_t = Restart::Ask)]
         how: Restart,
     },
-    /// Measure the time for a commit to reach every agent, and the hubs' memory use
-    #[command(after_help = examples(&[("Measure with 1,000 agents", "load --agents 1000 commit")]))]
-    Commit,
+    /// Measure the time and the CPU time for a commit to be Synced on every cluster
+    #[command(after_help = examples(&[
+        ("Measure with 10,000 light agents", "load --agents 10000 --hubs 3 commit"),
+        ("Measure with 1,000 agent processes", "load --hubs 3 commit --agent-type process"),
+    ]))]
+    Commit {
+        /// Implementation of the agents
+        #[arg(long, value_enum, default_value_t = AgentType::Light)]
+        agent_type: AgentType,
+        #[command(flatten)]
+        options: CommitOptions,
+    },
     /// Measure a three-step rollout and a rollback on simulated clusters
     #[command(after_help = examples(&[("Roll out to 100 clusters", "load --agents 100 rollout")]))]
-    Rollout,
+    Rollout {
+        /// Implementation of the agents
+        #[arg(long, value_enum, default_value_t = AgentType::Light)]
+        agent_type: AgentType,
+        /// Number of commits to measure
+        #[arg(long, default_value_t = 3)]
+        commits: usize,
+    },
+    /// Show the hubs' memory and disk usage while a commit arrives each minute and 5 % of the agents reconnect
+    #[command(after_help = examples(&[("Run 10,000 agents for half an hour", "load --agents 10000 --hubs 3 soak")]))]
+    Soak {
+        /// Duration of the run in minutes
+        #[arg(long, default_value_t = 30)]
+        minutes: usize,
+    },
     /// Measure the time for the API to show drift in all Applications of one cluster
     #[command(after_help = examples(&[("Measure with 500 Applications", "load reports --applications 500")]))]
     Reports {
@@ -79,13 +104,17 @@ async fn perform(arguments: &LoadArguments) -> Result<()> {
         network: Network::Direct,
         environment: Vec::new(),
     };
-    let text = match arguments.command {
-        LoadCommand::Sessions => measure::sessions(options, arguments.agents).await?,
-        LoadCommand::Reconnect { how } => measure::reconnect(options, arguments.agents, how).await?,
-        LoadCommand::Commit => deliver::commit(options, arguments.agents).await?,
-        LoadCommand::Rollout => rollout::steps(options, arguments.agents).await?,
-        LoadCommand::Reports { applications } => deliver::reports(options, applications).await?,
-    };
-    println!("{text}");
-    Ok(())
+    let (agents, print) = (arguments.agents, &mut |line: String| println!("{line}"));
+    match arguments.command {
+        LoadCommand::Sessions => sessions::measure_idle(options, agents, print).await,
+        LoadCommand::Reconnect { how } => sessions::measure_reconnection(options, agents, how).await.map(print),
+        LoadCommand::Commit { agent_type, options: workload } => {
+            commit::measure(options, FleetOptions { agents, agent_type }, workload, print).await
+        }
+        LoadCommand::Rollout { agent_type, commits } => {
+            rollout::measure(options, FleetOptions { agents, agent_type }, commits, print).await
+        }
+        LoadCommand::Soak { minutes } => soak::measure(options, agents, minutes, print).await,
+        LoadCommand::Reports { applications } => reports::measure(options, applications).await.map(print),
+    }
 }

@@ -1,92 +1,127 @@
-//! The load test setup: a local Git repository, the hubs that read it, and complete agents on simulated clusters.
+//! The setup of a load test: a local Git repository, the hubs that read it, and the objects in the hubs' API.
 
-use std::{path::Path, process::Command, sync::Arc};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use reqwest::Method;
 use serde_json::{Value, json};
-use tokio_util::sync::{CancellationToken, DropGuard};
-use windlass_agent::{Config, cluster::EmbeddedCluster, config::Token, run_with_cluster};
+use windlass_protocol::json;
 
-use crate::cluster::group::{Group, GroupOptions};
+use crate::cluster::{
+    fleet::CLUSTERS,
+    group::{Group, GroupOptions},
+};
 
+/// The timeout for each phase of a measurement.
+pub(super) const PHASE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The number of rollout steps among which the clusters are divided, by their label `step`.
+pub(super) const STEPS: usize = 3;
 /// The shared secret that authenticates webhooks.
 const SECRET: &str = "load";
 const SETS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applicationsets";
-const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
 /// A hub cluster and the Git repository that it deploys.
 pub(super) struct LoadFixture {
     pub(super) group: Group,
-    url: String,
+    repository: PathBuf,
+    _secret: tempfile::NamedTempFile,
+}
+
+/// The credentials with which an agent enrols.
+pub(super) struct JoinToken {
+    pub(super) token: String,
+    pub(super) root_pin: String,
+}
+
+/// Returns the name of the cluster with this number.
+pub(super) fn cluster_name(number: usize) -> String {
+    format!("load-{number}")
+}
+
+pub(super) fn config_map(value: usize) -> Value {
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "load"}, "data": {"value": value.to_string()}})
 }
 
 impl LoadFixture {
+    /// Starts the hubs with their default settings.
     pub(super) async fn start(mut options: GroupOptions) -> Result<Self> {
         let secret = tempfile::NamedTempFile::new()?;
-        std::fs::write(secret.path(), SECRET)?;
+        fs::write(secret.path(), SECRET)?;
         options.environment.push(("WINDLASS_HUB_WEBHOOK_SECRET_FILE".to_owned(), secret.path().into()));
-        let group = Group::start(options).await?;
-        let folder = group.folder().join("repository");
-        std::fs::create_dir_all(&folder)?;
-        git(&folder, &["init", "--quiet", "--initial-branch=main"])?;
-        Ok(Self { url: format!("file://{}", folder.display()), group })
+        let group = Group::start_with(options, "").await?;
+        let repository = group.folder().join("repository");
+        fs::create_dir_all(&repository)?;
+        git(&repository, &["init", "--quiet", "--initial-branch=main"])?;
+        Ok(Self { group, repository, _secret: secret })
     }
 
-    /// Commits `manifest` as the repository's only file and returns the commit ID.
-    pub(super) fn commit(&self, manifest: &Value) -> Result<String> {
-        let folder = self.group.folder().join("repository");
-        std::fs::write(folder.join("load.yaml"), serde_json::to_vec(manifest)?)?;
+    fn url(&self) -> String {
+        format!("file://{}", self.repository.display())
+    }
+
+    /// Commits `manifest` as the only file of `directory`, and returns the commit ID.
+    pub(super) fn commit(&self, directory: &str, manifest: &Value) -> Result<String> {
+        let folder = self.repository.join(directory);
+        fs::create_dir_all(&folder)?;
+        fs::write(folder.join("load.yaml"), serde_json::to_vec(manifest)?)?;
         git(&folder, &["add", "."])?;
         git(&folder, &["-c", "user.name=load", "-c", "user.email=load@localhost", "commit", "--quiet", "-m", "load"])?;
         git(&folder, &["rev-parse", "HEAD"])
     }
 
     /// Sends a GitLab push webhook to the first hub.
-    pub(super) async fn announce(&self) -> Result<()> {
-        let push = json!({"ref": "refs/heads/main", "project": {"git_http_url": self.url}});
+    pub(super) async fn send_webhook(&self) -> Result<()> {
+        let push = json!({"ref": "refs/heads/main", "project": {"git_http_url": self.url()}});
         let headers = [("X-Gitlab-Event", "Push Hook"), ("X-Gitlab-Token", SECRET)];
         self.group.api().deliver(0, &headers, &push).await
     }
 
-    /// Creates the ApplicationSet `load`, which deploys the repository. `annotations` are set on the ApplicationSet
-    /// itself.
+    /// Creates an ApplicationSet that deploys the directory `name` for each `{{name}}` of `generator`. Its Applications
+    /// are called `NAME-{{name}}`, and have the label `set: NAME`.
     pub(super) async fn create_set(
         &self,
+        name: &str,
         annotations: Value,
         generator: Value,
-        [name, cluster, namespace]: [&str; 3],
+        destination: Value,
     ) -> Result<()> {
         let set = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
-            "metadata": {"name": "load", "annotations": annotations},
-            "spec": {"generators": [generator], "template": {"metadata": {"name": name}, "spec": {
-                "project": "default", "source": {"repoURL": self.url, "path": ".", "targetRevision": "main"},
-                "destination": {"name": cluster, "namespace": namespace},
-                "syncPolicy": {"automated": {}, "syncOptions": ["CreateNamespace=true"]},
-            }}},
+            "metadata": {"name": name, "annotations": annotations},
+            "spec": {"generators": [generator], "template": {
+                "metadata": {"name": format!("{name}-{{{{name}}}}"), "labels": {"set": name}},
+                "spec": {
+                    "project": "default", "source": {"repoURL": self.url(), "path": name, "targetRevision": "main"},
+                    "destination": destination,
+                    "syncPolicy": {"automated": {}, "syncOptions": ["CreateNamespace=true"]},
+                },
+            }},
         });
         self.group.request_until_accepted(Method::POST, SETS, Some(&set)).await.map(drop)
     }
 
-    /// Starts a complete agent on a simulated cluster. The agent stops when the returned guard is dropped.
-    pub(super) async fn embedded(&self, name: &str, labels: Value, seed: u64) -> Result<(EmbeddedCluster, DropGuard)> {
-        let metadata = json!({"name": name, "labels": labels});
+    /// Creates an ApplicationSet that deploys the directory `name` to the namespace `name` of every cluster.
+    pub(super) async fn create_fleet_set(&self, name: &str, annotations: Value) -> Result<()> {
+        let destination = json!({"name": "{{name}}", "namespace": name});
+        self.create_set(name, annotations, json!({"clusters": {}}), destination).await
+    }
+
+    /// Registers the cluster with this number, and returns its join token.
+    pub(super) async fn register(&self, number: usize) -> Result<JoinToken> {
+        let name = cluster_name(number);
+        let metadata = json!({"name": name, "labels": {"step": (number % STEPS).to_string()}});
         let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata});
         self.group.request_until_accepted(Method::POST, CLUSTERS, Some(&cluster)).await?;
-        let token = self
-            .group
-            .request_until_accepted(Method::POST, &format!("{CLUSTERS}/{name}/token"), Some(&json!({})))
-            .await?;
-        let text = |pointer: &str| {
-            token.pointer(pointer).and_then(Value::as_str).context("the join token response lacks a required field")
-        };
-        let (join, pin) = (Token::new(text("/status/token")?), text("/status/rootPin")?.to_owned());
-        let folder = self.group.folder().join("agents").join(name);
-        let config = Config::embedded(folder, self.group.agents(), Some(join), Some(pin));
-        let (cluster, shutdown) = (EmbeddedCluster::new(seed), CancellationToken::new());
-        tokio::spawn(run_with_cluster(config, Arc::new(cluster.clone()), shutdown.clone()));
-        Ok((cluster, shutdown.drop_guard()))
+        let path = format!("{CLUSTERS}/{name}/token");
+        let response = self.group.request_until_accepted(Method::POST, &path, Some(&json!({}))).await?;
+        let [token, root_pin] = ["token", "rootPin"].map(|field| json::text(&response, &["status", field]).to_owned());
+        ensure!(!token.is_empty() && !root_pin.is_empty(), "the join token response lacks a required field");
+        Ok(JoinToken { token, root_pin })
     }
 }
 

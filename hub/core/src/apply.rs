@@ -17,6 +17,7 @@ mod membership;
 mod notifications;
 mod objects;
 mod rollout;
+mod statuses;
 
 pub use self::{
     applications::{

@@ -188,8 +188,7 @@ pub fn approval_reasons(
 ) -> Vec<String> {
     let budget = SafeguardSettings::of(state, &set.value()).budget;
     let namespace = key.name.namespace.as_str();
-    let owned = state.objects(Kind::Application, Some(namespace));
-    let owned = owned.filter(|(_, record)| !record.deleting && record.owners.contains(&set.uid)).count() as u64;
+    let owned = state.applications_owned_by(&set.uid, namespace).filter(|(_, record)| !record.deleting).count() as u64;
     let leaving = departing_applications(state, namespace, changes);
     let count = total.max(leaving.len() as u64);
     let mut objections = Vec::new();

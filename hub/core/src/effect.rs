@@ -70,6 +70,12 @@ impl Change {
     pub const fn kind(&self) -> Kind {
         self.key.kind
     }
+
+    /// Returns whether the change is known to affect only the object's status.
+    #[must_use]
+    pub fn is_status_only(&self) -> bool {
+        self.previous.as_ref().is_some_and(|previous| previous.head_id() == self.object.head_id())
+    }
 }
 
 /// The type of a change, as in a Kubernetes watch event.

@@ -67,7 +67,10 @@ pub fn of_change(change: &Change) -> Vec<EventContent> {
         (ChangeType::Modified, Some(previous)) => previous,
         (ChangeType::Modified, None) => return Vec::new(),
     };
-    let (old, new) = (previous.value(), change.object.value());
+    let [old, new] = [previous, &change.object].map(|record| match change.kind() {
+        Kind::Application | Kind::Cluster => record.brief_status(),
+        _ => record.value(),
+    });
     let mut notes = match change.kind() {
         Kind::Application => application(&old, &new),
         Kind::Cluster => phase(&old, &new, |phase| (phase.to_owned(), phase == "Disconnected")),

@@ -101,6 +101,8 @@ pub enum Feature {
     ObserveMode,
     /// Applications are ordered by `windlass.io/depends-on`.
     Dependencies,
+    /// The initial status of an Application with `skip-reconcile` does not replace a status that a client has written.
+    ClientStatuses,
 }
 
 impl Feature {
@@ -157,6 +159,7 @@ impl Feature {
             | Self::ArgoSettings
             | Self::ObserveMode
             | Self::Dependencies
+            | Self::ClientStatuses
             | Self::RemovedClusterNames => 7,
         }
     }

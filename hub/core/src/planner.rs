@@ -57,5 +57,5 @@ pub use self::{
     revision_sweep::RevisionSweep,
     tried::{SourceResolution, refreshed_revision, tried},
 };
-pub(crate) use self::{operations::has_automated_sync, repeats::repeats};
+pub(crate) use self::{applications::has_no_status, operations::has_automated_sync, repeats::repeats};
 pub use crate::legacy::{Comparison, begin, comparisons};

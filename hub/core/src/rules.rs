@@ -198,6 +198,7 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
         Kind::AppProject if !crate::projects::GlobalProjects::of(state).is_empty() => AffectedClusters::All,
         // The project may now forbid resources that are being deleted.
         Kind::AppProject => AffectedClusters::These(ending_clusters(state)),
+        Kind::Cluster if change.is_status_only() => AffectedClusters::These(BTreeSet::new()),
         Kind::Cluster
             if pause::is_toggled_by(change) || observe::is_toggled_by(change) || sops::changes_group_keys(change) =>
         {
@@ -212,7 +213,7 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
                 (has_comparison_error(object), is_unverified(object), object.body.contains("\"Unknown\""))
             };
             let turns = change.previous.as_deref().is_some_and(|before| says(before) != says(&change.object));
-            let mut clusters = if turns || is_any(may_have_rule_metadata) {
+            let mut clusters = if turns || (!change.is_status_only() && is_any(may_have_rule_metadata)) {
                 clusters_of(state, &change.key.name)
             } else {
                 BTreeSet::new()
@@ -235,7 +236,7 @@ fn concerns_agents(project: &ObjectRecord) -> bool {
 /// Returns whether an Application has the `skip-reconcile` annotation.
 #[must_use]
 pub fn is_skipped(application: &ObjectRecord) -> bool {
-    application.body.contains(SKIP_RECONCILE_ANNOTATION) && application::is_skipped(&application.value())
+    application.head_text().contains(SKIP_RECONCILE_ANNOTATION) && application::is_skipped(&application.value())
 }
 
 /// Returns whether syncs act as the service accounts of their projects.
@@ -364,7 +365,7 @@ fn applications(
 /// that avoids parsing.
 fn may_have_rule_metadata(application: &ObjectRecord) -> bool {
     let names = [SKIP_RECONCILE_ANNOTATION, DELETION_APPROVED_ANNOTATION, HELD_FINALIZER];
-    names.iter().any(|name| application.body.contains(name))
+    names.iter().any(|name| application.head_text().contains(name))
 }
 
 fn rules_from_metadata(application: &ObjectRecord) -> ApplicationRules {
@@ -414,8 +415,7 @@ fn has_comparison_error(application: &ObjectRecord) -> bool {
 
 /// Returns the UIDs of the clusters with pending deletions.
 fn ending_clusters(state: &State) -> BTreeSet<String> {
-    let ending = state.clusters().filter(|(_, record)| !record.tombstones.is_empty());
-    ending.map(|(uid, _)| uid.clone()).collect()
+    state.clusters_with_tombstones().map(|(uid, _)| uid.clone()).collect()
 }
 
 /// Returns the UIDs of the clusters whose agents run an Application or are deleting it.
@@ -423,7 +423,7 @@ fn clusters_of(state: &State, application: &NamespacedName) -> BTreeSet<String> 
     let assigned = state.assignment(application).map(|record| &record.cluster);
     let part = state.parent(application).and_then(|record| record.part.as_ref()).map(|part| &part.cluster);
     let ends = state
-        .clusters()
+        .clusters_with_tombstones()
         .filter(|(_, record)| record.tombstones.values().any(|tombstone| tombstone.application == *application));
     assigned.into_iter().chain(part).chain(ends.map(|(uid, _)| uid)).cloned().collect()
 }

@@ -311,9 +311,9 @@ impl Reader {
                 }
                 state.meta = meta;
             }
-            Record::Object(key, record) => state.objects.insert_mut(key, Arc::new(record)),
-            Record::Cluster(uid, record) => state.clusters.insert_mut(uid, Arc::new(record)),
-            Record::Token(hash, record) => state.tokens.insert_mut(hash, Arc::new(record)),
+            Record::Object(key, record) => state.insert_object(key, Arc::new(record)),
+            Record::Cluster(uid, record) => state.insert_cluster(uid, record),
+            Record::Token(hash, record) => state.insert_token(hash, record),
             Record::Assignment(name, record) => state.insert_assignment(name, *record),
             Record::Rollout(name, record) => state.rollouts.insert_mut(name, Arc::new(record)),
             Record::Request(request, record) => {

@@ -3,11 +3,13 @@
 //! It consists of ordered persistent maps, so cloning is cheap and the same log always produces the same bytes.
 
 mod assigned;
+mod body;
 mod clocks;
 mod control_namespace;
 mod disconnection;
 mod failures;
 mod hubs;
+mod indexes;
 mod keys;
 mod owners;
 mod parsed_fields;
@@ -39,13 +41,18 @@ use windlass_protocol::{
     time::Millis,
 };
 
+pub(crate) use self::{
+    body::PartialStatus,
+    failures::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
+    owners::{Origin, is_shared},
+};
 pub use self::{
     clocks::{CLOCKS_DIFFER_MAX, apart},
     disconnection::DisconnectionRecord,
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},
     keys::{GroupKey, HeldKeys, KeyId},
     owners::Owner,
-    parsed_fields::ParsedFields,
+    parsed_fields::{HeadId, ParsedFields},
     plans::{Members, PlanRecord},
     plugin_runs::{PLUGIN_RUNS_MAX, PluginRun, PluginRunChange, PluginRuns, ReplacedOutput},
     quarantine::QuarantineRecord,
@@ -56,10 +63,6 @@ pub use self::{
     sources::{ReplacedRecord, TriedOutcome, TriedRecord},
     sync_counts::{PhaseCounts, SyncCounters, SyncCounts},
     waits::{SuggestedCommand, Wait},
-};
-pub(crate) use self::{
-    failures::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
-    owners::{Origin, is_shared},
 };
 pub use crate::legacy::NewApplication;
 use crate::{
@@ -313,10 +316,18 @@ pub struct State {
     pub(crate) meta: Meta,
     /// The control namespace if it is not the default, from state version 7.
     pub(crate) control_namespace: Option<Arc<str>>,
+    /// All objects. Change them with `insert_object` and `remove_object`, which update `owned`.
     pub(crate) objects: Map<ObjectKey, ObjectRecord>,
-    /// Cluster records, by the UID of the Cluster object.
+    /// An index of the Applications by the UID of each owner.
+    owned: Map<(String, ObjectKey), ()>,
+    /// Cluster records, by the UID of the Cluster object. Change them with `insert_cluster` and `remove_cluster`.
     pub(crate) clusters: Map<String, ClusterRecord>,
+    /// The UIDs of the cluster records that have tombstones.
+    deleting_clusters: Map<String, ()>,
+    /// Join tokens, by hash. Change them with `insert_token` and `remove_token`, which update both indexes.
     pub(crate) tokens: Map<Digest, TokenRecord>,
+    tokens_by_cluster: Map<(String, Digest), ()>,
+    tokens_by_expiry: Map<(Millis, Digest), ()>,
     /// Fleet tokens and their requests, from state version 7.
     pub(crate) fleet: FleetRecords,
     /// The Clusters that are or were air-gapped, by UID, from state version 7.

@@ -51,12 +51,29 @@ pub fn health_status(record: &AssignmentRecord) -> HealthStatus {
 }
 
 /// Updates an Application's sync status, health, operation state and history. `reported` contains the agent's operation
-/// reports since the last update. The object is untouched if nothing changed.
-pub(crate) fn application(value: &mut Value, standing: &StatusInputs<'_>, reported: &[OperationUpdate], wall: Millis) {
-    let before = value.get("status").cloned().unwrap_or_else(|| json!({}));
-    let mut status = before.clone();
-    let now = wall.rfc3339();
-    let mut writer = ApplicationStatusMut::new(&mut status);
+/// reports since the last update. Of the Application `value`, only the spec is read.
+pub(crate) fn application(
+    status: &mut Value,
+    value: &Value,
+    standing: &StatusInputs<'_>,
+    reported: &[OperationUpdate],
+    wall: Millis,
+) {
+    let (before, now) = (status.clone(), wall.rfc3339());
+    update_application(status, value, standing, reported, &now);
+    if *status != before {
+        ApplicationStatusMut::new(status).set_reconciled_at(&now);
+    }
+}
+
+fn update_application(
+    status: &mut Value,
+    value: &Value,
+    standing: &StatusInputs<'_>,
+    reported: &[OperationUpdate],
+    now: &str,
+) {
+    let mut writer = ApplicationStatusMut::new(status);
     writer.set_sync_status(standing.sync());
     match standing.revision() {
         Some(revision) => writer.set_sync_revision(revision),
@@ -69,8 +86,7 @@ pub(crate) fn application(value: &mut Value, standing: &StatusInputs<'_>, report
     }
     let health = standing.health();
     let Some(record) = standing.assignment else {
-        ApplicationStatusMut::new(&mut status).set_health_status(health);
-        finish(value, &before, status, &now);
+        ApplicationStatusMut::new(status).set_health_status(health);
         return;
     };
     let mut compared = json!({
@@ -78,8 +94,8 @@ pub(crate) fn application(value: &mut Value, standing: &StatusInputs<'_>, report
         "destination": value.pointer("/spec/destination").cloned().unwrap_or_default(),
     });
     sources::list(&mut compared, listed);
-    let has_health_changed = ApplicationStatus::new(&status).health().status() != Some(health);
-    let mut writer = ApplicationStatusMut::new(&mut status);
+    let has_health_changed = ApplicationStatus::new(status).health().status() != Some(health);
+    let mut writer = ApplicationStatusMut::new(status);
     writer.set_compared_to(compared);
     if has_health_changed {
         writer.set_health(json!({"status": health.as_str(), "lastTransitionTime": now}));
@@ -91,20 +107,18 @@ pub(crate) fn application(value: &mut Value, standing: &StatusInputs<'_>, report
         writer.set_health_message(&message);
     }
     if Feature::ShownOperations.is_in(standing.version) {
-        reported.iter().for_each(|reported| operation::record_report(&mut status, value, standing, reported, &now));
-        if operation::awaits_first_report(&status) {
-            ApplicationStatusMut::new(&mut status).set_operation_message(&standing.pending_operation_message());
+        reported.iter().for_each(|reported| operation::record_report(status, value, standing, reported, now));
+        if operation::awaits_first_report(status) {
+            ApplicationStatusMut::new(status).set_operation_message(&standing.pending_operation_message());
         }
     } else if let Some(report) = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref()) {
-        version5::operation(&mut status, value, record, report, &now);
+        version5::operation(status, value, record, report, now);
     }
-    finish(value, &before, status, &now);
 }
 
 /// Adds the conditions that are computed on every read, such as `Quarantined`, to an Application's stored conditions.
 pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, now: Millis) {
-    if standing.has_no_report() {
-        // The images are stored with the target, but no agent has reported running them.
+    if standing.has_unknown_images(json::at(value, &["metadata", "deletionTimestamp"]).is_some()) {
         ApplicationStatusMut::of(value).remove_images();
     }
     let mut said = standing.conditions(now);
@@ -143,8 +157,7 @@ pub fn apply_planned_change(status: &mut Value, change: &TargetChange, version: 
 /// Also adds rollout progress and errors in the rollout configuration.
 pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &ObjectRecord) {
     let namespace = key.name.namespace.as_str();
-    let owned =
-        state.objects(Kind::Application, Some(namespace)).filter(|(_, record)| record.owners.contains(&set.uid));
+    let owned = state.applications_owned_by(&set.uid, namespace);
     let (mut resources, mut count) = (Vec::new(), 0_u64);
     let rolling = RollingView::of(state, key, set);
     let mut progress = Vec::new();
@@ -264,12 +277,5 @@ pub fn set_conditions(status: &mut Value, conditions: &[Condition], now: &str) {
         json::remove(status, &["conditions"]);
     } else {
         json::set(status, &["conditions"], serde_json::to_value(new).unwrap_or_default());
-    }
-}
-
-fn finish(value: &mut Value, before: &Value, mut status: Value, now: &str) {
-    if *before != status {
-        ApplicationStatusMut::new(&mut status).set_reconciled_at(now);
-        json::set(value, &["status"], status);
     }
 }

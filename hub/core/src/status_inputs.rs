@@ -130,6 +130,13 @@ impl<'a> StatusInputs<'a> {
         self.assignment.is_some_and(|record| record.receipt.is_none())
     }
 
+    /// Returns whether it is unknown which images the cluster runs. That is so before the first report, and once a
+    /// deletion has ended the assignment. The stored images are those of the target, which may never have been deployed.
+    #[must_use]
+    pub fn has_unknown_images(&self, is_deleting: bool) -> bool {
+        self.has_no_report() || is_deleting && self.assignment.is_none()
+    }
+
     /// Returns whether a connected agent has yet to report how the target compares with the cluster.
     #[must_use]
     pub fn awaits_comparison(&self) -> bool {

@@ -20,10 +20,11 @@ pub(super) fn limit_of(state: &State, cluster: &str) -> Option<Bandwidth> {
 /// Returns whether `change` sets, changes or removes the limit of a Cluster.
 pub(super) fn is_changed_by(change: &Change) -> bool {
     change.kind() == Kind::Cluster
+        && !change.is_status_only()
         && change.previous.as_deref().is_some_and(|previous| annotation_of(previous) != annotation_of(&change.object))
 }
 
 fn annotation_of(cluster: &ObjectRecord) -> Result<Option<Bandwidth>, BandwidthError> {
     // Most Clusters have no limit, and need not be parsed.
-    if cluster.body.contains(BANDWIDTH_ANNOTATION) { Bandwidth::of_cluster(&cluster.value()) } else { Ok(None) }
+    if cluster.head_text().contains(BANDWIDTH_ANNOTATION) { Bandwidth::of_cluster(&cluster.value()) } else { Ok(None) }
 }

@@ -8,7 +8,8 @@ use std::{
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
-use windlass_protocol::message::GoAway;
+use windlass_hub_core::State;
+use windlass_protocol::{ids::StateRevision, message::GoAway};
 
 use super::{
     Gateway, SessionCommand,
@@ -32,6 +33,8 @@ struct PeriodicChecks {
     contact: LeaderContact,
     suspects: SessionMismatches,
     balance: Balance,
+    /// The number of sessions of each hub, and the revision of the state in which they were counted.
+    counted: Option<(StateRevision, BTreeMap<u64, usize>)>,
     followers: BTreeMap<u64, (Option<u64>, Instant)>,
 }
 
@@ -42,6 +45,7 @@ pub(super) async fn run(gateway: Gateway, stop: CancellationToken) {
         contact: LeaderContact::new(now),
         suspects: SessionMismatches::default(),
         balance: Balance::default(),
+        counted: None,
         followers: BTreeMap::new(),
     };
     let mut look = interval(CONTACT_INTERVAL);
@@ -64,6 +68,17 @@ pub(super) async fn run(gateway: Gateway, stop: CancellationToken) {
             review = Instant::now() + REVIEW;
         }
     }
+}
+
+/// Returns the number of recorded sessions of each hub.
+fn count_sessions(state: &State) -> BTreeMap<u64, usize> {
+    let mut sessions: BTreeMap<u64, usize> = state.hubs().map(|(node, _)| (node, 0)).collect();
+    for (_, record) in state.clusters() {
+        if let Some(count) = record.session.and_then(|node| sessions.get_mut(&node)) {
+            *count += 1;
+        }
+    }
+    sessions
 }
 
 impl PeriodicChecks {
@@ -93,16 +108,16 @@ impl PeriodicChecks {
             return;
         }
         let state = self.gateway.replica.state();
-        let mut sessions: BTreeMap<u64, usize> = state.hubs().map(|(node, _)| (node, 0)).collect();
+        // Every change of a session also changes the status of its Cluster.
+        let revision = state.meta().revision;
+        let counted = self.counted.take().filter(|(at, sessions)| {
+            *at == revision && state.hubs().map(|(node, _)| node).eq(sessions.keys().copied())
+        });
+        let (_, sessions) = &*self.counted.insert(counted.unwrap_or_else(|| (revision, count_sessions(&state))));
         if sessions.len() < 2 {
             return;
         }
-        for (_, record) in state.clusters() {
-            if let Some(count) = record.session.and_then(|node| sessions.get_mut(&node)) {
-                *count += 1;
-            }
-        }
-        let leaving = self.balance.agents_to_move(Instant::now(), self.gateway.node, &sessions);
+        let leaving = self.balance.agents_to_move(Instant::now(), self.gateway.node, sessions);
         if leaving > 0 {
             let total: usize = sessions.values().sum();
             tracing::debug!(leaving, total, "moving agents to other hubs to balance the load");

@@ -1,8 +1,6 @@
 //! Merges an agent's detailed status report into an Application's status. The resource lists can have thousands of
 //! entries and are sent to every watcher on each change, so they are copied as raw JSON without parsing.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
 use serde_json::{Value, json, value::RawValue};
 use windlass_hub_core::{
@@ -150,12 +148,5 @@ impl Serialize for SplicedJson<'_> {
             written.serialize_entry(key, &SplicedJson { value, texts: &below })?;
         }
         written.end()
-    }
-}
-
-impl fmt::Display for SplicedJson<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Serializing JSON values cannot fail.
-        f.write_str(&serde_json::to_string(self).map_err(|_| fmt::Error)?)
     }
 }

@@ -92,8 +92,11 @@ pub(crate) fn row(view: &View, key: &ObjectKey, record: &ObjectRecord) -> Value 
     let report = view.detail(key, record).map(|(text, _)| text);
     let detail = Detail::read(report.as_deref());
     // As in `status.summary.images`: the stored images are those of the target, and only stand in for an older agent's.
-    let images: &[String] =
-        if inputs.has_no_report() { &[] } else { detail.images().unwrap_or(&status.summary.images) };
+    let images: &[String] = if inputs.has_unknown_images(record.deleting) {
+        &[]
+    } else {
+        detail.images().unwrap_or(&status.summary.images)
+    };
     let (step, index) = rollout_step(&view.state, key, record).unzip();
     let (paths, revisions) = (paths.collect::<Vec<_>>(), deployed_revisions(&inputs, &status));
     json!({"cells": [key.name.name, key.name.namespace, repositories, paths, images, revisions, step, index]})

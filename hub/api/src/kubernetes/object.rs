@@ -115,28 +115,33 @@ impl View {
         }
         let (detail, corrections) = self.detail(key, record).unzip();
         let detail = Detail::read(detail.as_deref());
-        let value = self.value_with_placeholders(key, record, &detail, corrections.as_ref())?;
-        Ok(Cow::Owned(SplicedJson { value: &value, texts: &detail.lists() }.to_string()))
+        let (stored, history) =
+            if key.kind == Kind::Application { record.value_without_history() } else { (record.value(), None) };
+        let value = self.value_with_placeholders(key, record, stored, &detail, corrections.as_ref())?;
+        let mut texts = detail.lists();
+        texts.extend(history.map(|history| (["status", "history"].as_slice(), history)));
+        // Serializing JSON values cannot fail.
+        Ok(Cow::Owned(serde_json::to_string(&SplicedJson { value: &value, texts: &texts }).unwrap_or_default()))
     }
 
     /// Returns an object as a JSON value, including the fields that are computed on read.
     pub(crate) fn value(&self, key: &ObjectKey, record: &ObjectRecord) -> Result<Value, ApiError> {
         let (detail, corrections) = self.detail(key, record).unzip();
         let detail = Detail::read(detail.as_deref());
-        let mut value = self.value_with_placeholders(key, record, &detail, corrections.as_ref())?;
+        let mut value = self.value_with_placeholders(key, record, record.value(), &detail, corrections.as_ref())?;
         detail.fill(&mut value);
         Ok(value)
     }
 
-    /// Returns an object as a JSON value, with null placeholders for the long resource lists of its status report.
+    /// Adds the computed fields to the stored `value`, with null placeholders for the long lists of its status report.
     fn value_with_placeholders(
         &self,
         key: &ObjectKey,
         record: &ObjectRecord,
+        mut value: Value,
         detail: &Detail<'_>,
         corrections: Option<&Corrections>,
     ) -> Result<Value, ApiError> {
-        let mut value = record.value();
         match key.kind {
             Kind::Secret => {
                 self.open(&mut value, record)?;
@@ -320,7 +325,7 @@ mod tests {
         let detail = detail.to_string();
         let detail = Detail::read(Some(&detail));
         detail.merge(&mut value);
-        let text = SplicedJson { value: &value, texts: &detail.lists() }.to_string();
+        let text = serde_json::to_string(&SplicedJson { value: &value, texts: &detail.lists() }).unwrap();
         detail.fill(&mut value);
         let expect = json!({"status": {
             "conditions": [own, {"type": "B", "message": "n"}],

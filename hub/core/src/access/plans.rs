@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_protocol::{ids::NamespacedName, resource::Kind};
+use windlass_protocol::ids::NamespacedName;
 
 use super::{Need, Permission, Resource, Rights, qualified, sets};
 use crate::{ObjectKey, State};
@@ -68,9 +68,9 @@ impl PlanAccess {
     #[must_use]
     pub fn may_plan_set(&self, state: &State, name: &NamespacedName, set: &Value) -> bool {
         let uid = windlass_protocol::json::text(set, &["metadata", "uid"]);
-        let mut members = state.objects(Kind::Application, Some(&name.namespace));
+        let mut members = state.applications_owned_by(uid, &name.namespace);
         sets::projects(set).iter().any(|project| self.may_plan_in(state, project, name))
-            || members.any(|(key, it)| it.owners.iter().any(|of| of == uid) && self.may_plan(&[state], &key.name))
+            || members.any(|(key, _)| self.may_plan(&[state], &key.name))
     }
 
     /// Returns whether the caller may see the clusters that an unreviewed ApplicationSet could copy into Applications.

@@ -240,7 +240,7 @@ impl Transaction {
         self.set_version_label(key, &mut value, previous.as_deref());
         if let Some(previous) = &previous {
             json::set(&mut value, &["metadata", "resourceVersion"], json!(previous.revision.to_string()));
-            let text = value.to_string();
+            let text = to_text(&value);
             if text == previous.body && sealed == previous.sealed && !self.touched.contains(key) {
                 return;
             }
@@ -249,7 +249,7 @@ impl Transaction {
         let revision = self.next_revision();
         json::set(&mut value, &["metadata", "resourceVersion"], json!(revision.to_string()));
         let object = Arc::new(record(&value, revision, sealed));
-        self.state.objects.insert_mut(key.clone(), Arc::clone(&object));
+        self.state.insert_object(key.clone(), Arc::clone(&object));
         if previous.is_none() && self.unfinished.contains(key) {
             return;
         }
@@ -265,7 +265,7 @@ impl Transaction {
         let mut value = previous.value();
         json::set(&mut value, &["metadata", "resourceVersion"], json!(revision.to_string()));
         let object = Arc::new(record(&value, revision, previous.sealed.clone()));
-        self.state.objects.remove_mut(key);
+        self.state.remove_object(key);
         if key.kind == Kind::Application {
             self.state.sync_counters.applications.remove_mut(&key.name);
         }
@@ -292,7 +292,7 @@ impl Transaction {
             Kind::Cluster if exists => {
                 if self.state.cluster(uid).is_none() {
                     let record = ClusterRecord { name: key.name.name.clone(), ..ClusterRecord::default() };
-                    self.state.clusters.insert_mut(uid.to_owned(), Arc::new(record));
+                    self.state.insert_cluster(uid.to_owned(), record);
                 }
                 self.dirty_clusters.insert(uid.to_owned());
                 self.follow_air_gap(uid);
@@ -371,10 +371,16 @@ fn main_part(value: &Value) -> BTreeMap<&String, &Value> {
     fields.filter(|(name, _)| !matches!(name.as_str(), "metadata" | "status")).collect()
 }
 
+/// Returns the compact JSON of a value. It is faster than `to_string`, which writes through a formatter.
+fn to_text(value: &Value) -> String {
+    // Serializing JSON values cannot fail.
+    serde_json::to_string(value).unwrap_or_default()
+}
+
 fn record(value: &Value, revision: windlass_protocol::ids::StateRevision, sealed: Option<Vec<u8>>) -> ObjectRecord {
     let labels = value.pointer("/metadata/labels").and_then(Value::as_object).into_iter().flatten();
     let owners = value.pointer("/metadata/ownerReferences").and_then(Value::as_array).into_iter().flatten();
-    let mut body = value.to_string();
+    let mut body = to_text(value);
     // The string is long-lived, and its buffer can be up to twice as large as needed.
     body.shrink_to_fit();
     ObjectRecord {

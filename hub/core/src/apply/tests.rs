@@ -325,6 +325,41 @@ fn deletion_status_depends_on_the_state_version() {
 }
 
 #[test]
+fn a_comparison_is_awaited_only_from_a_connected_agent_that_has_not_reported_on_the_target() {
+    let mut hub = Hub::new();
+    let awaits = |hub: &Hub| hub.state.status_inputs(&NamespacedName::new("argocd", "shop"), "a1").awaits_comparison();
+    hub.application("shop", "a1", &[]);
+    hub.target("shop", "a1", "v1", true).unwrap();
+    assert!(!awaits(&hub), "the agent is not connected");
+    let serial = hub.state.cluster(CLUSTER).unwrap().serial.unwrap();
+    let connected = SessionChange::Connected { cluster: CLUSTER.to_owned(), incarnation: Incarnation(1), serial };
+    hub.apply(Command::Batch { hub: 1, sessions: vec![connected], receipts: Vec::new() }).unwrap();
+    assert!(awaits(&hub));
+    hub.receipt(1, "shop", "v1", HealthStatus::Healthy).unwrap();
+    assert!(!awaits(&hub));
+    hub.target("shop", "a1", "v2", true).unwrap();
+    assert!(awaits(&hub), "the report is about an earlier target");
+}
+
+#[test]
+fn the_images_of_the_target_are_shown_only_while_an_agent_reports_on_it() {
+    let (mut hub, name) = (Hub::new(), NamespacedName::new("argocd", "shop"));
+    let shown = |hub: &Hub| {
+        let (mut read, inputs) = (hub.object("shop").unwrap(), hub.state.status_inputs(&name, "a1"));
+        crate::status::add_computed_conditions(&mut read, &inputs, Millis(0));
+        read["status"]["summary"]["images"].is_array()
+    };
+    hub.application("shop", "a1", &[RESOURCES_FINALIZER]);
+    let change = TargetChange { images: vec!["shop:1".to_owned()], ..change("shop", "a1", "v1", true) };
+    hub.activate(NamespacedName::new("argocd", "first"), ObjectKey::application(&name), change).unwrap();
+    assert!(!shown(&hub));
+    hub.receipt(1, "shop", "v1", HealthStatus::Healthy).unwrap();
+    assert!(shown(&hub));
+    hub.delete("shop");
+    assert!(!shown(&hub));
+}
+
+#[test]
 fn deletion_waits_for_the_agent() {
     let mut hub = Hub::new();
     hub.application("web", "u1", &[RESOURCES_FINALIZER, "example.com/other"]);
@@ -624,13 +659,14 @@ fn run(hub: &mut Hub, seq: &mut u64, step: &Step) {
     }
 }
 
-/// Returns whether the index by cluster agrees with a scan of all assignments.
+/// Returns whether the indexes of assignments and tombstones agree with a scan of all records.
 fn finds_every_assignment(state: &State) -> bool {
     let clusters = state.clusters().map(|(uid, _)| uid.as_str());
-    clusters.chain(["gone"]).all(|uid| {
-        let all = state.assignments().filter(|(_, record)| record.cluster == uid);
-        state.assignments_of(uid).eq(all)
-    })
+    state.clusters_with_tombstones().eq(state.clusters().filter(|(_, record)| !record.tombstones.is_empty()))
+        && clusters.chain(["gone"]).all(|uid| {
+            let all = state.assignments().filter(|(_, record)| record.cluster == uid);
+            state.assignments_of(uid).eq(all)
+        })
 }
 
 proptest! {

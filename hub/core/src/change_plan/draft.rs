@@ -137,8 +137,8 @@ impl Draft {
             steps.into_iter().try_for_each(|step| self.write(step.writes))?;
         }
         // A deletion in reverse order waits for the agents after each step.
-        let members = self.state.objects(Kind::Application, Some(&key.name.namespace));
-        let left = members.filter(|(_, member)| !member.deleting && member.owners.contains(&record.uid));
+        let members = self.state.applications_owned_by(&record.uid, &key.name.namespace);
+        let left = members.filter(|(_, member)| !member.deleting);
         let deletions = left.map(|(key, _)| Write::Delete { key: key.clone() }).collect();
         self.write(deletions)
     }

@@ -16,7 +16,7 @@ use windlass_protocol::{
 };
 
 use super::{may_have_request, sets::capacity};
-use crate::state::{ObjectKey, ObjectRecord, State};
+use crate::state::{HeadId, ObjectKey, ObjectRecord, State};
 
 /// The planner's index of Applications. It is kept between passes, so that only changed objects are parsed again.
 #[derive(Debug, Default)]
@@ -62,6 +62,7 @@ struct Owner {
 #[derive(Debug)]
 struct Application {
     revision: StateRevision,
+    head: HeadId,
     owners: Vec<String>,
     fingerprint: u64,
     /// The size of the spec, labels and annotations, in bytes of JSON.
@@ -134,19 +135,31 @@ impl ApplicationIndex {
         if self.applications.get(name).is_some_and(|known| known.revision == record.revision) {
             return;
         }
-        self.forget(name);
         self.changed.insert(name.clone());
+        let head = record.head_id();
+        if let Some(known) = self.applications.get_mut(name).filter(|known| known.head == head) {
+            known.revision = record.revision;
+            return self.note_request(name, record);
+        }
+        self.forget(name);
         let (print, bytes) = measure(name, &record.body);
         for owner in &record.owners {
             let sum = self.owned.entry(owner.clone()).or_default();
             *sum = sum.wrapping_add(print);
         }
-        if may_have_request(record) {
-            self.asking.insert(name.clone());
-        }
-        let known = Application { revision: record.revision, owners: record.owners.clone(), fingerprint: print, bytes };
+        self.note_request(name, record);
+        let owners = record.owners.clone();
+        let known = Application { revision: record.revision, head, owners, fingerprint: print, bytes };
         self.generated_bytes += known.generated_bytes();
         self.applications.insert(name.clone(), known);
+    }
+
+    fn note_request(&mut self, name: &NamespacedName, record: &ObjectRecord) {
+        if may_have_request(record) {
+            self.asking.insert(name.clone());
+        } else {
+            self.asking.remove(name);
+        }
     }
 
     fn forget(&mut self, name: &NamespacedName) {

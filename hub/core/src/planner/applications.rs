@@ -124,7 +124,7 @@ impl Applications {
         let (mut uids, mut limits) = (BTreeMap::new(), BTreeMap::new());
         let mut entries = Vec::new();
         for (key, record) in state.objects(Kind::Cluster, None) {
-            let value = record.value();
+            let value = record.value_without_status();
             let spec: ClusterSpec =
                 serde_json::from_value(value.get("spec").cloned().unwrap_or_default()).unwrap_or_default();
             let name = key.name.name.clone();
@@ -178,7 +178,7 @@ impl Applications {
     /// Checks an Application's spec, project and destination before its sources are fetched.
     #[must_use]
     pub fn prepare(&self, name: &NamespacedName, record: &ObjectRecord) -> PreparedApplication {
-        let value = record.value();
+        let value = record.value_without_status();
         let mut change = unplanned(&self.control_namespace, name, record, &value);
         let spec = value.get("spec").cloned().unwrap_or_default();
         let mut spec = match parse::<ApplicationSpec>("spec", &spec) {
@@ -274,7 +274,7 @@ impl Applications {
     /// Returns the UID of an Application's destination Cluster.
     #[must_use]
     pub fn cluster_of(&self, application: &ObjectRecord) -> Option<String> {
-        let spec = application.value().get("spec").cloned().unwrap_or_default();
+        let spec = application.spec().unwrap_or_default();
         let spec = parse::<ApplicationSpec>("spec", &spec).ok()?.value;
         self.uids.get(&self.destinations.resolve(&spec.destination).ok()?.name).cloned()
     }
@@ -377,7 +377,8 @@ impl RenderableApplication {
 /// part of the spec.
 #[must_use]
 pub fn allows_unresolved_secrets(record: &ObjectRecord) -> bool {
-    record.body.contains(ALLOW_UNRESOLVED_SECRETS_ANNOTATION) && resource::allows_unresolved_secrets(&record.value())
+    record.head_text().contains(ALLOW_UNRESOLVED_SECRETS_ANNOTATION)
+        && resource::allows_unresolved_secrets(&record.value())
 }
 
 /// Returns the `kustomize.buildOptions` setting from `argocd-cm`.
@@ -398,7 +399,7 @@ pub fn initial_skipped_status(state: &State, name: &NamespacedName, record: &Obj
     has_no_status(value.get("status")).then(|| unplanned(state.control_namespace(), name, record, &value))
 }
 
-fn has_no_status(status: Option<&Value>) -> bool {
+pub(crate) fn has_no_status(status: Option<&Value>) -> bool {
     status.is_none_or(|status| ApplicationStatus::new(status).sync().status_text().is_empty())
 }
 
@@ -479,7 +480,7 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
             return true;
         }
     }
-    let status = record.value().get("status").cloned().unwrap_or_default();
+    let status = json::remove(&mut record.brief_status(), &["status"]).unwrap_or_default();
     if has_no_status(Some(&status)) {
         return true;
     }

@@ -4,10 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_generate::ClusterView;
-use windlass_protocol::{
-    ids::{Digest, StateRevision},
-    resource::Kind,
-};
+use windlass_protocol::{ids::Digest, resource::Kind};
 
 use super::{Applications, build_options};
 use crate::{
@@ -16,7 +13,7 @@ use crate::{
     parameters::Parameters,
     projects::{ClusterLimit, GlobalProjects},
     rules::pause,
-    state::{ObjectKey, ObjectRecord, State},
+    state::{HeadId, ObjectKey, ObjectRecord, State},
 };
 
 /// The planner's cache of clusters and projects. It is kept between passes, so that only changed objects are parsed
@@ -35,7 +32,7 @@ pub struct ClusterCache {
 
 #[derive(Debug)]
 struct Cluster {
-    revision: StateRevision,
+    head: HeadId,
     uid: String,
     view: ClusterView,
     limit: ClusterLimit,
@@ -69,10 +66,10 @@ impl ClusterCache {
 
     fn note(&mut self, name: &str, record: &ObjectRecord) {
         let known = self.clusters.get(name);
-        if known.is_some_and(|known| known.revision == record.revision) {
+        if known.is_some_and(|known| known.head == record.head_id()) {
             return;
         }
-        let value = record.value();
+        let value = record.value_without_status();
         let (view, limit) = (ClusterView::of_cluster(&value), ClusterLimit::of_object(&value));
         let same = known.filter(|known| known.uid == record.uid);
         let place = |view: &ClusterView| (view.name.clone(), view.server.clone(), view.project.clone());
@@ -80,7 +77,7 @@ impl ClusterCache {
         let views = same.is_none_or(|known| known.view != view);
         let destinations = same.is_none_or(|known| place(&known.view) != place(&view) || known.is_paused != is_paused);
         let destinations = destinations || same.is_some_and(|known| known.limit != limit);
-        let cluster = Cluster { revision: record.revision, uid: record.uid.clone(), view, limit, is_paused };
+        let cluster = Cluster { head: record.head_id(), uid: record.uid.clone(), view, limit, is_paused };
         self.clusters.insert(name.to_owned(), cluster);
         self.count(views, destinations);
     }

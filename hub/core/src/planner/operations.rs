@@ -64,7 +64,7 @@ fn has_operation_request(record: &ObjectRecord) -> bool {
     struct Asking {
         operation: Option<IgnoredAny>,
     }
-    record.body.contains("\"operation\":{")
+    record.head_text().contains("\"operation\":{")
         && serde_json::from_str::<Asking>(&record.body).is_ok_and(|asking| asking.operation.is_some())
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn has_automated_sync(application: &Value) -> bool {
 /// in `managedFields`.
 #[must_use]
 pub fn has_refresh_request(record: &ObjectRecord) -> bool {
-    record.body.contains(REFRESH_ANNOTATION)
+    record.head_text().contains(REFRESH_ANNOTATION)
         && !json::text(&record.value(), &["metadata", "annotations", REFRESH_ANNOTATION]).is_empty()
 }
 

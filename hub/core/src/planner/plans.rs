@@ -31,7 +31,7 @@ pub struct PlanLimits {
 
 impl Default for PlanLimits {
     fn default() -> Self {
-        Self { changes: 200, bytes: 600 * 1024, plan: ROLLOUT_MEMBERS_MAX }
+        Self { changes: 100, bytes: 600 * 1024, plan: ROLLOUT_MEMBERS_MAX }
     }
 }
 

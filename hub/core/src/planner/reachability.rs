@@ -55,6 +55,7 @@ impl ReachabilityMonitor {
         self.expected.retain(|uid, _| state.has_no_session(uid));
         let (mut away, mut back, mut changes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         let agents = state.clusters().filter(|(uid, record)| *uid != app_of_apps::CLUSTER && record.key.is_some());
+        let agents = agents.filter(|(uid, record)| record.session.is_none() || state.silent(uid).is_some());
         for (uid, record) in agents.filter(|(uid, _)| state.air_gap(uid).is_none()) {
             if self.is_absent_on_schedule(state, uid, calendar) {
                 changes.extend(state.silent(uid).map(|_| ReachabilityChange::Ends { cluster: uid.clone() }));

@@ -178,9 +178,8 @@ impl Difference {
             // An Application that failed validation is still generated, so it must not be deleted.
             let refused = run.refused.iter().filter_map(GenerateError::application);
             let names: BTreeSet<&str> = made.chain(refused).collect();
-            let gone = state.objects(Kind::Application, Some(&key.name.namespace)).filter(|(app, record)| {
-                let ours = !record.deleting && record.owners.contains(&set.uid);
-                ours && !names.contains(app.name.name.as_str()) && !deletion_safeguard::is_undeleted(record)
+            let gone = state.applications_owned_by(&set.uid, &key.name.namespace).filter(|(app, record)| {
+                !record.deleting && !names.contains(app.name.name.as_str()) && !deletion_safeguard::is_undeleted(record)
             });
             let gone = gone.map(|(app, record)| (app.name.name.clone(), record.uid.clone()));
             difference.withdrawn.extend(gone.map(|(name, uid)| Withdrawal { name, uid, body: None }));

@@ -4,7 +4,12 @@ mod preview;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use windlass_protocol::{ids::NamespacedName, message::ResourceRef, resource::Kind, time::Millis};
+use windlass_protocol::{
+    ids::{NamespacedName, StateRevision},
+    message::ResourceRef,
+    resource::Kind,
+    time::Millis,
+};
 use windlass_rollout::{Comparison, Cursor, Decided, JoinRender, Recipe, Repetition, RolloutId, ScopeId, decide};
 
 use super::{
@@ -31,6 +36,8 @@ pub struct Controller {
     /// The ApplicationSets and projects that `policies` and `applications` were derived from.
     context: Vec<Arc<ObjectRecord>>,
     policies: PolicyIndex,
+    /// The revision of the state that `applications` is up to date with.
+    read_at: Option<StateRevision>,
 }
 
 #[derive(Debug)]
@@ -77,7 +84,13 @@ impl Controller {
     #[must_use]
     pub fn new(state: &State) -> Self {
         let memory = Memory { led_since: state.meta().now, repetitions: BTreeMap::new(), joins: BTreeMap::new() };
-        Self { memory, applications: BTreeMap::new(), context: Vec::new(), policies: PolicyIndex::default() }
+        Self {
+            memory,
+            applications: BTreeMap::new(),
+            context: Vec::new(),
+            policies: PolicyIndex::default(),
+            read_at: None,
+        }
     }
 
     /// Evaluates all scopes. `new_uid` supplies random UIDs.
@@ -92,7 +105,9 @@ impl Controller {
         if state.has_legacy_rollouts() {
             return work;
         }
-        self.read_applications(state);
+        if self.read_at.replace(state.meta().revision) != Some(state.meta().revision) {
+            self.read_applications(state);
+        }
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
         let (policies, memory) = (&self.policies, &self.memory);
         let deadlocked = &std::cell::OnceCell::new();

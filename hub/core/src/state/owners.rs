@@ -104,8 +104,7 @@ impl State {
             return vec![key.name.clone()];
         }
         let Some(set) = self.object(key) else { return Vec::new() };
-        let own = self.objects(Kind::Application, Some(&key.name.namespace));
-        own.filter(|(_, record)| record.owners.contains(&set.uid)).map(|(key, _)| key.name.clone()).collect()
+        self.applications_owned_by(&set.uid, &key.name.namespace).map(|(key, _)| key.name.clone()).collect()
     }
 
     /// Returns the project, repository and target revision of an Application, if it exists.

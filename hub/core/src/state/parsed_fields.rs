@@ -1,30 +1,74 @@
 //! Caches values that are parsed from an object's JSON. List requests need them for every object, repeatedly.
 
-use std::{any::Any, sync::OnceLock};
+use std::{
+    any::Any,
+    sync::{Arc, OnceLock},
+};
 
 use serde::Deserialize;
 use windlass_protocol::{
     dependencies::DEPENDS_ON_ANNOTATION,
     ids::NamespacedName,
+    json,
     manifest::{self, TRACKING_ANNOTATION},
     resource::Kind,
+    time::Millis,
 };
 
-use super::{ObjectRecord, sites::SiteFields};
+use super::{ObjectRecord, body::BodyLayout, sites::SiteFields};
 use crate::{app_of_apps, summary};
 
 /// The cached values of one object. They are not replicated, and a clone starts empty because its JSON may be replaced.
 #[derive(Debug, Default)]
 pub struct ParsedFields {
-    project: OnceLock<Box<str>>,
-    depends_on: OnceLock<Box<str>>,
-    parent: OnceLock<Option<Box<NamespacedName>>>,
+    head: OnceLock<Arc<HeadFields>>,
+    layout: OnceLock<Option<BodyLayout>>,
     summary: OnceLock<Option<Box<str>>>,
     site: OnceLock<Option<Box<SiteFields>>>,
     derived: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
+/// The cached values that do not depend on the status. Revisions that differ only in their status share them.
+#[derive(Debug, Default)]
+struct HeadFields {
+    project: OnceLock<Box<str>>,
+    created_at: OnceLock<Option<Millis>>,
+    depends_on: OnceLock<Box<str>>,
+    parent: OnceLock<Option<Box<NamespacedName>>>,
+}
+
+/// The identity of an object's metadata and spec within this process. If two revisions have equal IDs, they differ only
+/// in their status and resource version. The reverse is not true, so use it only to skip work.
+#[derive(Clone, Debug)]
+pub struct HeadId(Arc<HeadFields>);
+
+impl PartialEq for HeadId {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl ParsedFields {
+    fn head(&self) -> &Arc<HeadFields> {
+        self.head.get_or_init(Arc::default)
+    }
+
+    /// Returns the values that remain valid when the status is replaced.
+    pub(super) fn for_new_status(&self, layout: BodyLayout) -> Self {
+        Self { head: Arc::clone(self.head()).into(), layout: Some(layout).into(), ..Self::default() }
+    }
+}
+
 impl ObjectRecord {
+    #[must_use]
+    pub fn head_id(&self) -> HeadId {
+        HeadId(Arc::clone(self.known.head()))
+    }
+
+    pub(super) fn layout(&self) -> Option<&BodyLayout> {
+        self.known.layout.get_or_init(|| BodyLayout::of(&self.body)).as_ref()
+    }
+
     /// Returns `spec.project`, or `default` if it is not set.
     #[must_use]
     pub fn project(&self) -> &str {
@@ -36,15 +80,23 @@ impl ObjectRecord {
         struct Spec {
             project: Box<str>,
         }
-        self.known.project.get_or_init(|| {
+        self.known.head().project.get_or_init(|| {
             let named = serde_json::from_str::<Object>(&self.body).ok().map(|object| object.spec.project);
             named.filter(|name| !name.is_empty()).unwrap_or_else(|| "default".into())
         })
     }
 
+    /// Returns `metadata.creationTimestamp`.
+    #[must_use]
+    pub fn created_at(&self) -> Option<Millis> {
+        let parse =
+            || Millis::parse_rfc3339(json::text(&self.value_without_status(), &["metadata", "creationTimestamp"]));
+        *self.known.head().created_at.get_or_init(parse)
+    }
+
     /// Returns the value of `windlass.io/depends-on`, or an empty string.
     pub(crate) fn depends_on(&self) -> &str {
-        self.known.depends_on.get_or_init(|| {
+        self.known.head().depends_on.get_or_init(|| {
             let value = if self.body.contains(DEPENDS_ON_ANNOTATION) { self.value() } else { serde_json::Value::Null };
             manifest::annotation(&value, DEPENDS_ON_ANNOTATION).unwrap_or_default().trim().into()
         })
@@ -55,7 +107,7 @@ impl ObjectRecord {
         let parse = || {
             self.body.contains(TRACKING_ANNOTATION).then(|| app_of_apps::tracker(control_namespace, &self.value()))?
         };
-        self.known.parent.get_or_init(|| parse().map(Box::new)).as_deref()
+        self.known.head().parent.get_or_init(|| parse().map(Box::new)).as_deref()
     }
 
     /// Returns the schedule and the hold of a Cluster, or `None` if it has neither.

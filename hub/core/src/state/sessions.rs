@@ -17,10 +17,11 @@ impl State {
     /// The certificate is not considered, because a session outlives the certificate that it began with.
     #[must_use]
     pub fn dismissal(&self, cluster: &str, key: &Digest, incarnation: Incarnation) -> Option<Dismissal> {
-        match self.probe(cluster, key) {
-            Dismissal::Standby { newest, .. } => (incarnation < newest).then_some(Dismissal::Superseded { newest }),
-            refusal => Some(refusal),
+        let Some(record) = self.cluster(cluster) else { return Some(Dismissal::Removed) };
+        if record.key.as_ref() != Some(key) {
+            return Some(Dismissal::Revoked);
         }
+        (incarnation < record.incarnation).then_some(Dismissal::Superseded { newest: record.incarnation })
     }
 
     /// Returns whether the Cluster with this UID has `spec.airGapped` set, so that the hub expects no session.
@@ -30,7 +31,7 @@ impl State {
         let object = self.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
         // The search avoids parsing the objects of connected clusters.
         object.is_some_and(|object| {
-            object.body.contains("\"airGapped\"")
+            object.head_text().contains("\"airGapped\"")
                 && json::at(&object.value(), &["spec", "airGapped"]).is_some_and(|value| value.as_bool() == Some(true))
         })
     }
@@ -44,7 +45,7 @@ impl State {
         }
         let is_blocked = || {
             let object = self.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
-            object.is_some_and(|object| json::at(&object.value(), &["status", "facts", WRITES_BLOCKED]).is_some())
+            object.and_then(|object| object.facts()).is_some_and(|facts| facts.get(WRITES_BLOCKED).is_some())
         };
         let occupancy = match record.session {
             None => Occupancy::Vacant,

@@ -212,7 +212,7 @@ fn is_full_sync(operation: &Value, reported: &OperationUpdate) -> bool {
 /// Appends a deployment to `status.history` unless it is already the last entry, and applies `revisionHistoryLimit`.
 ///
 /// All state versions use this function. Before changing it, keep a copy for the earlier versions.
-pub(super) fn append_history(status: &mut Value, value: &Value, mut entry: Value, now: &str) {
+pub(crate) fn append_history(status: &mut Value, value: &Value, mut entry: Value, now: &str) {
     let mut list = ApplicationStatus::new(status).history().to_vec();
     let source = if entry.get("sources").is_some() { "sources" } else { "source" };
     let same =

@@ -69,8 +69,7 @@ impl<'a> RollingView<'a> {
             return None;
         }
         let rolling = Rolling::of(set);
-        let applications = state.objects(Kind::Application, Some(&key.name.namespace));
-        let own: Vec<_> = applications.filter(|(_, record)| record.owners.contains(&set.uid)).collect();
+        let own: Vec<_> = state.applications_owned_by(&set.uid, &key.name.namespace).collect();
         let is_behind = |name: &NamespacedName| {
             let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
             let assignment = state.assignment(name).filter(|assignment| assignment.target.is_some());

@@ -7,7 +7,7 @@ use serde_json::Value;
 use windlass_hub_core::{ObjectKey, State, planner::RenderableApplication};
 use windlass_hub_state::sealing::Sealer;
 use windlass_interpreter::Jsonnet;
-use windlass_protocol::{ids::Digest, json, message::tracking_name, resource::Kind, time::Millis};
+use windlass_protocol::{ids::Digest, message::tracking_name, resource::Kind};
 use windlass_render::{BuildEnvironment, Corrections, Randomness, TimeAndSeed};
 
 use crate::providers::CurrentState;
@@ -63,16 +63,13 @@ impl EnvironmentBuilder {
 /// Returns the `status.facts` that a cluster's agent has reported, such as its Kubernetes version and APIs.
 fn facts(state: &State, uid: &str) -> Option<Value> {
     let record = state.cluster(uid)?;
-    let object = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()))?;
-    json::at(&object.value(), &["status", "facts"]).cloned()
+    state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()))?.facts()
 }
 
 /// Returns the time that an Application's charts see, in Unix milliseconds: the start of the current `PERIOD` since its
 /// creation.
 fn period(state: &State, application: &windlass_protocol::ids::NamespacedName) -> i64 {
-    let created = state
-        .object(&ObjectKey::application(application))
-        .and_then(|record| Millis::parse_rfc3339(json::text(&record.value(), &["metadata", "creationTimestamp"])));
+    let created = state.object(&ObjectKey::application(application)).and_then(|record| record.created_at());
     let now = state.meta().wall;
     let created = created.unwrap_or(now);
     let length = u64::try_from(PERIOD.as_millis()).unwrap_or(u64::MAX);

@@ -22,6 +22,9 @@ use super::{
 
 /// The maximum number of session changes and status reports in one batch.
 pub(super) const ITEMS_MAX: usize = ENVELOPE_OBJECTS_MAX;
+/// The number of items at which a batch is full. Consistent API reads wait while a batch is applied, so only a single
+/// large upload may exceed it.
+pub(super) const ITEMS_FULL: usize = 128;
 /// The size limit for cluster facts in one batch. Together with the status reports, they must fit in one log entry.
 const FACTS_BYTES_MAX: usize = 256 * 1024;
 /// The size limit for the status reports in one batch.
@@ -121,7 +124,7 @@ impl PendingQueue {
     /// nothing is queued.
     pub(super) fn due(&self, earliest: Instant) -> Option<Instant> {
         let waiting = self.order.len() + self.receipts_count;
-        if waiting >= ITEMS_MAX {
+        if waiting >= ITEMS_FULL {
             return Some(Instant::now());
         }
         if waiting > 0 {
@@ -150,7 +153,7 @@ impl PendingQueue {
     fn take_leaving(&mut self, now: Instant, absent: impl Fn(&str, Incarnation) -> bool, batch: &mut Batch) {
         let due = self.leaving.iter().filter(|(_, (_, due))| *due <= now);
         let due: Vec<(String, Incarnation)> =
-            due.take(ITEMS_MAX).map(|(cluster, (incarnation, _))| (cluster.clone(), *incarnation)).collect();
+            due.take(ITEMS_FULL).map(|(cluster, (incarnation, _))| (cluster.clone(), *incarnation)).collect();
         for (cluster, incarnation) in due {
             self.leaving.remove(&cluster);
             if absent(&cluster, incarnation) {
@@ -162,7 +165,7 @@ impl PendingQueue {
     fn take_changes(&mut self, node: u64, state: &State, batch: &mut Batch) {
         let mut facts_bytes = 0;
         // A cluster has at most three changes.
-        while batch.sessions.len() + 3 <= ITEMS_MAX && facts_bytes < FACTS_BYTES_MAX {
+        while batch.sessions.len() + 3 <= ITEMS_FULL && facts_bytes < FACTS_BYTES_MAX {
             let Some(cluster) = self.order.pop_front() else { return };
             let Some(Changes { connected, acknowledged, facts }) = self.changes.remove(&cluster) else { continue };
             if let Some((admission, reply)) = connected {
@@ -193,7 +196,8 @@ impl PendingQueue {
         while let Some(next) = self.receipts.front() {
             let count = next.batch.receipts.len();
             // An oversized upload is sent alone, so that its rejection affects no other session.
-            if count > room || next.bytes > bytes_left && !batch.receipts.is_empty() {
+            let is_full = next.bytes > bytes_left || ITEMS_MAX - room + count > ITEMS_FULL;
+            if count > room || is_full && !batch.receipts.is_empty() {
                 return;
             }
             let Some(QueuedUpload { batch: receipts, bytes, reply }) = self.receipts.pop_front() else { return };

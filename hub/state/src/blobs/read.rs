@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    sync::Arc,
+    sync::{Arc, PoisonError},
 };
 
 use serde_json::Value;
@@ -104,6 +104,23 @@ impl Bundles {
                 return Ok(digests.into_iter().map(|digest| (digest, found.get(&digest).cloned())).collect());
             }
         }
+    }
+
+    /// Returns those of `digests` that an Application of `cluster` references, except Secrets. It does not read the disk,
+    /// so it omits the manifests of a bundle whose index is not cached.
+    #[must_use]
+    pub fn known_plain_blobs(&self, state: &State, cluster: &str, digests: &[Digest]) -> BTreeSet<Digest> {
+        let (mut open, mut found): (BTreeSet<Digest>, _) = (digests.iter().copied().collect(), BTreeSet::new());
+        for bundle in state.assignments_of(cluster).flat_map(|(_, assignment)| assignment.bundles()) {
+            let index = self.indexes.lock().unwrap_or_else(PoisonError::into_inner).get(&bundle.digest).cloned();
+            let manifests = index.iter().flat_map(|resources| resources.iter()).filter(|resource| !resource.sealed);
+            let referenced = manifests.map(|resource| resource.digest).chain([bundle.digest]);
+            found.extend(referenced.filter(|digest| open.remove(digest)));
+            if open.is_empty() {
+                break;
+            }
+        }
+        found
     }
 
     /// Returns the blob that an agent offers as the base of a delta, if this hub has it and the agent has proved that it

@@ -1,8 +1,9 @@
 //! Incoming QUIC connections: performs handshakes at a limited rate and returns the established connections.
 //!
 //! One task takes connection attempts from quinn's bounded queue. Under load it first makes clients validate their
-//! address (a stateless retry), and then rate-limits them. quinn refuses attempts when its queue is full, so a flood
-//! does not increase memory use. Connections over TCP join the same queue after their handshake.
+//! address (a stateless retry), and then serves the newest attempts at a limited rate. quinn refuses attempts when too
+//! many are waiting, so a flood does not increase memory use. Connections over TCP join the same queue after their
+//! handshake.
 
 use std::{
     net::SocketAddr,
@@ -31,7 +32,7 @@ use super::{
     udp_socket,
 };
 use crate::{
-    admission::HandshakeRateLimiter,
+    admission::{HandshakeRateLimiter, WaitingAttempts},
     identity::{IdentityError, PeerIdentity},
     sockets::tcp_listener,
 };
@@ -285,33 +286,42 @@ async fn admit(shared: Arc<ListenerState>, _queue: mpsc::Sender<Connection>) {
     let start = Instant::now();
     // Handshakes live in this set, so that aborting this task ends them too.
     let mut handshakes = JoinSet::new();
-    while let Some(incoming) = shared.endpoint.accept().await {
-        while handshakes.try_join_next().is_some() {}
-        if shared.open_connections() >= limits.connections {
-            shared.count_refusal();
-            incoming.refuse();
-            continue;
-        }
-        let pressed = slots.available_permits() <= crowded || rate.wait(start.elapsed()) > Duration::ZERO;
-        if pressed && !incoming.remote_address_validated() && incoming.may_retry() {
-            shared.retried.fetch_add(1, Ordering::Relaxed);
-            if let Err(error) = incoming.retry() {
-                error.into_incoming().refuse();
+    let mut waiting = WaitingAttempts::new();
+    loop {
+        let delay = rate.wait(start.elapsed());
+        let next_slot = async {
+            if !delay.is_zero() {
+                sleep(delay).await;
             }
-            continue;
-        }
-        loop {
-            let wait = rate.wait(start.elapsed());
-            if wait.is_zero() {
-                break;
-            }
-            sleep(wait).await;
-        }
-        let Ok(slot) = Arc::clone(&slots).acquire_owned().await else {
-            return;
+            Arc::clone(&slots).acquire_owned().await
         };
-        rate.admitted(start.elapsed());
-        handshakes.spawn(handshake(Arc::clone(&shared), incoming, slot));
+        tokio::select! {
+            biased;
+            Ok(slot) = next_slot, if !waiting.is_empty() => {
+                let Some(incoming) = waiting.pop(start.elapsed(), Incoming::ignore) else { continue };
+                while handshakes.try_join_next().is_some() {}
+                if shared.open_connections() >= limits.connections {
+                    shared.count_refusal();
+                    incoming.refuse();
+                    continue;
+                }
+                rate.admitted(start.elapsed());
+                handshakes.spawn(handshake(Arc::clone(&shared), incoming, slot));
+            }
+            incoming = shared.endpoint.accept() => {
+                let Some(incoming) = incoming else { return };
+                waiting.expire(start.elapsed(), Incoming::ignore);
+                let pressed = slots.available_permits() <= crowded || !rate.wait(start.elapsed()).is_zero();
+                if pressed && !incoming.remote_address_validated() && incoming.may_retry() {
+                    shared.retried.fetch_add(1, Ordering::Relaxed);
+                    if let Err(error) = incoming.retry() {
+                        error.into_incoming().refuse();
+                    }
+                } else {
+                    waiting.push(start.elapsed(), incoming);
+                }
+            }
+        }
     }
 }
 

@@ -25,7 +25,7 @@ impl Transaction {
     /// Creates the cluster record that represents the hub itself, when the first Application is assigned to the hub.
     pub(in crate::apply) fn ensure_hub_cluster(&mut self, cluster: &str) {
         if cluster == app_of_apps::CLUSTER && self.state.cluster(cluster).is_none() {
-            self.state.clusters.insert_mut(cluster.to_owned(), Arc::new(ClusterRecord::default()));
+            self.state.insert_cluster(cluster.to_owned(), ClusterRecord::default());
         }
     }
 

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use windlass_protocol::{
     ids::{Generation, NamespacedName, OperationId, Ordinal},
     json, manifest,
@@ -15,12 +15,13 @@ use windlass_protocol::{
 
 use crate::{
     app_of_apps,
-    apply::{Transaction, objects::drop_resource_finalizers, within_limit},
+    apply::{Transaction, objects::drop_resource_finalizers, statuses::partial_status, within_limit},
     command::{Rejection, TargetChange},
     feature::Feature,
     legacy::MemberEvent,
-    rules::observe::ObservedCluster,
-    state::{AssignmentRecord, ClusterRecord, ObjectKey},
+    planner,
+    rules::{self, observe::ObservedCluster},
+    state::{AssignmentRecord, ClusterRecord, ObjectKey, ObjectRecord, PartialStatus},
     status::{self, DeletingAgent, operation::OperationUpdate},
 };
 
@@ -246,7 +247,7 @@ impl Transaction {
         let is_left = |tombstone: &Tombstone| {
             tombstone.uid == uid && tombstone.application == *application && tombstone.cascade != Cascade::Orphan
         };
-        let clusters = self.state.clusters.iter();
+        let clusters = self.state.clusters_with_tombstones();
         let waiting = clusters.filter(|(_, record)| record.tombstones.values().any(is_left));
         let waiting: Vec<String> = waiting.map(|(cluster, _)| cluster.clone()).collect();
         for cluster in waiting {
@@ -282,11 +283,18 @@ impl Transaction {
     pub(in crate::apply) fn settle_application(&mut self, application: &NamespacedName) {
         let key = ObjectKey::application(application);
         let Some(record) = self.state.object(&key).cloned() else { return };
+        if !record.deleting {
+            if self.has_client_status(application, &record) {
+                return;
+            }
+            let status = self.current_status(application, &record);
+            return self.put_status(&key, &record, &status);
+        }
         let mut value = record.value();
-        let is_held = record.deleting && self.is_held(&value);
+        let is_held = self.is_held(&value);
         if is_held && !self.state.has(Feature::WholeHeldStatus) {
             status::set_undelete_hold(&mut value, self.held_for(application), &self.wall.rfc3339());
-        } else if record.deleting && !is_held {
+        } else if !is_held {
             let Some(agent) = self.deleting_agent(application, &record.uid) else {
                 drop_resource_finalizers(&mut value);
                 if manifest::finalizers(&value).is_empty() {
@@ -301,26 +309,43 @@ impl Transaction {
                 status::unknown(&mut value);
             }
         } else {
-            if let Some(change) = self.planned.remove(application) {
-                let mut planned = value.get("status").cloned().unwrap_or_else(|| json!({}));
-                status::apply_planned_change(&mut planned, &change, self.state.meta.version, &self.wall.rfc3339());
-                json::set(&mut value, &["status"], planned);
-            }
-            let mut reported = self.reported.remove(application).unwrap_or_default();
-            let is_answer = |one: &OperationUpdate| one.report.id.is_some() && one.report.phase.is_final();
-            if let Some(last) =
-                reported.iter().rposition(is_answer).filter(|_| self.state.has(Feature::ShownOperations))
-            {
-                // The user who requested the operation must see its result. A later automated sync is shown with the
-                // agent's next report.
-                reported.truncate(last + 1);
-            }
-            status::application(&mut value, &self.state.status_inputs(application, &record.uid), &reported, self.wall);
-            if is_held {
-                status::set_undelete_hold(&mut value, self.held_for(application), &self.wall.rfc3339());
-            }
+            let status = self.current_status(application, &record).to_text();
+            json::set(&mut value, &["status"], serde_json::from_str(&status).unwrap_or_default());
+            status::set_undelete_hold(&mut value, self.held_for(application), &self.wall.rfc3339());
         }
         self.put(&key, value, record.sealed.clone());
+    }
+
+    /// Returns whether an Application has `skip-reconcile`, was never deployed, and has a status already. The hub only
+    /// initializes such a status. Another controller may have written it after the planner read the Application.
+    fn has_client_status(&self, application: &NamespacedName, record: &ObjectRecord) -> bool {
+        self.state.has(Feature::ClientStatuses)
+            && self.state.assignment(application).is_none()
+            && rules::is_skipped(record)
+            && !planner::has_no_status(record.value().get("status"))
+    }
+
+    /// Returns an Application's status with the planner's results and the agent's reports of this envelope.
+    fn current_status<'a>(&mut self, application: &NamespacedName, record: &'a ObjectRecord) -> PartialStatus<'a> {
+        let mut status = partial_status(record);
+        if let Some(change) = self.planned.remove(application) {
+            status::apply_planned_change(&mut status.value, &change, self.state.meta.version, &self.wall.rfc3339());
+        }
+        let mut reported = self.reported.remove(application).unwrap_or_default();
+        let is_answer = |one: &OperationUpdate| one.report.id.is_some() && one.report.phase.is_final();
+        if let Some(last) = reported.iter().rposition(is_answer).filter(|_| self.state.has(Feature::ShownOperations)) {
+            // The user who requested the operation must see its result. A later automated sync is shown with the
+            // agent's next report.
+            reported.truncate(last + 1);
+        }
+        // State version 5 derives the history from the newest report, even if that is not new.
+        if !reported.is_empty() || !self.state.has(Feature::ShownOperations) {
+            status.open_history();
+        }
+        let object: Value = record.spec().map(|spec| ("spec", spec)).into_iter().collect();
+        let inputs = self.state.status_inputs(application, &record.uid);
+        status::application(&mut status.value, &object, &inputs, &reported, self.wall);
+        status
     }
 
     /// Returns the state of the agents that still have to process this Application's deletion, or `None` if there are
@@ -336,7 +361,7 @@ impl Transaction {
                 DeletingAgent::Disconnected
             }
         };
-        let holders = self.state.clusters.iter().filter(|(_, record)| record.tombstones.values().any(holds));
+        let holders = self.state.clusters_with_tombstones().filter(|(_, record)| record.tombstones.values().any(holds));
         holders.map(|(uid, record)| agent(uid, record)).max()
     }
 }

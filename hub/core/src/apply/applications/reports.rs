@@ -50,7 +50,7 @@ impl Transaction {
             return Ok(());
         }
         record.receipts = up_to;
-        self.state.clusters.insert_mut(cluster.to_owned(), std::sync::Arc::new(record));
+        self.state.insert_cluster(cluster.to_owned(), record);
         for receipt in receipts {
             self.apply_receipt(cluster, receipt);
         }

@@ -1,7 +1,5 @@
 //! Join tokens, certificates and sessions of agents.
 
-use std::sync::Arc;
-
 use serde_json::json;
 use windlass_protocol::{
     ids::{Digest, Incarnation},
@@ -13,7 +11,7 @@ use windlass_protocol::{
 };
 
 use crate::{
-    apply::{Transaction, not_found},
+    apply::{Transaction, not_found, statuses::partial_status},
     command::{Rejection, Reply, SessionChange},
     effect::Effect,
     feature::Feature,
@@ -103,22 +101,21 @@ impl Transaction {
     ) -> Result<Reply, Rejection> {
         let key = ObjectKey::new(Kind::Cluster, "", cluster);
         let uid = self.state.object(&key).map(|record| record.uid.clone()).ok_or_else(|| not_found(&key))?;
-        let wall = self.wall;
-        self.forget_tokens(|token| token.expires_at < wall);
-        let count = self.state.tokens.iter().filter(|(_, token)| token.cluster == uid).count();
+        self.state.remove_expired_tokens(self.wall);
+        let count = self.state.tokens_of(&uid).len();
         if count >= TOKENS_PER_CLUSTER_MAX {
             return Err(Rejection::Forbidden(format!(
                 "cluster {cluster:?} has {count} unexpired join tokens; wait until some expire"
             )));
         }
         let record = TokenRecord { cluster: uid.clone(), expires_at, redeemed_by: None };
-        self.state.tokens.insert_mut(hash, Arc::new(record));
+        self.state.insert_token(hash, record);
         Ok(Reply { cluster: Some((cluster.to_owned(), uid)), ..Reply::default() })
     }
 
     pub(in crate::apply) fn forget_tokens(&mut self, is_over: impl Fn(&TokenRecord) -> bool) {
         for (hash, _) in self.state.tokens.clone().iter().filter(|(_, token)| is_over(token)) {
-            self.state.tokens.remove_mut(hash);
+            self.state.remove_token(hash);
         }
     }
 
@@ -142,7 +139,7 @@ impl Transaction {
             return Err(refused());
         }
         let redeemed = TokenRecord { redeemed_by: Some(key), ..(*token).clone() };
-        self.state.tokens.insert_mut(*hash, Arc::new(redeemed));
+        self.state.insert_token(*hash, redeemed);
         let same_key = record.key == Some(key);
         let mut record = (*record).clone();
         record.previous_serial = if same_key { record.serial } else { None };
@@ -249,7 +246,7 @@ impl Transaction {
     }
 
     pub(in crate::apply) fn put_cluster(&mut self, uid: &str, record: ClusterRecord) {
-        self.state.clusters.insert_mut(uid.to_owned(), Arc::new(record));
+        self.state.insert_cluster(uid.to_owned(), record);
         self.dirty_clusters.insert(uid.to_owned());
     }
 
@@ -264,8 +261,10 @@ impl Transaction {
             keep_serial: None,
             reason: "the cluster was removed from the hub".to_owned(),
         });
-        self.forget_tokens(|token| token.cluster == uid);
-        self.state.clusters.remove_mut(uid);
+        for hash in self.state.tokens_of(uid) {
+            self.state.remove_token(&hash);
+        }
+        self.state.remove_cluster(uid);
         self.state.silent.remove_mut(uid);
         self.state.air_gaps.remove_mut(uid);
         let endings: Vec<_> = self.state.endings_of(uid).map(|(name, _)| (uid.to_owned(), name.clone())).collect();
@@ -314,50 +313,42 @@ impl Transaction {
         let silent = self.state.silent(uid).map(|silence| silence.since.rfc3339());
         let site = self.state.air_gaps.get(uid).cloned();
         let air_gap = self.state.air_gap_status(uid);
-        self.edit_status(&key, |status| {
-            if let Some(site) = site {
-                site.write_status(status, air_gap);
+        let Some(object) = self.state.object(&key).cloned() else { return };
+        let mut partial = partial_status(&object);
+        let status = &mut partial.value;
+        if let Some(site) = site {
+            site.write_status(status, air_gap);
+        }
+        if json::text(status, &["phase"]) != phase.as_str() {
+            // While the agent has no session, the time stays that of its last contact.
+            let absent = [ClusterPhase::Scheduled.as_str(), ClusterPhase::Disconnected.as_str()];
+            let stays_absent = absent.contains(&json::text(status, &["phase"])) && absent.contains(&phase.as_str());
+            json::set(status, &["phase"], json!(phase.as_str()));
+            if !(has_schedules && stays_absent) {
+                json::set(status, &["lastTransitionTime"], json!(now));
             }
-            if json::text(status, &["phase"]) != phase.as_str() {
-                // While the agent has no session, the time stays that of its last contact.
-                let absent = [ClusterPhase::Scheduled.as_str(), ClusterPhase::Disconnected.as_str()];
-                let stays_absent = absent.contains(&json::text(status, &["phase"])) && absent.contains(&phase.as_str());
-                json::set(status, &["phase"], json!(phase.as_str()));
-                if !(has_schedules && stays_absent) {
-                    json::set(status, &["lastTransitionTime"], json!(now));
-                }
-            }
-            if has_schedules {
-                set_schedule(status, schedule);
-            }
-            json::set(status, &["generation"], json!(record.generation.0));
-            json::set(status, &["acknowledgedGeneration"], json!(record.acknowledged.0));
-            json::set(status, &["assignments"], json!(assignments));
-            match silent {
-                Some(since) => json::set(status, &["silentSince"], json!(since)),
-                None => drop(json::remove(status, &["silentSince"])),
-            }
-            match record.session {
-                Some(hub) => json::set(status, &["hub"], json!(hub)),
-                None => drop(json::remove(status, &["hub"])),
-            }
-            let orphaned: Vec<String> = record.orphaned.keys().map(ToString::to_string).collect();
-            if orphaned.is_empty() {
-                json::remove(status, &["orphaned"]);
-            } else {
-                json::set(status, &["orphaned"], json!(orphaned));
-            }
-        });
-    }
-
-    /// Edits the `status` of an object, if the object exists.
-    pub(in crate::apply) fn edit_status(&mut self, key: &ObjectKey, edit: impl FnOnce(&mut serde_json::Value)) {
-        let Some(record) = self.state.object(key).cloned() else { return };
-        let mut value = record.value();
-        let mut status = value.get("status").cloned().unwrap_or_else(|| json!({}));
-        edit(&mut status);
-        json::set(&mut value, &["status"], status);
-        self.put(key, value, record.sealed.clone());
+        }
+        if has_schedules {
+            set_schedule(status, schedule);
+        }
+        json::set(status, &["generation"], json!(record.generation.0));
+        json::set(status, &["acknowledgedGeneration"], json!(record.acknowledged.0));
+        json::set(status, &["assignments"], json!(assignments));
+        match silent {
+            Some(since) => json::set(status, &["silentSince"], json!(since)),
+            None => drop(json::remove(status, &["silentSince"])),
+        }
+        match record.session {
+            Some(hub) => json::set(status, &["hub"], json!(hub)),
+            None => drop(json::remove(status, &["hub"])),
+        }
+        let orphaned: Vec<String> = record.orphaned.keys().map(ToString::to_string).collect();
+        if orphaned.is_empty() {
+            json::remove(status, &["orphaned"]);
+        } else {
+            json::set(status, &["orphaned"], json!(orphaned));
+        }
+        self.put_status(&key, &object, &partial);
     }
 }
 

@@ -78,7 +78,7 @@ impl Transaction {
             let Some(record) = self.state.object(key) else { continue };
             if record.uid == *uid && record.revision == *revision && record.sealed.is_some() {
                 let record = ObjectRecord { sealed: Some(sealed.clone()), ..(**record).clone() };
-                self.state.objects.insert_mut(key.clone(), Arc::new(record));
+                self.state.insert_object(key.clone(), Arc::new(record));
             }
         }
         Ok(())

@@ -13,13 +13,13 @@ use windlass_protocol::{
 };
 
 use crate::{
-    apply::Transaction,
+    apply::{Transaction, statuses::whole_status},
     command::{Rejection, Write},
     feature::Feature,
     gating::Rolling,
     legacy::MemberEvent,
     projects::{PROJECTS_LABEL, projects_label},
-    state::{AssignmentRecord, MemberState, Members, ObjectKey, RolloutRecord, is_proven},
+    state::{AssignmentRecord, MemberState, Members, ObjectKey, PartialStatus, RolloutRecord, is_proven},
 };
 
 /// The number of finished Rollouts that are kept for each owner.
@@ -236,8 +236,10 @@ impl Transaction {
         let Some(rollout) = self.state.rollout(name).cloned() else { return };
         let key = ObjectKey { kind: Kind::Rollout, name: name.clone() };
         let Some(record) = self.state.object(&key).cloned() else { return };
-        let mut value = record.value();
-        if json::at(&value, &["spec"]).is_none() {
+        // The spec is long and never changes, so it is parsed only for the gated Rollouts of earlier state versions.
+        let is_whole = !record.has_spec() || self.state.has_legacy_rollouts();
+        let mut value = if is_whole { record.value() } else { json!({"status": whole_status(&record)}) };
+        if !record.has_spec() {
             let listed = |step: &RolloutStep| RolloutStep {
                 members: step.members.iter().take(MEMBERS_LISTED_MAX).cloned().collect(),
             };
@@ -277,7 +279,11 @@ impl Transaction {
         if self.legacy_status(name, &rollout, &mut value) && has_moved {
             self.touch_rolling_set(&rollout.spec.owner_kind, &rollout.spec.owner);
         }
-        self.put(&key, value, None);
+        if is_whole {
+            return self.put(&key, value, None);
+        }
+        let status = PartialStatus::complete(json::remove(&mut value, &["status"]).unwrap_or_default());
+        self.put_status(&key, &record, &status);
     }
 
     /// Returns the time at which a finished Rollout ended: the time already in its status, or else now.

@@ -79,6 +79,39 @@ fn settings_of_clusters_reach_their_agents() {
 }
 
 #[test]
+fn the_initial_status_of_a_skipped_application_never_replaces_that_of_a_client() {
+    let name = NamespacedName::new("argocd", "frozen");
+    let key = ObjectKey::application(&name);
+    let written = json!({"sync": {"status": "Synced", "revision": "abc"}});
+    // The planner proposes two commands from a state without a status. The client writes before, between or after them.
+    for position in 0..=2 {
+        let mut hub = Hub::new();
+        hub.application("frozen", "frozen", &[]);
+        annotate(&mut hub, "frozen", SKIP_RECONCILE_ANNOTATION, "true");
+        let change =
+            crate::planner::initial_skipped_status(&hub.state, &name, hub.state.object(&key).unwrap()).unwrap();
+        let tried = crate::planner::tried(&hub.state, &change, &crate::planner::SourceResolution::Nothing).unwrap();
+        let activate = Command::Activate {
+            rollout: NamespacedName::new("argocd", "first"),
+            rollout_uid: "first".to_owned(),
+            owner: key.clone(),
+            cause: RolloutCause::Commit,
+            parts: 0,
+            changes: vec![hub.planned(change)],
+        };
+        let mut commands = vec![activate, Command::Tried { tried: vec![(name.clone(), tried)] }];
+        let body = json!({"status": written}).to_string();
+        let write = Write::Replace { key: key.clone(), part: Part::Status, body, sealed: None };
+        commands.insert(position, Command::Write { writes: vec![write] });
+        for command in commands {
+            hub.apply(command).unwrap();
+            assert!(hub.object("frozen").unwrap()["status"]["sync"]["status"].is_string());
+        }
+        assert_eq!(hub.object("frozen").unwrap()["status"], written, "written at position {position}");
+    }
+}
+
+#[test]
 fn only_special_applications_are_named() {
     let mut hub = Hub::new();
     for name in ["plain", "frozen", "approved", "thawed"] {

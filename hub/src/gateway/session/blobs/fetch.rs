@@ -2,7 +2,10 @@
 //!
 //! A response depends only on the request and the stored blobs, so any hub can continue a transfer that another began.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use anyhow::Context as _;
 use windlass_hub_state::blobs::Bundles;
@@ -11,22 +14,14 @@ use windlass_protocol::{
     message::{BlobEncoding, BlobReply, FETCH_BYTES_MAX, FetchRequest, WantedBlob},
 };
 
-use crate::gateway::Gateway;
+use crate::gateway::{Gateway, shared_frames::EncodedBlob};
 
 /// The maximum number of partly sent blobs that a session keeps in memory. Others are compressed again for each range.
 const CACHED_BLOBS_MAX: usize = 2;
 
-/// A compressed blob.
-#[derive(Debug)]
-struct EncodedBlob {
-    digest: Digest,
-    encoding: BlobEncoding,
-    frame: Vec<u8>,
-}
-
 /// The blobs that a session has partly sent, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct EncodingCache(VecDeque<EncodedBlob>);
+pub(super) struct EncodingCache(VecDeque<Arc<EncodedBlob>>);
 
 impl EncodingCache {
     /// Returns the position of the encoding that `wanted` continues.
@@ -35,7 +30,7 @@ impl EncodingCache {
         self.0.iter().position(|blob| blob.digest == wanted.digest && blob.encoding.checksum == checksum)
     }
 
-    fn insert(&mut self, blob: EncodedBlob) {
+    fn insert(&mut self, blob: Arc<EncodedBlob>) {
         if self.0.len() >= CACHED_BLOBS_MAX {
             self.0.pop_front();
         }
@@ -50,41 +45,59 @@ pub(super) async fn respond(
     request: FetchRequest,
     cache: &mut EncodingCache,
 ) -> anyhow::Result<Vec<BlobReply>> {
-    let contents = match request.blobs.as_slice() {
-        // The session was permitted to read this blob when it was cached.
-        [wanted] if cache.find(wanted).is_some() => vec![None],
-        blobs => {
-            let digests = blobs.iter().map(|blob| blob.digest).collect();
-            let served = gateway.bundles.clone().serve(gateway.replica.state(), cluster, digests).await?;
-            served.into_iter().map(|(_, content)| content).collect()
-        }
+    let (state, bundles) = (gateway.replica.state(), gateway.bundles.clone());
+    let digests: Vec<Digest> = request.blobs.iter().map(|blob| blob.digest).collect();
+    let shareable: BTreeSet<Digest> = bundles.known_plain_blobs(&state, &cluster, &digests);
+    // The session was permitted to read each blob in its own cache.
+    let ready = |wanted: &WantedBlob| {
+        let shared = || shareable.contains(&wanted.digest).then(|| gateway.frames.find(wanted)).flatten();
+        cache.find(wanted).and_then(|position| cache.0.get(position).cloned()).or_else(shared)
     };
-    let (bundles, mut moved) = (gateway.bundles.clone(), std::mem::take(cache));
-    let task = tokio::task::spawn_blocking(move || (replies(&bundles, &request, contents, &mut moved), moved));
+    if let Some(blobs) = request.blobs.iter().map(ready).collect::<Option<Vec<Arc<EncodedBlob>>>>() {
+        let mut blobs = blobs.into_iter();
+        return replies(&request, cache, |_| Ok(blobs.next()));
+    }
+    let contents: BTreeMap<Digest, Option<Arc<Vec<u8>>>> =
+        bundles.clone().serve(state, cluster, digests).await?.into_iter().collect();
+    let (frames, mut moved) = (Arc::clone(&gateway.frames), std::mem::take(cache));
+    let task = tokio::task::spawn_blocking(move || {
+        let own: Vec<Option<Arc<EncodedBlob>>> =
+            request.blobs.iter().map(|wanted| moved.0.get(moved.find(wanted)?).cloned()).collect();
+        let mut own = own.into_iter();
+        let compress = |wanted: &WantedBlob| {
+            if let Some(blob) = own.next().flatten() {
+                return Ok(Some(blob));
+            }
+            let Some(Some(content)) = contents.get(&wanted.digest) else { return Ok(None) };
+            let blob = Arc::new(encode(&bundles, wanted, content)?);
+            if shareable.contains(&wanted.digest) {
+                frames.insert(wanted, &blob);
+            }
+            Ok(Some(blob))
+        };
+        (replies(&request, &mut moved, compress), moved)
+    });
     let (replies, moved) = task.await.context("the task that compresses manifests for the agent failed")?;
     *cache = moved;
     replies
 }
 
+/// Returns the requested ranges, as far as they fit. `next_blob` is called for each requested blob in turn.
 fn replies(
-    bundles: &Bundles,
     request: &FetchRequest,
-    contents: Vec<Option<Arc<Vec<u8>>>>,
     cache: &mut EncodingCache,
+    mut next_blob: impl FnMut(&WantedBlob) -> anyhow::Result<Option<Arc<EncodedBlob>>>,
 ) -> anyhow::Result<Vec<BlobReply>> {
     let (mut replies, mut room) = (Vec::new(), request.bytes_max.min(FETCH_BYTES_MAX));
-    for (wanted, content) in request.blobs.iter().zip(contents) {
+    for wanted in &request.blobs {
         if room == 0 {
             break;
         }
-        let blob = match (cache.find(wanted).and_then(|position| cache.0.remove(position)), content) {
-            (Some(blob), _) => blob,
-            (None, Some(content)) => encode(bundles, wanted, &content)?,
-            (None, None) => {
-                replies.push(BlobReply::Unavailable { digest: wanted.digest });
-                continue;
-            }
+        let Some(blob) = next_blob(wanted)? else {
+            replies.push(BlobReply::Unavailable { digest: wanted.digest });
+            continue;
         };
+        cache.0.retain(|cached| cached.digest != wanted.digest);
         let parts = wanted.parts(blob.encoding, &blob.frame, &mut room);
         if parts.last().is_some_and(|part| part.offset + (part.content.len() as u64) < blob.encoding.size) {
             cache.insert(blob);

@@ -1,0 +1,93 @@
+//! The agents of a measurement.
+
+use std::{process::Command, sync::Arc};
+
+use anyhow::{Result, ensure};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde_json::Value;
+use tokio::task::JoinSet;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use windlass_agent::{Config, cluster::EmbeddedCluster, config::Token, run_with_cluster};
+use windlass_protocol::json;
+
+use super::{
+    agent_pool::{AgentPool, AgentStatistics, CONCURRENT_ENROLMENTS},
+    fixture::{LoadFixture, PHASE_TIMEOUT, cluster_name},
+};
+use crate::{
+    cluster::fleet::CLUSTERS,
+    host::{Process, wait_until},
+};
+
+/// The implementation of the agents in a measurement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum AgentType {
+    /// The real protocol and status reports, without a disk or a sync engine
+    Light,
+    /// One windlass-agent process per cluster, each with a simulated cluster
+    Process,
+}
+
+/// The number and the type of the agents in a measurement.
+#[derive(Clone, Copy, Debug)]
+pub struct FleetOptions {
+    pub agents: usize,
+    pub agent_type: AgentType,
+}
+
+/// Running agents, which stop when this value is dropped.
+#[derive(Debug, Default)]
+pub(super) struct Fleet {
+    pub(super) statistics: AgentStatistics,
+    pub(super) processes: Vec<Process>,
+    _light: JoinSet<()>,
+}
+
+impl Fleet {
+    /// Starts the agents, and waits until all are connected.
+    pub(super) async fn start(fixture: &LoadFixture, options: FleetOptions) -> Result<Self> {
+        eprintln!("enrolling {} agents", options.agents);
+        if options.agent_type == AgentType::Light {
+            return Self::connect(AgentPool::enrol(fixture, options.agents).await?, options.agents).await;
+        }
+        let starting = stream::iter(0..options.agents).map(|number| start_process(fixture, number));
+        Ok(Self { processes: starting.buffered(CONCURRENT_ENROLMENTS).try_collect().await?, ..Self::default() })
+    }
+
+    /// Starts `count` enrolled light agents, and waits until all are connected.
+    pub(super) async fn connect(pool: AgentPool, count: usize) -> Result<Self> {
+        let statistics = AgentStatistics::default();
+        let running = pool.start(&statistics);
+        statistics.wait_for_sessions(count).await?;
+        eprintln!("all agents are connected; {}", statistics.take_failures());
+        Ok(Self { statistics, processes: Vec::new(), _light: running })
+    }
+}
+
+async fn start_process(fixture: &LoadFixture, number: usize) -> Result<Process> {
+    let (join, name, group) = (fixture.register(number).await?, cluster_name(number), &fixture.group);
+    let mut command = Command::new(group.programs().path("windlass-agent")?);
+    command.args(["--cluster", "embedded", "--root-pin", &join.root_pin]).env("WINDLASS_AGENT_TOKEN", join.token);
+    command.arg("--data").arg(group.folder().join("agents").join(&name));
+    command.args(group.agents().iter().flat_map(|hub| ["--hub", hub]));
+    command.env_remove("HTTPS_PROXY").env_remove("https_proxy");
+    let process = Process::start(&name, group.folder(), command)?;
+    wait_until(PHASE_TIMEOUT, format!("the agent of {name} to connect"), async || {
+        let cluster: Value = group.api().get(0, &format!("{CLUSTERS}/{name}")).await?;
+        ensure!(json::text(&cluster, &["status", "phase"]) == "Connected", "{}", process.tail());
+        Ok(Some(()))
+    })
+    .await?;
+    Ok(process)
+}
+
+/// Starts a complete agent in this process, on a simulated cluster that the caller can change. The agent stops when the
+/// guard is dropped.
+pub(super) async fn start_embedded(fixture: &LoadFixture, number: usize) -> Result<(EmbeddedCluster, DropGuard)> {
+    let join = fixture.register(number).await?;
+    let folder = fixture.group.folder().join("agents").join(cluster_name(number));
+    let config = Config::embedded(folder, fixture.group.agents(), Some(Token::new(&join.token)), Some(join.root_pin));
+    let (cluster, shutdown) = (EmbeddedCluster::new(u64::try_from(number)?), CancellationToken::new());
+    tokio::spawn(run_with_cluster(config, Arc::new(cluster.clone()), shutdown.clone()));
+    Ok((cluster, shutdown.drop_guard()))
+}

@@ -1,0 +1,55 @@
+//! Observes the hubs during a measurement: how quickly they respond to reads, and whether the leader stays the same.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::fixture::cluster_name;
+use crate::cluster::{api::Api, fleet::CLUSTERS, group::Group, latency::Latencies};
+
+/// The pause between two reads.
+const READ_PAUSE: Duration = Duration::from_millis(50);
+
+/// A client that reads one Cluster from each hub in turn.
+pub(super) struct HubMonitor {
+    leader: (usize, u64),
+    reader: JoinHandle<(Latencies, u64)>,
+    stop: DropGuard,
+}
+
+impl HubMonitor {
+    pub(super) async fn start(group: &Group) -> Result<Self> {
+        let leader = group.leader_and_term().await.context("the hubs have no leader")?;
+        let (access, stop) = (group.access().clone(), CancellationToken::new());
+        let stopped = stop.clone();
+        // The reader has its own thread, because thousands of light agents would delay its task.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let api = access.connect()?;
+        let reader = tokio::task::spawn_blocking(move || runtime.block_on(read_until(&api, &stopped)));
+        Ok(Self { leader, reader, stop: stop.drop_guard() })
+    }
+
+    /// Returns a line about the reads. Fails if there was an election since the start.
+    pub(super) async fn finish(self, group: &Group) -> Result<String> {
+        drop(self.stop);
+        let (latencies, failed) = self.reader.await?;
+        let (before, now) = (self.leader, group.leader_and_term().await);
+        ensure!(now == Some(before), "the leader and its term changed from {before:?} to {now:?}");
+        Ok(format!("API reads: {latencies}, {failed} failed; the leader did not change"))
+    }
+}
+
+/// Returns the durations of all reads, and the number of reads that failed.
+async fn read_until(api: &Api, stop: &CancellationToken) -> (Latencies, u64) {
+    let (mut latencies, mut failed) = (Latencies::default(), 0_u64);
+    let path = format!("{CLUSTERS}/{}", cluster_name(0));
+    for hub in (0..api.hubs()).cycle().take_while(|_| !stop.is_cancelled()) {
+        let begun = Instant::now();
+        failed += u64::from(api.get(hub, &path).await.is_err());
+        latencies.push(begun.elapsed());
+        tokio::time::sleep(READ_PAUSE).await;
+    }
+    (latencies, failed)
+}

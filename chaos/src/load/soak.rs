@@ -1,0 +1,43 @@
+//! Runs a fleet for a long time, to show whether the hubs' memory and disk usage level off.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::{
+    commit::{deliver, deploy},
+    fixture::LoadFixture,
+    fleet::{AgentType, Fleet, FleetOptions},
+    monitor::HubMonitor,
+    usage::describe_hubs,
+};
+use crate::cluster::group::GroupOptions;
+
+/// The share of the agents that reconnect in each minute, in percent.
+const RECONNECTING_PERCENT: usize = 5;
+
+/// In each of `minutes` minutes, disconnects some of the light agents and delivers a commit while they reconnect.
+pub(super) async fn measure(
+    hubs: GroupOptions,
+    agents: usize,
+    minutes: usize,
+    print: &mut dyn FnMut(String),
+) -> Result<()> {
+    let fixture = LoadFixture::start(hubs).await?;
+    let fleet = Fleet::start(&fixture, FleetOptions { agents, agent_type: AgentType::Light }).await?;
+    let monitor = HubMonitor::start(&fixture.group).await?;
+    deploy(&fixture, agents, 1, print).await?;
+    let reconnecting = (agents * RECONNECTING_PERCENT).div_ceil(100);
+    let mut ticks = interval(Duration::from_secs(60));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for minute in 1..=minutes {
+        ticks.tick().await;
+        fleet.statistics.disconnect(minute * reconnecting % agents.max(1), reconnecting);
+        let delivery = deliver(&fixture, &fleet, agents, minute).await?;
+        print(format!("minute {minute}: {}; {delivery}", describe_hubs(&fixture.group)?));
+    }
+    print(monitor.finish(&fixture.group).await?);
+    print(fleet.statistics.take_failures());
+    Ok(())
+}

@@ -1,0 +1,59 @@
+//! Reads the CPU time, memory and disk space that processes use.
+
+use std::{fs, path::Path, time::Duration};
+
+use anyhow::Result;
+use tokio::time::sleep;
+
+use crate::{cluster::group::Group, host::Process};
+
+/// The period over which [`wait_for_quiet`] measures.
+const QUIET_PERIOD: Duration = Duration::from_millis(500);
+/// The CPU time per period below which the hubs are considered to have finished their work.
+const QUIET_CPU_TIME: Duration = Duration::from_millis(125);
+const QUIET_PERIODS_MAX: usize = 120;
+
+/// Returns the total CPU time of processes.
+pub(super) fn cpu_time<'a>(processes: impl IntoIterator<Item = &'a Process>) -> Result<Duration> {
+    processes.into_iter().map(Process::cpu_time).sum()
+}
+
+/// Returns the resident memory of all hubs together, in KiB.
+pub(super) fn total_memory_kib(group: &Group) -> Result<u64> {
+    group.processes().map(|hub| Ok(hub.memory_kib()?.0)).sum()
+}
+
+/// Returns a line with the memory and disk space of the hub that uses the most.
+pub(super) fn describe_hubs(group: &Group) -> Result<String> {
+    let memory = group.processes().map(Process::memory_kib).collect::<Result<Vec<(u64, u64)>>>()?;
+    let (now, peak) = memory.iter().fold((0, 0), |most: (u64, u64), hub| (most.0.max(hub.0), most.1.max(hub.1)));
+    let disk = (0..group.size()).map(|hub| directory_bytes(&group.data(hub))).max().unwrap_or_default();
+    Ok(format!("largest hub: {} MiB of memory (peak {} MiB), {} MiB on disk", now >> 10, peak >> 10, disk >> 20))
+}
+
+/// Returns the size of all files below a directory. Files that the hub deletes meanwhile are ignored.
+fn directory_bytes(directory: &Path) -> u64 {
+    let size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => directory_bytes(&entry.path()),
+        metadata => metadata.map_or(0, |metadata| metadata.len()),
+    };
+    fs::read_dir(directory).into_iter().flatten().flatten().map(size).sum()
+}
+
+/// Waits until the hubs have finished the work that follows a change, for at most a minute.
+pub(super) async fn wait_for_quiet(group: &Group) -> Result<()> {
+    for _ in 0..QUIET_PERIODS_MAX {
+        let before = cpu_time(group.processes())?;
+        sleep(QUIET_PERIOD).await;
+        if cpu_time(group.processes())?.saturating_sub(before) < QUIET_CPU_TIME {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Formats the share of `total` that falls on each of `count` clusters.
+pub(super) fn per_cluster(total: Duration, count: usize) -> String {
+    let share = total.checked_div(u32::try_from(count).unwrap_or(u32::MAX)).unwrap_or_default();
+    format!("{:.2} ms", share.as_secs_f64() * 1e3)
+}

@@ -1,0 +1,53 @@
+//! Stores a new status of an object, without parsing or serializing its metadata and spec.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use windlass_protocol::{json, resource::AUTO_LABEL_CLUSTER_INFO_LABEL};
+
+use super::Transaction;
+use crate::{
+    effect::{Change, ChangeType, Effect},
+    state::{ObjectKey, ObjectRecord, PartialStatus},
+};
+
+/// Returns the whole status of an object, or an empty one.
+pub(super) fn whole_status(record: &ObjectRecord) -> Value {
+    let parsed = record.status_text().and_then(|text| serde_json::from_str(text).ok());
+    parsed.or_else(|| json::remove(&mut record.value(), &["status"])).unwrap_or_else(|| json!({}))
+}
+
+/// Returns the status of an object for an edit that needs neither its history nor its facts.
+pub(super) fn partial_status(record: &ObjectRecord) -> PartialStatus<'_> {
+    record.partial_status().unwrap_or_else(|| PartialStatus::complete(whole_status(record)))
+}
+
+impl Transaction {
+    /// Edits the `status` of an object, if the object exists.
+    pub(super) fn edit_status(&mut self, key: &ObjectKey, edit: impl FnOnce(&mut Value)) {
+        let Some(record) = self.state.object(key).cloned() else { return };
+        let mut status = PartialStatus::complete(whole_status(&record));
+        edit(&mut status.value);
+        self.put_status(key, &record, &status);
+    }
+
+    /// Stores `previous` with another status. The result is the same as that of [`Self::put`].
+    pub(super) fn put_status(&mut self, key: &ObjectKey, previous: &Arc<ObjectRecord>, status: &PartialStatus<'_>) {
+        let (text, revision) = (status.to_text(), self.state.meta.revision.next());
+        // The version label of a Cluster follows its status.
+        let keeps_head = !previous.labels.contains_key(AUTO_LABEL_CLUSTER_INFO_LABEL) && !self.unfinished.contains(key);
+        if keeps_head && previous.status_text() == Some(&text) && !self.touched.contains(key) {
+            return;
+        }
+        let Some(object) = previous.with_status(&text, revision).filter(|_| keeps_head).map(Arc::new) else {
+            let mut value = previous.value();
+            json::set(&mut value, &["status"], serde_json::from_str(&text).unwrap_or_default());
+            return self.put(key, value, previous.sealed.clone());
+        };
+        self.touched.remove(key);
+        self.state.meta.revision = revision;
+        self.state.insert_object(key.clone(), Arc::clone(&object));
+        let (change, previous) = (ChangeType::Modified, Some(Arc::clone(previous)));
+        self.effects.push(Effect::Object(Change { change, key: key.clone(), revision, object, previous }));
+    }
+}

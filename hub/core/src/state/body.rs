@@ -1,0 +1,160 @@
+//! Reads and replaces parts of an object's stored JSON without parsing the rest.
+//!
+//! Most writes in a fleet change only a status. The *head* of an object is everything before its status, which includes
+//! its metadata and its spec, because keys are sorted.
+//!
+//! Invariant: every function here has the same result, byte for byte, as parsing and serializing the whole object. Hubs
+//! of different Windlass versions therefore store the same state.
+
+mod partial_status;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, ops::Range};
+
+use serde::Deserialize;
+use serde_json::{Map, Value, value::RawValue};
+use windlass_protocol::{ids::StateRevision, json};
+
+pub(crate) use self::partial_status::PartialStatus;
+use super::ObjectRecord;
+
+/// The text between the previous member of an object and its status.
+const STATUS_KEY: &str = ",\"status\":";
+
+/// The positions of the parts of an object's JSON.
+#[derive(Clone, Debug)]
+pub(super) struct BodyLayout {
+    /// The value of `metadata.resourceVersion`, with its quotes.
+    version: Range<usize>,
+    spec: Option<Range<usize>>,
+    /// [`STATUS_KEY`] and the status. Without a status, it is the empty range at which one belongs.
+    status: Range<usize>,
+}
+
+impl BodyLayout {
+    /// Returns `None` for JSON that the state machine has not written.
+    pub(super) fn of(body: &str) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Metadata<'a> {
+            #[serde(borrow, rename = "resourceVersion")]
+            version: &'a RawValue,
+        }
+        let members: BTreeMap<String, &RawValue> = serde_json::from_str(body).ok()?;
+        // Each raw value is a slice of `body`, so its address gives its position.
+        let position = |raw: &RawValue| {
+            let start = raw.get().as_ptr().addr().checked_sub(body.as_ptr().addr())?;
+            Some(start..start + raw.get().len())
+        };
+        let metadata: Metadata<'_> = serde_json::from_str(members.get("metadata")?.get()).ok()?;
+        let head = members.iter().take_while(|(name, _)| name.as_str() < "status");
+        let start = head.map(|(_, raw)| position(raw)).try_fold(0, |end, member| Some(end.max(member?.end)))?;
+        let end = match members.get("status") {
+            Some(status) => position(status).filter(|it| body.get(start..it.start) == Some(STATUS_KEY))?.end,
+            None => start,
+        };
+        let spec = members.get("spec").and_then(|spec| position(spec));
+        Some(Self { version: position(metadata.version)?, spec, status: start..end })
+    }
+}
+
+impl ObjectRecord {
+    /// Returns the start of the JSON, up to the status. It is for text searches, and is not valid JSON.
+    #[must_use]
+    pub fn head_text(&self) -> &str {
+        self.layout().and_then(|layout| self.body.get(..layout.status.start)).unwrap_or(&self.body)
+    }
+
+    /// Returns the object's JSON without its status.
+    pub(crate) fn text_without_status(&self) -> String {
+        let parts =
+            self.layout().and_then(|it| Some([self.body.get(..it.status.start)?, self.body.get(it.status.end..)?]));
+        parts.map_or_else(
+            || {
+                let mut value = self.value();
+                json::remove(&mut value, &["status"]);
+                value.to_string()
+            },
+            |parts| parts.concat(),
+        )
+    }
+
+    /// Parses the object without its status.
+    #[must_use]
+    pub fn value_without_status(&self) -> Value {
+        serde_json::from_str(&self.text_without_status()).unwrap_or_default()
+    }
+
+    /// Parses an Application with null in place of `status.history`, which is most of its JSON. Also returns the history
+    /// as raw JSON, if there is one.
+    #[must_use]
+    pub fn value_without_history(&self) -> (Value, Option<&RawValue>) {
+        let Some(status) = self.partial_status().filter(PartialStatus::has_only_history) else {
+            return (self.value(), None);
+        };
+        let (mut value, history) = (self.value_without_status(), status.history());
+        json::set(&mut value, &["status"], status.into_value());
+        (value, history)
+    }
+
+    /// Returns an object that has only the status, without an Application's history or a Cluster's facts.
+    pub(crate) fn brief_status(&self) -> Value {
+        let only = |status: PartialStatus<'_>| Map::from_iter([("status".to_owned(), status.into_value())]).into();
+        self.partial_status().map_or_else(|| self.value(), only)
+    }
+
+    /// Returns the `status.facts` of a Cluster.
+    #[must_use]
+    pub fn facts(&self) -> Option<Value> {
+        match self.partial_status() {
+            Some(status) => serde_json::from_str(status.facts()?.get()).ok(),
+            None => json::remove(&mut self.value(), &["status", "facts"]),
+        }
+    }
+
+    pub(crate) fn has_spec(&self) -> bool {
+        self.layout().map_or_else(|| self.spec().is_some(), |layout| layout.spec.is_some())
+    }
+
+    pub(crate) fn spec(&self) -> Option<Value> {
+        match self.layout() {
+            Some(layout) => serde_json::from_str(self.body.get(layout.spec.clone()?)?).ok(),
+            None => json::remove(&mut self.value(), &["spec"]),
+        }
+    }
+
+    /// Returns the status with its long fields unparsed, or `None` if there is no status of the usual shape.
+    pub(crate) fn partial_status(&self) -> Option<PartialStatus<'_>> {
+        serde_json::from_str(self.status_text()?).ok()
+    }
+
+    pub(crate) fn status_text(&self) -> Option<&str> {
+        self.body.get(self.layout()?.status.clone())?.strip_prefix(STATUS_KEY)
+    }
+
+    /// Returns the next revision of this object, with another status. Returns `None` if the state machine has not
+    /// written this record.
+    pub(crate) fn with_status(&self, status: &str, revision: StateRevision) -> Option<Self> {
+        let (old, version) = (self.layout()?, format!("\"{revision}\""));
+        let (before, between) =
+            (self.body.get(..old.version.start)?, self.body.get(old.version.end..old.status.start)?);
+        let body = [before, &version, between, STATUS_KEY, status, self.body.get(old.status.end..)?].concat();
+        let moved = |position: usize| position + version.len() - old.version.len();
+        let layout = BodyLayout {
+            version: old.version.start..moved(old.version.end),
+            spec: old.spec.as_ref().map(|spec| moved(spec.start)..moved(spec.end)),
+            status: moved(old.status.start)..moved(old.status.start) + STATUS_KEY.len() + status.len(),
+        };
+        Some(Self {
+            uid: self.uid.clone(),
+            revision,
+            generation: self.generation,
+            labels: self.labels.clone(),
+            owners: self.owners.clone(),
+            deleting: self.deleting,
+            body,
+            sealed: self.sealed.clone(),
+            known: self.known.for_new_status(layout),
+        })
+    }
+}

@@ -1,0 +1,181 @@
+//! Indexes of the Applications by owner, of the clusters that have tombstones, and of join tokens. Without them, the
+//! work for one ApplicationSet, Application or cluster would grow with the size of the whole fleet.
+//!
+//! All are derived from other records, so snapshots do not contain them.
+
+use std::sync::Arc;
+
+use windlass_protocol::{
+    ids::{Digest, NamespacedName},
+    resource::Kind,
+    time::Millis,
+};
+
+use super::{ClusterRecord, ObjectKey, ObjectRecord, State, TokenRecord};
+
+impl State {
+    /// Returns the Applications in `namespace` that name the UID `owner` in their owner references, sorted by name.
+    pub fn applications_owned_by<'a>(
+        &'a self,
+        owner: &'a str,
+        namespace: &'a str,
+    ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<ObjectRecord>)> + 'a {
+        let from = (owner.to_owned(), ObjectKey::application(&NamespacedName::new(namespace, "")));
+        let entries = self.owned.range(from..).map(|(entry, _)| entry);
+        let own = entries.take_while(move |(uid, key)| uid == owner && key.name.namespace == namespace);
+        own.filter_map(|(_, key)| Some((key, self.objects.get(key)?)))
+    }
+
+    /// Returns the clusters whose agents have not completed a deletion, sorted by UID.
+    pub(crate) fn clusters_with_tombstones(&self) -> impl Iterator<Item = (&String, &Arc<ClusterRecord>)> {
+        self.deleting_clusters.keys().filter_map(|uid| Some((uid, self.clusters.get(uid)?)))
+    }
+
+    pub(crate) fn insert_object(&mut self, key: ObjectKey, record: Arc<ObjectRecord>) {
+        if key.kind == Kind::Application && self.objects.get(&key).is_none_or(|known| known.owners != record.owners) {
+            self.remove_object(&key);
+            for owner in &record.owners {
+                self.owned.insert_mut((owner.clone(), key.clone()), Arc::new(()));
+            }
+        }
+        self.objects.insert_mut(key, record);
+    }
+
+    pub(crate) fn remove_object(&mut self, key: &ObjectKey) {
+        for owner in self.objects.get(key).into_iter().flat_map(|known| &known.owners) {
+            self.owned.remove_mut(&(owner.clone(), key.clone()));
+        }
+        self.objects.remove_mut(key);
+    }
+
+    pub(crate) fn insert_cluster(&mut self, uid: String, record: ClusterRecord) {
+        if record.tombstones.is_empty() {
+            self.deleting_clusters.remove_mut(&uid);
+        } else {
+            self.deleting_clusters.insert_mut(uid.clone(), Arc::new(()));
+        }
+        self.clusters.insert_mut(uid, Arc::new(record));
+    }
+
+    pub(crate) fn remove_cluster(&mut self, uid: &str) {
+        self.deleting_clusters.remove_mut(uid);
+        self.clusters.remove_mut(uid);
+    }
+
+    /// Returns the hashes of the join tokens of the cluster with this UID.
+    pub(crate) fn tokens_of(&self, cluster: &str) -> Vec<Digest> {
+        let all = (cluster.to_owned(), Digest([0; 32]))..=(cluster.to_owned(), Digest([u8::MAX; 32]));
+        self.tokens_by_cluster.range(all).map(|((_, hash), _)| *hash).collect()
+    }
+
+    pub(crate) fn insert_token(&mut self, hash: Digest, record: TokenRecord) {
+        self.remove_token(&hash);
+        self.tokens_by_cluster.insert_mut((record.cluster.clone(), hash), Arc::new(()));
+        self.tokens_by_expiry.insert_mut((record.expires_at, hash), Arc::new(()));
+        self.tokens.insert_mut(hash, Arc::new(record));
+    }
+
+    pub(crate) fn remove_token(&mut self, hash: &Digest) {
+        let Some(known) = self.tokens.get(hash) else { return };
+        self.tokens_by_cluster.remove_mut(&(known.cluster.clone(), *hash));
+        self.tokens_by_expiry.remove_mut(&(known.expires_at, *hash));
+        self.tokens.remove_mut(hash);
+    }
+
+    /// Removes the join tokens that expired before the wall-clock time `now`.
+    pub(crate) fn remove_expired_tokens(&mut self, now: Millis) {
+        for (_, hash) in self.tokens_by_expiry.clone().keys().take_while(|(expiry, _)| *expiry < now) {
+            self.remove_token(hash);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+    use windlass_protocol::{
+        ids::Generation,
+        message::{Cascade, Tombstone},
+    };
+
+    use super::*;
+
+    const NAMES: [&str; 3] = ["a", "ab", "b"];
+
+    fn name() -> impl Strategy<Value = &'static str> {
+        proptest::sample::select(&NAMES[..])
+    }
+
+    proptest! {
+        #[test]
+        fn the_owner_index_agrees_with_a_scan(writes in proptest::collection::vec(
+            (any::<bool>(), name(), name(), proptest::option::of(proptest::collection::vec(name(), 0..3))), 1..40,
+        )) {
+            let mut state = State::default();
+            for (is_application, namespace, name, owners) in writes {
+                let key = ObjectKey::new(if is_application { Kind::Application } else { Kind::Secret }, namespace, name);
+                if let Some(owners) = owners {
+                    let owners = owners.into_iter().map(str::to_owned).collect();
+                    state.insert_object(key, Arc::new(ObjectRecord { owners, ..ObjectRecord::unstored(&json!({})) }));
+                } else {
+                    state.remove_object(&key);
+                }
+                for (owner, namespace) in NAMES.into_iter().flat_map(|owner| NAMES.map(|namespace| (owner, namespace))) {
+                    let all = state.objects(Kind::Application, Some(namespace));
+                    let scanned = all.filter(|(_, record)| record.owners.iter().any(|uid| uid == owner));
+                    prop_assert!(state.applications_owned_by(owner, namespace).eq(scanned));
+                }
+                prop_assert!(state.owned.keys().all(|(_, key)| state.object(key).is_some()));
+            }
+        }
+
+        #[test]
+        fn the_token_indexes_agree_with_a_scan(steps in proptest::collection::vec(
+            (0..3, proptest::sample::select(&[0, 1, 2, u8::MAX][..]), name(), 0..4_u64), 1..40,
+        )) {
+            let (mut state, mut expected) = (State::default(), std::collections::BTreeMap::new());
+            for (action, byte, cluster, time) in steps {
+                let (hash, time) = (Digest([byte; 32]), Millis(time));
+                match action {
+                    0 => {
+                        state.insert_token(hash, TokenRecord { cluster: cluster.to_owned(), expires_at: time, redeemed_by: None });
+                        expected.insert(hash, (cluster, time));
+                    }
+                    1 => {
+                        state.remove_token(&hash);
+                        expected.remove(&hash);
+                    }
+                    _ => {
+                        state.remove_expired_tokens(time);
+                        expected.retain(|_, (_, expiry)| *expiry >= time);
+                    }
+                }
+                prop_assert!(state.tokens.keys().eq(expected.keys()));
+                for cluster in NAMES {
+                    let own: Vec<_> = expected.iter().filter(|(_, it)| it.0 == cluster).map(|(hash, _)| *hash).collect();
+                    prop_assert_eq!(state.tokens_of(cluster), own);
+                }
+            }
+        }
+
+        #[test]
+        fn the_tombstone_index_agrees_with_a_scan(writes in proptest::collection::vec(
+            (name(), proptest::option::of(any::<bool>())), 1..20,
+        )) {
+            let mut state = State::default();
+            for (uid, has_tombstone) in writes {
+                if let Some(has_tombstone) = has_tombstone {
+                    let application = NamespacedName::new("argocd", "shop");
+                    let tombstone = Tombstone { application, uid: "shop".to_owned(), cascade: Cascade::Orphan };
+                    let tombstones = has_tombstone.then_some((Generation::ZERO, tombstone)).into_iter().collect();
+                    state.insert_cluster(uid.to_owned(), ClusterRecord { tombstones, ..ClusterRecord::default() });
+                } else {
+                    state.remove_cluster(uid);
+                }
+                let scanned = state.clusters().filter(|(_, record)| !record.tombstones.is_empty());
+                prop_assert!(state.deleting_clusters.keys().eq(scanned.map(|(uid, _)| uid)));
+            }
+        }
+    }
+}
