@@ -2,16 +2,15 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use reqwest::Method;
 use tokio::time::sleep;
 
 use crate::{cluster::group::Group, host::Process};
 
-/// The period over which [`wait_for_quiet`] measures.
-const QUIET_PERIOD: Duration = Duration::from_millis(500);
-/// The CPU time per period below which the hubs are considered to have finished their work.
-const QUIET_CPU_TIME: Duration = Duration::from_millis(125);
-const QUIET_PERIODS_MAX: usize = 120;
+/// The time without a changed object after which the hubs are considered to have finished their work.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
+const QUIET_PERIODS_MAX: usize = 60;
 
 /// Returns the total CPU time of processes.
 pub(super) fn cpu_time<'a>(processes: impl IntoIterator<Item = &'a Process>) -> Result<Duration> {
@@ -40,14 +39,18 @@ fn directory_bytes(directory: &Path) -> u64 {
     fs::read_dir(directory).into_iter().flatten().flatten().map(size).sum()
 }
 
-/// Waits until the hubs have finished the work that follows a change, for at most a minute.
+/// Waits until the hubs have finished the writes that follow a change, for at most a minute. Their CPU use cannot show
+/// that, because the cost of idle sessions depends on the fleet and the machine.
 pub(super) async fn wait_for_quiet(group: &Group) -> Result<()> {
+    let mut previous = None;
     for _ in 0..QUIET_PERIODS_MAX {
-        let before = cpu_time(group.processes())?;
-        sleep(QUIET_PERIOD).await;
-        if cpu_time(group.processes())?.saturating_sub(before) < QUIET_CPU_TIME {
+        // Every list has the resource version of the newest change to any object.
+        let list = group.request_until_accepted(Method::GET, "/api/v1/namespaces", None).await?;
+        let version = list.pointer("/metadata/resourceVersion").context("the list has no resource version")?;
+        if previous.replace(version.clone()).as_ref() == Some(version) {
             break;
         }
+        sleep(QUIET_PERIOD).await;
     }
     Ok(())
 }

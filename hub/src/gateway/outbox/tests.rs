@@ -133,7 +133,11 @@ async fn the_first_session_is_not_delayed_and_a_burst_creates_few_entries() {
         assert_eq!(one.await.unwrap(), CommitOutcome::Committed);
     }
     let entries = log.entries();
-    assert!(entries.len() <= 5, "{} entries for 1,200 sessions", entries.len());
+    assert!(
+        entries.len() <= 2 + 1_200_usize.div_ceil(super::pending::ITEMS_FULL),
+        "{} entries for 1,200 sessions",
+        entries.len()
+    );
 }
 
 #[tokio::test(start_paused = true)]

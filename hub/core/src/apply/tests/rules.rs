@@ -100,7 +100,9 @@ fn the_initial_status_of_a_skipped_application_never_replaces_that_of_a_client()
             changes: vec![hub.planned(change)],
         };
         let mut commands = vec![activate, Command::Tried { tried: vec![(name.clone(), tried)] }];
-        let body = json!({"status": written}).to_string();
+        let mut body = hub.object("frozen").unwrap();
+        body["status"] = written.clone();
+        let body = body.to_string();
         let write = Write::Replace { key: key.clone(), part: Part::Status, body, sealed: None };
         commands.insert(position, Command::Write { writes: vec![write] });
         for command in commands {
