@@ -140,6 +140,8 @@ impl Process {
         let mut child = Command::new(program()?)
             .arg(argument)
             .env_clear()
+            // The hub's allocator would otherwise reserve more address space than the child may use.
+            .env("MIMALLOC_ARENA_RESERVE", "0")
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
