@@ -43,10 +43,15 @@ fn set(url: &str) -> Value {
     })
 }
 
+/// Sets an annotation. It retries, because the hub rejects a copy of a Rollout from before a cluster joined it.
 async fn annotate(fleet: &Fleet, key: ObjectKey, annotation: &str, text: &str) -> Result<()> {
-    let mut value = fleet.node.replica.state().object(&key).context("the object")?.value();
-    json::set(&mut value, &["metadata", "annotations", annotation], json!(text));
-    fleet.write(Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None }).await
+    wait_until(WAIT_DEADLINE, format!("{key} to be annotated"), async || {
+        let mut value = fleet.node.replica.state().object(&key).context("the object")?.value();
+        json::set(&mut value, &["metadata", "annotations", annotation], json!(text));
+        let write = Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None };
+        fleet.write(write).await.map(Some)
+    })
+    .await
 }
 
 /// Waits until each agent's ConfigMap has the expected content.
