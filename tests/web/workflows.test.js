@@ -474,9 +474,7 @@ sequentialTest("the UI reports an offline hub, reconnects and draws a large flee
   await admin.waitForText("This data may be out of date");
   await fleet.startHub();
   const names = Array.from({ length: 80 }, (_, index) => `edge-${index}`);
-  await Promise.all(
-    names.map((name) => fleet.create(`${WINDLASS_API}/clusters`, "Cluster", { name, labels: { ring: "edge" } }, { spec: {} })),
-  );
+  for (const name of names) await fleet.create(`${WINDLASS_API}/clusters`, "Cluster", { name, labels: { ring: "edge" } }, { spec: {} });
   await admin.waitForText("83 clusters");
   assert.equal(await admin.page.getByText("This data may be out of date").count(), 0);
   await admin.checkAccessibility("many");
