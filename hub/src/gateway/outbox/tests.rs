@@ -134,7 +134,7 @@ async fn the_first_session_is_not_delayed_and_a_burst_creates_few_entries() {
     }
     let entries = log.entries();
     assert!(
-        entries.len() <= 2 + 1_200_usize.div_ceil(super::pending::ITEMS_FULL),
+        entries.len() <= 2 + 1_200_usize.div_ceil(pending::ITEMS_FULL),
         "{} entries for 1,200 sessions",
         entries.len()
     );
