@@ -19,7 +19,10 @@ use windlass_transport::{
 };
 
 use self::{cluster::LightCluster, session::SessionEnd};
-use super::{agent_pool::AgentStatistics, fixture::JoinToken};
+use super::{
+    agent_pool::{AgentStatistics, DialPacer},
+    fixture::JoinToken,
+};
 use crate::sim::Random;
 
 /// The software version that the agent reports to hubs.
@@ -74,7 +77,7 @@ impl LightAgent {
     }
 
     /// Keeps a session with one of the hubs until the future is dropped. It reconnects by the rules of a real agent.
-    pub(super) async fn run(mut self, dialer: Dialer, statistics: AgentStatistics) {
+    pub(super) async fn run(mut self, dialer: Dialer, pacer: DialPacer, statistics: AgentStatistics) {
         let mut backoff = Backoff::new(BackoffLimits::default());
         loop {
             let mut hubs = self.hubs.clone();
@@ -82,6 +85,7 @@ impl LightAgent {
                 let hub = hubs.swap_remove(pick(&mut self.random, hubs.len()));
                 let is_first_round = backoff.failures() == 0 && self.hubs.len() > 1;
                 let limit = if is_first_round { FIRST_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
+                pacer.wait().await;
                 match Box::pin(self.connect(&dialer, &hub, limit, &statistics)).await {
                     Ok(SessionEnd::Redirected) => backoff.reset(),
                     Ok(SessionEnd::Lost) => {

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use tokio::task::JoinSet;
+use tokio::{sync::Semaphore, task::JoinSet, time::sleep};
 use windlass_transport::{
     endpoint::{CloseCode, Connection, Dialer, Tuning},
     identity::KeyMaterial,
@@ -25,7 +25,29 @@ pub(super) const CONCURRENT_ENROLMENTS: usize = 48;
 /// The number of agents that share a UDP socket. Its buffers can absorb a burst from this many.
 const AGENTS_PER_SOCKET: usize = 100;
 /// The time between the starts of two agents. `load reconnect` measures agents that all connect at once.
-const START_INTERVAL: Duration = Duration::from_millis(2);
+const START_INTERVAL: Duration = Duration::from_millis(4);
+/// The number of connection attempts that start in one round of this process's scheduler.
+const DIALS_PER_ROUND: usize = 4;
+
+/// A limit on the rate of connection attempts, which follows the load of this process and ignores that of the hubs.
+///
+/// Real agents do not share a CPU. Light agents do, so without this limit their own attempts would delay each other's
+/// packets until all of them time out, even if the hubs respond immediately.
+#[derive(Clone, Debug)]
+pub(super) struct DialPacer(Arc<Semaphore>);
+
+impl DialPacer {
+    fn new() -> Self {
+        Self(Arc::new(Semaphore::new(DIALS_PER_ROUND)))
+    }
+
+    /// Waits until an agent may start a connection attempt.
+    pub(super) async fn wait(&self) {
+        let _turn = self.0.acquire().await;
+        // A task that a timer wakes runs after the tasks that are already runnable.
+        sleep(Duration::from_millis(1)).await;
+    }
+}
 
 /// The statistics of all light agents. Clones share the same data.
 #[derive(Clone, Debug, Default)]
@@ -138,11 +160,12 @@ impl AgentPool {
     /// Starts the agents one after the other, and runs them until the result is dropped.
     #[must_use]
     pub(super) fn start(self, statistics: &AgentStatistics) -> JoinSet<()> {
+        let pacer = DialPacer::new();
         let run = |(number, (agent, dialer)): (u32, (LightAgent, Dialer))| {
-            let statistics = statistics.clone();
+            let (pacer, statistics) = (pacer.clone(), statistics.clone());
             async move {
-                tokio::time::sleep(START_INTERVAL * number).await;
-                agent.run(dialer, statistics).await;
+                sleep(START_INTERVAL * number).await;
+                agent.run(dialer, pacer, statistics).await;
             }
         };
         (0..).zip(self.0).map(run).collect()

@@ -39,8 +39,8 @@ fn directory_bytes(directory: &Path) -> u64 {
     fs::read_dir(directory).into_iter().flatten().flatten().map(size).sum()
 }
 
-/// Waits until the hubs have finished the writes that follow a change, for at most a minute. Their CPU use cannot show
-/// that, because the cost of idle sessions depends on the fleet and the machine.
+/// Waits until the hubs have finished the writes that follow a change, and warns if they have not within a minute. Their
+/// CPU use cannot show that, because the cost of idle sessions depends on the fleet and the machine.
 pub(super) async fn wait_for_quiet(group: &Group) -> Result<()> {
     let mut previous = None;
     for _ in 0..QUIET_PERIODS_MAX {
@@ -48,10 +48,11 @@ pub(super) async fn wait_for_quiet(group: &Group) -> Result<()> {
         let list = group.request_until_accepted(Method::GET, "/api/v1/namespaces", None).await?;
         let version = list.pointer("/metadata/resourceVersion").context("the list has no resource version")?;
         if previous.replace(version.clone()).as_ref() == Some(version) {
-            break;
+            return Ok(());
         }
         sleep(QUIET_PERIOD).await;
     }
+    eprintln!("warning: the hubs are still writing after a minute; the next result omits the rest of their CPU time");
     Ok(())
 }
 
