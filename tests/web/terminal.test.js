@@ -152,10 +152,12 @@ test("the web UI searches and downloads logs, and its terminal ends with the ses
   for (const key of ["Backspace", "Escape", "e", "Enter"]) await user.page.keyboard.press(key);
   await user.waitForText(target.shop.pod, "wl-lines");
   await user.checkAccessibility("terminal");
-  await user.page.evaluate(async () => {
-    const { csrfToken } = await (await fetch("/auth/session")).json();
-    await fetch("/auth/session", { method: "DELETE", headers: { "X-CSRF-Token": csrfToken } });
-  });
+  const { csrfToken } = await user.page.evaluate(async () => (await fetch("/auth/session")).json());
+  // A tab that learns of the sign-out reloads, which also closes the terminal. This tab must not, so that only the hub can end it.
+  await user.page.route("**/auth/session", (route) => (route.request().method() === "GET" ? undefined : route.fallback()));
+  await user.page.evaluate(async (token) => {
+    await fetch("/auth/session", { method: "DELETE", headers: { "X-CSRF-Token": token } });
+  }, csrfToken);
   const isSignedOut = ({ verb, detail, subject }) => verb === "exec/end" && subject === "admin" && detail.endsWith("no longer valid");
   await until(async () => (await audited()).some(isSignedOut));
   assert.deepEqual(user.errors, []);
