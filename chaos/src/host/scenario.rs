@@ -8,6 +8,9 @@ use std::{cell::RefCell, future::Future};
 use anyhow::{Context as _, Result};
 use tokio::{runtime::Builder, task_local};
 
+/// The number of processes whose logs are printed after a failure. A load test can have thousands of processes.
+const PRINTED_LOGS_MAX: usize = 64;
+
 task_local! {
     static ENDINGS: RefCell<Vec<LogTail>>;
 }
@@ -35,7 +38,7 @@ where
         if let Err(error) = &result {
             // The error comes first too, because CI systems shorten long output.
             eprintln!("---- the test failed ----\n{error:#}");
-            ENDINGS.with(|endings| endings.take().iter().for_each(print));
+            ENDINGS.with(|endings| print_newest(&endings.take()));
         }
         result
     }))
@@ -51,6 +54,15 @@ pub(super) fn save_log_tail(name: &str, tail: String) {
         // Outside `scenario` nothing reads the lines, so they are discarded.
         let _ = ENDINGS.try_with(|endings| endings.borrow_mut().push(ending));
     }
+}
+
+/// Prints the logs of the processes that were dropped last. These include the hubs, which start before their agents.
+fn print_newest(endings: &[LogTail]) {
+    let omitted = endings.len().saturating_sub(PRINTED_LOGS_MAX);
+    if omitted > 0 {
+        eprintln!("---- the logs of {omitted} processes are omitted ----");
+    }
+    endings.iter().skip(omitted).for_each(print);
 }
 
 fn print(ending: &LogTail) {
