@@ -66,7 +66,10 @@ impl Fleet {
 
 async fn start_process(fixture: &LoadFixture, number: usize) -> Result<Process> {
     let (join, name, group) = (fixture.register(number).await?, cluster_name(number), &fixture.group);
-    let mut command = Command::new(group.programs().path("windlass-agent")?);
+    // Real agents have their own machines. With equal priority, a thousand processes would leave the hubs no CPU time
+    // for their Raft heartbeats.
+    let mut command = Command::new("chrt");
+    command.args(["--idle", "0"]).arg(group.programs().path("windlass-agent")?);
     command.args(["--cluster", "embedded", "--root-pin", &join.root_pin]).env("WINDLASS_AGENT_TOKEN", join.token);
     command.arg("--data").arg(group.folder().join("agents").join(&name));
     command.args(group.agents().iter().flat_map(|hub| ["--hub", hub]));
