@@ -22,6 +22,6 @@ mod monitor;
 mod reports;
 pub mod rollout;
 mod sessions;
-mod soak;
+pub mod soak;
 mod synced;
 mod usage;

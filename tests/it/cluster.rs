@@ -12,7 +12,7 @@ use windlass_chaos::cluster::{
 use windlass_chaos::load::{
     commit::{self, CommitOptions},
     fleet::{AgentType, FleetOptions},
-    rollout,
+    rollout, soak,
 };
 use windlass_tests::{Binaries, scenario, skip};
 
@@ -71,6 +71,22 @@ fn the_load_benchmarks_deliver_to_every_cluster() -> Result<()> {
         for expected in ["commit 1: first Synced", "commit 1: 3 steps rolled out", "a bad commit was rolled back"] {
             ensure!(output.contains(expected), "{output}");
         }
+        Ok(())
+    })
+}
+
+/// The reported traffic includes the handshake of a new connection, and does not lose that of the closed connection.
+#[test]
+fn the_soak_benchmark_counts_traffic_across_reconnections() -> Result<()> {
+    /// The smallest datagram with which a QUIC client starts a connection.
+    const INITIAL_BYTES: u64 = 1_200;
+    scenario(async {
+        let mut lines = Vec::new();
+        let hub = GroupOptions { size: 1, ..group(Network::Direct)? };
+        Box::pin(soak::measure(hub, 1, 1, &mut |line: String| lines.push(line))).await?;
+        let output = lines.join("\n");
+        let sent = output.split_once(" bytes sent").and_then(|(before, _)| before.rsplit(' ').next());
+        ensure!(sent.context("no traffic was reported")?.parse::<u64>()? >= INITIAL_BYTES, "{output}");
         Ok(())
     })
 }

@@ -58,6 +58,8 @@ struct SessionRecords {
     open: usize,
     /// Each agent's latest connection since [`AgentStatistics::reset`].
     connections: BTreeMap<u64, Connection>,
+    /// The bytes sent and received on the connections that those replaced.
+    earlier_traffic: (u64, u64),
     /// The number of failed attempts and sessions, by error message without its digits.
     failures: BTreeMap<String, u64>,
 }
@@ -82,7 +84,9 @@ impl AgentStatistics {
     #[must_use]
     pub(super) fn record_session(&self, agent: u64, connection: &Connection) -> SessionGuard {
         let mut records = self.lock();
-        records.connections.insert(agent, connection.clone());
+        if let Some(replaced) = records.connections.insert(agent, connection.clone()) {
+            records.earlier_traffic = add_traffic(records.earlier_traffic, &replaced);
+        }
         records.open += 1;
         SessionGuard(self.clone())
     }
@@ -117,6 +121,7 @@ impl AgentStatistics {
     pub(super) fn reset(&self) {
         let mut records = self.lock();
         records.connections.clear();
+        records.earlier_traffic = (0, 0);
         records.failures.clear();
     }
 
@@ -127,11 +132,16 @@ impl AgentStatistics {
         chosen.for_each(|connection| connection.close(CloseCode::DONE, "the load test closed the connection"));
     }
 
-    /// Returns the UDP payload bytes that agents have sent and received on their latest connections.
+    /// Returns the UDP payload bytes that agents have sent and received in all sessions since [`Self::reset`].
     pub(super) fn traffic(&self) -> (u64, u64) {
         let records = self.lock();
-        records.connections.values().map(Connection::traffic).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+        records.connections.values().fold(records.earlier_traffic, add_traffic)
     }
+}
+
+fn add_traffic(total: (u64, u64), connection: &Connection) -> (u64, u64) {
+    let (sent, received) = connection.traffic();
+    (total.0 + sent, total.1 + received)
 }
 
 /// A set of enrolled light agents, which [`AgentPool::start`] runs.

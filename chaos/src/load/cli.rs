@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, builder::RangedU64ValueParser};
 
 use super::{
     commit::{self, CommitOptions},
@@ -24,7 +24,7 @@ use crate::{
 #[derive(Args, Debug)]
 pub struct LoadArguments {
     /// Number of agents to connect
-    #[arg(long, global = true, default_value_t = 1_000)]
+    #[arg(long, global = true, default_value_t = 1_000, value_parser = count_parser())]
     agents: usize,
     /// Number of hubs to start
     #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
@@ -71,16 +71,23 @@ enum LoadCommand {
     #[command(after_help = examples(&[("Run 10,000 agents for half an hour", "load --agents 10000 --hubs 3 soak")]))]
     Soak {
         /// Duration of the run in minutes
-        #[arg(long, default_value_t = 30)]
+        #[arg(long, default_value_t = 30, value_parser = count_parser())]
         minutes: usize,
     },
     /// Measure the time for the API to show drift in all Applications of one cluster
     #[command(after_help = examples(&[("Measure with 500 Applications", "load reports --applications 500")]))]
     Reports {
         /// Number of Applications on the cluster
-        #[arg(long, default_value_t = 1_000)]
+        #[arg(long, default_value_t = 1_000, value_parser = count_parser())]
         applications: usize,
     },
+}
+
+/// The largest number of agents, Applications or minutes in a load test.
+const COUNT_MAX: u64 = 100_000;
+
+fn count_parser() -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(1..=COUNT_MAX)
 }
 
 /// Runs the selected load test and returns a failure exit code if it fails.

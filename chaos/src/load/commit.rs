@@ -44,7 +44,7 @@ pub async fn measure(
     let monitor = HubMonitor::start(&fixture.group).await?;
     deploy(&fixture, agents.agents, options.applications, print).await?;
     for number in 1..=options.commits {
-        print(format!("commit {number}: {}", deliver(&fixture, &fleet, agents.agents, number).await?));
+        print(format!("commit {number}: {}", deliver(&fixture, &fleet, agents.agents, number, || ()).await?));
     }
     print(describe_hubs(&fixture.group)?);
     print(monitor.finish(&fixture.group).await?);
@@ -75,13 +75,20 @@ pub(super) async fn deploy(
 }
 
 /// Commits a change to one ConfigMap, and returns a line with the measurements of its delivery. The CPU time includes
-/// the work that follows the last Synced.
-pub(super) async fn deliver(fixture: &LoadFixture, fleet: &Fleet, clusters: usize, value: usize) -> Result<String> {
+/// the work that follows the last Synced. `disturb` runs just before the webhook, and its cost is measured too.
+pub(super) async fn deliver(
+    fixture: &LoadFixture,
+    fleet: &Fleet,
+    clusters: usize,
+    value: usize,
+    disturb: impl FnOnce(),
+) -> Result<String> {
     let group = &fixture.group;
     let watch = SyncWatch::start(group.api(), CHANGED_SET).await?;
     let commit = fixture.commit(CHANGED_SET, &config_map(value))?;
     let (hubs, agents, traffic) =
         (cpu_time(group.processes())?, cpu_time(&fleet.processes)?, fleet.statistics.traffic());
+    disturb();
     let begun = Instant::now();
     fixture.send_webhook().await?;
     let times = watch.wait(clusters, &commit, begun).await?;

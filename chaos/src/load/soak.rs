@@ -18,12 +18,11 @@ use crate::cluster::group::GroupOptions;
 const RECONNECTING_PERCENT: usize = 5;
 
 /// In each of `minutes` minutes, disconnects some of the light agents and delivers a commit while they reconnect.
-pub(super) async fn measure(
-    hubs: GroupOptions,
-    agents: usize,
-    minutes: usize,
-    print: &mut dyn FnMut(String),
-) -> Result<()> {
+/// Passes each line of the result to `print`.
+///
+/// # Errors
+/// Fails if an Application is not Synced in time, or if the leader changes.
+pub async fn measure(hubs: GroupOptions, agents: usize, minutes: usize, print: &mut dyn FnMut(String)) -> Result<()> {
     let fixture = LoadFixture::start(hubs).await?;
     let fleet = Fleet::start(&fixture, FleetOptions { agents, agent_type: AgentType::Light }).await?;
     let monitor = HubMonitor::start(&fixture.group).await?;
@@ -33,8 +32,8 @@ pub(super) async fn measure(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for minute in 1..=minutes {
         ticks.tick().await;
-        fleet.statistics.disconnect(minute * reconnecting % agents.max(1), reconnecting);
-        let delivery = deliver(&fixture, &fleet, agents, minute).await?;
+        let disconnect = || fleet.statistics.disconnect(minute * reconnecting % agents.max(1), reconnecting);
+        let delivery = deliver(&fixture, &fleet, agents, minute, disconnect).await?;
         print(format!("minute {minute}: {}; {delivery}", describe_hubs(&fixture.group)?));
     }
     print(monitor.finish(&fixture.group).await?);
