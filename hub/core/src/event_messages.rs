@@ -3,7 +3,11 @@
 //! The caller stores and rate-limits the Events. Secrets never produce Events.
 
 use serde_json::Value;
-use windlass_protocol::{application_status::ApplicationStatus, json, resource::Kind};
+use windlass_protocol::{
+    application_status::{ApplicationStatus, OperationState},
+    json,
+    resource::Kind,
+};
 
 use crate::{
     effect::{Change, ChangeType},
@@ -103,7 +107,7 @@ fn operation(old: &Value, new: &Value) -> Option<EventContent> {
     let (previous, state) =
         (ApplicationStatus::of(old).operation_state(), ApplicationStatus::of(new).operation_state());
     let phase = state.phase_text();
-    let same = state.started_at() == previous.started_at();
+    let same = is_same_operation(previous, state);
     if phase.is_empty() || (same && phase == previous.phase_text()) {
         return None;
     }
@@ -131,6 +135,16 @@ fn operation(old: &Value, new: &Value) -> Option<EventContent> {
         }
         _ => None,
     }
+}
+
+/// Returns whether two states belong to one operation. The start time alone does not identify an operation, because it
+/// has a resolution of one second. A field that is still unknown in one of the states matches any value.
+fn is_same_operation(old: OperationState<'_>, new: OperationState<'_>) -> bool {
+    let matches = |old: &str, new: &str| old.is_empty() || new.is_empty() || old == new;
+    old.started_at() == new.started_at()
+        && old.number().zip(new.number()).is_none_or(|(old, new)| old == new)
+        && matches(old.requested_revision(), new.requested_revision())
+        && matches(old.sync_result().revision(), new.sync_result().revision())
 }
 
 fn rollout(old: &Value, new: &Value) -> Vec<EventContent> {
@@ -240,6 +254,24 @@ mod tests {
         check(Kind::Rollout, at("Progressing", "Health"), at("Progressing", "Soak"), &[]);
         let paused = "RolloutPaused Updated phase: Pending -> Paused: m";
         check(Kind::Rollout, at("Pending", "Rollout"), at("Paused", "Approval"), &[paused]);
+    }
+
+    #[test]
+    fn operations_that_start_in_the_same_second_each_produce_an_event() {
+        let app = |phase: &str, revision: &str| {
+            json!({"status": {"operationState": {
+                "phase": phase, "startedAt": "t", "message": "m", "syncResult": {"revision": revision}}}})
+        };
+        for (before, after, expected) in [
+            ("Succeeded", "Succeeded", "OperationCompleted Sync operation to def succeeded"),
+            ("Failed", "Failed", "OperationCompleted Sync operation to def failed: m"),
+            ("Succeeded", "Running", "OperationStarted Initiated automated sync to 'def'"),
+            ("Running", "Running", "OperationStarted Initiated automated sync to 'def'"),
+        ] {
+            check(Kind::Application, app(before, "abc"), app(after, "def"), &[expected]);
+            check(Kind::Application, app(after, "def"), app(after, "def"), &[]);
+        }
+        check(Kind::Application, app("Running", ""), app("Running", "def"), &[]);
     }
 
     #[test]
