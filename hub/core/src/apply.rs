@@ -11,6 +11,7 @@
 
 mod applications;
 mod audit;
+mod cluster_modes;
 mod dependencies;
 mod idempotency;
 mod membership;
@@ -172,6 +173,7 @@ impl Transaction {
         self.audit_command(envelope);
         let mut reply = self.command(envelope)?;
         self.settle_dependencies(&envelope.command);
+        self.announce_cluster_modes();
         self.settle();
         let epoch = self.state.meta.epoch;
         let desired = std::mem::take(&mut self.desired).into_iter();

@@ -103,6 +103,8 @@ pub enum Feature {
     Dependencies,
     /// The initial status of an Application with `skip-reconcile` does not replace a status that a client has written.
     ClientStatuses,
+    /// Applications get a new resource version when their cluster is paused or observed, or stops being so.
+    WatchedClusterModes,
 }
 
 impl Feature {
@@ -160,6 +162,7 @@ impl Feature {
             | Self::ObserveMode
             | Self::Dependencies
             | Self::ClientStatuses
+            | Self::WatchedClusterModes
             | Self::RemovedClusterNames => 7,
         }
     }

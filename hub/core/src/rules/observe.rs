@@ -62,7 +62,7 @@ fn is_observed(cluster: &ObjectRecord) -> bool {
 }
 
 /// Returns whether a change starts or ends the observe mode of a cluster.
-pub(super) fn is_toggled_by(change: &Change) -> bool {
+pub(crate) fn is_toggled_by(change: &Change) -> bool {
     is_observed(&change.object) != change.previous.as_deref().is_some_and(is_observed)
 }
 

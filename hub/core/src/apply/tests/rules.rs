@@ -238,6 +238,44 @@ fn new_applications_are_listed_until_their_agent_has_them() {
     assert_eq!((newcomers(&hub), told(&hub)), (Vec::new(), BTreeSet::from([CLUSTER.to_owned()])));
 }
 
+/// Checks every pair of a cluster's modes: an Application gets a watch event exactly if its computed conditions change.
+#[test]
+fn watches_see_every_change_of_a_clusters_mode() {
+    let modes = [("false", "Manage"), ("true", "Manage"), ("false", "Observe"), ("true", "Observe")];
+    let set = |hub: &mut Hub, (paused, mode): (&str, &str)| {
+        let key = ObjectKey::new(Kind::Cluster, "", "east");
+        let mut body = hub.state.object(&key).unwrap().value();
+        body["metadata"]["annotations"] = json!({SKIP_RECONCILE_ANNOTATION: paused});
+        body["spec"]["mode"] = json!(mode);
+        let write = Write::Replace { key, part: Part::Main, body: body.to_string(), sealed: None };
+        hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    };
+    for (before, after) in modes.into_iter().flat_map(|before| modes.map(|after| (before, after))) {
+        let mut hub = Hub::new();
+        for name in ["deleted", "frozen", "running"] {
+            hub.application(name, name, &[RESOURCES_FINALIZER]);
+            hub.target(name, name, "v1", true).unwrap();
+        }
+        annotate(&mut hub, "frozen", SKIP_RECONCILE_ANNOTATION, "true");
+        hub.delete("deleted");
+        set(&mut hub, before);
+        let read = |hub: &Hub, name: &str| {
+            let name = NamespacedName::new("argocd", name);
+            let paused = crate::rules::pause::PausedCluster::of_application(&hub.state, &name).is_some();
+            let observed = crate::rules::observe::ObservedCluster::of_application(&hub.state, &name).is_some();
+            let record = hub.state.object(&ObjectKey::application(&name)).unwrap();
+            ((paused, observed), record.revision, record.generation)
+        };
+        let old = ["deleted", "frozen", "running"].map(|name| (name, read(&hub, name)));
+        set(&mut hub, after);
+        for (name, old) in old {
+            let new = read(&hub, name);
+            assert_eq!(new.1 != old.1, new.0 != old.0, "{name}: {before:?} to {after:?}");
+            assert_eq!(new.2, old.2, "the generation of {name} is unchanged");
+        }
+    }
+}
+
 #[test]
 fn a_paused_cluster_skips_every_application_until_it_is_resumed() {
     let mut hub = Hub::new();

@@ -1,0 +1,47 @@
+//! Sends watch events for the Applications of a cluster that is paused, resumed, or enters or leaves observe mode.
+//!
+//! The conditions for these modes are computed on read. A watch sees them change only if the Application gets a new
+//! resource version.
+
+use std::collections::BTreeSet;
+
+use windlass_protocol::resource::{IN_CLUSTER_NAME, Kind};
+
+use super::Transaction;
+use crate::{
+    app_of_apps,
+    effect::{Change, Effect},
+    feature::Feature,
+    rules::{observe, pause},
+    state::{ObjectKey, State},
+};
+
+impl Transaction {
+    /// Runs after a command, before the statuses of Applications are written.
+    pub(super) fn announce_cluster_modes(&mut self) {
+        if !self.state.has(Feature::WatchedClusterModes) {
+            return;
+        }
+        let toggled = self.effects.iter().filter_map(|effect| match effect {
+            Effect::Object(change) if changes_mode(change) => Some(change),
+            _ => None,
+        });
+        let keys: BTreeSet<ObjectKey> = toggled.flat_map(|change| applications_on(&self.state, change)).collect();
+        for key in keys {
+            let Some(record) = self.state.object(&key).cloned() else { continue };
+            self.touched.insert(key.clone());
+            self.put(&key, record.value(), record.sealed.clone());
+        }
+    }
+}
+
+fn changes_mode(change: &Change) -> bool {
+    change.kind() == Kind::Cluster && (pause::is_toggled_by(change) || observe::is_toggled_by(change))
+}
+
+/// Returns the Applications of a changed Cluster. Those that deploy to the hub's own API belong to `in-cluster`.
+fn applications_on(state: &State, cluster: &Change) -> Vec<ObjectKey> {
+    let hub = (cluster.key.name.name == IN_CLUSTER_NAME).then_some(app_of_apps::CLUSTER);
+    let uids = std::iter::once(cluster.object.uid.as_str()).chain(hub);
+    uids.flat_map(|uid| state.assignments_of(uid)).map(|(name, _)| ObjectKey::application(name)).collect()
+}
