@@ -70,7 +70,7 @@ enum LoadCommand {
     /// Show the hubs' memory and disk usage while a commit arrives each minute and 5 % of the agents reconnect
     #[command(after_help = examples(&[("Run 10,000 agents for half an hour", "load --agents 10000 --hubs 3 soak")]))]
     Soak {
-        /// Duration of the run in minutes
+        /// Number of commits, which start one minute apart
         #[arg(long, default_value_t = 30, value_parser = count_parser())]
         minutes: usize,
     },

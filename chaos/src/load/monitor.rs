@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::fixture::cluster_name;
+use super::{fixture::cluster_name, usage::ensure_hubs_respond};
 use crate::cluster::{api::Api, fleet::CLUSTERS, group::Group, latency::Latencies};
 
 /// The pause between two reads.
@@ -31,13 +31,15 @@ impl HubMonitor {
         Ok(Self { leader, reader, stop: stop.drop_guard() })
     }
 
-    /// Returns a line about the reads. Fails if there was an election since the start.
+    /// Returns a line about the reads. Fails if a hub does not respond, or if there was an election since the start.
     pub(super) async fn finish(self, group: &Group) -> Result<String> {
         drop(self.stop);
         let (latencies, failed) = self.reader.await?;
-        let (before, now) = (self.leader, group.leader_and_term().await);
-        ensure!(now == Some(before), "the leader and its term changed from {before:?} to {now:?}");
-        Ok(format!("API reads: {latencies}, {failed} failed; the leader did not change"))
+        ensure_hubs_respond(group).await?;
+        let (before, now) = (self.leader, group.leader_and_term().await.context("the hubs have no leader")?);
+        let describe = |(hub, term): (usize, u64)| format!("hub {} in term {term}", hub + 1);
+        ensure!(now == before, "the leader changed from {} to {}", describe(before), describe(now));
+        Ok(format!("API reads: {latencies}, {failed} failed; the leader did not change during these reads"))
     }
 }
 

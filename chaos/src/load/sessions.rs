@@ -10,7 +10,7 @@ use super::{
     fixture::{LoadFixture, PHASE_TIMEOUT},
     fleet::{AgentType, Fleet, FleetOptions},
     monitor::HubMonitor,
-    usage::{cpu_time, describe_hubs, total_memory_kib},
+    usage::{cpu_time, describe_hubs, ensure_hubs_respond, total_memory_kib},
 };
 use crate::{
     cluster::group::GroupOptions,
@@ -54,9 +54,10 @@ pub(super) async fn measure_idle(options: GroupOptions, count: usize, print: &mu
     let share = cpu_time(group.processes())?.saturating_sub(cpu).div_duration_f64(IDLE_PERIOD);
     let (sent, received) = fleet.statistics.traffic();
     let rate = (sent + received).saturating_sub(traffic.0 + traffic.1) / IDLE_PERIOD.as_secs();
+    ensure_hubs_respond(group).await?;
     print(format!("idle: all hubs use {:.1} % of a core and {rate} bytes of UDP payload per second", share * 100.0));
     let bytes = (total_memory_kib(group)?.saturating_sub(before) << 10) / u64::try_from(count)?.max(1);
-    print(format!("hub memory per session: {bytes} bytes; {}", describe_hubs(group)?));
+    print(format!("memory per session, summed over all hubs: {bytes} bytes; {}", describe_hubs(group)?));
     Ok(())
 }
 
@@ -92,7 +93,7 @@ pub(super) async fn measure_reconnection(options: GroupOptions, count: usize, ho
     let (back, (sent, received), agents) = (begun.elapsed(), statistics.traffic(), u64::try_from(count)?.max(1));
     Ok(format!(
         "{count} agents reconnected {back:.2?} after the first signal (hubs stopped after {stopped:.2?}, ready after \
-         {ready:.2?}); per agent {} bytes sent, {} received\n{}\n{}",
+         {ready:.2?}); per agent {} bytes sent, {} received\nonce all hubs were ready, {}\n{}",
         sent / agents,
         received / agents,
         monitor.finish(group).await?,

@@ -6,7 +6,10 @@ use anyhow::{Context as _, Result};
 use reqwest::Method;
 use tokio::time::sleep;
 
-use crate::{cluster::group::Group, host::Process};
+use crate::{
+    cluster::group::Group,
+    host::{Process, WAIT_DEADLINE, wait_until},
+};
 
 /// The time without a changed object after which the hubs are considered to have finished their work.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
@@ -39,9 +42,19 @@ fn directory_bytes(directory: &Path) -> u64 {
     fs::read_dir(directory).into_iter().flatten().flatten().map(size).sum()
 }
 
+/// Fails unless every hub responds. A hub that has exited or is frozen uses no CPU time, which would improve the results.
+pub(super) async fn ensure_hubs_respond(group: &Group) -> Result<()> {
+    for hub in 0..group.size() {
+        let what = format!("hub {} to respond", hub + 1);
+        wait_until(WAIT_DEADLINE, what, async || group.api().status(hub).await.map(Some)).await?;
+    }
+    Ok(())
+}
+
 /// Waits until the hubs have finished the writes that follow a change, and warns if they have not within a minute. Their
 /// CPU use cannot show that, because the cost of idle sessions depends on the fleet and the machine.
 pub(super) async fn wait_for_quiet(group: &Group) -> Result<()> {
+    ensure_hubs_respond(group).await?;
     let mut previous = None;
     for _ in 0..QUIET_PERIODS_MAX {
         // Every list has the resource version of the newest change to any object.
