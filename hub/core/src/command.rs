@@ -421,6 +421,11 @@ impl Command {
             Self::Reserved7 | Self::Reserved8 => u32::MAX,
             // Older hubs cannot decode the key of a kind that they do not know.
             Self::Write { writes } if writes.iter().any(|write| write.key().kind == Kind::PlacementDecision) => 6,
+            Self::StageTransition { part, .. } | Self::Transition { part, .. }
+                if !part.writes.iter().all(windlass_rollout::Write::is_positional) =>
+            {
+                8
+            }
             Self::Bootstrap { .. }
             | Self::Tick { .. }
             | Self::RaiseVersion { .. }

@@ -111,6 +111,8 @@ pub enum Feature {
     RepositoryIdentities,
     /// A string in an unrelated field is not mistaken for an annotation, and a server URL that JSON escapes is found in other Clusters.
     ExactLookups,
+    /// The records of gated rollouts have extensions with named fields.
+    LedgerExtensions,
 }
 
 impl Feature {
@@ -170,7 +172,7 @@ impl Feature {
             | Self::ClientStatuses
             | Self::WatchedClusterModes
             | Self::RemovedClusterNames => 7,
-            Self::ComparisonReasons | Self::RepositoryIdentities | Self::ExactLookups => 8,
+            Self::ComparisonReasons | Self::RepositoryIdentities | Self::ExactLookups | Self::LedgerExtensions => 8,
         }
     }
 }

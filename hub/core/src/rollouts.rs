@@ -46,10 +46,9 @@ impl State {
     pub fn newest_version(&self, application: &NamespacedName) -> Option<Arc<Version>> {
         let record = self.assignment(application)?;
         let track = self.ledger().track(application).map(|(.., track)| track).filter(|track| track.uid == record.uid);
-        track.and_then(|track| track.target.clone()).or_else(|| {
-            let (bundle, inputs) = (record.target.clone()?, windlass_rollout::Inputs::default());
-            Some(Arc::new(Version { bundle, placement: placement(record), inputs }))
-        })
+        track
+            .and_then(|track| track.target.clone())
+            .or_else(|| Some(Arc::new(Version::new(record.target.clone()?, placement(record)))))
     }
 }
 

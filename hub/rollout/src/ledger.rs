@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, NamespacedName, Ordinal};
 
-use crate::{Entry, Member, Pause, Recipe, Request, Rollout, RolloutId, Track};
+use crate::{Entry, Member, Pause, Recipe, Request, Rollout, RolloutId, Track, stored::StoredWrite};
 
 /// The identity of the Applications that share their rollouts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -49,8 +49,9 @@ pub struct Ledger {
     rollouts: Map<NamespacedName, (Arc<ScopeId>, RolloutId)>,
 }
 
-/// A change to one record of a scope. This enum is stored, so only append variants.
+/// A change to one record of a scope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredWrite", into = "StoredWrite")]
 pub enum Write {
     Header(ScopeHeader),
     /// Removes this many of the oldest requests.

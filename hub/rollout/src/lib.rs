@@ -33,6 +33,7 @@ mod member;
 mod pass;
 mod rollout;
 mod rules;
+mod stored;
 mod track;
 mod version;
 
@@ -44,13 +45,20 @@ pub use self::{
     cursor::Cursor,
     facts::{Comparison, DependencyState, Facts, Fleet, Link, Repetition, Report, SiteFacts},
     ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
-    member::{Failure, FailureReason, Hold, Member, MemberState},
+    member::{Failure, FailureReason, Hold, Member, MemberExtension, MemberState},
     pass::{
         DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, RENDER_WAIT_MAX, Transition, WAITING_MAX,
         decide,
     },
-    rollout::{Cause, DecisionRecord, Halt, Outcome, Pause, Rollout, RolloutId, Stage, StepRun, Unverified, Wait},
+    rollout::{
+        Cause, DecisionRecord, Halt, Outcome, Pause, Rollout, RolloutExtension, RolloutId, Stage, StepRun, Unverified,
+        Wait,
+    },
     rules::{Misconfiguration, OnFailure, Plan, Rules, Share, Step},
-    track::{Block, BlockCause, Entry, Guard, HISTORY_MAX, Track},
-    version::{INPUTS_MAX, Input, Inputs, JoinRender, PinnedRevision, Placement, Recipe, Render, Version, VersionKey},
+    stored::Named,
+    track::{Block, BlockCause, Entry, Guard, HISTORY_MAX, Track, TrackExtension},
+    version::{
+        INPUTS_MAX, Input, Inputs, JoinRender, PinnedRevision, Placement, Recipe, Render, Version, VersionExtension,
+        VersionKey,
+    },
 };

@@ -37,7 +37,14 @@ pub struct Member {
     /// The failure, which is kept after the rollback.
     pub failure: Option<Failure>,
     pub hold: Option<Hold>,
+    #[serde(skip)]
+    pub extension: MemberExtension,
 }
+
+/// The fields of a [`Member`] that are stored by name. A new field goes here, and its default must describe older records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct MemberExtension {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MemberState {
@@ -119,6 +126,7 @@ impl Member {
             has_unverified_hooks: false,
             failure: None,
             hold: None,
+            extension: MemberExtension::default(),
         }
     }
 

@@ -35,7 +35,14 @@ pub struct Rollout {
     pub quarantine: Option<Inputs>,
     /// The latest actions of users, oldest first.
     pub decisions: Vec<DecisionRecord>,
+    #[serde(skip)]
+    pub extension: RolloutExtension,
 }
+
+/// The fields of a [`Rollout`] that are stored by name. A new field goes here, and its default must describe older records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RolloutExtension {}
 
 /// The activity of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,6 +195,7 @@ impl Rollout {
             resumed_at: Millis(0),
             quarantine: None,
             decisions: Vec::new(),
+            extension: RolloutExtension::default(),
         }
     }
 

@@ -37,7 +37,14 @@ pub struct Track {
     /// The quarantine that blocks `target`.
     pub block: Option<Block>,
     pub guard: Guard,
+    #[serde(skip)]
+    pub extension: TrackExtension,
 }
+
+/// The fields of a [`Track`] that are stored by name. A new field goes here, and its default must describe older records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TrackExtension {}
 
 /// A version that an Application has received.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -112,9 +112,26 @@ pub struct Version {
     pub placement: Placement,
     /// The inputs of the render. They are empty if the version was deployed before the hub recorded them.
     pub inputs: Inputs,
+    #[serde(skip)]
+    pub extension: VersionExtension,
+}
+
+/// The fields of a [`Version`] that are stored by name. A new field goes here, and its default must describe older records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct VersionExtension {
+    /// Whether the Application no longer exists in this version, so that releasing it deletes the Application.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_absent: bool,
 }
 
 impl Version {
+    /// Returns a version of which only the manifests and the destination are known.
+    #[must_use]
+    pub fn new(bundle: BundleRef, placement: Placement) -> Self {
+        Self { bundle, placement, inputs: Inputs::default(), extension: VersionExtension::default() }
+    }
+
     /// Returns whether both versions have the same effect on a cluster, whatever inputs they were rendered from.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {

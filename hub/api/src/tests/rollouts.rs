@@ -17,8 +17,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::{
-    Action, DecisionRecord, Entry, Inputs, Member, Placement, Refusal, Rollout, RolloutId, ScopeId, Track, Version,
-    Wait, Write,
+    Action, DecisionRecord, Entry, Member, Placement, Refusal, Rollout, RolloutId, ScopeId, Track, Version, Wait, Write,
 };
 
 use super::fixture::*;
@@ -36,7 +35,7 @@ fn scope() -> ScopeId {
 
 fn version(revision: &str) -> Arc<Version> {
     let bundle = BundleRef { digest: Digest::of(revision.as_bytes()), revision: revision.to_owned() };
-    Arc::new(Version { bundle, placement: Placement::default(), inputs: Inputs::default() })
+    Arc::new(Version::new(bundle, Placement::default()))
 }
 
 fn waiting() -> Rollout {

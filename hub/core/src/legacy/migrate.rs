@@ -21,8 +21,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::{
-    Input, Inputs, Member, Placement, Rollout, RolloutId, ScopeHeader, ScopeId, Stage as NewStage, Track, Version,
-    Wait, Write,
+    Input, Member, Placement, Rollout, RolloutId, ScopeHeader, ScopeId, Stage as NewStage, Track, Version, Wait, Write,
 };
 
 use super::{GatesRecord, LegacyState, Stage};
@@ -210,7 +209,7 @@ fn version(record: &AssignmentRecord, bundle: BundleRef) -> Version {
         labels: record.policy.namespace_labels.clone(),
         annotations: record.policy.namespace_annotations.clone(),
     };
-    Version { bundle, placement, inputs: Inputs::default() }
+    Version::new(bundle, placement)
 }
 
 /// Returns the input that all members of a rollout share in place of their unknown ones. A failure then rolls back all

@@ -9,7 +9,7 @@ use windlass_model::{
     manifest::ResourceKey,
 };
 use windlass_protocol::message::BundleRef;
-use windlass_rollout::{Inputs, Placement, Version};
+use windlass_rollout::{Placement, Version};
 
 use super::{
     builder::{APPLICATIONS_MAX, GROUPS_MAX},
@@ -50,7 +50,7 @@ fn edit(number: usize, value: usize) -> ApplicationChange {
         annotations: Vec::new(),
     };
     let bundle = BundleRef { digest: Digest::of(b""), revision: String::new() };
-    let version = Arc::new(Version { bundle, placement, inputs: Inputs::default() });
+    let version = Arc::new(Version::new(bundle, placement));
     let map =
         |data: Value| vec![json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "m"}, "data": data})];
     let application = NamespacedName::new("argocd", name.as_str());

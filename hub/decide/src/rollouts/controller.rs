@@ -8,6 +8,7 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::{
     applications::is_skipped,
     command::{self, Command},
+    feature::Feature,
     gating::PolicyIndex,
     operations::has_rollback_request,
     state::{ObjectKey, ObjectRecord, Owner, State},
@@ -146,6 +147,10 @@ impl Controller {
                     applications,
                 })
             }));
+            let transition = match transition {
+                Some(transition) if !state.has(Feature::LedgerExtensions) => transition.positional(&scope),
+                other => other,
+            };
             work.commands.extend(transition.map(|transition| objects::commands(hub, id, &scope, transition)));
         }
         if !is_joining {

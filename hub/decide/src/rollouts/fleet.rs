@@ -23,8 +23,8 @@ use windlass_model::{
 };
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::{
-    CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, Inputs, JoinRender, Link,
-    Plan, Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, Track, Version,
+    CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, JoinRender, Link, Plan,
+    Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, Track, Version,
 };
 
 use super::{
@@ -101,7 +101,7 @@ impl<'a> HubFleet<'a> {
     ) -> Option<Version> {
         let uid = &self.applications.get(application)?.uid;
         let record = self.hub.state.assignment(application).filter(|record| record.uid == *uid)?;
-        Some(Version { bundle: bundle(record).clone()?, placement: placement(record), inputs: Inputs::default() })
+        Some(Version::new(bundle(record).clone()?, placement(record)))
     }
 }
 
@@ -120,13 +120,7 @@ impl Surroundings<'_> {
         let mut render = with_migrated_inputs(self.renders.render(name, object), track);
         if let Some(record) = record.filter(|record| state.is_target_held(name, record)) {
             // Manifests that only an upgrade has changed are not a change.
-            let released = || {
-                Some(Version {
-                    bundle: record.released.clone()?,
-                    placement: placement(record),
-                    inputs: Inputs::default(),
-                })
-            };
+            let released = || Some(Version::new(record.released.clone()?, placement(record)));
             let known = track.and_then(|track| track.target.clone()).or_else(|| released().map(Arc::new));
             render = known.map_or(Render::Failed, Render::Done);
         } else if record.zip(track).is_some_and(|(record, track)| may_undo_manual_rollback(&render, record, track)) {

@@ -134,7 +134,7 @@ impl Content {
             labels: (label != 0).then(|| ("a".to_owned(), label.to_string())).into_iter().collect(),
             annotations: Vec::new(),
         };
-        Version { bundle: BundleRef { digest, revision: commit.to_string() }, placement, inputs: Default::default() }
+        Version::new(BundleRef { digest, revision: commit.to_string() }, placement)
     }
 }
 

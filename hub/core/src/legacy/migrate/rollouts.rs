@@ -46,6 +46,7 @@ pub(super) fn convert(old: OldRollout<'_>) -> Rollout {
         pause: (!gates.paused_by.is_empty()).then(|| Pause { by: gates.paused_by.clone(), at: gates.paused_at }),
         resumed_at: Millis(0),
         quarantine: None,
+        extension: windlass_rollout::RolloutExtension::default(),
         decisions: gates.decisions.iter().map(decision).collect(),
     }
 }

@@ -68,7 +68,7 @@ impl ApplicationRender {
         let spec_inputs = if is_generated { Inputs::default() } else { inputs::spec_fields(sources, &placement) };
         let private = inputs::private(&change.application, sources, &placement);
         let inputs = Inputs::bounded(files.to_vec(), spec_inputs.iter().chain([private]));
-        let version = Some(Arc::new(Version { bundle: bundle.clone(), placement, inputs }));
+        let version = Some(Arc::new(Version { inputs, ..Version::new(bundle.clone(), placement) }));
         Self { version, spec_inputs, ..Self::failed(record) }
     }
 

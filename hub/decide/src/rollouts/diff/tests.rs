@@ -14,6 +14,7 @@ fn version(cluster: &str, namespace: &str, labels: &[(&str, &str)]) -> Arc<Versi
         bundle: BundleRef { digest: Digest::of(b""), revision: String::new() },
         placement: Placement { cluster: cluster.into(), namespace: namespace.into(), labels, annotations: Vec::new() },
         inputs: Inputs::default(),
+        extension: Default::default(),
     })
 }
 

@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use serde_json::json;
 use windlass_model::ids::Digest;
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef};
-use windlass_rollout::{Inputs, Placement};
+use windlass_rollout::Placement;
 
 use super::*;
 use crate::testing::seeded;
@@ -17,7 +17,7 @@ use crate::testing::seeded;
 fn version(cluster: &str, namespace: &str) -> Option<Arc<Version>> {
     let placement = Placement { cluster: cluster.to_owned(), namespace: namespace.to_owned(), ..Placement::default() };
     let bundle = BundleRef { digest: Digest::of(b""), revision: String::new() };
-    Some(Arc::new(Version { bundle, placement, inputs: Inputs::default() }))
+    Some(Arc::new(Version::new(bundle, placement)))
 }
 
 fn object(api_version: &str, kind: &str, name: &str) -> Value {

@@ -1,0 +1,200 @@
+//! The stored form of the ledger's records.
+//!
+//! State version 7 stores records by position, and that layout is frozen. Every later field belongs to the record's
+//! `extension`, which follows the positional fields as JSON with named fields. A record whose extensions are all empty
+//! has the bytes of state version 7.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use windlass_model::ids::NamespacedName;
+
+use crate::{
+    Deploy, Member, MemberExtension, Recipe, Rollout, RolloutExtension, RolloutId, Scope, ScopeHeader, Track,
+    TrackExtension, Transition, Version, VersionExtension, Write,
+};
+
+/// A [`Write`] as it is stored. Only append variants.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum StoredWrite {
+    Header(ScopeHeader),
+    Consumed(usize),
+    Track(NamespacedName, Arc<Track>, Option<Deploy>),
+    RemoveTrack(NamespacedName),
+    Rollout(RolloutId, Arc<Rollout>),
+    RemoveRollout(RolloutId),
+    Member(RolloutId, NamespacedName, Arc<Member>),
+    Recipe(RolloutId, Arc<Recipe>),
+    ExtendedTrack(NamespacedName, Arc<Track>, Option<Deploy>, Named<Extensions<TrackExtension>>),
+    ExtendedRollout(RolloutId, Arc<Rollout>, Named<RolloutExtension>),
+    ExtendedMember(RolloutId, NamespacedName, Arc<Member>, Named<Extensions<MemberExtension>>),
+}
+
+/// A value that is stored as JSON text, so that it can gain fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Named<T>(pub T);
+
+impl<T: Serialize> Serialize for Named<T> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serde_json::to_string(&self.0).map_err(serde::ser::Error::custom)?.serialize(serializer)
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Named<T> {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        serde_json::from_str(&String::deserialize(deserializer)?).map(Self).map_err(serde::de::Error::custom)
+    }
+}
+
+/// The extensions of a record and of the versions in it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Extensions<T> {
+    record: T,
+    /// Runs of consecutive versions with the same extension. Most commits leave the spec as it is.
+    versions: Vec<(usize, VersionExtension)>,
+}
+
+impl<T: Clone + Default + PartialEq> Extensions<T> {
+    /// Returns `None` if all extensions are empty.
+    fn of<'a>(record: &T, versions: impl Iterator<Item = &'a Arc<Version>>) -> Option<Self> {
+        let mut runs: Vec<(usize, VersionExtension)> = Vec::new();
+        for version in versions {
+            match runs.last_mut() {
+                Some((count, last)) if *last == version.extension => *count += 1,
+                _ => runs.push((1, version.extension.clone())),
+            }
+        }
+        let is_empty = *record == T::default() && runs.iter().all(|(_, it)| *it == VersionExtension::default());
+        (!is_empty).then(|| Self { record: record.clone(), versions: runs })
+    }
+
+    fn empty() -> Self {
+        Self { record: T::default(), versions: vec![(usize::MAX, VersionExtension::default())] }
+    }
+
+    /// Gives the versions their extensions, and returns that of the record.
+    fn attach<'a>(self, versions: impl Iterator<Item = &'a mut Arc<Version>>) -> T {
+        let extensions = self.versions.into_iter().flat_map(|(count, it)| std::iter::repeat_n(it, count));
+        for (version, extension) in versions.zip(extensions) {
+            Arc::make_mut(version).extension = extension;
+        }
+        self.record
+    }
+}
+
+fn track_extensions(track: &Track) -> Option<Extensions<TrackExtension>> {
+    Extensions::of(&track.extension, track.history.iter().map(|entry| &entry.version).chain(&track.target))
+}
+
+fn extend_track(mut track: Arc<Track>, extensions: Extensions<TrackExtension>) -> Arc<Track> {
+    let Track { history, target, extension, .. } = Arc::make_mut(&mut track);
+    *extension = extensions.attach(history.iter_mut().map(|entry| &mut entry.version).chain(target));
+    track
+}
+
+fn extend_member(mut member: Arc<Member>, extensions: Extensions<MemberExtension>) -> Arc<Member> {
+    let Member { version, extension, .. } = Arc::make_mut(&mut member);
+    *extension = extensions.attach(version.iter_mut());
+    member
+}
+
+impl From<Write> for StoredWrite {
+    fn from(write: Write) -> Self {
+        match write {
+            Write::Header(header) => Self::Header(header),
+            Write::Consumed(count) => Self::Consumed(count),
+            Write::Track(name, track, deploy) => match track_extensions(&track) {
+                Some(extensions) => Self::ExtendedTrack(name, track, deploy, Named(extensions)),
+                None => Self::Track(name, track, deploy),
+            },
+            Write::RemoveTrack(name) => Self::RemoveTrack(name),
+            Write::Rollout(id, rollout) if rollout.extension == RolloutExtension::default() => {
+                Self::Rollout(id, rollout)
+            }
+            Write::Rollout(id, rollout) => {
+                let extension = Named(rollout.extension.clone());
+                Self::ExtendedRollout(id, rollout, extension)
+            }
+            Write::RemoveRollout(id) => Self::RemoveRollout(id),
+            Write::Member(id, name, member) => match Extensions::of(&member.extension, member.version.iter()) {
+                Some(extensions) => Self::ExtendedMember(id, name, member, Named(extensions)),
+                None => Self::Member(id, name, member),
+            },
+            Write::Recipe(id, recipe) => Self::Recipe(id, recipe),
+        }
+    }
+}
+
+impl From<StoredWrite> for Write {
+    fn from(write: StoredWrite) -> Self {
+        match write {
+            StoredWrite::Header(header) => Self::Header(header),
+            StoredWrite::Consumed(count) => Self::Consumed(count),
+            StoredWrite::Track(name, track, deploy) => Self::Track(name, track, deploy),
+            StoredWrite::RemoveTrack(name) => Self::RemoveTrack(name),
+            StoredWrite::Rollout(id, rollout) => Self::Rollout(id, rollout),
+            StoredWrite::RemoveRollout(id) => Self::RemoveRollout(id),
+            StoredWrite::Member(id, name, member) => Self::Member(id, name, member),
+            StoredWrite::Recipe(id, recipe) => Self::Recipe(id, recipe),
+            StoredWrite::ExtendedTrack(name, track, deploy, Named(extensions)) => {
+                Self::Track(name, extend_track(track, extensions), deploy)
+            }
+            StoredWrite::ExtendedRollout(id, mut rollout, Named(extension)) => {
+                Arc::make_mut(&mut rollout).extension = extension;
+                Self::Rollout(id, rollout)
+            }
+            StoredWrite::ExtendedMember(id, name, member, Named(extensions)) => {
+                Self::Member(id, name, extend_member(member, extensions))
+            }
+        }
+    }
+}
+
+impl Write {
+    /// Returns whether a hub of state version 7 can decode the record.
+    #[must_use]
+    pub fn is_positional(&self) -> bool {
+        match self {
+            Self::Track(_, track, _) if track_extensions(track).is_some() => false,
+            _ => self.clone().positional() == *self,
+        }
+    }
+
+    /// Returns the closest record that state version 7 can store. An enum variant that it lacks must be replaced here.
+    fn positional(self) -> Self {
+        match self {
+            Self::Track(name, track, deploy) => Self::Track(name, extend_track(track, Extensions::empty()), deploy),
+            Self::Rollout(id, mut rollout) => {
+                let record = Arc::make_mut(&mut rollout);
+                record.extension = RolloutExtension::default();
+                Self::Rollout(id, rollout)
+            }
+            Self::Member(id, name, member) => Self::Member(id, name, extend_member(member, Extensions::empty())),
+            Self::Header(_) | Self::Consumed(_) | Self::RemoveTrack(_) | Self::RemoveRollout(_) | Self::Recipe(..) => {
+                self
+            }
+        }
+    }
+
+    fn is_stored_in(&self, scope: &Scope) -> bool {
+        match self {
+            Self::Track(name, track, deploy) => deploy.is_none() && scope.track(name) == Some(track),
+            Self::Rollout(id, rollout) => scope.rollout(*id) == Some(rollout),
+            Self::Member(id, name, member) => scope.member(*id, name) == Some(member),
+            Self::Header(_) | Self::Consumed(_) | Self::RemoveTrack(_) | Self::RemoveRollout(_) | Self::Recipe(..) => {
+                false
+            }
+        }
+    }
+}
+
+impl Transition {
+    /// Returns the part of the transition that state version 7 can store, if any. Rollouts then continue while the
+    /// hubs are upgraded one by one.
+    #[must_use]
+    pub fn positional(self, before: &Scope) -> Option<Self> {
+        let writes = self.writes.into_iter().map(Write::positional).filter(|write| !write.is_stored_in(before));
+        let writes: Vec<Write> = writes.collect();
+        (!writes.is_empty()).then_some(Self { writes, ..self })
+    }
+}
