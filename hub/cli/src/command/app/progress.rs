@@ -5,7 +5,11 @@ use std::{collections::BTreeMap, time::Duration};
 use serde_json::Value;
 use tokio::time::Instant;
 use windlass_formats::json;
-use windlass_model::{application_status::ApplicationStatus, status::conditions};
+use windlass_hub_core::notifications::NOTIFICATION_WARNING;
+use windlass_model::{
+    application_status::{ApplicationStatus, ConditionView},
+    status::conditions,
+};
 
 use super::now;
 use crate::{
@@ -13,17 +17,21 @@ use crate::{
     view::{self, ResourceRow},
 };
 
-/// The condition types that explain why an Application is not reaching the awaited state.
-pub(super) const BLOCKING_CONDITIONS: [&str; 8] = [
-    conditions::AGENT_UPGRADE_REQUIRED,
-    conditions::COMPARISON_ERROR,
-    conditions::DELETION_ERROR,
-    conditions::DEPENDENCY_ERROR,
-    conditions::QUARANTINED,
-    conditions::RENDERING_CHANGED,
-    conditions::ROLLOUT_PENDING,
-    conditions::SYNC_PENDING,
+/// The condition types that never keep an Application from a state. Any other type may, also one from a newer hub.
+const HARMLESS_CONDITIONS: [&str; 7] = [
+    conditions::AGENT_VERSION_WARNING,
+    conditions::EXCLUDED_RESOURCE_WARNING,
+    conditions::ORPHANED_RESOURCE_WARNING,
+    conditions::REPEATED_RESOURCE_WARNING,
+    conditions::SOURCE_WARNING,
+    conditions::UNSUPPORTED_WARNING,
+    NOTIFICATION_WARNING,
 ];
+
+/// Returns the conditions that may explain why an Application is not reaching the awaited state.
+pub(super) fn obstacles(app: &Value) -> impl Iterator<Item = ConditionView<'_>> {
+    ApplicationStatus::of(app).conditions().filter(|condition| !HARMLESS_CONDITIONS.contains(&condition.kind()))
+}
 
 /// The progress printer, which writes one line to stderr for each change of a resource.
 pub(super) struct Progress {
@@ -68,11 +76,7 @@ impl Progress {
     /// Prints each lasting blocking condition once, such as a disconnected agent, so that a wait without a timeout does
     /// not hang silently.
     fn report_blocking_conditions(&mut self, app: &Value, name: &str, output: &mut Output) {
-        let conditions = ApplicationStatus::of(app).conditions();
-        let standing: BTreeMap<&str, &str> = conditions
-            .map(|condition| (condition.kind(), condition.message()))
-            .filter(|(kind, _)| BLOCKING_CONDITIONS.contains(kind))
-            .collect();
+        let standing: BTreeMap<&str, &str> = obstacles(app).map(|it| (it.kind(), it.message())).collect();
         self.blocked_since.retain(|(of, kind), _| of != name || standing.contains_key(kind.as_str()));
         for (kind, message) in standing {
             let place = (name.to_owned(), kind.to_owned());
@@ -104,6 +108,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn every_condition_is_an_obstacle_unless_it_is_known_to_be_harmless() {
+        let types = ["InvalidSpecError", "OrphanedResourceWarning", "ObserveMode", "FromANewerHub"];
+        let app = json!({"status": {"conditions": types.map(|kind| json!({"type": kind}))}});
+        let found: Vec<&str> = obstacles(&app).map(ConditionView::kind).collect();
+        assert_eq!(found, ["InvalidSpecError", "ObserveMode", "FromANewerHub"]);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_blocking_condition_is_printed_once() {

@@ -26,7 +26,7 @@ use super::{
     diff::blocking_conditions,
     is_deleting, is_operating,
     outcome::sync_failed,
-    progress::{BLOCKING_CONDITIONS, Progress},
+    progress::{Progress, obstacles},
 };
 use crate::{
     client::Client,
@@ -443,11 +443,7 @@ fn timed_out(
                     phase => (phase, operation.message()),
                 };
                 let said = if said.is_empty() { String::new() } else { format!(": {said}") };
-                let errors = ApplicationStatus::of(app)
-                    .conditions()
-                    .filter(|condition| BLOCKING_CONDITIONS.contains(&condition.kind()))
-                    .map(|condition| format!("\n    {}", condition.message()));
-                let errors: String = errors.collect();
+                let errors: String = obstacles(app).map(|it| format!("\n    {}", it.message())).collect();
                 format!(
                     "sync {}, health {}, operation {phase}{said}{errors}",
                     view::sync_status(app),
