@@ -402,10 +402,8 @@ declare namespace Api {
     checks: CheckReport[];
     /** The decisions that are currently available, such as `approve`. */
     decisions: string[];
-    /** Whether the next step is to fix or revert the commit. */
-    needsFix?: boolean;
-    /** The advice to show if `needsFix` is set. */
-    fix?: string;
+    /** The recommended action, if it is not one of the decisions. */
+    advice?: string;
     pipeline?: PipelineStep[];
   }
 
@@ -505,7 +503,7 @@ declare namespace Api {
     /** `NAMESPACE/NAME` */
     application: string;
     step: string;
-    state: "Failed" | "Progressing" | "Unreachable" | "Skipped" | "Waiting" | "Superseded" | "Returned" | "Proven";
+    state: "Failed" | "Progressing" | "Unreachable" | "Skipped" | "Waiting" | "NotUpdated" | "Superseded" | "Returned" | "Proven";
     /** True if the decision `skip` would skip this member. */
     stuck?: boolean;
   }

@@ -219,7 +219,9 @@ sequentialTest("a rollout soaks, and each decision button takes effect", async (
   await decide("Retry");
   await openRollout();
   await decide("Abort", "Aborted");
-  await decide("Pause", "Aborted, paused");
+  assert.equal(await admin.find("button", "Pause").count(), 0);
+  await fleet.shell("windlass rollout pause shop");
+  await admin.waitForStatus("Aborted, paused");
   await admin.follow("Fleet");
   await admin.row("shop").filter({ hasText: "Aborted, paused" }).locator("td.prose", { hasText: /\S/ }).waitFor();
   await admin.follow("shop");

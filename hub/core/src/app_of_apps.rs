@@ -147,7 +147,12 @@ pub fn is_planned(state: &State, set: &ObjectKey) -> bool {
 /// that ends.
 #[must_use]
 pub fn awaits_children(state: &State, parent: &NamespacedName) -> bool {
-    let is_child = |name: &NamespacedName| {
+    awaited_children(state, parent).next().is_some()
+}
+
+/// Returns the child Applications that are waiting for a Rollout or are part of one.
+pub fn awaited_children<'a>(state: &'a State, parent: &'a NamespacedName) -> impl Iterator<Item = &'a NamespacedName> {
+    let is_child = move |name: &&NamespacedName| {
         let names_parent = |tracking: &str| tracking.contains(&parent.name);
         let record = state.object(&ObjectKey::application(name));
         let record = record.filter(|record| record.has_annotation_where(TRACKING_ANNOTATION, names_parent));
@@ -163,7 +168,7 @@ pub fn awaits_children(state: &State, parent: &NamespacedName) -> bool {
         .map(|(name, _)| name)
         .chain(members.map(|member| &member.application))
         .chain(rolling)
-        .any(is_child)
+        .filter(is_child)
 }
 
 /// Returns the health of a child Application as its parent should see it. An automated child is Progressing until it

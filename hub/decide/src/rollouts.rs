@@ -3,6 +3,7 @@
 //! On the leader, the [`Controller`] collects the facts about each scope, runs the rules and returns commands.
 //! `State::apply` only stores them. The other modules turn the ledger into statuses and messages when it is read.
 
+mod advice;
 mod agents;
 mod applications;
 mod controller;

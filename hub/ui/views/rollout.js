@@ -38,7 +38,13 @@ const SKIPPED_MAX = 12;
 /** @type {Record<string, Kind | undefined>} */
 const OWNERS = { Application: "applications", ApplicationSet: "applicationsets" };
 /** Display names for the member and check states whose API names are unclear. @type {Record<string, string | undefined>} */
-const STATE_LABELS = { Proven: "Verified", Returned: "RolledBack", Within: "Within limits", Outside: "Outside limits" };
+const STATE_LABELS = {
+  Proven: "Verified",
+  Returned: "RolledBack",
+  NotUpdated: "Not updated",
+  Within: "Within limits",
+  Outside: "Outside limits",
+};
 /**
  * The button and confirmation text for each rollout decision, and the permission that it requires.
  * @type {Record<string, [label: string, permission: string, effect: string, look?: "primary" | "danger"]>}
@@ -190,7 +196,8 @@ function decisions(found, explanation) {
     };
     const text = (commit && `This applies to revision ${commit}. `) + stepText + effect + (decision === "skip" ? leftOut(explanation) : "");
     const openDialog = () => confirm(label, `the rollout of ${found.object.spec?.owner?.name}`, text, decide, look === "danger");
-    return asArray(explanation.decisions).includes(decision) && may(permission, "rollouts", found) && button(label, openDialog, look);
+    const isOffered = asArray(explanation.decisions).includes(decision) && !(decision === "pause" && isFinished(found));
+    return isOffered && may(permission, "rollouts", found) && button(label, openDialog, look);
   });
 }
 
@@ -207,7 +214,7 @@ function waitNotice(explanation) {
     notice(
       toneOf(explanation.phase),
       text,
-      explanation.needsFix ? `Next step: ${explanation.fix ?? "fix or revert the commit"}.` : nextStep,
+      explanation.advice ? `Next step: ${explanation.advice}.` : nextStep,
       until && h("span.clock", { role: "timer" }, countdown(until)),
     )
   );
@@ -291,7 +298,7 @@ function waitingMembers(explanation) {
   return (
     groups.length > 0 &&
     section(
-      "Why Applications are waiting",
+      currentStep(explanation) ? "Why Applications are waiting" : "Applications that were not verified",
       table(groups, [
         ["State", ([one]) => stateBadge(one.state)],
         ["Applications", names],

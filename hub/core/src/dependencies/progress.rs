@@ -148,6 +148,18 @@ impl<'a> Dependant<'a> {
         self.requires().iter().map(|name| (name, self.progress(name)))
     }
 
+    /// Returns the dependencies that are not ready.
+    pub fn unready(&self) -> impl Iterator<Item = &'a NamespacedName> {
+        self.all_progress().filter(|(_, progress)| !progress.is_ready()).map(|(name, _)| name)
+    }
+
+    /// Returns whether the wait for the dependencies does not end without a user.
+    pub fn needs_user(&self) -> bool {
+        use DependencyProgress::{AwaitsManualSync, SyncFailed, Unhealthy};
+        let is_stuck = |progress| matches!(progress, AwaitsManualSync | SyncFailed | Unhealthy(HealthStatus::Degraded));
+        !self.record.problems.is_empty() || self.all_progress().any(|(_, progress)| is_stuck(progress))
+    }
+
     /// Returns the state of the dependencies for the rollout rules, which add deadlocks.
     pub fn rollout_state(&self) -> DependencyState {
         let is_unstarted = self.has_unstarted_release();

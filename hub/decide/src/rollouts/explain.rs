@@ -25,7 +25,7 @@ use crate::explain::{
 const OUTSIDERS_MAX: usize = 50;
 
 pub(crate) fn explain(view: &RolloutView<'_>, hub: MemberExplainer<'_>) -> Explanation {
-    let own = with_opening(view, hub, view.wait());
+    let own = with_opening(view, hub, view.advised_wait(&view.advice()));
     let exits = view.offer(Wait::default(), Decision::Rollback, "rolls back all updated Applications now");
     let exits = view.offer(exits, Decision::Skip, "continues without this Application, regardless of its health");
     let mut members: Vec<_> = view.members().map(|(name, member)| (progress(member), name, member)).collect();
@@ -41,6 +41,10 @@ pub(crate) fn explain(view: &RolloutView<'_>, hub: MemberExplainer<'_>) -> Expla
     };
     let mut members: Vec<MemberReport> = members.into_iter().take(MEMBERS_MAX).map(report).collect();
     members.extend(outsiders(view));
+    if !view.rollout.is_open() {
+        let waiting = members.iter_mut().filter(|member| member.state == MemberProgress::Waiting);
+        waiting.for_each(|member| member.state = MemberProgress::NotUpdated);
+    }
     members.sort_by_key(|member| member.state);
     let held = view.held();
     let accepts = |decision: &Decision| refusal(view.scope, view.id, Action::Decide(*decision)).is_none();

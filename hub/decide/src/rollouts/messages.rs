@@ -26,8 +26,13 @@ impl RolloutView<'_> {
     /// Returns what the rollout is doing or waiting for, followed by any newer commit that cannot start.
     #[must_use]
     pub fn message(&self) -> Wait {
-        let own = self.with_hooks(self.wait());
+        let own = self.with_hooks(self.with_fix(self.advised_wait(&self.advice())));
         wording::translate_wait(self.held().into_iter().fold(own, |wait, (_, held)| wait.and(&held)))
+    }
+
+    /// Adds the advice to fix the change, for a view that has no separate place for advice.
+    pub(super) fn with_fix(&self, wait: Wait) -> Wait {
+        if self.needs_fix() { wait.and(&Wait::new(self.fix())) } else { wait }
     }
 
     /// Adds the note about hooks that have not run to the message of a rollout that may still update Applications.
@@ -72,19 +77,16 @@ impl RolloutView<'_> {
                 None => Wait::new(format!("{}; rolling back{}", self.cause(cause), alone(cause))),
             },
             Stage::Ended(Outcome::RolledBack(cause)) => {
-                let is_blocking =
-                    self.scope.tracks().any(|(_, track)| track.block.is_some_and(|it| it.rollout == self.id));
                 let kept = self
                     .without_earlier_revision()
                     .map(|names| format!("; the change stays on {names}, where no earlier revision was deployed"));
                 let exceptions = format!("{}{}", self.unconfirmed_rollbacks(), kept.unwrap_or_default());
-                let next = if is_blocking { format!("; {}", self.fix()) } else { String::new() };
                 let done = if self.count(&[MemberState::RolledBack]) > 0 {
                     format!("rolled back{}", alone(cause))
                 } else {
                     "no Application had to be rolled back".to_owned()
                 };
-                Wait::new(format!("{}; {done}{exceptions}{next}", self.cause(cause)))
+                Wait::new(format!("{}; {done}{exceptions}", self.cause(cause)))
             }
             Stage::Ended(Outcome::Succeeded) => self.success(),
             Stage::Ended(Outcome::Superseded) => Wait::new("superseded by a newer change"),
@@ -201,7 +203,12 @@ impl RolloutView<'_> {
             Reason::Unhealthy => {
                 or_skip(format!("{}; the rollout continues when those Applications are healthy", self.failures()))
             }
-            Reason::Misconfigured => or_skip(format!("{step}: {}", self.misconfiguration())),
+            Reason::Misconfigured => {
+                let wait = Wait::new(format!("{step}: {}", self.misconfiguration()));
+                let wait =
+                    self.offer(wait, Decision::Retry, "starts again once you have corrected the policy or the labels");
+                self.offer(wait, Decision::Skip, "continues the rollout without this step's test")
+            }
             Reason::Unverified(unverified) => {
                 or_skip(format!("{}{}", unverified_reason(&step, unverified), self.unverified_hint()))
             }
@@ -220,6 +227,7 @@ impl RolloutView<'_> {
     fn halt(&self, halt: Halt) -> Wait {
         let skip = |wait| self.offer(wait, Decision::Skip, "continues the rollout anyway");
         let roll_back = |wait| self.offer(wait, Decision::Rollback, "rolls back the updated Applications");
+        let retry = |wait| self.offer(wait, Decision::Retry, "starts a new rollout of the change");
         match halt {
             Halt::Failed => skip(roll_back(Wait::new(format!("{}; the policy has onFailure: pause", self.failures())))),
             Halt::NothingToRestore if self.has_recovered() => {
@@ -227,31 +235,27 @@ impl RolloutView<'_> {
                     "step {} stopped after a failure, but the failed Applications have recovered or were deleted",
                     self.rollout.step_name()
                 );
-                let wait = self.offer(Wait::new(why), Decision::Retry, "starts a new rollout of the change");
-                self.offer(wait, Decision::Skip, "continues this rollout")
+                self.offer(retry(Wait::new(why)), Decision::Skip, "continues this rollout")
             }
             Halt::NothingToRestore => {
-                let why =
-                    format!("{}; there is no earlier revision to roll back to, so {}", self.failures(), self.fix());
+                let why = format!("{}; there is no earlier revision to roll back to", self.failures());
                 skip(self.offer(
                     Wait::new(why),
                     Decision::Retry,
                     "retries the same change; use this if the cause was outside Git",
                 ))
             }
-            Halt::Unrelated { failing, of } => roll_back(skip(Wait::new(format!(
+            Halt::Unrelated { failing, of } => skip(roll_back(retry(Wait::new(format!(
                 "{}; {failing} of {of} Applications that do not have the change started to fail in the same way, so the \
                  change may not be the cause",
                 self.failures()
-            )))),
+            ))))),
             Halt::ChecksStalled => {
                 let deadline =
                     self.rollout.rules(self.rollout.step).map(|rules| duration(rules.deadline)).unwrap_or_default();
                 let step = self.rollout.step_name();
-                roll_back(skip(Wait::new(format!(
-                    "step {step} has been blocked for {deadline}: {}",
-                    self.stalled_check()
-                ))))
+                let why = format!("step {step} has been blocked for {deadline}: {}", self.stalled_check());
+                skip(roll_back(retry(Wait::new(why))))
             }
         }
     }

@@ -166,7 +166,7 @@ impl RolloutView<'_> {
             "failed": list(&mut self.failed().map(|(name, _)| name)),
             "released": rollout.has_released,
             // Watches and Events show this copy. A request gets the message for the moment at which it reads.
-            "message": self.wait().quoted(),
+            "message": self.with_fix(self.wait()).quoted(),
         });
         let mut set =
             |field: &str, value: Option<Value>| value.into_iter().for_each(|it| json::set(&mut status, &[field], it));

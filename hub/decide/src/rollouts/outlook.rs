@@ -8,7 +8,7 @@ use windlass_hub_core::{
 use windlass_model::{ids::NamespacedName, resource::WaitingFor};
 use windlass_rollout::{Halt, MemberState, Stage, Track, Wait};
 
-use super::{RolloutView, objects::waiting_for};
+use super::{RolloutView, advice::Advice, objects::waiting_for};
 
 /// The fields that the explanation of a gated rollout has in addition to those of every explanation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -24,6 +24,11 @@ pub struct Outlook {
     /// The advice to show if `needs_fix` is set, which names the commit or the edit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fix: Option<String>,
+    /// Whether the rollout continues without a user, so that its suggested commands are optional.
+    pub automatic: bool,
+    /// The recommended action, if it is not the first suggested command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub advice: Option<String>,
     /// The number of Applications that are rolling back or have been rolled back.
     pub undone: usize,
 }
@@ -31,17 +36,19 @@ pub struct Outlook {
 impl RolloutView<'_> {
     #[must_use]
     pub fn outlook(&self) -> Outlook {
-        let (rollout, needs_fix) = (self.rollout, self.needs_fix());
+        let (rollout, needs_fix, advice) = (self.rollout, self.needs_fix(), self.advice());
         Outlook {
             waiting_for: rollout.is_open().then(|| waiting_for(&rollout.stage, &rollout.wait)),
             newer_starting: self.is_newer_starting(),
             needs_fix,
             fix: needs_fix.then(|| self.fix()),
+            automatic: advice == Advice::Nothing && self.held().is_none(),
+            advice: if let Advice::Manual(text) = advice { Some(text) } else { None },
             undone: self.count(&[MemberState::RollingBack, MemberState::RolledBack]),
         }
     }
 
-    fn needs_fix(&self) -> bool {
+    pub(super) fn needs_fix(&self) -> bool {
         let is_blocking = || self.scope.tracks().any(|(_, track)| track.block.is_some_and(|it| it.rollout == self.id));
         // A rollback that has failed is more urgent than the commit.
         let is_undone = self.rollout.rollback_cause().is_some() && self.count(&[MemberState::RollbackFailed]) == 0;

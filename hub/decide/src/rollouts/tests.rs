@@ -1,6 +1,7 @@
 //! Tests of gated rollouts through the controller and `State::apply`. The rules themselves are tested in
 //! [`windlass_rollout`].
 
+mod advice;
 mod agents;
 mod air_gap;
 mod availability;

@@ -42,6 +42,8 @@ pub enum MemberProgress {
     Unreachable,
     Skipped,
     Waiting,
+    /// The rollout has ended or is rolling back, and has not updated the Application.
+    NotUpdated,
     /// A newer change has replaced this one, or the Application was deleted.
     Superseded,
     /// The Application was rolled back to its previous revision.

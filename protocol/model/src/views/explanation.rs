@@ -18,6 +18,10 @@ view! {
         needs_fix: Option<bool> = "needsFix",
         /// Returns the advice that goes with [`Self::needs_fix`].
         fix: Option<&'a str> = "fix",
+        /// Returns whether the rollout continues without a user, or `None` below state version 8.
+        is_automatic: Option<bool> = "automatic",
+        /// Returns the recommended action, if it is not the first suggested command.
+        advice: Option<&'a str> = "advice",
         /// Returns the number of Applications that are rolling back or rolled back, or `None` below state version 7.
         undone: Option<u64> = "undone",
         steps: Vec<StepReportRef<'a>> = "steps",

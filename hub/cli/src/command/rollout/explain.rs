@@ -127,8 +127,13 @@ pub(crate) fn lines(rollout: RolloutRef<'_>, explanation: ExplanationRef<'_>, mo
 fn actions(explanation: ExplanationRef<'_>) -> Vec<String> {
     // An older hub reports neither `needsFix` nor `fix`.
     let needs_fix = explanation.needs_fix().unwrap_or_else(|| explanation.phase() == RolloutPhase::RolledBack);
-    let fix = needs_fix.then(|| clean(explanation.fix().unwrap_or("fix or revert the commit")));
-    let mut actions = fix.into_iter().chain(explanation.wait().commands().into_iter().map(command_line));
+    let fix = needs_fix.then(|| explanation.fix().unwrap_or("fix or revert the commit"));
+    let mut actions = explanation
+        .advice()
+        .or(fix)
+        .map(clean)
+        .into_iter()
+        .chain(explanation.wait().commands().into_iter().map(command_line));
     let Some(first) = actions.next() else { return Vec::new() };
     let is_optional = labels::continues_automatically(explanation);
     let mut lines =
@@ -184,8 +189,7 @@ pub(super) fn checks(explanation: ExplanationRef<'_>, most: usize) -> (Option<Ta
 
 /// Returns the lines that describe unfinished Applications, grouped by state, step and reason.
 ///
-/// Each group names at most `most` Applications. A reason that was already printed for the whole rollout is not
-/// repeated.
+/// Each group names at most `most` Applications. A reason or a command that was already printed is not repeated.
 fn members(rollout: RolloutRef<'_>, explanation: ExplanationRef<'_>, most: usize) -> Vec<String> {
     let whole = explanation.wait().why();
     let mut groups: Vec<(String, &str, Vec<MemberReportRef<'_>>)> = Vec::new();
@@ -198,6 +202,7 @@ fn members(rollout: RolloutRef<'_>, explanation: ExplanationRef<'_>, most: usize
             None => groups.push((title, why, vec![member])),
         }
     }
+    let mut known: BTreeSet<&str> = explanation.wait().commands().into_iter().map(|it| it.command()).collect();
     let mut lines = Vec::new();
     for (title, why, same) in &groups {
         let named = same
@@ -211,11 +216,9 @@ fn members(rollout: RolloutRef<'_>, explanation: ExplanationRef<'_>, most: usize
             continue;
         }
         lines.push(format!("    {}", clean(why)));
-        let mut commands: Vec<String> =
-            same.iter().take(most).flat_map(|member| member.commands()).map(command_line).collect();
-        let mut known = BTreeSet::new();
-        commands.retain(|command| known.insert(command.clone()));
-        lines.extend(commands.into_iter().map(|command| format!("        {command}")));
+        let commands = same.iter().take(most).flat_map(|member| member.commands());
+        lines
+            .extend(commands.filter(|it| known.insert(it.command())).map(|it| format!("        {}", command_line(it))));
     }
     lines
 }

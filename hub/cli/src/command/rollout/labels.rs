@@ -8,12 +8,14 @@ use windlass_model::{
 
 /// Returns the display name of an Application's state.
 pub(super) fn member_state(state: OpenEnum<'_, MemberProgress>) -> &str {
-    use MemberProgress::{Failed, Progressing, Proven, Returned, Skipped, Superseded, Unreachable, Waiting};
+    use MemberProgress::{
+        Failed, NotUpdated, Progressing, Proven, Returned, Skipped, Superseded, Unreachable, Waiting,
+    };
 
     match state.known() {
         Some(Proven) => "Verified",
         Some(Returned) => "RolledBack",
-        Some(Failed | Progressing | Unreachable | Skipped | Waiting | Superseded) | None => state.as_str(),
+        Some(Failed | Progressing | Unreachable | Skipped | Waiting | NotUpdated | Superseded) | None => state.as_str(),
     }
 }
 
@@ -64,7 +66,9 @@ pub(super) fn ends_automatically(phase: OpenEnum<'_, RolloutPhase>, waiting_for:
 
 /// Returns whether neither a rollout nor a newer commit needs a user's help.
 pub(super) fn continues_automatically(explanation: ExplanationRef<'_>) -> bool {
-    ends_automatically(explanation.phase(), explanation.waiting_for()) && explanation.blocked_commit().is_none()
+    explanation.is_automatic().unwrap_or_else(|| {
+        ends_automatically(explanation.phase(), explanation.waiting_for()) && explanation.blocked_commit().is_none()
+    })
 }
 
 #[cfg(test)]

@@ -316,7 +316,8 @@ fn why(explanation: ExplanationRef<'_>) -> String {
         (command, "") => format!("run `{command}`"),
         (command, effect) => format!("`{command}` {effect}"),
     });
-    let parts = [explanation.wait().why().to_owned(), commands.collect::<Vec<_>>().join(", ")];
+    let why = [Some(explanation.wait().why()), explanation.advice()].into_iter().flatten().collect::<Vec<_>>();
+    let parts = [why.join("; "), commands.collect::<Vec<_>>().join(", ")];
     clean(&parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": "))
 }
 

@@ -394,3 +394,23 @@ fn a_plan_reports_the_dependency_problems_that_a_change_causes() {
     assert!(matches!(messages[..], [a, b] if a.contains("cycle") && b.contains("argocd/typo")), "{messages:?}");
     assert!(dependency_findings(site.state(), site.state()).is_empty());
 }
+
+#[test]
+fn a_dependant_recommends_the_approval_that_its_dependency_waits_for() {
+    let mut site = site(CANARY);
+    site.add_dependants("apps", "0a");
+    site.create_policy("approved", super::APPROVAL);
+    site.follow(Kind::ApplicationSet, "fleet", Some("approved"));
+    site.push(&["a", "b", "c", "d"], "v2");
+    site.commit("v2");
+    ["a", "0a"].into_iter().for_each(|name| site.report(name, Healthy));
+    site.wait(200);
+    assert_eq!((site.runs().as_str(), site.progress_of("0b").as_str()), ("v2 v2 v2 v1 v1 v1", "Progressing Health"));
+    assert!(site.recommendation("0b").starts_with("windlass rollout approve argocd/fleet-"));
+}
+
+#[test]
+fn a_dependant_refers_to_the_rollout_of_a_dependency_that_was_rolled_back() {
+    let site = after_the_dependency_was_rolled_back();
+    assert!(site.recommendation("0a").starts_with("windlass rollout explain argocd/fleet-"));
+}

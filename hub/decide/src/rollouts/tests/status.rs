@@ -20,7 +20,7 @@ fn every_situation_has_a_message_whose_commands_are_accepted() {
         (CANARY, "v2", 10, Some("abort"), "Aborted", "test aborted the rollout"),
         (CANARY, "v2", 10, Some("rollback"), "Degraded", "test requested a rollback"),
         (CANARY, "bad", 30, None, "Degraded", "step canary failed on argocd/a"),
-        (CANARY, "bad", 50, None, "RolledBack", "fix or revert the commit"),
+        (CANARY, "bad", 50, None, "RolledBack", "rolled back to the previous revision"),
         (CANARY, "bad", 50, Some("pause"), "RolledBack", "no new rollout starts"),
         (&pausing, "bad", 50, None, "Degraded", "onFailure: pause"),
         (APPROVAL, "v2", 20, None, "Paused", "step fleet waits for an approval: windlass rollout approve NAME"),
@@ -187,7 +187,7 @@ fn a_change_without_a_new_revision_is_reported_as_an_edit() {
     site.decide("rollback");
     site.work(30);
     assert_eq!(site.object(&site.newest())["spec"]["cause"], "Spec");
-    assert!(site.message().contains("fix or revert the edit"), "{}", site.message());
+    assert!(site.recommendation("a").starts_with("fix or revert the edit"), "{}", site.recommendation("a"));
 }
 
 #[test]

@@ -1,0 +1,143 @@
+//! Decides what a user should do about a gated rollout. Every view shows this one recommendation.
+//!
+//! The recommendation never bypasses a gate, and a rollout that waits for another one inherits its need for a user.
+
+use windlass_hub_core::{
+    app_of_apps,
+    dependencies::Dependant,
+    state::{Wait, awaits_consent},
+};
+use windlass_model::{ids::NamespacedName, resource::Decision};
+use windlass_rollout::{Halt, MemberState, RolloutId, ScopeId, Stage, Wait as Reason};
+
+use super::RolloutView;
+
+/// The maximum number of rollouts that are examined to find the one that others wait for.
+const EXAMINED_MAX: usize = 32;
+
+/// The recommendation for a rollout.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Advice {
+    /// The rollout continues without a user. Its commands only cut the wait short.
+    Nothing,
+    /// The first command of the rollout's message, if it has one.
+    Command,
+    /// An action that no rollout command performs.
+    Manual(String),
+    /// Something that the rollout waits for needs a user. Its commands come before the rollout's own.
+    Elsewhere(Wait),
+}
+
+/// The rollouts that a search has examined.
+type Examined<'a> = Vec<(&'a ScopeId, RolloutId)>;
+
+impl<'a> RolloutView<'a> {
+    pub(super) fn advice(&self) -> Advice {
+        self.advice_within(&mut Vec::new())
+    }
+
+    /// Returns the rollout's message, with any obstacle outside the rollout.
+    pub(super) fn advised_wait(&self, advice: &Advice) -> Wait {
+        let own = self.wait();
+        let Advice::Elsewhere(obstacle) = advice else { return own };
+        let why = Wait::new(own.why.clone()).and(obstacle);
+        why.and(&Wait { why: String::new(), ..own })
+    }
+
+    fn advice_within(&self, examined: &mut Examined<'a>) -> Advice {
+        let manual = |text: &str| Advice::Manual(text.to_owned());
+        examined.push((self.scope_id, self.id));
+        if self.needs_fix() {
+            return Advice::Manual(self.fix());
+        }
+        match &self.rollout.stage {
+            _ if self.pause().is_some() => Advice::Command,
+            Stage::Waiting | Stage::Running => self.advice_for_step(examined),
+            Stage::Halted(Halt::Unrelated { .. }) => manual("end the outage, and then retry the rollout"),
+            Stage::Halted(Halt::ChecksStalled) => {
+                manual("repair the check or its endpoint, and then retry the rollout")
+            }
+            Stage::Undoing(_) if self.count(&[MemberState::RollbackFailed]) == 0 => Advice::Nothing,
+            Stage::Halted(Halt::Failed | Halt::NothingToRestore) | Stage::Undoing(_) | Stage::Ended(_) => {
+                Advice::Command
+            }
+        }
+    }
+
+    fn advice_for_step(&self, examined: &mut Examined<'a>) -> Advice {
+        let manual = |text: &str| Advice::Manual(text.to_owned());
+        let or_nothing = |obstacle: Option<Wait>| obstacle.map_or(Advice::Nothing, Advice::Elsewhere);
+        match &self.rollout.wait {
+            Reason::Approval
+            | Reason::ManualSync
+            | Reason::Misconfigured
+            | Reason::Reports
+            | Reason::ReportsOverdue => Advice::Command,
+            Reason::Window | Reason::Soak(_) | Reason::Checks => Advice::Nothing,
+            Reason::Busy(other) => or_nothing(
+                Self::new(self.state, self.scope_id, self.scope, *other).and_then(|it| it.as_obstacle(examined)),
+            ),
+            Reason::EarlierStep | Reason::Updating => or_nothing(self.obstacle_of_members(examined)),
+            Reason::Dependency => self
+                .obstacle_of_members(examined)
+                .map_or_else(|| manual("fix the dependency that the message names"), Advice::Elsewhere),
+            Reason::Disconnected => manual("reconnect the clusters of the step"),
+            Reason::Unhealthy => manual("fix the Applications that are not healthy"),
+            Reason::Unverified(_) => manual("make an Application of the step available, so that it tests the change"),
+        }
+    }
+
+    /// Returns the first thing that an updated Application waits for and that needs a user.
+    fn obstacle_of_members(&self, examined: &mut Examined<'a>) -> Option<Wait> {
+        let mut updated = self.members().filter(|(_, member)| member.may_block_by_dependency());
+        updated.find_map(|(name, member)| {
+            self.obstacle_of_dependencies(name, examined).or_else(|| {
+                let record = self.state.assignment(name).filter(|_| member.state == MemberState::Updating)?;
+                if awaits_consent(record) {
+                    let wait = Wait::new(format!("{name} waits for a confirmation to prune"));
+                    return Some(wait.or(format!("windlass app confirm-deletion {name}"), "confirms the pruning"));
+                }
+                let is_parent = record.cluster == app_of_apps::CLUSTER;
+                let mut children = is_parent.then(|| app_of_apps::awaited_children(self.state, name))?;
+                children.find_map(|child| self.obstacle_of(child, examined))
+            })
+        })
+    }
+
+    fn obstacle_of_dependencies(&self, name: &NamespacedName, examined: &mut Examined<'a>) -> Option<Wait> {
+        let dependant = Dependant::of(self.state, name)?;
+        let reason = dependant.blocking_reason().or_else(|| dependant.wait_reason())?;
+        dependant.unready().find_map(|dependency| self.obstacle_of(dependency, examined)).or_else(|| {
+            let wait = Wait::new(format!("{name} cannot sync without a user: {reason}"));
+            dependant.needs_user().then(|| wait.or(format!("windlass app get {name}"), "lists the dependencies"))
+        })
+    }
+
+    /// Returns what a user must do before another Application can get its newest version.
+    fn obstacle_of(&self, application: &NamespacedName, examined: &mut Examined<'a>) -> Option<Wait> {
+        let (id, scope, track) = self.state.ledger().track(application)?;
+        let rollout = track.block.map(|block| block.rollout).or(scope.pause().map(|(rollout, _)| rollout));
+        Self::new(self.state, id, scope, rollout.unwrap_or(track.last))?.as_obstacle(examined)
+    }
+
+    /// Describes this rollout to one that waits for it, if it needs a user. The reader may belong to another project,
+    /// so the description contains nothing from the rollout's own message.
+    pub(super) fn as_obstacle(&self, examined: &mut Examined<'a>) -> Option<Wait> {
+        if examined.len() >= EXAMINED_MAX || examined.contains(&(self.scope_id, self.id)) {
+            return None;
+        }
+        let (name, rollout) = (self.name, self.rollout);
+        let wait = |state: &str| Wait::new(format!("rollout {name} {state}"));
+        let explained = |state: &str| wait(state).or(format!("windlass rollout explain {name}"), "shows what it needs");
+        match self.advice_within(examined) {
+            Advice::Nothing => None,
+            Advice::Elsewhere(_) => Some(explained("is blocked")),
+            _ if self.pause().is_some() => Some(self.offer(wait("is paused"), Decision::Resume, "")),
+            Advice::Command if rollout.is_open() && rollout.wait == Reason::Approval => {
+                Some(self.offer(wait("waits for an approval"), Decision::Approve, ""))
+            }
+            Advice::Command if rollout.is_finished() && rollout.quarantine.is_none() => None,
+            Advice::Command | Advice::Manual(_) => Some(explained("needs a user's attention")),
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Tests of the one action that a rollout recommends.
+
+use windlass_model::resource::MemberProgress;
+
+use super::{APPROVAL, CANARY, Site, after_a_failure, site};
+use crate::rollouts::RolloutView;
+
+impl Site {
+    /// Returns the action that clients recommend for the newest rollout of an Application.
+    pub(super) fn recommendation(&self, name: &str) -> String {
+        let (_, scope, track) = self.state().ledger().track(&super::app(name)).unwrap();
+        let rollout = scope.rollout(track.last).unwrap().name.clone().unwrap();
+        let outlook = RolloutView::find(self.state(), &rollout).unwrap().outlook();
+        let command = self.explain(&rollout).rollout.ways.first().map(|way| way.command.clone());
+        let action = outlook.advice.or(command).filter(|_| !outlook.automatic);
+        action.unwrap_or_default().replace(&rollout.to_string(), "NAME")
+    }
+}
+
+#[test]
+fn no_situation_recommends_to_bypass_a_gate() {
+    let typo = r#"{"steps": [{"name": "canary", "clusters": {"matchLabels": {"rign": "1"}}}, {"name": "fleet"}]}"#;
+    let checked = r#""soak": "60s", "deadline": "60s", "checks": [{"name": "errors", "query": "rate", "max": 0.01}]"#;
+    let checked = CANARY.replace(r#""soak": "60s""#, checked);
+    let pausing = CANARY.replace(r#""soak": "60s""#, r#""onFailure": "pause""#);
+    for (policy, content, unreachable, seconds, expected) in [
+        (CANARY, "v2", None, 10, ""),
+        (r#"{"window": {"schedule": "9", "duration": "1h"}}"#, "v2", None, 0, ""),
+        (APPROVAL, "v2", None, 20, "windlass rollout approve NAME"),
+        (typo, "v2", None, 10, "windlass rollout retry NAME"),
+        (&pausing, "bad", None, 50, "windlass rollout rollback NAME"),
+        (CANARY, "bad", None, 50, "fix or revert the commit"),
+        (&checked, "v2", None, 600, "repair the check"),
+        (CANARY, "v2", Some("a"), 200, "make an Application of the step available"),
+    ] {
+        let mut site = site(policy);
+        unreachable.into_iter().for_each(|name| site.set_reachable(name, false));
+        site.commit(content);
+        site.work(seconds);
+        let found = site.recommendation("b");
+        assert!(found.starts_with(expected) && found.is_empty() == expected.is_empty(), "{policy}: {found}");
+    }
+}
+
+#[test]
+fn a_finished_rollout_has_no_waiting_member_and_advises_once() {
+    let site = after_a_failure();
+    let explanation = site.explain(&site.newest());
+    let count = |state| explanation.members.iter().filter(|member| member.state == state).count();
+    assert_eq!((count(MemberProgress::Waiting), count(MemberProgress::NotUpdated)), (0, 3));
+    assert!(!explanation.rollout.why.contains(&site.recommendation("a")), "{}", explanation.rollout.why);
+}
