@@ -25,6 +25,8 @@ struct State {
     breaks: Vec<u64>,
     /// Number of bytes transferred by each snapshot stream so far.
     streams: Vec<u64>,
+    /// The speed at which each request is transferred, if it is limited.
+    bytes_per_second: Option<u32>,
 }
 
 impl MemoryNetwork {
@@ -46,6 +48,10 @@ impl MemoryNetwork {
 
     pub(super) fn break_next_stream_after(&self, bytes: u64) {
         self.state().breaks.push(bytes);
+    }
+
+    pub(super) fn limit_bytes_per_second(&self, bytes: u32) {
+        self.state().bytes_per_second = Some(bytes);
     }
 
     pub(super) fn streams(&self) -> Vec<u64> {
@@ -91,7 +97,14 @@ impl PeerLink for Link {
     fn call(&self, request: Bytes, limit: Duration) -> PeerFuture<'_> {
         Box::pin(async move {
             let node = self.network.route(self.from, self.to)?;
-            match tokio::time::timeout(limit, node.serve(self.from, &request)).await {
+            let speed = self.network.state().bytes_per_second;
+            let exchange = async {
+                if let Some(speed) = speed {
+                    tokio::time::sleep(Duration::from_secs(request.len() as u64) / speed).await;
+                }
+                node.serve(self.from, &request).await
+            };
+            match tokio::time::timeout(limit, exchange).await {
                 Ok(Ok(response)) => Ok(response),
                 Ok(Err(error)) => Err(LinkError::Refused(error.to_string())),
                 Err(_) => Err(LinkError::Failed("timed out".into())),

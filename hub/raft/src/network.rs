@@ -4,6 +4,8 @@
 //! authenticates the peer (mutual TLS, plus cluster, node and store ID). Each message also names the cluster, sender
 //! and receiver, so a message sent to the wrong address is rejected and can never cause a wrong vote.
 
+mod append;
+
 use std::{fmt, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -15,6 +17,7 @@ use openraft::{
 };
 use tokio::io::{AsyncRead, AsyncSeekExt};
 
+use self::append::Appender;
 use super::{
     types::{Config, NodeId, Peer, Vote},
     wire::{Envelope, Offer, Request, Response},
@@ -92,7 +95,8 @@ impl RaftNetworkFactory<Config> for Factory {
 
     async fn new_client(&mut self, target: NodeId, peer: &Peer) -> Client {
         let envelope = Envelope { cluster: self.cluster, from: self.node, to: target };
-        Client { link: self.network.link(target, peer), envelope }
+        let link = self.network.link(target, peer);
+        Client { appender: Appender::new(Arc::clone(&link), envelope), link, envelope }
     }
 }
 
@@ -100,6 +104,7 @@ impl RaftNetworkFactory<Config> for Factory {
 pub(super) struct Client {
     link: Arc<dyn PeerLink>,
     envelope: Envelope,
+    appender: Appender,
 }
 
 type RpcError<E = RaftError<NodeId>> = RPCError<NodeId, Peer, E>;
@@ -107,12 +112,7 @@ type SendError = StreamingError<Config, Fatal<NodeId>>;
 
 impl Client {
     async fn call(&self, request: Request, limit: Duration) -> Result<Response, LinkError> {
-        let bytes = self.link.call(request.encode(&self.envelope).into(), limit).await?;
-        match Response::decode(&bytes) {
-            Ok(Response::Failed(reason)) => Err(LinkError::Refused(reason)),
-            Ok(response) => Ok(response),
-            Err(error) => Err(LinkError::Refused(error.to_string())),
-        }
+        decode_response(&self.link.call(request.encode(&self.envelope).into(), limit).await?)
     }
 
     async fn send(&self, vote: Vote, snapshot: Snapshot<Config>, limit: Duration) -> Result<Vote, SendError> {
@@ -142,11 +142,9 @@ impl Client {
             .map_err(|error| StreamingError::StorageError(read_failed(&error).into()))?;
         let header = Request::Stream { offer, from }.encode(&self.envelope);
         let bytes = self.link.stream(header.into(), Box::new(content)).await.map_err(send_error)?;
-        match Response::decode(&bytes) {
-            Ok(Response::Installed(vote)) => Ok(vote),
-            Ok(Response::Failed(reason)) => Err(send_error(LinkError::Refused(reason))),
-            Ok(_) => Err(send_error(unexpected())),
-            Err(error) => Err(send_error(LinkError::Refused(error.to_string()))),
+        match decode_response(&bytes).map_err(send_error)? {
+            Response::Installed(vote) => Ok(vote),
+            _ => Err(send_error(unexpected())),
         }
     }
 }
@@ -157,10 +155,7 @@ impl RaftNetwork<Config> for Client {
         request: AppendEntriesRequest<Config>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, RpcError> {
-        match self.call(Request::Append(request), option.hard_ttl()).await.map_err(rpc_error)? {
-            Response::Append(response) => Ok(response),
-            _ => Err(rpc_error(unexpected())),
-        }
+        self.appender.append(request, option.hard_ttl()).await.map_err(rpc_error)
     }
 
     async fn vote(
@@ -189,6 +184,14 @@ impl RaftNetwork<Config> for Client {
 
     fn backoff(&self) -> Backoff {
         Backoff::new(std::iter::repeat(UNREACHABLE_PAUSE))
+    }
+}
+
+fn decode_response(bytes: &[u8]) -> Result<Response, LinkError> {
+    match Response::decode(bytes) {
+        Ok(Response::Failed(reason)) => Err(LinkError::Refused(reason)),
+        Ok(response) => Ok(response),
+        Err(error) => Err(LinkError::Refused(error.to_string())),
     }
 }
 

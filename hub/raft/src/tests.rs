@@ -2,6 +2,7 @@
 //! recovery.
 
 mod slow_disk;
+mod slow_link;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
