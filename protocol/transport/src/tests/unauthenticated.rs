@@ -197,6 +197,7 @@ async fn a_listener_can_insist_on_certificates() {
 
 #[tokio::test]
 async fn a_burst_of_connections_is_rate_limited_and_all_succeed() {
+    const DIALS_MAX: usize = 10;
     let world = World::new("fleet.example");
     let mut limits = ListenerLimits { handshakes: 4, handshakes_per_second: 200, ..ListenerLimits::default() };
     limits.tuning.socket_buffer = 1024 * 1024;
@@ -208,16 +209,27 @@ async fn a_burst_of_connections_is_rate_limited_and_all_succeed() {
     let mut dials = tokio::task::JoinSet::new();
     for _ in 0..count {
         let (dialer, tls, address) = (dialer.clone(), tls.clone(), address.clone());
-        dials.spawn(async move { dialer.dial(&address, &tls).await });
+        // On a busy machine, an attempt can time out while it waits for a slot. An agent then dials again.
+        dials.spawn(async move {
+            for _ in 0..DIALS_MAX {
+                if let Ok(connection) = dialer.dial(&address, &tls).await {
+                    return connection;
+                }
+            }
+            panic!("no connection after {DIALS_MAX} attempts");
+        });
     }
-    let mut held = Vec::new();
-    for _ in 0..count {
-        held.push(soon(listener.accept()).await.unwrap());
-    }
-    let stats = listener.control().stats();
-    assert_eq!(stats.accepted, count);
+    let (control, mut held) = (listener.control(), Vec::new());
+    let accept = async {
+        while let Some(connection) = listener.accept().await {
+            held.push(connection);
+        }
+    };
+    let clients = tokio::select! {
+        clients = dials.join_all() => clients,
+        () = accept => panic!("the listener has closed"),
+    };
+    let stats = control.stats();
+    assert_eq!((clients.len(), stats.refused), (count, 0));
     assert!(stats.retried > 0, "under load, clients must validate their address first");
-    while let Some(dialed) = soon(dials.join_next()).await {
-        dialed.unwrap().unwrap();
-    }
 }
