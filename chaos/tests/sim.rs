@@ -6,6 +6,7 @@
 use std::ops::RangeInclusive;
 
 use windlass_chaos::{Coverage, Options, Plant, Trouble, cli, recording, simulate};
+use windlass_test_support::short_or_long;
 
 /// The number of events with faults per run. It is low enough to finish in a minute in a debug build, and high enough
 /// to inject every kind of fault.
@@ -13,7 +14,7 @@ const STEPS: u64 = 2_000;
 
 /// Returns all of these seeds in a long run, and only the first one otherwise.
 fn sample(seeds: RangeInclusive<u64>) -> impl Iterator<Item = u64> {
-    seeds.take(crate::skip::short_or_long(1, usize::MAX))
+    seeds.take(short_or_long(1, usize::MAX))
 }
 
 fn run(seeds: RangeInclusive<u64>) {

@@ -48,8 +48,3 @@ pub fn skipped(reason: &str) {
     // Write directly, because the test runner hides `eprintln` output of passing tests. A closed stderr is ignored.
     let _ = std::io::stderr().write_all(line.as_bytes());
 }
-
-/// Selects the size of a slow suite: returns `long` under `.ci/test --long`, and `short` otherwise.
-pub fn short_or_long<T>(short: T, long: T) -> T {
-    if env::var_os("WINDLASS_LONG").is_some_and(|value| value == "1") { long } else { short }
-}

@@ -13,7 +13,8 @@ use windlass_chaos::load::{
     fleet::{AgentType, FleetOptions},
     rollout, soak,
 };
-use windlass_tests::{Binaries, scenario, skip};
+use windlass_test_support::short_or_long;
+use windlass_tests::{Binaries, scenario};
 
 const CLIENTS: usize = 6;
 const SEED: u64 = 1;
@@ -21,8 +22,7 @@ const SEED: u64 = 1;
 #[test]
 fn nothing_acknowledged_is_lost_when_hubs_are_killed() -> Result<()> {
     scenario(async {
-        let options =
-            KillOptions { group: group(Network::Direct)?, rounds: skip::short_or_long(8, 50), clients: CLIENTS };
+        let options = KillOptions { group: group(Network::Direct)?, rounds: short_or_long(8, 50), clients: CLIENTS };
         let report = kill(&options).await.with_context(|| format!("seed {SEED}"))?;
         println!("measured: {report}");
         Ok(())

@@ -3,6 +3,7 @@
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
+use windlass_test_support::short_or_long;
 use windlass_tests::{Binaries, skip, workspace_root};
 
 /// The exit code with which `tests/node/run` reports that this machine cannot run the node.
@@ -10,7 +11,7 @@ const UNSUPPORTED: i32 = 77;
 
 /// Runs `tests/node/SCRIPT` with the directory of the binaries as its argument. The node enforces the deadline.
 fn run_on_node(script: &str) -> Result<()> {
-    if skip::short_or_long(true, false) {
+    if short_or_long(true, false) {
         skip::skipped("tests with real Pods run only with WINDLASS_LONG=1");
         return Ok(());
     }
@@ -69,7 +70,7 @@ fn the_chart_and_an_applicationset_take_over_an_installed_agent() -> Result<()> 
 #[test]
 fn a_user_reads_logs_and_opens_a_terminal_in_the_browser() -> Result<()> {
     // The node has no network, so the browser's test tools are installed first.
-    if skip::short_or_long(false, true) {
+    if short_or_long(false, true) {
         let status = Command::new(workspace_root().join("tests/web/run")).arg("install").status()?;
         ensure!(status.success(), "tests/web/run install failed ({status})");
     }

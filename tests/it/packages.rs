@@ -14,6 +14,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use windlass_test_support::short_or_long;
 use windlass_tests::{Binaries, Workdir, skip, workspace_root};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -50,7 +51,7 @@ fn buildah() -> Option<PathBuf> {
 }
 
 fn is_long_run() -> bool {
-    let is_long = skip::short_or_long(false, true);
+    let is_long = short_or_long(false, true);
     if !is_long {
         skip::skipped("runs only with WINDLASS_LONG=1");
     }

@@ -21,7 +21,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use tokio::{sync::Semaphore, task::JoinSet};
 use windlass_chaos::shim::{Disk as Shim, Event, read_trace};
-use windlass_test_support::Random;
+use windlass_test_support::{Random, short_or_long};
 use windlass_tests::{
     Workdir,
     power::{Disk, UnsyncedChanges},
@@ -35,7 +35,7 @@ const AT_ONCE: usize = 4;
 
 #[test]
 fn a_power_cut_at_any_moment_loses_nothing_acknowledged() -> Result<()> {
-    let cuts = number_from_env("WINDLASS_POWER_CUTS").unwrap_or_else(|| windlass_tests::skip::short_or_long(30, 150));
+    let cuts = number_from_env("WINDLASS_POWER_CUTS").unwrap_or_else(|| short_or_long(30, 150));
     let seed = number_from_env("WINDLASS_POWER_SEED").unwrap_or(1);
     scenario(async {
         let dir = image_folder("power")?;

@@ -8,6 +8,7 @@ use std::{env, fs, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
+use windlass_test_support::short_or_long;
 use windlass_tests::{Binaries, free_port, skip};
 
 use self::generator::Generator;
@@ -82,7 +83,7 @@ fn generated_conditions_have_the_results_of_argocd() -> Result<()> {
     let seed = env::var("WINDLASS_CONDITION_SEED").map_or(Ok(1), |seed| seed.parse())?;
     let mut generator = Generator::new(seed);
     // An error is false under both a condition and its negation, which distinguishes it from a false result.
-    let conditions: Vec<String> = (0..skip::short_or_long(1_000, 10_000))
+    let conditions: Vec<String> = (0..short_or_long(1_000, 10_000))
         .map(|_| generator.condition())
         .flat_map(|condition| [format!("!({condition})"), condition])
         .collect();

@@ -4,7 +4,8 @@ use std::{fs, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::json;
-use windlass_tests::{Binaries, GitRepo, GitServer, Process, WAIT_DEADLINE, scenario, skip, wait_until};
+use windlass_test_support::short_or_long;
+use windlass_tests::{Binaries, GitRepo, GitServer, Process, WAIT_DEADLINE, scenario, wait_until};
 
 use super::{FIRST, Layer, Registries, SECOND};
 use crate::fleet::{Hub, automated};
@@ -12,7 +13,7 @@ use crate::fleet::{Hub, automated};
 const MEMORY_KIB_MAX: u64 = 100 << 10;
 
 fn command_deadline() -> Duration {
-    skip::short_or_long(WAIT_DEADLINE, Duration::from_secs(300))
+    short_or_long(WAIT_DEADLINE, Duration::from_secs(300))
 }
 
 /// Returns the resident memory of a process without its mapped files, which are most of the memory of a debug build.
@@ -107,7 +108,7 @@ fn images_reach_the_site_in_bounded_memory_and_are_not_sent_twice() -> Result<()
         let Some(both) = Registries::start().await? else { return Ok(()) };
         let trip = RoundTrip { hub: Hub::start().await?, both };
         let both = &trip.both;
-        let base = Layer { fill: 1, bytes: skip::short_or_long(3 << 20, 2 << 30) };
+        let base = Layer { fill: 1, bytes: short_or_long(3 << 20, 2 << 30) };
         let first = both.central.push_image("web", "1", &[base, FIRST]).await?;
         let second = both.central.push_image("web", "2", &[base, SECOND]).await?;
         let git = GitServer::temporary().await?;

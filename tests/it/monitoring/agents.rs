@@ -1,6 +1,7 @@
 //! Stops the real API server of an agent's cluster, and checks which alerts fire.
 
 use anyhow::Result;
+use windlass_test_support::short_or_long;
 use windlass_tests::{START_DEADLINE, free_port, scenario, skip, wait_until};
 
 use super::prometheus::{Programs, Prometheus};
@@ -8,7 +9,7 @@ use crate::fleet::{AgentOptions, Fleet, automated};
 
 #[test]
 fn a_stopped_api_server_fires_the_alert_of_its_agent() -> Result<()> {
-    if skip::short_or_long(true, false) {
+    if short_or_long(true, false) {
         skip::skipped("the agent reports an outage only after a grace period, so this test needs WINDLASS_LONG=1");
         return Ok(());
     }

@@ -5,7 +5,8 @@ use std::{fs, path::Path};
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
-use windlass_tests::{OciRegistry, Workdir, scenario, skip, workspace_root};
+use windlass_test_support::short_or_long;
+use windlass_tests::{OciRegistry, Workdir, scenario, workspace_root};
 
 use super::{NAMES, VERSION, build_release, command, images::Image, output};
 
@@ -16,7 +17,7 @@ fn a_release_contains_every_kind_of_package_and_can_be_published() -> Result<()>
         let registry = OciRegistry::start(&folder.join("registry")).await?;
         let (out, prefix) = (folder.join("out"), format!("{}/team", registry.address()));
         // The agent is the smallest binary to compress.
-        let names = skip::short_or_long(&NAMES[2..], &NAMES[..]);
+        let names = short_or_long(&NAMES[2..], &NAMES[..]);
         if !build_release(&out, &[&["--registry", prefix.as_str()][..], names].concat())? {
             return Ok(());
         }

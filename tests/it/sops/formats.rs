@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use windlass_encryption::{AgeKey, Keyring};
 use windlass_formats::yaml;
 use windlass_sops::{SopsError, SopsFile};
-use windlass_test_support::Random;
-use windlass_tests::{keys::Gpg, skip};
+use windlass_test_support::{Random, short_or_long};
+use windlass_tests::keys::Gpg;
 
 use super::{ALICE, BOB, CAROL, MARKER, Sops, secret};
 
@@ -99,7 +99,7 @@ fn decrypt(name: &str, text: &str, keys: &Keyring) -> Result<Vec<u8>, SopsError>
 fn random_files_decrypt_as_with_sops() -> Result<()> {
     let Some(sops) = Sops::locate()? else { return Ok(()) };
     let keys = ALICE.keyring()?;
-    for seed in 0..skip::short_or_long(15, 300) {
+    for seed in 0..short_or_long(15, 300) {
         for extension in ["yaml", "json", "env", "ini", "bin"] {
             let (mut random, name) = (Random::new(seed), format!("file.{extension}"));
             let selection = if extension == "bin" { "" } else { pick(&mut random, &SELECTIONS) };
@@ -132,7 +132,7 @@ fn damaged_files_never_yield_other_values_or_reveal_any() -> Result<()> {
             Ok(file.decrypt(&[&keys])?.secret_values().collect())
         };
         let original = values(&encrypted)?;
-        for _ in 0..skip::short_or_long(300, 20_000) {
+        for _ in 0..short_or_long(300, 20_000) {
             let (mut changed, at) = (encrypted.clone(), random.below(encrypted.len()));
             let end = (at + random.below(40)).min(changed.len());
             match random.below(4) {

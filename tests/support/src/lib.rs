@@ -4,9 +4,10 @@
 //! feature `wait`.
 
 mod random;
+mod size;
 #[cfg(feature = "wait")]
 mod wait;
 
-pub use self::random::Random;
 #[cfg(feature = "wait")]
 pub use self::wait::{START_DEADLINE, WAIT_DEADLINE, eventually, poll_every, soon, wait_until};
+pub use self::{random::Random, size::short_or_long};

@@ -411,7 +411,7 @@ fn a_pending_deletion_survives_a_snapshot() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(windlass_test_support::short_or_long(6, 48)))]
 
     /// For any generator output, the deletions in 24 hours never exceed the budget.
     #[test]

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, panic::AssertUnwindSafe};
 use windlass_hub_core::{ObjectKey, State, legacy::Stage};
 use windlass_model::{ids::NamespacedName, resource::Decision};
 use windlass_rollout::Action;
+use windlass_test_support::{Random, short_or_long};
 
 use super::*;
 
-const SEEDS: u64 = 130;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 /// The gates of the first step and of the second.
 const GATES: [(&str, &str); 5] = [
@@ -22,23 +22,10 @@ const GATES: [(&str, &str); 5] = [
 /// The bundles that Applications may run, as pairs of a name and a digest.
 type Releases = BTreeSet<(NamespacedName, Digest)>;
 
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = windlass_rollout::Input::of(&[&self.0.to_string()]).0;
-        usize::try_from(self.0 >> 33).unwrap() % limit
-    }
-
-    fn pick<T: Copy>(&mut self, values: &[T]) -> T {
-        values[self.below(values.len())]
-    }
-}
-
 #[test]
 fn nothing_that_was_blocked_is_released_and_both_hubs_converge() {
     let (mut failures, mut stages) = (Vec::new(), BTreeSet::new());
-    for seed in 0..SEEDS {
+    for seed in 0..short_or_long(60, 300) {
         let mut history = Vec::new();
         let result = std::panic::catch_unwind(AssertUnwindSafe(|| {
             let site = random_site(seed, &mut history);
@@ -55,12 +42,12 @@ fn nothing_that_was_blocked_is_released_and_both_hubs_converge() {
 }
 
 fn random_site(seed: u64, history: &mut Vec<String>) -> Site {
-    let mut random = Random(seed);
-    let (first, second) = random.pick(&GATES);
+    let mut random = Random::new(seed);
+    let (first, second) = *random.pick(&GATES);
     let canary = format!(r#"{{"name": "canary", "applications": {{"matchLabels": {{"ring": "canary"}}}}, {first}}}"#);
     let mut site =
         Site::new(6, &format!(r#"{{"deadline": "60s", "steps": [{canary}, {{"name": "fleet", {second}}}]}}"#));
-    let first_commit = random.pick(&["v2", "bad"]);
+    let first_commit = *random.pick(&["v2", "bad"]);
     history.push(format!("{first} / {second}: {first_commit}").replace('"', ""));
     site.push(&[], first_commit);
     for number in 0..random.below(14) {
@@ -72,7 +59,7 @@ fn random_site(seed: u64, history: &mut Vec<String>) -> Site {
 }
 
 fn random_event(site: &mut Site, random: &mut Random, number: usize) -> String {
-    let name = random.pick(&NAMES);
+    let name = *random.pick(&NAMES);
     let content = random.pick(&["v1", "v2", "bad", "bad+N", "vN", "vN"]).replace('N', &(number + 3).to_string());
     match random.below(16) {
         0 | 1 => {
@@ -84,12 +71,12 @@ fn random_event(site: &mut Site, random: &mut Random, number: usize) -> String {
             format!("push {content} to {name}")
         }
         3..=8 => {
-            let seconds = random.pick(&[10, 10, 20, 40]);
+            let seconds = *random.pick(&[10, 10, 20, 40]);
             site.work(seconds);
             format!("work {seconds}")
         }
         9..=12 => {
-            let decision = if random.below(2) == 0 { Decision::Approve } else { random.pick(&Decision::ALL) };
+            let decision = if random.below(2) == 0 { Decision::Approve } else { *random.pick(&Decision::ALL) };
             let has_rollout = !site.state().internals().gates.is_empty();
             let is_accepted = has_rollout && site.annotate(&site.newest(), decision.as_str()).is_ok();
             if is_accepted { decision.as_str() } else { "-" }.to_owned()
@@ -100,7 +87,7 @@ fn random_event(site: &mut Site, random: &mut Random, number: usize) -> String {
             format!("{name} reachable {is_reachable}")
         }
         14 => {
-            let (content, overrides) = (random.pick(&[None, Some("v1")]), random.below(2) == 0);
+            let (content, overrides) = (*random.pick(&[None, Some("v1")]), random.below(2) == 0);
             site.operate(name, Site::operation(content, overrides));
             format!("sync {name} {content:?} {overrides}")
         }
