@@ -22,6 +22,7 @@
 //! | decision | file |
 //! |---|---|
 //! | what is released, verified, rolled back or quarantined | the rollout rules (`.github/ROLLOUTS.md`) |
+//! | which edits of a spec let an agent write or delete more | `spec.rs` |
 //! | which rollout commands are currently possible | `action.rs` |
 
 mod action;
@@ -33,6 +34,7 @@ mod member;
 mod pass;
 mod rollout;
 mod rules;
+mod spec;
 mod stored;
 mod track;
 mod version;
@@ -55,6 +57,7 @@ pub use self::{
         Wait,
     },
     rules::{Misconfiguration, OnFailure, Plan, Rules, Share, Step},
+    spec::{IgnoreRule, IgnoredField, Relaxation, ReleaseSpec, Sources, SyncRules},
     stored::Named,
     track::{Block, BlockCause, Entry, Guard, HISTORY_MAX, Track, TrackExtension},
     version::{

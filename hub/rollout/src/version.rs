@@ -1,10 +1,12 @@
-//! A version of an Application: its manifests, where they are deployed, and the inputs that they were rendered from.
+//! A version of an Application: its manifests, where and by which rules they are deployed, and their inputs.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use windlass_model::ids::Digest;
 use windlass_protocol::message::BundleRef;
+
+use crate::{ReleaseSpec, Sources, SyncRules};
 
 /// The maximum number of inputs that are kept apart for one Application. Further inputs are combined into
 /// [`COMBINED_INPUTS`] groups.
@@ -123,6 +125,9 @@ pub struct VersionExtension {
     /// Whether the Application no longer exists in this version, so that releasing it deletes the Application.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_absent: bool,
+    /// The spec of the release. It is `None` in a version that was read from an assignment or stored by state version 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Arc<ReleaseSpec>>,
 }
 
 impl Version {
@@ -132,10 +137,39 @@ impl Version {
         Self { bundle, placement, inputs: Inputs::default(), extension: VersionExtension::default() }
     }
 
+    #[must_use]
+    pub fn rules(&self) -> Option<&SyncRules> {
+        self.extension.spec.as_ref().map(|spec| &spec.rules)
+    }
+
+    #[must_use]
+    pub fn sources(&self) -> Option<&Sources> {
+        self.extension.spec.as_ref()?.sources.as_ref()
+    }
+
+    /// Returns the version with another spec, and with the inputs of that spec's rules in place of its own.
+    #[must_use]
+    pub fn with_spec(&self, spec: Option<Arc<ReleaseSpec>>) -> Self {
+        let (old, new) = (self.rules().map(SyncRules::inputs), spec.as_ref().map(|spec| spec.rules.inputs()));
+        let kept = self.inputs.iter().filter(|input| old.is_none_or(|old| !old.contains(input)));
+        let mut version = Self { inputs: kept.chain(new.into_iter().flatten()).collect(), ..self.clone() };
+        version.extension.spec = spec;
+        version
+    }
+
+    /// Returns whether both versions have the same sync rules. Unknown rules match all others.
+    #[must_use]
+    pub fn has_same_rules(&self, other: &Self) -> bool {
+        self.rules().zip(other.rules()).is_none_or(|(own, other)| std::ptr::eq(own, other) || own == other)
+    }
+
     /// Returns whether both versions have the same effect on a cluster, whatever inputs they were rendered from.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
-        std::ptr::eq(self, other) || (self.bundle.digest == other.bundle.digest && self.placement == other.placement)
+        std::ptr::eq(self, other)
+            || (self.bundle.digest == other.bundle.digest
+                && self.placement == other.placement
+                && self.has_same_rules(other))
     }
 
     #[must_use]
@@ -144,7 +178,9 @@ impl Version {
         let count = labels.len().to_string();
         let metadata = labels.iter().chain(annotations).flat_map(|(key, value)| [key.as_str(), value.as_str()]);
         let parts: Vec<&str> = [cluster.as_str(), namespace, &count].into_iter().chain(metadata).collect();
-        VersionKey { bundle: self.bundle.digest, placement: Input::of(&parts) }
+        let rules = self.rules().into_iter().flat_map(SyncRules::inputs);
+        let placement = Input(rules.fold(Input::of(&parts).0, |sum, Input(input)| sum ^ input));
+        VersionKey { bundle: self.bundle.digest, placement }
     }
 }
 
@@ -152,6 +188,7 @@ impl Version {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VersionKey {
     pub bundle: Digest,
+    /// The fingerprint of the placement and the sync rules.
     pub placement: Input,
 }
 
