@@ -194,6 +194,7 @@ impl Transaction {
                 let elapsed = (*elapsed).min(TICK_MAX);
                 self.state.meta.now = self.state.meta.now.plus(elapsed);
                 self.end_holds();
+                self.review_deletions_after(elapsed);
                 self.forget_plans();
                 self.forget_records();
                 self.legacy_tick(elapsed);
@@ -211,6 +212,7 @@ impl Transaction {
             Command::RenewCertificate { cluster, key, serial } => self.renew_certificate(cluster, *key, *serial),
             Command::Fleet { command } => self.fleet_command(command, source),
             Command::AirGap { command } => self.air_gap_command(command).map(done),
+            Command::Deletion { command } => self.deletion_command(command).map(done),
             Command::Operate { application, uid, operation } => {
                 self.operate(application, uid, operation, subject).map(done)
             }
@@ -291,6 +293,7 @@ impl Transaction {
             | Command::RedeemToken { .. }
             | Command::Fleet { .. }
             | Command::AirGap { .. }
+            | Command::Deletion { .. }
             | Command::RenewCertificate { .. }
             | Command::Operate { .. }
             | Command::RefuseOperation { .. }

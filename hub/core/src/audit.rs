@@ -16,6 +16,7 @@ use crate::{
     Command, Envelope, ObjectKey, State,
     changes::{self, FieldChange, sync_request::is_rollback},
     command::{Part, Write},
+    deletions::DeletionCommand,
 };
 
 /// The `argocd-cm` key that sets how many audit records are kept.
@@ -149,6 +150,10 @@ pub(crate) fn audit_events(state: &State, envelope: &Envelope) -> Vec<AuditEvent
         Command::Undelete { set, applications, .. } => {
             ("undelete", set.to_string(), join_details(applications.iter().map(|one| one.name.clone())))
         }
+        Command::Deletion { command } => match &**command {
+            DeletionCommand::Cancel { object, .. } => plain("undelete", &object.to_string()),
+            DeletionCommand::Want { .. } | DeletionCommand::Export { .. } => return Vec::new(),
+        },
         Command::AddToken { cluster, .. } => plain("create-token", &format!("Cluster {cluster}")),
         Command::AddHubToken { .. } => plain("create-token", "hubs"),
         Command::RemoveHub { node } => plain("delete", &format!("hub {node}")),

@@ -13,6 +13,7 @@ use windlass_protocol::message::{AssignmentPolicy, BundleRef, Operation, Receipt
 use crate::{
     air_gap::AirGapCommand,
     audit::AuditEvent,
+    deletions::DeletionCommand,
     fleet_tokens::FleetCommand,
     gating::Opening,
     notifications::NotificationWrite,
@@ -411,6 +412,8 @@ pub enum Command {
     AdvanceRevisions { advance: Box<crate::state::RevisionAdvance> },
     /// Records the result of a config management plugin, so that no leader runs it again for the same inputs.
     PluginRun { change: Box<crate::state::PluginRunChange> },
+    /// Records, cancels or exports deletions that have not been sent.
+    Deletion { command: Box<DeletionCommand> },
 }
 
 impl Command {
@@ -475,6 +478,7 @@ impl Command {
             | Self::AirGap { .. }
             | Self::PluginRun { .. }
             | Self::Notifications { .. } => 7,
+            Self::Deletion { .. } => 8,
         }
     }
 }
@@ -540,8 +544,8 @@ pub struct Withdrawal {
 pub struct Undeletion {
     /// The name of the Application, in the namespace of its ApplicationSet.
     pub name: String,
-    /// The UID to use if the Application must be recreated. If empty, the Application is restored only during its
-    /// undelete hold, because its ApplicationSet generates it again.
+    /// The UID to use if the Application must be recreated. If empty, only an unsent deletion is cancelled,
+    /// because the ApplicationSet generates the Application again.
     pub uid: String,
 }
 

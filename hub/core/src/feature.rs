@@ -113,6 +113,8 @@ pub enum Feature {
     ExactLookups,
     /// The records of gated rollouts have extensions with named fields.
     LedgerExtensions,
+    /// Deletions are recorded, and get a tombstone only when their cluster has a session or is exported.
+    DeletionRecords,
 }
 
 impl Feature {
@@ -172,7 +174,11 @@ impl Feature {
             | Self::ClientStatuses
             | Self::WatchedClusterModes
             | Self::RemovedClusterNames => 7,
-            Self::ComparisonReasons | Self::RepositoryIdentities | Self::ExactLookups | Self::LedgerExtensions => 8,
+            Self::DeletionRecords
+            | Self::ComparisonReasons
+            | Self::RepositoryIdentities
+            | Self::ExactLookups
+            | Self::LedgerExtensions => 8,
         }
     }
 }

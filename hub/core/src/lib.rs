@@ -16,6 +16,7 @@
 //! | which namespace contains the settings | `state/control_namespace.rs`; the constant `CONTROL_NAMESPACE` is only its default |
 //! | what the audit log records | `audit.rs`, `apply/audit.rs` |
 //! | whether an ApplicationSet's deletions need approval | `deletion_safeguard.rs` |
+//! | when a deletion is sent, and whether it can be cancelled or keeps the resources | `deletions.rs`, whose module states the invariants |
 //! | whether an Application's status is Unknown | `status_inputs.rs` |
 //! | which operation times a status shows | `status/operation/times.rs` |
 //! | whether a cluster is paused | `cluster_modes/pause.rs` |
@@ -54,6 +55,7 @@ pub mod changes;
 pub mod cluster_modes;
 pub mod command;
 pub mod deletion_safeguard;
+pub mod deletions;
 pub mod dependencies;
 pub mod effect;
 pub mod feature;

@@ -12,11 +12,13 @@ use windlass_model::{
     ids::{Digest, NamespacedName, RequestId},
 };
 use windlass_protocol::codec;
+use windlass_rollout::Named;
 
 use crate::{
     air_gap::AirGapRecord,
     app_of_apps::ParentRecord,
     command::PlannedChange,
+    deletions::DeletionRecord,
     fleet_tokens::FleetRecord,
     legacy::{CheckedRecord, GatesRecord},
     notifications::NotificationWrite,
@@ -83,6 +85,7 @@ enum Record {
     ControlNamespace(String),
     PluginRuns(NamespacedName, crate::state::PluginRuns),
     Dependencies(String, crate::dependencies::ClusterDependencies),
+    Deletion(String, Named<DeletionRecord>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -178,6 +181,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
     put_rollout_records(state, &mut put)?;
     state.notifications.records().try_for_each(|write| put(&Record::Notification(Box::new(write))))?;
     state.fleet.records().try_for_each(|record| put(&Record::Fleet(Box::new(record))))?;
+    state.deletions().try_for_each(|(uid, it)| put(&Record::Deletion(uid.clone(), Named(it.clone()))))?;
     let end = Record::End { records };
     let encoded = codec::to_bytes(&end, RECORD_BYTES_MAX)
         .map_err(|error| E::from(SnapshotError::Record { index: records, message: error.to_string() }))?;
@@ -293,8 +297,7 @@ impl Reader {
     /// # Errors
     /// Returns [`SnapshotError`] if the record is invalid or the state version is unsupported.
     pub fn record(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        let index = self.read;
-        let bad = |message: String| SnapshotError::Record { index, message };
+        let bad = |message: String| SnapshotError::Record { index: self.read, message };
         if self.announced.is_some() {
             return Err(bad("the snapshot has unexpected data after its end marker".to_owned()));
         }
@@ -356,6 +359,7 @@ impl Reader {
             Record::Fleet(record) => state.fleet.load(*record),
             Record::AirGap(uid, record) => state.air_gaps.insert_mut(uid, Arc::new(*record)),
             Record::ControlNamespace(name) => state.control_namespace = Some(name.into()),
+            Record::Deletion(uid, Named(record)) => state.deletions.insert_mut(uid, Arc::new(record)),
             Record::End { records } => {
                 self.announced = Some(records);
                 return Ok(());
@@ -437,6 +441,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::AirGap(..)
         | Record::GroupKey(_)
         | Record::Dependencies(..)
+        | Record::Deletion(..)
         | Record::HeldKeys(..) => Ok(Vec::new()),
     }
 }

@@ -73,6 +73,7 @@ use crate::{
     air_gap::AirGapRecord,
     app_of_apps::{self, ParentRecord},
     command::PlannedChange,
+    deletions::DeletionRecord,
     feature::Feature,
     fleet_tokens::FleetRecords,
     legacy::LegacyState,
@@ -362,6 +363,8 @@ pub struct State {
     pub(crate) sets: Map<String, SetRecord>,
     /// Applications that their ApplicationSets deleted in the last 24 hours.
     pub(crate) withdrawn: Map<NamespacedName, WithdrawnRecord>,
+    /// The deletions of Applications and ApplicationSets, by UID, from state version 8.
+    pub(crate) deletions: Map<String, DeletionRecord>,
     /// Plans that are staged or in progress, by the UID of their Rollout.
     pub(crate) plans: Map<String, PlanRecord>,
     /// Parts of plans that have not been carried out yet, by plan and part number.

@@ -2,6 +2,7 @@
 
 pub(crate) mod app_of_apps;
 pub(crate) mod assignments;
+pub(crate) mod deletions;
 pub(crate) mod operations;
 pub(crate) mod plans;
 pub(crate) mod plugin_runs;

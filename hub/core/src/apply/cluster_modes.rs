@@ -1,7 +1,7 @@
 //! Sends watch events for the Applications of a cluster that is paused, resumed, or enters or leaves observe mode.
 //!
 //! The conditions for these modes are computed on read. A watch sees them change only if the Application gets a new
-//! resource version.
+//! resource version. The end of observe mode also marks the deletions that must keep their resources.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +26,13 @@ impl Transaction {
             Effect::Object(change) if changes_mode(change) => Some(change),
             _ => None,
         });
-        let keys: BTreeSet<ObjectKey> = toggled.flat_map(|change| applications_on(&self.state, change)).collect();
+        let toggled: Vec<Change> = toggled.cloned().collect();
+        for change in toggled.iter().filter(|change| observe::is_toggled_by(change)) {
+            if !self.is_observed(&change.object.uid) {
+                self.keep_observed_resources(&change.object.uid);
+            }
+        }
+        let keys: BTreeSet<ObjectKey> = toggled.iter().flat_map(|it| applications_on(&self.state, it)).collect();
         for key in keys {
             let Some(record) = self.state.object(&key).cloned() else { continue };
             self.touched.insert(key.clone());

@@ -18,7 +18,9 @@ use crate::{
 impl Transaction {
     /// Runs after a command, before the statuses of Applications are written.
     pub(super) fn settle_dependencies(&mut self, command: &Command) {
-        if !self.state.has(Feature::Dependencies) || has_only_statuses(command) {
+        // A new session can create tombstones.
+        let has_new_desired_state = self.state.has(Feature::DeletionRecords) && !self.desired.is_empty();
+        if !self.state.has(Feature::Dependencies) || (has_only_statuses(command) && !has_new_desired_state) {
             return;
         }
         let (state, changed) = (self.state.clone(), self.changed_applications(command));

@@ -39,6 +39,7 @@ impl State {
             | Command::RedeemToken { .. }
             | Command::Fleet { .. }
             | Command::AirGap { .. }
+            | Command::Deletion { .. }
             | Command::RenewCertificate { .. }
             | Command::Reserved7
             | Command::Reserved8

@@ -126,6 +126,7 @@ impl Transaction {
         self.check_own_delete(key)?;
         self.legacy_check_delete(key)?;
         self.check_unfinished(key)?;
+        self.note_deletion(key, &record);
         let mut value = record.value();
         if self.state.has(Feature::ReversedDeletion) && !record.deleting && is_reversed(key, &record, &value) {
             // The finalizer keeps the ApplicationSet until its Applications have been deleted step by step.

@@ -199,7 +199,9 @@ impl Transaction {
         cascade: Cascade,
     ) {
         // The hub decides this, because observe mode can end before the agent receives the tombstone.
-        let cascade = if self.is_observed(&record.cluster) { Cascade::Orphan } else { cascade };
+        let observed = self.state.deletion(&record.uid).and_then(|it| it.observed_cluster.as_ref());
+        let is_kept = self.is_observed(&record.cluster) || observed == Some(&record.cluster);
+        let cascade = if is_kept { Cascade::Orphan } else { cascade };
         let generation = self.next_generation(&record.cluster);
         if let Some(cluster) = self.state.cluster(&record.cluster).cloned() {
             let mut cluster = (*cluster).clone();
@@ -216,23 +218,13 @@ impl Transaction {
         }
     }
 
-    /// Starts deleting an Application's resources, unless the Application is in its undelete period.
-    pub(in crate::apply) fn begin_deletion(&mut self, application: &NamespacedName) {
-        let key = ObjectKey::application(application);
-        let Some(record) = self.state.object(&key).cloned() else { return };
-        let value = record.value();
-        if self.state.assignment(application).is_some() && !self.is_held(&value) {
-            self.end_assignment(application, cascade(&value));
-        }
-        self.dirty_applications.insert(application.clone());
-    }
-
     /// Removes the records of an Application whose object has been deleted.
     pub(in crate::apply) fn forget_application(&mut self, application: &NamespacedName, uid: &str) {
         self.state.tried.remove_mut(application);
         self.state.replaced.remove_mut(application);
         self.state.renderings.remove_mut(application);
         self.state.plugin_runs.remove_mut(application);
+        self.state.deletions.remove_mut(uid);
         self.forget_quarantine(&ObjectKey::application(application));
         if self.state.assignment(application).is_some_and(|record| record.uid == uid) {
             self.end_assignment(application, Cascade::Orphan);
@@ -300,6 +292,7 @@ impl Transaction {
                 drop_resource_finalizers(&mut value);
                 if manifest::finalizers(&value).is_empty() {
                     self.remove(&key);
+                    self.state.deletions.remove_mut(&record.uid);
                 } else {
                     self.put(&key, value, record.sealed.clone());
                 }
@@ -363,7 +356,9 @@ impl Transaction {
             }
         };
         let holders = self.state.clusters_with_tombstones().filter(|(_, record)| record.tombstones.values().any(holds));
-        holders.map(|(uid, record)| agent(uid, record)).max()
+        let unsent = self.state.assignment(application).filter(|_| self.state.has(Feature::DeletionRecords));
+        let unsent = unsent.and_then(|it| Some((&it.cluster, self.state.cluster(&it.cluster)?)));
+        holders.chain(unsent).map(|(uid, record)| agent(uid, record)).max()
     }
 }
 
@@ -387,7 +382,7 @@ fn new_assignment(change: &TargetChange, cluster: &str) -> AssignmentRecord {
 }
 
 /// Returns the deletion mode that the finalizers of a deleted Application specify.
-fn cascade(value: &Value) -> Cascade {
+pub(super) fn cascade(value: &Value) -> Cascade {
     let finalizers = manifest::finalizers(value);
     if finalizers.contains(&RESOURCES_FINALIZER_FOREGROUND) {
         Cascade::Foreground

@@ -2,10 +2,10 @@
 //! budget or be approved, and can be undone for a while.
 //!
 //! ```text
-//! Withdraw ─► Terminating, held ──time──► tombstone: the agent deletes what runs ──► gone
-//!                  │ Undelete                                                          │ Undelete
-//!                  ▼                                                                   ▼
-//!             as it was                                             made again, released from its blobs
+//! Withdraw ─► Terminating: held, then unsent ──► tombstone: the agent deletes what runs ──► gone
+//!                  │ Undelete                                                                │ Undelete
+//!                  ▼                                                                         ▼
+//!             as it was                                                   made again, released from its blobs
 //! ```
 
 use std::sync::Arc;
@@ -132,11 +132,12 @@ impl Transaction {
     /// old to restore.
     pub(in crate::apply) fn end_holds(&mut self) {
         let now = self.state.meta.now;
-        let is_due = |record: &WithdrawnRecord| match record.held_until {
+        let is_unsent = |name| self.state.has(Feature::DeletionRecords) && self.state.is_cancellable(name);
+        let due = self.state.withdrawn.iter().filter(|&(name, record)| match record.held_until {
             Some(until) => until <= now,
-            None => record.at.plus(WITHDRAWAL_MEMORY) <= now,
-        };
-        let due = self.state.withdrawn.iter().filter(|(_, record)| is_due(record)).take(ENVELOPE_OBJECTS_MAX);
+            None => record.at.plus(WITHDRAWAL_MEMORY) <= now && !is_unsent(name),
+        });
+        let due = due.take(ENVELOPE_OBJECTS_MAX);
         let due: Vec<_> = due.map(|(name, record)| (name.clone(), Arc::clone(record))).collect();
         for (name, record) in due {
             if record.held_until.is_none() {
@@ -173,14 +174,24 @@ impl Transaction {
         let mut changes = Vec::new();
         for one in applications {
             let application = application_key_in(key, &one.name);
-            let moves = one.uid.is_empty() && self.state.has(Feature::MovesBetweenSets);
-            let record = self.state.withdrawn(&application.name).filter(|record| record.set == uid || moves);
-            let Some(record) = record.cloned() else { continue };
-            match self.state.object(&application).cloned() {
-                Some(object) if object.uid == record.uid && self.is_held(&object.value()) => {
-                    self.restore(&application, &object, &record, (key, uid), !one.uid.is_empty());
+            let by_person = !one.uid.is_empty();
+            let moves = !by_person && self.state.has(Feature::MovesBetweenSets);
+            let record = self.state.withdrawn(&application.name).filter(|record| record.set == uid || moves).cloned();
+            match (self.state.object(&application).cloned(), record) {
+                (Some(object), Some(record)) if object.uid == record.uid && self.is_held(&object.value()) => {
+                    self.restore(&application, &object, (record.set != uid).then(|| by_set(key, uid)), by_person);
                 }
-                None if !one.uid.is_empty() => {
+                (Some(object), _) if self.state.has(Feature::DeletionRecords) => {
+                    let is_own = object.owners.iter().any(|owner| owner == uid);
+                    let may_cancel = match by_person {
+                        true => is_own && self.state.cancel_refusal(&application.name).is_none(),
+                        false => self.state.may_set_cancel(&application.name),
+                    };
+                    if may_cancel {
+                        self.restore(&application, &object, (!is_own).then(|| by_set(key, uid)), by_person);
+                    }
+                }
+                (None, Some(record)) if by_person => {
                     changes.extend(self.recreate_application(&application, &record, &one.uid)?)
                 }
                 // Its resources are already being deleted, or another Application has taken its name.
@@ -194,29 +205,34 @@ impl Transaction {
         Ok(())
     }
 
-    /// Cancels the deletion of an Application that is in its undelete period. Its resources have not been touched.
-    fn restore(
-        &mut self,
-        key: &ObjectKey,
-        object: &ObjectRecord,
-        record: &WithdrawnRecord,
-        (set, set_uid): (&ObjectKey, &str),
-        by_person: bool,
-    ) {
+    /// Cancels the deletion of a generated Application. `owners` are its new owner references, if they change.
+    fn restore(&mut self, key: &ObjectKey, object: &ObjectRecord, owners: Option<Value>, by_person: bool) {
+        let now = self.wall.rfc3339();
+        self.cancel_deletion(key, object, |value| {
+            if let Some(owners) = owners {
+                json::set(value, &["metadata", "ownerReferences"], owners);
+            }
+            if by_person {
+                json::set(value, &["metadata", "annotations", UNDELETED_ANNOTATION], json!(now));
+            }
+        });
+    }
+
+    /// Cancels a deletion that has not been sent, and applies `edit` to the object. Its assignment has not been touched.
+    pub(super) fn cancel_deletion(&mut self, key: &ObjectKey, object: &ObjectRecord, edit: impl FnOnce(&mut Value)) {
         let mut value = object.value();
         without_hold(&mut value);
         for field in ["deletionTimestamp", "deletionGracePeriodSeconds"] {
             json::remove(&mut value, &["metadata", field]);
         }
         json::remove(&mut value, &["status", "conditions"]);
-        if record.set != set_uid {
-            json::set(&mut value, &["metadata", "ownerReferences"], by_set(set, set_uid));
-        }
-        if by_person {
-            json::set(&mut value, &["metadata", "annotations", UNDELETED_ANNOTATION], json!(self.wall.rfc3339()));
-        }
+        self.forget_deletion(key, &object.uid, &mut value);
+        edit(&mut value);
         self.put(key, value, object.sealed.clone());
-        self.forget_withdrawal(&key.name, record);
+        self.review_deletion(&object.uid);
+        if let Some(record) = self.state.withdrawn(&key.name).filter(|it| it.uid == object.uid).cloned() {
+            self.forget_withdrawal(&key.name, &record);
+        }
         self.legacy_member(&key.name, MemberEvent::Returned);
         self.dirty_applications.insert(key.name.clone());
     }

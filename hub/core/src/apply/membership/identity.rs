@@ -212,6 +212,8 @@ impl Transaction {
                     record.previous_serial = None;
                 }
                 self.put_cluster(cluster, record);
+                // The gateway sends nothing before this entry is committed.
+                self.send_deletions(cluster);
             }
             SessionChange::Disconnected { cluster, incarnation } => {
                 let Some(record) = self.state.cluster(cluster).cloned() else { return };

@@ -1,0 +1,212 @@
+//! Records, sends and cancels deletions. [`crate::deletions`] states the invariants.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use windlass_formats::{json, time::Millis};
+use windlass_model::{
+    ids::NamespacedName,
+    manifest::{self, OWNER_LABEL, TRACKING_ANNOTATION},
+    resource::{DELETION_APPROVED_ANNOTATION, Kind, UNDELETED_ANNOTATION},
+};
+
+use super::assignments::cascade;
+use crate::{
+    app_of_apps,
+    apply::{Transaction, not_found, within_limit},
+    command::Rejection,
+    deletions::{DeletionCommand, DeletionRecord, WantedDeletion},
+    effect::Effect,
+    feature::Feature,
+    state::{ObjectKey, ObjectRecord},
+};
+
+/// The interval at which all records are reviewed. A review parses the objects that are marked but not deleted yet.
+const REVIEW_EVERY: Millis = Millis::from_secs(10);
+
+impl Transaction {
+    pub(in crate::apply) fn deletion_command(&mut self, command: &DeletionCommand) -> Result<(), Rejection> {
+        match command {
+            DeletionCommand::Want { by, changes } => self.want_deletions(by, changes),
+            DeletionCommand::Cancel { object, uid } => self.cancel_for_subject(object, uid),
+            DeletionCommand::Export { cluster } => {
+                self.send_deletions(cluster);
+                Ok(())
+            }
+        }
+    }
+
+    /// Records that the envelope's subject deletes an object. `object` is its content before the deletion.
+    pub(in crate::apply) fn note_deletion(&mut self, key: &ObjectKey, object: &ObjectRecord) {
+        let is_recorded = matches!(key.kind, Kind::Application | Kind::ApplicationSet);
+        let is_repeated = object.deleting && !self.subject.starts_with("user:");
+        if !self.state.has(Feature::DeletionRecords) || !is_recorded || is_repeated {
+            return;
+        }
+        let (subject, added) = (self.subject.clone(), self.added_finalizers(key, object));
+        let parent = DeletionRecord { deleted_by: subject.clone(), ..DeletionRecord::new(key) }.parent();
+        let ordinal = parent.and_then(|parent| Some(self.state.assignment(&parent)?.ordinal));
+        self.edit_deletion(key, &object.uid, |record| {
+            (record.deleted_by, record.parent_ordinal, record.wanted_by) = (subject, ordinal, None);
+            record.added_finalizers.extend(added);
+        });
+    }
+
+    /// Returns the finalizers that the envelope has added to an object, if it did so with the previous write.
+    fn added_finalizers(&self, key: &ObjectKey, object: &ObjectRecord) -> Vec<String> {
+        let Some(Effect::Object(change)) = self.effects.last() else { return Vec::new() };
+        let Some(before) = change.previous.as_ref().filter(|_| change.key == *key) else { return Vec::new() };
+        let (before, after) = (before.value(), object.value());
+        let known = manifest::finalizers(&before);
+        manifest::finalizers(&after).into_iter().filter(|name| !known.contains(name)).map(str::to_owned).collect()
+    }
+
+    /// Continues the deletion of a Terminating Application, unless it is in its undelete period.
+    pub(in crate::apply) fn begin_deletion(&mut self, application: &NamespacedName) {
+        let Some(object) = self.state.object(&ObjectKey::application(application)).cloned() else { return };
+        let cluster = self.state.assignment(application).map(|record| record.cluster.clone());
+        let value = object.value();
+        match cluster.filter(|_| !self.is_held(&value)) {
+            Some(cluster) if self.is_receiving(&cluster) => self.end_assignment(application, cascade(&value)),
+            // An air-gapped cluster shows that it needs an export.
+            Some(cluster) => _ = self.next_generation(&cluster),
+            None => {}
+        }
+        self.dirty_applications.insert(application.clone());
+    }
+
+    /// Returns whether a tombstone for a cluster would be sent at once.
+    fn is_receiving(&self, cluster: &str) -> bool {
+        !self.state.has(Feature::DeletionRecords)
+            || cluster == app_of_apps::CLUSTER
+            || self.state.cluster(cluster).is_some_and(|record| record.session.is_some())
+    }
+
+    /// Creates the tombstones of a cluster's due deletions, before a session or an export carries them.
+    pub(in crate::apply) fn send_deletions(&mut self, cluster: &str) {
+        if !self.state.has(Feature::DeletionRecords) {
+            return;
+        }
+        for application in self.state.due_deletions(cluster).cloned().collect::<Vec<_>>() {
+            let Some(object) = self.state.object(&ObjectKey::application(&application)).cloned() else { continue };
+            self.end_assignment(&application, cascade(&object.value()));
+            self.clusters_with_new_rules.insert(cluster.to_owned());
+            self.dirty_applications.insert(application);
+        }
+    }
+
+    /// Marks the Applications of a cluster whose deletion was requested before its observe mode ended.
+    pub(in crate::apply) fn keep_observed_resources(&mut self, cluster: &str) {
+        if !self.state.has(Feature::DeletionRecords) {
+            return;
+        }
+        let state = self.state.clone();
+        for (name, assignment) in state.assignments_of(cluster).filter(|(name, _)| state.is_deletion_requested(name)) {
+            let key = ObjectKey::application(name);
+            self.edit_deletion(&key, &assignment.uid, |record| record.observed_cluster = Some(cluster.to_owned()));
+        }
+    }
+
+    fn want_deletions(&mut self, by: &ObjectKey, changes: &[WantedDeletion]) -> Result<(), Rejection> {
+        within_limit(changes.len())?;
+        for WantedDeletion { object, uid, is_wanted } in changes {
+            if self.state.object(object).is_some_and(|it| it.uid == *uid && !it.deleting) {
+                self.edit_deletion(object, uid, |record| record.wanted_by = is_wanted.then(|| by.clone()));
+            }
+        }
+        self.review_deletions();
+        Ok(())
+    }
+
+    fn cancel_for_subject(&mut self, key: &ObjectKey, uid: &str) -> Result<(), Rejection> {
+        let object = self.state.object(key).filter(|it| it.uid == uid).cloned().ok_or_else(|| not_found(key))?;
+        let record = self.state.deletion(uid);
+        let (parent, is_by_user) = (record.and_then(DeletionRecord::parent), self.subject.starts_with("user:"));
+        let is_allowed = match is_by_user {
+            true => key.kind == Kind::Application && self.state.cancel_refusal(&key.name).is_none(),
+            false => record.is_some_and(|it| it.deleted_by == self.subject) && self.state.may_parent_cancel(uid),
+        };
+        if !is_allowed {
+            return Err(Rejection::Precondition(format!("the deletion of {key} cannot be cancelled")));
+        }
+        let (has_deleted_owner, now) = (self.state.has_deleted_owner(&object), self.wall.rfc3339());
+        self.cancel_deletion(key, &object, |value| {
+            // Whatever deleted the Application must not delete it again.
+            if has_deleted_owner {
+                json::remove(value, &["metadata", "ownerReferences"]);
+            } else if is_by_user && !object.owners.is_empty() {
+                json::set(value, &["metadata", "annotations", UNDELETED_ANNOTATION], json!(now));
+            }
+            if is_by_user && parent.is_some() {
+                json::remove(value, &["metadata", "annotations", TRACKING_ANNOTATION]);
+                json::remove(value, &["metadata", "labels", OWNER_LABEL]);
+            }
+        });
+        Ok(())
+    }
+
+    /// Removes from an object's metadata what its deletion added, and clears the request in its record.
+    pub(super) fn forget_deletion(&mut self, key: &ObjectKey, uid: &str, value: &mut Value) {
+        if !self.state.has(Feature::DeletionRecords) {
+            return;
+        }
+        let added = self.state.deletion(uid).map(|record| record.added_finalizers.clone()).unwrap_or_default();
+        let kept = manifest::finalizers(value).into_iter().map(str::to_owned).filter(|it| !added.contains(it));
+        let kept = kept.collect();
+        manifest::set_finalizers(value, kept);
+        // The confirmation of the deletion must not become one for pruning.
+        json::remove(value, &["metadata", "annotations", DELETION_APPROVED_ANNOTATION]);
+        self.edit_deletion(key, uid, |record| {
+            *record = DeletionRecord { observed_cluster: record.observed_cluster.take(), ..DeletionRecord::new(key) };
+        });
+    }
+
+    /// Reviews the records if the tick that advanced the clock by `elapsed` has started a new interval.
+    pub(in crate::apply) fn review_deletions_after(&mut self, elapsed: Millis) {
+        let now = self.state.meta.now;
+        if now.0 / REVIEW_EVERY.0 != now.since(elapsed).0 / REVIEW_EVERY.0 {
+            self.review_deletions();
+        }
+    }
+
+    fn review_deletions(&mut self) {
+        for uid in self.state.deletions.keys().cloned().collect::<Vec<_>>() {
+            self.review_deletion(&uid);
+        }
+    }
+
+    /// Drops the parts of a record that no longer apply.
+    pub(super) fn review_deletion(&mut self, uid: &str) {
+        let Some(record) = self.state.deletions.get(uid).cloned() else { return };
+        let (key, name) = (&record.object, &record.object.name);
+        match self.state.object(key).filter(|object| object.uid == uid).map(|object| object.deleting) {
+            None if self.state.applications_owned_by(uid, &name.namespace).next().is_some() => {}
+            None => _ = self.state.deletions.remove_mut(uid),
+            Some(true) => {
+                // A rollback can move a Terminating Application to a connected cluster.
+                let cluster = self.state.assignment(name).filter(|it| it.uid == uid).map(|it| it.cluster.as_str());
+                if cluster.is_some_and(|cluster| self.is_receiving(cluster)) && self.state.is_deletion_due(name) {
+                    self.begin_deletion(name);
+                }
+            }
+            Some(false) => {
+                if record.wanted_by.as_ref().is_some_and(|by| self.state.object(by).is_none()) {
+                    self.edit_deletion(key, uid, |record| record.wanted_by = None);
+                }
+                if record.observed_cluster.is_some() && !self.state.is_deletion_requested(name) {
+                    self.edit_deletion(key, uid, |record| record.observed_cluster = None);
+                }
+            }
+        }
+    }
+
+    fn edit_deletion(&mut self, key: &ObjectKey, uid: &str, edit: impl FnOnce(&mut DeletionRecord)) {
+        let mut record = self.state.deletion(uid).cloned().unwrap_or_else(|| DeletionRecord::new(key));
+        edit(&mut record);
+        if record == DeletionRecord::new(key) {
+            self.state.deletions.remove_mut(uid);
+        } else {
+            self.state.deletions.insert_mut(uid.to_owned(), Arc::new(record));
+        }
+    }
+}
