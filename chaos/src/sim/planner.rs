@@ -12,7 +12,7 @@ use windlass_decide::{
         references::RefSnapshot,
         regeneration::SharedInputs,
         requests,
-        tracker::{PlanOutcome, RenderAttempt},
+        tracker::{PlanOutcome, Planning, RenderAttempt},
     },
     rollouts,
 };
@@ -239,7 +239,7 @@ impl World {
             let Some(record) = state.object(&ObjectKey::application(&name)).filter(|record| !record.deleting) else {
                 continue;
             };
-            if !memory.tracker.skip(state, &applications, &name, record) {
+            if memory.tracker.planning(state, &applications, &name, record) == Planning::Stored {
                 let outcome = self.plan_application(record, applications.prepare(&name, record), commit, memory);
                 changes.extend(memory.propose(state, outcome).map(|planned| (record, planned)));
             }

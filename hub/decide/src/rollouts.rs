@@ -9,6 +9,7 @@ mod applications;
 mod controller;
 mod dependencies;
 mod diff;
+mod evidence;
 mod explain;
 mod fleet;
 mod messages;

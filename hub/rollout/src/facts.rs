@@ -79,6 +79,8 @@ pub enum DependencyState {
     Awaited,
     /// A dependency was rolled back, or can never become ready without a user.
     Blocked { is_unstarted: bool },
+    /// The Application would be blocked, but a user has synced it with `--override`.
+    Overridden,
 }
 
 impl DependencyState {
@@ -99,6 +101,8 @@ pub struct Facts {
     /// The connection to the cluster that the Application's spec names.
     pub link: Link,
     pub report: Report,
+    /// Whether the cluster is in observe mode, so that only another tool can deploy a release.
+    pub is_observed: bool,
     /// Whether a policy or RollingSync steps still apply to the Application.
     pub is_governed: bool,
     /// Whether something outside rollouts forbids an automatic release, such as a user's rollback of the Application.
@@ -134,7 +138,7 @@ pub enum Link {
     Disconnected,
     /// The agent's heartbeat timeout has expired, or a local hold or a connection schedule keeps the change from it.
     Lost,
-    /// A user has stopped the reconciliation of the Application or its cluster.
+    /// A user has stopped the reconciliation of the Application or its cluster. The Application is still rendered.
     Paused,
 }
 

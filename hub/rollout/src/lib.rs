@@ -53,8 +53,8 @@ pub use self::{
         decide,
     },
     rollout::{
-        Cause, DecisionRecord, Halt, Outcome, Pause, Rollout, RolloutExtension, RolloutId, Stage, StepRun, Unverified,
-        Wait,
+        Cause, DecisionRecord, Halt, IdleReason, IdleStep, Outcome, Pause, Rollout, RolloutExtension, RolloutId, Stage,
+        StepRun, Unverified, Wait,
     },
     rules::{Misconfiguration, OnFailure, Plan, Rules, Share, Step},
     spec::{IgnoreRule, IgnoredField, Relaxation, ReleaseSpec, Sources, SyncRules},

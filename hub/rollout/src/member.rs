@@ -44,7 +44,14 @@ pub struct Member {
 /// The fields of a [`Member`] that are stored by name. A new field goes here, and its default must describe older records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct MemberExtension {}
+pub struct MemberExtension {
+    /// The changed inputs with which the Application was already failing when it got the version.
+    #[serde(skip_serializing_if = "Inputs::is_empty")]
+    pub failing_inputs: Inputs,
+    /// Whether a user has synced the version regardless of its dependencies, which then no longer stop the rollout.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub overrides_dependencies: bool,
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MemberState {
@@ -55,7 +62,7 @@ pub enum MemberState {
     Verified,
     /// The Application has failed and still runs the version.
     Failed,
-    /// The cluster was unreachable. It catches up when it returns.
+    /// The cluster was unreachable or paused, or its agent has not attempted the version. It catches up later.
     Deferred,
     /// A user continued the rollout without the Application.
     Skipped,

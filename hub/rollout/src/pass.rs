@@ -3,11 +3,13 @@
 //!
 //! The evaluation depends only on the ledger and the current facts, so a missed event or a new leader changes nothing.
 
+mod blame;
 mod canaries;
 mod catch_up;
 mod dependencies;
 mod failures;
 mod guards;
+mod idle_steps;
 mod joining;
 mod observe;
 mod quarantine;
@@ -280,6 +282,7 @@ impl<'a> Pass<'a> {
     fn release(&mut self, id: RolloutId, application: &NamespacedName, version: &Arc<Version>) {
         let is_new = self.scope.track(application).is_some_and(|track| !track.runs(version));
         let repeats_sync = !is_new && self.report(application).has_sync_failed;
+        self.note_failing_inputs(id, application);
         self.edit_track(application, |track| {
             track.reached = id;
             if is_new {

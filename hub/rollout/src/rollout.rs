@@ -42,7 +42,27 @@ pub struct Rollout {
 /// The fields of a [`Rollout`] that are stored by name. A new field goes here, and its default must describe older records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct RolloutExtension {}
+pub struct RolloutExtension {
+    /// The policy steps that selected no member when the rollout started.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub idle_steps: Vec<IdleStep>,
+}
+
+/// A step that passes without testing the change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdleStep {
+    pub name: String,
+    pub reason: IdleReason,
+}
+
+/// The reason why a step has no member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IdleReason {
+    /// The change affects none of the step's Applications.
+    Unaffected,
+    /// The step selects no Application of the scope.
+    Empty,
+}
 
 /// The activity of a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

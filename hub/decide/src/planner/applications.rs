@@ -283,8 +283,8 @@ impl Applications {
         self.uids.get(&self.destinations.resolve(&spec.destination).ok()?.name).cloned()
     }
 
-    /// Returns whether an Application is assigned to a paused cluster and still has that destination. It is then not
-    /// planned, so that no rollout waits for it. An Application that moves to or from a paused cluster is planned once,
+    /// Returns whether an Application is assigned to a paused cluster and still has that destination. Its assignment
+    /// then stays as it is. An Application that moves to or from a paused cluster is planned once,
     /// to move its assignment.
     #[must_use]
     pub fn stays_paused(&self, state: &State, name: &NamespacedName, record: &ObjectRecord) -> bool {

@@ -38,6 +38,12 @@ impl Renders {
         }
     }
 
+    /// Returns whether an Application was last rendered while it was paused.
+    #[must_use]
+    pub fn is_unstored(&self, name: &NamespacedName) -> bool {
+        self.applications.get(name).is_some_and(|known| known.is_unstored)
+    }
+
     /// Returns the data from which the Applications of an ApplicationSet can be rendered again as they are now.
     ///
     /// Returns `None` for other owners, if the recipe is too large, and while the Applications do not match the

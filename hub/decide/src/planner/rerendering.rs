@@ -25,6 +25,12 @@ pub struct OutdatedTarget {
 }
 
 impl OutdatedTarget {
+    /// Returns the state version that rendered the target.
+    #[must_use]
+    pub const fn state_version(&self) -> u32 {
+        self.version
+    }
+
     /// Returns the outdated target of an Application that is about to be rendered, if it has one.
     #[must_use]
     pub fn of(state: &State, render: &RenderableApplication) -> Option<Self> {

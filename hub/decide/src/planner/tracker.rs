@@ -14,6 +14,7 @@ use std::{
 
 use windlass_hub_core::{
     applications::is_skipped,
+    cluster_modes::pause::PausedCluster,
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
@@ -34,6 +35,16 @@ use super::{
 /// A state of a reference that many Applications share.
 type SharedSnapshot<S> = Arc<RefSnapshot<<S as SourceTypes>::Commit>>;
 
+/// The way in which an Application is planned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Planning {
+    Stored,
+    /// The Application is paused and follows a policy. It is rendered only so that rollouts know which changes affect it.
+    Unstored,
+    /// The Application is paused, and is not rendered.
+    Skipped,
+}
+
 /// A leader's record of the inputs that each Application was last planned with.
 #[derive(Debug)]
 pub struct Tracker<S: SourceTypes> {
@@ -45,6 +56,8 @@ pub struct Tracker<S: SourceTypes> {
     context: Option<Digest>,
     /// The Applications whose planning is incomplete and must be retried in the next pass.
     incomplete: BTreeSet<NamespacedName>,
+    /// The Applications that were paused when they were last planned.
+    paused: BTreeSet<NamespacedName>,
     /// The state revision at which this hub became the leader. Objects that were written later are planned only after a
     /// fresh Git poll.
     led_from: Option<StateRevision>,
@@ -69,6 +82,7 @@ impl<S: SourceTypes> Tracker<S> {
             planned: BTreeMap::new(),
             context: None,
             incomplete: BTreeSet::new(),
+            paused: BTreeSet::new(),
             led_from: None,
             fresh: BTreeMap::new(),
             generated_from: BTreeMap::new(),
@@ -99,12 +113,19 @@ impl<S: SourceTypes> Tracker<S> {
     ) -> BTreeSet<NamespacedName> {
         let mut open = std::mem::take(&mut self.incomplete);
         let living = |name: &NamespacedName| state.object(&ObjectKey::application(name)).filter(|it| !it.deleting);
+        self.paused.retain(|name| living(name).is_some());
         if self.context.replace(context) != Some(context) {
             self.planned.retain(|name, _| living(name).is_some());
             self.renders.remove_deleted_applications(state);
             let all = state.objects(Kind::Application, None).filter(|(_, record)| !record.deleting);
             return all.map(|(key, _)| key.name.clone()).collect();
         }
+        let is_outdated = |name: &&NamespacedName| {
+            let is_paused = living(name).is_some_and(|record| is_skipped(record))
+                || PausedCluster::of_application(state, name).is_some();
+            !is_paused || state.is_tracked(name) != self.planned.contains_key(*name)
+        };
+        open.extend(self.paused.iter().filter(is_outdated).cloned());
         for name in changed {
             match living(&name) {
                 Some(record) if self.is_planned(&name, record) => {}
@@ -170,28 +191,40 @@ impl<S: SourceTypes> Tracker<S> {
         deferred
     }
 
-    /// Returns whether an Application must not be planned, because it is skipped or its cluster is paused. It is then
-    /// forgotten, so that it is planned when that ends.
-    pub fn skip(
+    /// Returns how an Application is planned, which depends on whether it or its cluster is paused.
+    pub fn planning(
         &mut self,
         state: &State,
         applications: &Applications,
         name: &NamespacedName,
         record: &ObjectRecord,
-    ) -> bool {
-        let is_skipped = is_skipped(record) || applications.stays_paused(state, name, record);
-        if is_skipped {
-            self.planned.remove(name);
-            self.renders.record(name, record, ApplicationRender::failed(record));
+    ) -> Planning {
+        if !is_skipped(record) && !applications.stays_paused(state, name, record) {
+            if self.paused.remove(name) {
+                self.planned.remove(name);
+            }
+            return Planning::Stored;
         }
-        is_skipped
+        self.paused.insert(name.clone());
+        if state.is_tracked(name) {
+            return Planning::Unstored;
+        }
+        self.planned.remove(name);
+        self.renders.record(name, record, ApplicationRender::failed(record));
+        Planning::Skipped
+    }
+
+    /// Returns whether an Application is being planned as paused, so that its change must not be proposed.
+    #[must_use]
+    pub fn is_paused(&self, name: &NamespacedName) -> bool {
+        self.paused.contains(name)
     }
 
     /// Records an outcome whose change is committed.
     pub fn commit(&mut self, outcome: PlanOutcome<S>) {
         let PlanOutcome { name, record, seen, result, .. } = outcome;
         if let Some(result) = result {
-            self.renders.record(&name, &record, result);
+            self.renders.record(&name, &record, if self.is_paused(&name) { result.unstored() } else { result });
         }
         match seen {
             Some(seen) => {

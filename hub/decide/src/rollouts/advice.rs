@@ -83,7 +83,10 @@ impl<'a> RolloutView<'a> {
                 .map_or_else(|| manual("fix the dependency that the message names"), Advice::Elsewhere),
             Reason::Disconnected => manual("reconnect the clusters of the step"),
             Reason::Unhealthy => manual("fix the Applications that are not healthy"),
-            Reason::Unverified(_) => manual("make an Application of the step available, so that it tests the change"),
+            Reason::Unverified(_) => self.evidence_advice().map_or_else(
+                || manual("make an Application of the step available, so that it tests the change"),
+                Advice::Manual,
+            ),
         }
     }
 

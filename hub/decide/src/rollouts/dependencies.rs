@@ -2,12 +2,31 @@
 
 use windlass_hub_core::{
     dependencies::{Dependant, deadlocked},
-    state::Wait,
+    state::{ObjectKey, State, Wait},
 };
-use windlass_model::resource::Decision;
+use windlass_model::{
+    application_status::ApplicationStatus,
+    ids::NamespacedName,
+    resource::{Decision, OVERRIDE_OPTION},
+};
 use windlass_rollout::MemberState;
 
 use super::{RolloutView, messages::some};
+
+/// Returns whether the newest sync of an Application's released bundle has the option that ignores dependencies.
+pub(super) fn is_overridden(state: &State, application: &NamespacedName) -> bool {
+    let Some(record) = state.assignment(application) else { return false };
+    if let Some(pending) = &record.operation {
+        return !pending.dry_run && pending.sync_options.iter().any(|option| option == OVERRIDE_OPTION);
+    }
+    let synced = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref()).filter(|it| it.id.is_some());
+    synced.zip(record.released.as_ref()).is_some_and(|(synced, released)| synced.bundle == released.digest)
+        && state.object(&ObjectKey::application(application)).is_some_and(|object| {
+            let value = object.value();
+            let operation = ApplicationStatus::of(&value).operation_state();
+            !operation.is_dry_run() && operation.has_sync_option(OVERRIDE_OPTION)
+        })
+}
 
 impl RolloutView<'_> {
     /// Returns the message of a step that is stopped by a dependency.

@@ -115,6 +115,7 @@ fn member_wait(
     let failure = view.failure(member);
     let prefix = if failure.is_empty() { String::new() } else { format!("{failure}; ") };
     match member.state {
+        _ if let Some(why) = view.no_evidence_reason(name, member) => look(why),
         MemberState::Failed => look(failure),
         MemberState::RollingBack => look(format!("{prefix}rolling back: {}", in_progress("", &Wait::default()).why)),
         MemberState::RollbackFailed => {
@@ -140,8 +141,10 @@ fn member_wait(
             Wait::new(check.or(hooks).unwrap_or_default())
         }
         MemberState::Deferred => {
-            let why = hub
-                .disconnection_message(&record.cluster)
+            let why = view
+                .inaction(name, member)
+                .map(|inaction| view.inaction_message(name, inaction))
+                .or_else(|| hub.disconnection_message(&record.cluster))
                 .unwrap_or_else(|| "the Application cannot be updated now".to_owned());
             let is_offered = view.rollout.is_open() || view.rollout.offers(member.step);
             Wait::new(if is_offered {

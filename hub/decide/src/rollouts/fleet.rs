@@ -10,7 +10,7 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::rollouts::{MIGRATED_INPUTS_END, NOT_COMPARED, Observation, placement};
 use windlass_hub_core::{
     app_of_apps,
-    cluster_modes::pause::PausedCluster,
+    cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     dependencies::{self, Dependant},
     gating::{Opening, PolicyIndex},
     state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, State, awaits_consent, has_sync_failed},
@@ -29,6 +29,7 @@ use windlass_rollout::{
 
 use super::{
     controller::{ApplicationEntry, Memory},
+    dependencies::is_overridden,
     messages,
     sites::site_facts,
 };
@@ -90,7 +91,7 @@ impl<'a> HubFleet<'a> {
 
     /// Returns the Applications that the planner renders for this scope.
     fn planned(&self) -> Vec<NamespacedName> {
-        let planned = self.applications.iter().filter(|(_, facts)| facts.is_governed && facts.link != Link::Paused);
+        let planned = self.applications.iter().filter(|(_, facts)| facts.is_governed);
         planned.map(|(name, _)| name.clone()).collect()
     }
 
@@ -118,12 +119,18 @@ impl Surroundings<'_> {
         let record = assignment.filter(|record| record.uid == object.uid);
 
         let mut render = with_migrated_inputs(self.renders.render(name, object), track);
+        // After a pause has ended, the assignment is outdated until the planner has stored a result again.
+        let is_unstored = self.renders.is_unstored(name);
         if let Some(record) = record.filter(|record| state.is_target_held(name, record)) {
+            let target = record.target.as_ref().map(|bundle| bundle.digest);
+            let is_changed = is_unstored && !matches!(&render, Render::Done(it) if Some(it.bundle.digest) == target);
             // Manifests that only an upgrade has changed are not a change.
             let released = || Some(Version::new(record.released.clone()?, placement(record)));
             let known = track.and_then(|track| track.target.clone()).or_else(|| released().map(Arc::new));
-            render = known.map_or(Render::Failed, Render::Done);
-        } else if record.zip(track).is_some_and(|(record, track)| may_undo_manual_rollback(&render, record, track)) {
+            render = known.filter(|_| !is_changed).map_or(Render::Failed, Render::Done);
+        } else if !is_unstored
+            && record.zip(track).is_some_and(|(record, track)| may_undo_manual_rollback(&render, record, track))
+        {
             render = Render::Pending;
         }
         let target = if let Render::Done(version) = &render { Some(version) } else { None };
@@ -134,7 +141,7 @@ impl Surroundings<'_> {
         }
         let is_moving = target.zip(record).is_some_and(|(target, record)| target.placement.cluster != record.cluster);
         let is_paused = |record: &AssignmentRecord| PausedCluster::with_uid(state, &record.cluster).is_some();
-        if entry.is_skipped || (!is_moving && assignment.is_some_and(is_paused)) {
+        if entry.is_skipped || is_unstored || (!is_moving && assignment.is_some_and(is_paused)) {
             link = Link::Paused;
         }
         let is_pinned = record.and_then(|record| record.target.as_ref()).is_some_and(|target| {
@@ -161,6 +168,7 @@ impl Surroundings<'_> {
             ordinal: record.map(|record| record.ordinal).unwrap_or_default(),
             link,
             report,
+            is_observed: !is_quiet && record.is_some_and(|it| ObservedCluster::with_uid(state, &it.cluster).is_some()),
             is_governed: entry.owner.is_some(),
             is_held: record.is_none() || is_pinned || entry.has_rollback_request,
             is_denied: self.has_windows && !is_quiet && self.is_denied(name, object, denied),
@@ -231,9 +239,12 @@ fn report(record: &AssignmentRecord, observation: Option<&Observation>) -> Repor
     let release = observation.and_then(|observation| observation.release.as_ref());
     // The report describes the previous attempt until a requested sync has finished.
     let is_pending = record.operation.is_some();
+    // The sync status describes the target. An unreadable target says nothing about another released bundle.
+    let is_compared = receipt.sync != SyncStatus::Unknown
+        || (record.target.as_ref().map(|bundle| bundle.digest) != released && receipt.health != HealthStatus::Unknown);
     Report {
         // OutOfSync is acceptable: there may be a newer target, or resources that were removed from Git but not pruned.
-        is_applied: released.is_some() && receipt.applied == released && receipt.sync != SyncStatus::Unknown,
+        is_applied: released.is_some() && receipt.applied == released && is_compared,
         has_synced: is_pending
             || receipt.operation.as_ref().is_some_and(|operation| Some(operation.bundle) == released),
         has_sync_failed: !is_pending && has_sync_failed(receipt, released),
@@ -387,6 +398,7 @@ impl Fleet for HubFleet<'_> {
             DependencyState::Awaited if deadlocked.get_or_init(find).contains(application) => {
                 DependencyState::Blocked { is_unstarted: true }
             }
+            DependencyState::Blocked { .. } if is_overridden(state, application) => DependencyState::Overridden,
             other => other,
         }
     }

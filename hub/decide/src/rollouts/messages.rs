@@ -35,9 +35,10 @@ impl RolloutView<'_> {
         if self.needs_fix() { wait.and(&Wait::new(self.fix())) } else { wait }
     }
 
-    /// Adds the note about hooks that have not run to the message of a rollout that may still update Applications.
+    /// Adds the notes about hooks that have not run and steps that test nothing, unless the rollout was stopped.
     pub(super) fn with_hooks(&self, wait: Wait) -> Wait {
-        if self.rollout.is_open() { wait.and(&self.unverified_hooks()) } else { wait }
+        let wait = if self.rollout.is_open() { wait.and(&self.unverified_hooks()) } else { wait };
+        if self.rollout.is_open() || self.rollout.has_succeeded() { wait.and(&self.idle_steps_message()) } else { wait }
     }
 
     pub(super) fn fix(&self) -> String {
@@ -109,7 +110,9 @@ impl RolloutView<'_> {
                 .assignment(name)
                 .is_some_and(|it| it.receipt.as_ref().is_none_or(|receipt| receipt.ordinal != it.ordinal))
         };
-        let away = self.members().filter(|(name, member)| member.state == MemberState::RolledBack && is_away(name));
+        let away = self.members().filter(|(name, member)| {
+            member.state == MemberState::RolledBack && is_away(name) && self.mode(name).is_none()
+        });
         let (reverted, away): (Vec<&NamespacedName>, Vec<&NamespacedName>) =
             away.map(|(name, _)| name).partition(|name| self.has_site_reverted(name));
         let is_on_site = |name: &NamespacedName| {
@@ -125,7 +128,7 @@ impl RolloutView<'_> {
                  rollback with its next export"
             )
         });
-        away.into_iter().chain(reverted).collect()
+        away.into_iter().chain(reverted).chain([self.unapplied_rollbacks()]).collect()
     }
 
     /// Names the Applications that a rollback had to leave on the quarantined change.
@@ -264,7 +267,7 @@ impl RolloutView<'_> {
         let exceptions = some(self.exceptions());
         let exceptions =
             exceptions.map(|names| format!("completed without verifying that the new revision is healthy on {names}"));
-        Wait::new(exceptions.unwrap_or_default()).and(&self.unverified_hooks())
+        Wait::new(exceptions.unwrap_or_default()).and(&self.missing_evidence(|_| true)).and(&self.unverified_hooks())
     }
 
     fn unverified_hooks(&self) -> Wait {
@@ -285,7 +288,9 @@ impl RolloutView<'_> {
 
     /// Names the failed Applications, with the first one's reason.
     fn failures(&self) -> String {
-        let mut failed = self.members().filter(|(_, member)| member.failure.is_some());
+        let has_new = self.members().any(|(_, it)| it.failure.is_some() && !it.has_earlier_failure());
+        let mut failed =
+            self.members().filter(|(_, it)| it.failure.is_some() && !(has_new && it.has_earlier_failure()));
         let Some((name, member)) = failed.next() else { return "an Application failed".to_owned() };
         let more = Some(failed.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
         format!(
@@ -337,13 +342,20 @@ impl RolloutView<'_> {
             (MemberState::Gone, "was deleted"),
         ];
         let hints = reasons.into_iter().filter_map(|(state, why)| {
-            Some(format!("; {} {why}", self.some(|member| member.step == self.rollout.step && member.state == state)?))
+            let members = self.members().filter(|(name, member)| {
+                member.step == self.rollout.step && member.state == state && self.inaction(name, member).is_none()
+            });
+            Some(format!("; {} {why}", some(members.map(|(name, _)| name))?))
         });
-        let failed = some(self.failed().filter(|(_, member)| member.step == self.rollout.step).map(|(name, _)| name));
-        let hints: String = hints.chain(failed.map(|names| format!("; {names} failed"))).collect();
+        let failed = self.failed().filter(|(_, it)| it.step == self.rollout.step && !it.has_earlier_failure());
+        let failed = some(failed.map(|(name, _)| name)).map(|names| format!("; {names} failed"));
+        let missing = Some(self.missing_evidence(|member| member.step == self.rollout.step).why);
+        let missing = missing.filter(|why| !why.is_empty()).map(|why| format!("; {why}"));
+        let hints: String = hints.chain(failed).chain(missing).collect();
         let draws = self.rollout.steps.get(self.rollout.step).is_some_and(|step| step.take.is_some());
         if hints.is_empty() && draws {
-            "; every Application that could be the canary is disconnected or blocked by a sync window".to_owned()
+            "; every Application that could be the canary is disconnected, paused or blocked by a sync window"
+                .to_owned()
         } else {
             hints
         }

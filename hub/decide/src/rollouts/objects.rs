@@ -18,7 +18,7 @@ use windlass_model::{
 };
 use windlass_protocol::codec;
 use windlass_rollout::{
-    Event, EventKind, MemberState, Outcome, RolloutId, Scope, ScopeId, Stage, Transition, Wait, Write,
+    Event, EventKind, IdleReason, MemberState, Outcome, RolloutId, Scope, ScopeId, Stage, Transition, Wait, Write,
 };
 
 use super::{RolloutView, fleet::Surroundings};
@@ -183,6 +183,10 @@ impl RolloutView<'_> {
             "exceptions",
             rollout.has_succeeded().then(|| list(&mut self.exceptions())).filter(|it| !it.is_empty()).map(Value::from),
         );
+        for (field, reason) in [("unaffectedSteps", IdleReason::Unaffected), ("emptySteps", IdleReason::Empty)] {
+            let names: Vec<&str> = self.idle_steps(reason).into_iter().map(|(_, name)| name).collect();
+            set(field, Some(names).filter(|it| !it.is_empty()).map(Value::from));
+        }
         let decisions = rollout.decisions.iter().filter(|one| one.refusal.is_none());
         let decisions =
             decisions.map(|one| json!({"decision": one.action.as_str(), "by": one.by, "at": one.at.rfc3339()}));

@@ -65,8 +65,8 @@ impl RolloutView<'_> {
         self.rollout.is_open()
             && matches!(self.rollout.wait, Wait::Unverified(_))
             && self.members().filter(|(_, member)| member.step == self.rollout.step).any(|(name, member)| {
-                member.failure.is_some()
-                    || member.state == MemberState::Quarantined
+                (member.failure.is_some() && !member.has_earlier_failure())
+                    || (member.state == MemberState::Quarantined && !self.is_paused(name))
                     || (member.state == MemberState::Unrendered && has_failed_to_render(name))
             })
     }
@@ -92,7 +92,7 @@ impl RolloutView<'_> {
         // The planner stores a target shortly before the leader copies it to the track.
         let planned = self.state.assignment(name).and_then(|record| record.target.as_ref());
         let tracked = track.target.as_ref().map(|target| target.bundle.digest);
-        if planned.is_some_and(|planned| Some(planned.digest) != tracked) {
+        if planned.is_some_and(|planned| Some(planned.digest) != tracked) && !self.is_paused(name) {
             return !self.state.has_held_target(name);
         }
         let member = self.scope.member(track.last, name);

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use windlass_decide::planner::{
     self, Applications, OutdatedTarget, PreparedApplication, RenderableApplication, SourceResolution,
     references::{RefSnapshot, ResolvedSources},
-    tracker::{PlanOutcome, PlannedSource, RenderAttempt},
+    tracker::{PlanOutcome, PlannedSource, Planning, RenderAttempt},
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::Rerendered};
 use windlass_hub_state::repositories::Repositories;
@@ -166,10 +166,13 @@ impl Planner {
                 // Yield regularly, so that thousands of Applications do not block a runtime thread.
                 tokio::task::consume_budget().await;
                 let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
-                if self.tracker.skip(state, applications, name, record) {
-                    if let Some(change) = planner::initial_skipped_status(state, name, record) {
-                        proposals.add(record, change, &SourceResolution::Nothing, None).await;
-                    }
+                let planning = self.tracker.planning(state, applications, name, record);
+                if planning != Planning::Stored
+                    && let Some(change) = planner::initial_skipped_status(state, name, record)
+                {
+                    proposals.add(record, change, &SourceResolution::Nothing, None).await;
+                }
+                if planning == Planning::Skipped {
                     continue;
                 }
                 let job = match applications.prepare(name, record) {
@@ -185,7 +188,9 @@ impl Planner {
             }
             let Some(PlanResult { mut outcome, lease, rerendered }) = rendering.next().await else { break };
             proposals.add_rerendered(rerendered);
-            if let Some((change, found)) = outcome.change.take() {
+            if self.tracker.is_paused(&outcome.name) {
+                proposals.keep(lease);
+            } else if let Some((change, found)) = outcome.change.take() {
                 let to = if change.target.is_some() { &mut proposals } else { &mut failures };
                 to.add(&outcome.record, change, &found, lease).await;
             }
@@ -208,7 +213,7 @@ impl Planner {
         &mut self,
         name: &NamespacedName,
         record: &Arc<ObjectRecord>,
-        render: Box<RenderableApplication>,
+        mut render: Box<RenderableApplication>,
         repositories: &Arc<Repositories>,
     ) -> Job {
         let (named, record) = (SourceRef::followed(&render, repositories), Arc::clone(record));
@@ -230,7 +235,11 @@ impl Planner {
         let deployed = self.replica.state().assignment(name).and_then(|known| known.target.clone());
         let last = deployed.map(|bundle| bundle.revision).unwrap_or_default();
         let (sources, repositories) = (self.sources.clone(), Arc::clone(repositories));
-        let outdated = OutdatedTarget::of(&self.replica.state(), &render);
+        let mut outdated = OutdatedTarget::of(&self.replica.state(), &render);
+        if let Some(outdated) = outdated.take_if(|_| self.tracker.is_paused(name)) {
+            // Nothing is stored that could hold back manifests which only an upgrade has changed.
+            render.state_version = outdated.state_version();
+        }
         Job::Render(Box::new(RenderJob {
             record,
             render,

@@ -55,6 +55,11 @@ impl Proposals {
         self.rerendered.extend(result);
     }
 
+    /// Stores a bundle on a majority of hubs although no change refers to it, because a rollout may release it.
+    pub(super) fn keep(&mut self, lease: Option<BlobLease>) {
+        self.leases.extend(lease);
+    }
+
     /// Adds the result of planning one Application. A result that the state already contains is not proposed.
     pub(super) async fn add(
         &mut self,

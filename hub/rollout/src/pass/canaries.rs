@@ -86,8 +86,11 @@ impl Pass<'_> {
         let mut candidates = self.members(id, |it| it.step > step && it.selection.contains(&step) && is_useful(it));
         candidates.retain(|(name, member)| self.is_suitable(name, member));
         // An Application that an earlier change broke has nothing to lose. The sort is stable, so names break ties.
-        // An air-gapped canary would delay the rollout by days.
-        candidates.sort_by_key(|(name, member)| (!member.is_first, self.site(name).is_some(), member.was_unhealthy));
+        // An observed canary depends on another tool, and an air-gapped one would delay the rollout by days.
+        candidates.sort_by_cached_key(|(name, member)| {
+            let is_observed = self.facts(name).is_some_and(|facts| facts.is_observed);
+            (is_observed, !member.is_first, self.site(name).is_some(), member.was_unhealthy)
+        });
         candidates
     }
 

@@ -21,7 +21,7 @@ impl Pass<'_> {
             let Some(id) = is_ready.then(|| self.offer(name, track)).flatten() else { continue };
             let Some((rollout, member)) = scope.rollout(id).zip(scope.member(id, name)) else { continue };
             let Some((step, version)) = rollout.steps.get(member.step).zip(member.version.as_ref()) else { continue };
-            if self.awaits_report(name, member) {
+            if self.awaits_evidence(name, member) {
                 continue;
             }
             let size = || scope.members(id).filter(|(_, other)| other.step == member.step).count();

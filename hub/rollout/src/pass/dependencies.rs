@@ -17,6 +17,13 @@ impl Pass<'_> {
             && matches!(self.fleet.dependency_state(application), DependencyState::Blocked { .. })
     }
 
+    /// Remembers a user's override, which the Application's next operation would hide.
+    pub(super) fn note_override(&mut self, id: RolloutId, application: &NamespacedName, member: &Member) {
+        if member.may_block_by_dependency() && self.fleet.dependency_state(application) == DependencyState::Overridden {
+            self.edit_member(id, application, |member| member.extension.overrides_dependencies = true);
+        }
+    }
+
     pub(super) fn dependency_wait(&self, id: RolloutId) -> Option<Wait> {
         let mut members = self.scope.members(id);
         members.any(|(name, member)| self.is_blocked_by_dependency(name, member)).then_some(Wait::Dependency)
@@ -59,6 +66,8 @@ impl Member {
     /// Returns whether the member has the rollout's version, so that its dependencies can stop the rollout.
     #[must_use]
     pub const fn may_block_by_dependency(&self) -> bool {
-        matches!(self.state, MemberState::Updating | MemberState::Verified) && !self.is_late
+        matches!(self.state, MemberState::Updating | MemberState::Verified)
+            && !self.is_late
+            && !self.extension.overrides_dependencies
     }
 }

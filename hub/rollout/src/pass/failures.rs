@@ -11,6 +11,7 @@ impl Pass<'_> {
     pub(super) fn handle_failures(&mut self) {
         for id in self.rollouts(|rollout| !rollout.is_plain() && (!rollout.is_finished() || rollout.has_late_members)) {
             let Some(rollout) = self.rollout(id) else { continue };
+            self.excuse_earlier_failures(id);
             let is_new =
                 |member: &Member| member.state == MemberState::Failed && !matches!(member.hold, Some(Hold::Own { .. }));
             let (late, failed): (Members, Members) =
@@ -103,11 +104,15 @@ impl Pass<'_> {
         shared
     }
 
-    /// Returns the changed inputs that a failed member has not run healthy before.
+    /// Returns the inputs that a failed member was already failing with, or else the changed ones that it has not run
+    /// healthy before.
     fn suspects(&self, application: &NamespacedName, member: &Member) -> Vec<Input> {
+        let failing = &member.extension.failing_inputs;
         let good =
             self.scope.track(application).zip(member.version.as_ref()).and_then(|(track, it)| track.healthy_before(it));
-        member.changed_inputs().filter(|input| good.is_none_or(|good| !good.version.inputs.contains(*input))).collect()
+        let is_untested = |input: &Input| good.is_none_or(|good| !good.version.inputs.contains(*input));
+        let earlier: Vec<Input> = failing.iter().filter(is_untested).collect();
+        if earlier.is_empty() { member.changed_inputs().filter(is_untested).collect() } else { earlier }
     }
 
     /// Returns the shared suspects of a failed member. They are empty if its change is private.
@@ -151,8 +156,8 @@ impl Pass<'_> {
             let Some(running) = self.scope.track(name).and_then(|track| track.running()) else { continue };
             if member.deploys(&running.version) {
                 updated += 1;
-            } else if running.is_settled {
-                // An Application that runs another unfinished change could be failing because of that.
+            } else if running.is_settled && self.facts(name).is_some_and(|facts| !facts.is_observed) {
+                // An Application could be failing because of another unfinished change, or of what another tool deploys.
                 of += 1;
                 let is_failing = !member.was_unhealthy && self.report(name).health != HealthStatus::Healthy;
                 let symptom = is_failing.then(|| self.fleet.symptom(name)).flatten();

@@ -4,7 +4,9 @@ use windlass_formats::time::Millis;
 use windlass_model::{ids::NamespacedName, status::HealthStatus};
 
 use super::Pass;
-use crate::{CheckState, Facts, Failure, FailureReason, Link, Member, MemberState, Render, Rollout, RolloutId, Rules};
+use crate::{
+    CheckState, Facts, Failure, FailureReason, Inputs, Link, Member, MemberState, Render, Rollout, RolloutId, Rules,
+};
 
 /// The time for which an Application may be Degraded before it fails.
 pub const DEGRADED_MAX: Millis = Millis::from_secs(30);
@@ -37,7 +39,7 @@ impl Pass<'_> {
                     MemberState::RollingBack | MemberState::RollbackFailed => self.observe_rollback(it),
                     MemberState::Deferred => {
                         let is_ahead =
-                            rollout.is_open() && member.step >= rollout.step && !self.awaits_report(name, member);
+                            rollout.is_open() && member.step >= rollout.step && !self.awaits_evidence(name, member);
                         if is_ahead && facts.link == Link::Connected && !facts.is_denied {
                             self.set_state(id, name, MemberState::Waiting);
                         }
@@ -64,6 +66,7 @@ impl Pass<'_> {
         if self.has_other_version(it) {
             return;
         }
+        self.note_override(id, name, member);
         let is_decided = member.state == MemberState::Failed
             || (member.state == MemberState::Verified && member.step < rollout.step && !member.is_late);
         if facts.link == Link::Paused || (facts.link == Link::Lost && rules.skips_unreachable) {
@@ -115,7 +118,10 @@ impl Pass<'_> {
         let has_failed_check = member.failure.as_ref().is_some_and(|failure| failure.reason == FailureReason::Check);
         match member.state {
             MemberState::Failed if has_failed_check && checks != Some(CheckState::Within) => {}
-            MemberState::Verified if checks == Some(CheckState::Failed) => self.fail(it, FailureReason::Check),
+            // In observe mode, a failed check stalls the soak instead.
+            MemberState::Verified if checks == Some(CheckState::Failed) && !facts.is_observed => {
+                self.fail(it, FailureReason::Check);
+            }
             MemberState::Verified if member.since.is_some_and(|since| since >= facts.report.interrupted_at) => {}
             _ => self.mark_verified(it),
         }
@@ -131,7 +137,7 @@ impl Pass<'_> {
         self.set_state(id, name, MemberState::Verified);
         self.edit_member(id, name, |member| {
             member.has_unverified_hooks = has_new_manifests && !facts.report.has_synced;
-            member.failure = None;
+            (member.failure, member.extension.failing_inputs) = (None, Inputs::default());
         });
     }
 
@@ -174,7 +180,8 @@ impl Pass<'_> {
         let is_replaced = self.scope.track(name).is_some_and(|track| !track.is_rolled_back);
         let is_restored = report.is_applied && report.new_health == HealthStatus::Healthy;
         // An unreachable cluster applies the rollback when it returns, and an air-gapped one with its next import.
-        if is_replaced || is_restored || facts.site.is_some() || matches!(facts.link, Link::Lost | Link::Paused) {
+        let is_unable = facts.site.is_some() || facts.is_observed || matches!(facts.link, Link::Lost | Link::Paused);
+        if is_replaced || is_restored || is_unable {
             return self.set_state(id, name, MemberState::RolledBack);
         }
         if member.state == MemberState::RollbackFailed {
@@ -208,8 +215,12 @@ impl Pass<'_> {
         since.is_some_and(|since| since.plus(limit) <= self.now) && self.scope.pause().is_none()
     }
 
+    /// Fails a member, or defers it if its agent has not attempted the version.
     pub(super) fn fail(&mut self, it: Observed<'_>, reason: FailureReason) {
         let Observed { id, rollout, rules, name, member, facts } = it;
+        if reason != FailureReason::RolledBackByUser && !facts.has_attempted() {
+            return self.set_state(id, name, MemberState::Deferred);
+        }
         // One cluster that was broken before must not roll back a change that is healthy elsewhere.
         let is_preexisting = reason == FailureReason::Deadline
             && facts.report.is_applied

@@ -65,13 +65,6 @@ impl Pass<'_> {
         self.has_expired(member.since.map(|since| since.max(resumed_at)), site.deadline)
     }
 
-    /// Returns whether a deferred member has its version, and its site has sent no report since it was deferred.
-    pub(super) fn awaits_report(&self, application: &NamespacedName, member: &Member) -> bool {
-        let track = self.scope.track(application).zip(member.version.as_deref());
-        self.site(application).is_some_and(|site| Some(site.reported_at) < member.since)
-            && track.is_some_and(|(track, version)| track.runs(version))
-    }
-
     /// Returns the wait of a step that has members in progress.
     pub(super) fn progress_wait(&self, id: RolloutId, resumed_at: Millis) -> Wait {
         let mut wait = Wait::Updating;

@@ -79,7 +79,7 @@ impl<'a> Pass<'a> {
             let is_eligible = facts.is_governed && !facts.is_held && matches!(facts.render, Render::Done(_));
             let last = if track.last == newest { members.seek(name) } else { self.scope.member(track.last, name) };
             let is_new = last.is_none_or(|member| !member.deploys(target));
-            if !is_eligible || facts.link == Link::Paused {
+            if !is_eligible {
                 continue;
             }
             if (track.runs(target) && self.is_abandoned(name, track))
@@ -225,7 +225,7 @@ impl<'a> Pass<'a> {
             .extend(unrendered.iter().filter(|(name, read)| self.may_affect(name, read)).map(|(name, _)| name.clone()));
         names.sort();
         names.dedup();
-        names.retain(|name| self.facts(name).is_some_and(|facts| facts.is_governed && facts.link != Link::Paused));
+        names.retain(|name| self.facts(name).is_some_and(|facts| facts.is_governed));
         let Some(plan) = self.fleet.plan(&names) else { return };
         let id = RolloutId(self.scope.header().newest.0 + 1);
         self.edit_header(|header| header.newest = id);
@@ -245,6 +245,7 @@ impl<'a> Pass<'a> {
         if let Some(recipe) = self.fleet.recipe().filter(|_| is_gathered) {
             self.scope.store(&Write::Recipe(id, Arc::new(recipe)));
         }
+        self.note_idle_steps(id);
         self.event(id, EventKind::Started);
         self.withhold_members();
         (0..steps).for_each(|step| self.draw_canaries(id, step));

@@ -172,7 +172,7 @@ impl Pass<'_> {
         if run != rollout.run {
             self.edit_rollout(id, |rollout| rollout.run = run);
         }
-        if is_overdue && checks == CheckState::Waiting {
+        if is_overdue && checks != CheckState::Within {
             self.enter(id, Stage::Halted(Halt::ChecksStalled));
         }
         stall.or_else(|| (now < end).then_some(Wait::Soak(end)))

@@ -8,7 +8,7 @@ use crate::{
     hub::Hub,
     policy::ENVIRONMENTS,
     random::Choices,
-    world::Cluster,
+    world::{Cluster, Mode},
 };
 
 const CLUSTERS_MAX: usize = 6;
@@ -22,6 +22,7 @@ pub(crate) struct Mix {
     syncs: usize,
     slow_renders: usize,
     outages: usize,
+    modes: usize,
 }
 
 impl Mix {
@@ -33,6 +34,7 @@ impl Mix {
             syncs: random.pick(&[0, 0, 4]),
             slow_renders: random.pick(&[0, 30, 70]),
             outages: random.pick(&[0, 0, 0, 3]),
+            modes: random.pick(&[0, 0, 8]),
         }
     }
 }
@@ -120,6 +122,12 @@ impl Hub {
     }
 
     pub(crate) fn random_event(&mut self, random: &mut Choices, mix: Mix) {
+        if random.chance(2 * mix.modes) {
+            self.random_mode(random);
+        }
+        if mix.faults > 0 && self.world.clusters.len() < CLUSTERS_MAX && random.chance(mix.modes) {
+            self.add_broken_tenant(random.below(ENVIRONMENTS));
+        }
         let weights = [18, 30, 14, mix.clusters, mix.commands, mix.syncs, mix.outages, 3, 3];
         let mut draw = random.below(weights.iter().sum());
         let kind = weights.iter().position(|weight| draw.checked_sub(*weight).map(|rest| draw = rest).is_none());
@@ -238,6 +246,32 @@ impl Hub {
         self.log(|_| format!("{counter}: c{index}"));
     }
 
+    fn random_mode(&mut self, random: &mut Choices) {
+        let index = random.below(self.world.clusters.len());
+        let (mode, counter) = random.pick(&[
+            (Mode::Paused, "mode: paused"),
+            (Mode::Paused, "mode: paused"),
+            (Mode::Observed { is_deployed: true }, "mode: observed"),
+            (Mode::Observed { is_deployed: false }, "mode: observed"),
+            (Mode::Stuck, "mode: stuck"),
+        ]);
+        let cluster = &mut self.world.clusters[index];
+        if cluster.site.is_none() {
+            cluster.mode = if cluster.mode == Mode::Managed || random.chance(25) { mode } else { Mode::Managed };
+            self.count(counter);
+            self.log(|hub| format!("c{index} is {:?}", hub.world.clusters[index].mode));
+            self.settle();
+        }
+    }
+
+    /// Adds a cluster together with a file of its own that breaks its first Application.
+    pub(crate) fn add_broken_tenant(&mut self, environment: usize) {
+        let cluster = self.world.clusters.len();
+        self.count("commit: broken tenant");
+        self.commit(&[((Kind::Private, cluster * ELEMENTS_MAX), Some(Fault::Degraded))]);
+        self.join(cluster, environment);
+    }
+
     fn random_command(&mut self, random: &mut Choices) {
         let ids = self.named_rollouts();
         let Some(action) = random.choose(Action::all()) else { return };
@@ -250,6 +284,9 @@ impl Hub {
 
     fn random_sync(&mut self, random: &mut Choices) {
         let Some(name) = random.choose(self.world.applications.keys().cloned()) else { return };
+        if self.world.cluster(&name).mode != Mode::Managed {
+            return;
+        }
         let early = random.chance(30).then(|| self.decide_early()).flatten();
         let (ordinal, before) = (self.world.facts[&name].ordinal, self.world.facts[&name].report);
         if random.chance(70) {

@@ -36,6 +36,7 @@ const EXPECTED: &str = "abort, approve, awaits approval, blocked, cluster: deny 
     commit: chart version, commit: destination, commit: fix, commit: generator file, commit: hook, \
     commit: namespace metadata, commit: new matrix element, commit: no effect, commit: private file, commit: revert, \
     commit: shared file, commit: tag, commit: template, emergency, halted: failed, halted: nothing to restore, \
+    commit: broken tenant, mode: observed, mode: paused, mode: stuck, \
     leader change, manual rollback, manual sync, outage, override, pause, policy removed, promote, release, resume, \
     retry, rollback, rollback-to, rolled back, rolled back alone, site: automatic rollback, site: export lost, \
     site: export overtaken, site: failed, site: manual rollback, site: release skipped, site: report lost, \

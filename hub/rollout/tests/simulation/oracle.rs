@@ -3,6 +3,7 @@
 //! From the ledger it reads only the claims that users see, such as the rollout and step of a release, and checks them
 //! against that history. It never reads a change, a hold, a quarantine or the flags of a history entry.
 
+mod blame;
 mod releases;
 mod rollbacks;
 mod sites;
@@ -16,7 +17,7 @@ use windlass_rollout::{Action, Event, EventKind, Fleet, Outcome, RolloutId, Scop
 
 use crate::{git::Content, sites::Measurement, world::World};
 
-/// The invariants 1 to 10 of `.github/ROLLOUTS.md`, followed by those of the implementation.
+/// The invariants of `.github/ROLLOUTS.md`, followed by those of the implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rule {
     Order,
@@ -29,6 +30,7 @@ pub(crate) enum Rule {
     Convergence,
     Success,
     Site,
+    Blame,
     FixedPoint,
     Records,
     Independence,
@@ -84,6 +86,8 @@ struct History {
     troubled: BTreeSet<Content>,
     /// The versions that a report showed as rolled back at an air-gapped site.
     rolled_back_at_site: BTreeSet<Content>,
+    /// The version that the Application runs although a rollout has reported it as failed, with that rollout.
+    left_failing: Option<(Content, RolloutId)>,
     /// The versions in rollouts that succeeded.
     succeeded: BTreeSet<Content>,
     /// The rollouts in which the Application caught up, without a soak.
@@ -254,6 +258,7 @@ impl Oracle {
             }
         }
         self.check_sites(world, (before, after))?;
+        self.check_blame(world, (before, after), deploys)?;
         self.undone.retain(|undone| after.rollout(undone.rollout).is_some());
         let (back, forward): (Vec<_>, Vec<_>) =
             deploys.iter().partition(|(name, _)| after.track(name).is_some_and(|track| track.is_rolled_back));

@@ -23,6 +23,8 @@ pub(crate) enum Bug {
     NeverRendersJoiners,
     DropsMinReady,
     CountsHubTime,
+    HidesObserveMode,
+    ForgetsEarlierFailures,
 }
 
 impl Bug {
@@ -46,6 +48,11 @@ impl Bug {
     }
 
     pub(crate) fn tamper_with_transition(self, transition: &mut Transition) {
+        for write in transition.writes.iter_mut().filter(|_| self == Self::ForgetsEarlierFailures) {
+            if let Write::Member(_, _, member) = write {
+                Arc::make_mut(member).extension.failing_inputs = windlass_rollout::Inputs::default();
+            }
+        }
         for write in transition.writes.iter_mut().filter(|_| self == Self::PrunesAtOnce) {
             if let Write::Track(_, track, Some(_)) = write {
                 Arc::make_mut(track).guard.keeps_data = false;
@@ -67,6 +74,8 @@ fn each_planted_bug_breaks_its_invariant() {
         (Bug::NeverRendersJoiners, Rule::Convergence),
         (Bug::DropsMinReady, Rule::Success),
         (Bug::CountsHubTime, Rule::Site),
+        (Bug::HidesObserveMode, Rule::Blame),
+        (Bug::ForgetsEarlierFailures, Rule::Blame),
     ] {
         let breaks = |seed: u64, bug| run(seed, bug, false).violation.is_some_and(|it| it.rule == rule);
         let seed = (0..SEEDS_MAX).find(|seed| breaks(*seed, Some(bug)) && !breaks(*seed, None));

@@ -22,6 +22,7 @@ impl Hub {
         self.log(|_| "quiet phase".to_owned());
         for cluster in &mut self.world.clusters {
             (cluster.away_since, cluster.is_denied, cluster.outage_since) = (None, false, None);
+            cluster.mode = crate::world::Mode::Managed;
             cluster.site.iter_mut().for_each(Site::calm);
         }
         (self.world.is_window_open, self.world.has_metrics) = (true, true);

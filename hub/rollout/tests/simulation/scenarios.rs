@@ -1,6 +1,7 @@
 //! Named cases with a known outcome. They run in the simulated fleet, so the oracle checks them too.
 
 mod commands;
+mod evidence;
 mod failures;
 mod pipeline;
 mod sites;

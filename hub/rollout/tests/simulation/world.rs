@@ -28,8 +28,23 @@ use crate::{
 /// The time after which the hub considers a disconnected agent lost.
 const HEARTBEAT_TIMEOUT: Millis = Millis::from_secs(90);
 
+/// What a connected agent does with a release.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Mode {
+    #[default]
+    Managed,
+    Paused,
+    /// The agent only reports. Another tool may deploy each release.
+    Observed {
+        is_deployed: bool,
+    },
+    /// The agent starts no sync, as when it cannot decrypt a release.
+    Stuck,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cluster {
+    pub(crate) mode: Mode,
     pub(crate) environment: usize,
     pub(crate) has_left: bool,
     /// The start of a disconnection, or of a local hold if the cluster is air-gapped.
@@ -38,6 +53,13 @@ pub(crate) struct Cluster {
     /// The start of a failure that no change has caused.
     pub(crate) outage_since: Option<Millis>,
     pub(crate) site: Option<Site>,
+}
+
+impl Cluster {
+    /// Returns whether the cluster can get a release now.
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.away_since.is_none() && !self.is_denied && self.mode != Mode::Paused
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -145,6 +167,7 @@ impl World {
                     render: Render::Pending,
                     link: Link::Connected,
                     report: Report::NONE,
+                    is_observed: false,
                     is_governed: true,
                     is_held: false,
                     is_denied: false,
@@ -189,7 +212,8 @@ impl World {
     /// Lets a connected agent apply its release and report.
     pub(crate) fn run_agent(&mut self, name: &NamespacedName) {
         let is_connected = self.cluster(name).away_since.is_none() && self.cluster(name).site.is_none();
-        let Some(released) = self.applications[name].released.filter(|_| is_connected) else { return };
+        let is_running = is_connected && self.cluster(name).mode != Mode::Paused;
+        let Some(released) = self.applications[name].released.filter(|_| is_running) else { return };
         let report = self.apply(name, released, self.facts[name].report);
         self.application(name).1.report = report;
     }
@@ -198,7 +222,8 @@ impl World {
     pub(crate) fn apply(&mut self, name: &NamespacedName, released: Content, mut report: Report) -> Report {
         let (cluster, now) = (self.cluster(name), self.now);
         let Application { place, mut live, .. } = self.applications[name];
-        if !report.is_applied && !report.has_sync_failed && !cluster.is_denied {
+        let is_deployed = matches!(cluster.mode, Mode::Managed | Mode::Observed { is_deployed: true });
+        if !report.is_applied && !report.has_sync_failed && !cluster.is_denied && is_deployed {
             match live {
                 Some((old, at)) if old.differs_only_in_hook(released) => live = Some((released, at)),
                 Some((old, _)) if old == released => report.has_synced = true,
@@ -232,10 +257,13 @@ impl World {
         for (application, facts) in self.applications.values().zip(self.facts.values_mut()) {
             let cluster = &self.clusters[application.place.cluster];
             facts.link = match cluster.away_since.filter(|_| self.bug != Some(Bug::HidesDisconnections)) {
+                _ if cluster.mode == Mode::Paused => Link::Paused,
                 None => Link::Connected,
                 Some(since) if cluster.site.is_none() && self.now < since.plus(HEARTBEAT_TIMEOUT) => Link::Disconnected,
                 Some(_) => Link::Lost,
             };
+            facts.is_observed =
+                matches!(cluster.mode, Mode::Observed { .. }) && self.bug != Some(Bug::HidesObserveMode);
             (facts.is_denied, facts.is_governed) = (cluster.is_denied, self.is_governed);
             facts.is_held = matches!(&facts.render, Render::Done(it) if application.held == Some(Content::of(it)));
         }

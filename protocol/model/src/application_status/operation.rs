@@ -106,6 +106,12 @@ impl<'a> OperationState<'a> {
         self.sync_request().get("dryRun").is_true()
     }
 
+    /// Returns whether the sync request has this sync option.
+    #[must_use]
+    pub fn has_sync_option(self, option: &str) -> bool {
+        self.sync_request().get("syncOptions").items().iter().any(|item| item == option)
+    }
+
     /// Returns the revision that the sync request names, or `""` if it names none.
     #[must_use]
     pub fn requested_revision(self) -> &'a str {

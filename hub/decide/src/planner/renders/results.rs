@@ -28,6 +28,8 @@ pub struct ApplicationRender {
     pub(super) revisions: Arc<[PinnedRevision]>,
     /// Whether the Application must be planned again.
     pub(super) is_waiting: bool,
+    /// Whether the Application was paused, so that the result is not in its assignment.
+    pub(super) is_unstored: bool,
 }
 
 impl ApplicationRender {
@@ -46,6 +48,7 @@ impl ApplicationRender {
             version: None,
             spec_inputs: Inputs::default(),
             revisions: Arc::default(),
+            is_unstored: false,
             is_waiting: false,
         }
     }
@@ -82,6 +85,12 @@ impl ApplicationRender {
     #[must_use]
     pub fn provisional(self) -> Self {
         Self { is_waiting: true, ..self }
+    }
+
+    /// Returns the result marked as that of a paused Application.
+    #[must_use]
+    pub fn unstored(self) -> Self {
+        Self { is_unstored: true, ..self }
     }
 
     pub(super) fn is_of(&self, record: &ObjectRecord) -> bool {

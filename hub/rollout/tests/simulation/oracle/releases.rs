@@ -81,7 +81,7 @@ impl Oracle {
         let is_selected = world.policy.selection(place.environment).any(|it| it == step);
         ensure!(is_selected, claim.rule(Rule::Order), "step {step} does not select {name}");
         let is_canary = step != world.policy.home(place.environment) && !is_late;
-        let is_reachable = world.cluster(name).away_since.is_none() && !world.cluster(name).is_denied;
+        let is_reachable = world.cluster(name).is_reachable();
         ensure!(!is_canary || is_reachable, Rule::Canary, "the canary {name} is unreachable or in a deny window");
         let is_open = world.is_window_open || (!is_late && self.opened.contains(&(id, step)));
         let is_allowed = rules.window.is_none() || is_open || self.promoted.contains(&(id, step));

@@ -147,7 +147,7 @@ impl Oracle {
                 continue;
             }
             for (name, member) in scope.members(id).filter(|(name, _)| world.facts.contains_key(*name)) {
-                let is_reachable = world.cluster(name).away_since.is_none() && !world.cluster(name).is_denied;
+                let is_reachable = world.cluster(name).is_reachable();
                 let is_due = member.state == MemberState::Waiting
                     || (member.state == MemberState::Updating && !world.facts[name].report.is_applied);
                 // The hub cannot know whether an air-gapped site applied its release before a deny window.

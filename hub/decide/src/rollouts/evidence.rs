@@ -1,0 +1,176 @@
+//! The messages about members and steps that are no evidence for or against a change.
+
+use std::{collections::BTreeSet, fmt};
+
+use windlass_hub_core::{
+    applications::is_skipped,
+    cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
+    state::{ObjectKey, Wait},
+};
+use windlass_model::{ids::NamespacedName, resource::SKIP_RECONCILE_ANNOTATION};
+use windlass_rollout::{IdleReason, Member, MemberState};
+
+use super::{
+    RolloutView,
+    messages::{reported, some},
+};
+
+/// The reason why the agent of an Application does not deploy the version that a rollout has for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Inaction<'a> {
+    PausedApplication,
+    PausedCluster(&'a str),
+    ObservedCluster(&'a str),
+    /// The agent is connected and has the version, but has not started a sync.
+    Unstarted,
+}
+
+impl fmt::Display for Inaction<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PausedApplication => write!(f, "the Application has the annotation {SKIP_RECONCILE_ANNOTATION}"),
+            Self::PausedCluster(name) => write!(f, "cluster {name} is paused"),
+            Self::ObservedCluster(name) => {
+                write!(f, "cluster {name} is in observe mode, so another tool deploys to it")
+            }
+            Self::Unstarted => f.write_str("the agent has not started the sync"),
+        }
+    }
+}
+
+impl<'a> RolloutView<'a> {
+    /// Returns the pause or the observe mode that a user has set for an Application.
+    pub(super) fn mode(&self, name: &NamespacedName) -> Option<Inaction<'a>> {
+        let state = self.state;
+        let has_annotation = state.object(&ObjectKey::application(name)).is_some_and(|object| is_skipped(object));
+        let observed = || ObservedCluster::with_uid(state, &state.assignment(name)?.cluster);
+        PausedCluster::of_application(state, name)
+            .map(|cluster| Inaction::PausedCluster(cluster.name))
+            .or_else(|| has_annotation.then_some(Inaction::PausedApplication))
+            .or_else(|| observed().map(|cluster| Inaction::ObservedCluster(cluster.name)))
+    }
+
+    pub(super) fn is_paused(&self, name: &NamespacedName) -> bool {
+        matches!(self.mode(name), Some(Inaction::PausedApplication | Inaction::PausedCluster(_)))
+    }
+
+    /// Returns why the rollout has left out a member whose cluster may be reachable.
+    pub(super) fn inaction(&self, name: &NamespacedName, member: &Member) -> Option<Inaction<'a>> {
+        let is_unstarted = || {
+            let record = self.state.assignment(name).zip(self.scope.track(name).zip(member.version.as_deref()));
+            record.is_some_and(|(record, (track, version))| {
+                let cluster = &record.cluster;
+                let is_connected = !self.state.has_no_session(cluster) && self.state.local_hold(cluster).is_none();
+                is_connected && track.runs(version)
+            })
+        };
+        match member.state {
+            MemberState::Deferred => self.mode(name).or_else(|| is_unstarted().then_some(Inaction::Unstarted)),
+            MemberState::Quarantined | MemberState::Unrendered if self.is_paused(name) => self.mode(name),
+            _ => None,
+        }
+    }
+
+    pub(super) fn inaction_message(&self, name: &NamespacedName, inaction: Inaction<'_>) -> String {
+        match inaction {
+            Inaction::Unstarted => format!("{inaction} ({})", reported(self.state, name)),
+            Inaction::PausedApplication | Inaction::PausedCluster(_) | Inaction::ObservedCluster(_) => {
+                inaction.to_string()
+            }
+        }
+    }
+
+    /// Returns why a member that is not deferred says nothing about the change, if that is the case.
+    pub(super) fn no_evidence_reason(&self, name: &NamespacedName, member: &Member) -> Option<String> {
+        match member.state {
+            MemberState::Failed if member.has_earlier_failure() => {
+                Some(format!("already failed before the change: {}", self.failure(member)))
+            }
+            MemberState::Updating => self.mode(name).map(|mode| {
+                format!("{mode}; the Application is left out unless it is healthy with the change by the deadline")
+            }),
+            MemberState::Quarantined | MemberState::Unrendered => {
+                self.inaction(name, member).map(|pause| format!("not updated: {pause}"))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the first of the selected members that its agent leaves alone, with the reason and the number of others.
+    fn first_inaction(&self, is_wanted: impl Fn(&Member) -> bool) -> Option<(&'a NamespacedName, Inaction<'a>, usize)> {
+        let wanted = self.members().filter(|(_, member)| is_wanted(member));
+        let mut found = wanted.filter_map(|(name, member)| Some((name, self.inaction(name, member)?)));
+        let (name, inaction) = found.next()?;
+        Some((name, inaction, found.count()))
+    }
+
+    /// Names the selected members that say nothing about the change, with the reasons.
+    pub(super) fn missing_evidence(&self, is_wanted: impl Fn(&Member) -> bool) -> Wait {
+        let inactive = self.first_inaction(&is_wanted).map(|(name, inaction, more)| {
+            let more = if more == 0 { String::new() } else { format!(", and neither have {more} more") };
+            format!("{name} has not tested the change{more}: {}", self.inaction_message(name, inaction))
+        });
+        let failing = self.members().filter(|(_, member)| is_wanted(member) && member.has_earlier_failure());
+        let failing =
+            some(failing.map(|(name, _)| name)).map(|names| format!("{names} already failed before the change"));
+        Wait::new(inactive.unwrap_or_default()).and(&Wait::new(failing.unwrap_or_default()))
+    }
+
+    /// Returns the action that lets a member of the current step test the change.
+    pub(super) fn evidence_advice(&self) -> Option<String> {
+        let step = self.rollout.step;
+        let Some((name, inaction, _)) = self.first_inaction(|member| member.step == step) else {
+            let (name, _) = self.members().find(|(_, member)| member.step == step && member.has_earlier_failure())?;
+            return Some(format!("fix the earlier failure of {name}"));
+        };
+        Some(match inaction {
+            Inaction::PausedApplication => format!("remove the annotation {SKIP_RECONCILE_ANNOTATION} from {name}"),
+            Inaction::PausedCluster(cluster) => format!(
+                "resume the cluster with `windlass cluster set {cluster} --remove-annotation {SKIP_RECONCILE_ANNOTATION}`"
+            ),
+            Inaction::ObservedCluster(cluster) => {
+                format!("deploy the change to cluster {cluster} with the tool that manages it")
+            }
+            Inaction::Unstarted => format!("remove the obstacle that `windlass app get {name}` shows"),
+        })
+    }
+
+    /// Returns a suffix that names the rolled-back members whose agents do not apply the rollback.
+    pub(super) fn unapplied_rollbacks(&self) -> String {
+        let is_unapplied = |name: &NamespacedName| {
+            let record = self.state.assignment(name);
+            let applied = record.and_then(|it| it.receipt.as_ref()?.applied);
+            applied.is_some() && applied != record.and_then(|it| Some(it.released.as_ref()?.digest))
+        };
+        let back = self.members().filter(|(name, it)| it.state == MemberState::RolledBack && is_unapplied(name));
+        let mut found = back.filter_map(|(name, _)| Some((name, self.mode(name)?)));
+        let Some((name, mode)) = found.next() else { return String::new() };
+        let names = some([name].into_iter().chain(found.map(|(name, _)| name))).unwrap_or_default();
+        format!("; the change stays on {names}: {mode}")
+    }
+
+    /// Returns the index and name of each step that has no member for this reason.
+    pub(super) fn idle_steps(&self, reason: IdleReason) -> Vec<(usize, &'a str)> {
+        let rollout = self.rollout;
+        if rollout.extension.idle_steps.is_empty() {
+            return Vec::new();
+        }
+        // A cluster may have joined the step since.
+        let joined: BTreeSet<usize> = self.members().map(|(_, member)| member.step).collect();
+        let steps = rollout.steps.iter().enumerate().filter(|(index, step)| {
+            rollout.idle_reason(*index) == Some(reason) && !joined.contains(index) && step.misconfiguration.is_none()
+        });
+        steps.map(|(index, step)| (index, step.name.as_str())).collect()
+    }
+
+    /// Names the steps that the change has passed without a test, and those that can never test one.
+    pub(super) fn idle_steps_message(&self) -> Wait {
+        let last = self.members().map(|(_, member)| member.step).max().unwrap_or_default().min(self.rollout.step);
+        let passed = self.idle_steps(IdleReason::Unaffected).into_iter().filter(|(index, _)| *index < last);
+        let passed = passed.map(|(_, name)| format!("step {name} passed because the change does not affect it"));
+        let empty = self.idle_steps(IdleReason::Empty).into_iter().map(|(_, name)| {
+            format!("warning: step {name} selects no Application of {} {}", self.scope_id.kind, self.scope_id.name)
+        });
+        Wait::new(passed.chain(empty).collect::<Vec<_>>().join("; "))
+    }
+}

@@ -1,0 +1,95 @@
+//! Decides whether an Application's failure is evidence against a change.
+//!
+//! Invariant: a member fails only if its agent has attempted the version, and an Application that was already failing is
+//! evidence only against the inputs that it was failing with.
+
+use std::collections::BTreeSet;
+
+use windlass_model::{ids::NamespacedName, status::HealthStatus};
+
+use super::Pass;
+use crate::{Facts, Input, Inputs, Member, MemberState, RolloutId};
+
+impl Facts {
+    /// Returns whether the agent has tried to deploy the current release. In observe mode, it never does.
+    pub(super) const fn has_attempted(&self) -> bool {
+        !self.is_observed && (self.report.is_applied || self.report.has_synced || self.report.has_sync_failed)
+    }
+}
+
+impl Pass<'_> {
+    /// Returns whether a deferred member has its version, and nothing shows yet how that version works there.
+    pub(super) fn awaits_evidence(&self, application: &NamespacedName, member: &Member) -> bool {
+        let track = self.scope.track(application).zip(member.version.as_deref());
+        let Some(facts) = self.facts(application).filter(|_| track.is_some_and(|(track, it)| track.runs(it))) else {
+            return false;
+        };
+        match facts.site {
+            Some(site) if facts.is_observed => !facts.report.is_healthy() || Some(site.reported_at) <= member.since,
+            Some(site) => Some(site.reported_at) < member.since,
+            None => !facts.has_attempted() && !facts.report.is_healthy(),
+        }
+    }
+
+    /// Records what a member is failing with before it gets its version.
+    pub(super) fn note_failing_inputs(&mut self, id: RolloutId, application: &NamespacedName) {
+        let Some(member) = self.scope.member(id, application) else { return };
+        let inputs = self.failing_inputs(application, member);
+        if inputs != member.extension.failing_inputs {
+            self.edit_member(id, application, |member| member.extension.failing_inputs = inputs);
+        }
+    }
+
+    /// Returns the changed inputs with which an Application is already failing, and which a member's version keeps. A
+    /// failure that no rollout has handled yet does not qualify, because a rollback may still fix it.
+    fn failing_inputs(&self, application: &NamespacedName, member: &Member) -> Inputs {
+        let (track, report) = (self.scope.track(application), self.report(application));
+        let running = track.and_then(|track| track.running()).filter(|it| !it.is_healthy && !report.is_healthy());
+        let Some((track, running)) = track.zip(running) else { return Inputs::default() };
+        let earlier = self.scope.member(track.reached, application).filter(|it| it.deploys(&running.version));
+        let inherited = earlier.map(|it| &it.extension.failing_inputs).filter(|inputs| !inputs.is_empty());
+        let is_broken = report.has_sync_failed || (report.is_applied && report.health == HealthStatus::Degraded);
+        let is_left_failing = earlier.map_or(is_broken, |it| {
+            it.failure.is_some() || inherited.is_some() || (is_broken && it.state == MemberState::Skipped)
+        });
+        let is_kept = |input: &Input| {
+            is_left_failing && running.version.inputs.contains(*input) && inherited.is_none_or(|it| it.contains(*input))
+        };
+        member.changed_inputs().filter(is_kept).collect()
+    }
+
+    /// Keeps members that were already failing from counting against a shared change. They still count if the rollout is
+    /// only about the inputs that they were failing with, or if it gives one of those to another Application.
+    pub(super) fn excuse_earlier_failures(&mut self, id: RolloutId) {
+        let failed = self.members(id, |member| {
+            let is_new = member.state == MemberState::Failed && member.has_counted_failure() && member.hold.is_none();
+            is_new && !member.extension.failing_inputs.is_empty()
+        });
+        if failed.is_empty() {
+            return;
+        }
+        let (shared, mut spreading) = (self.shared_inputs(id), BTreeSet::new());
+        for (name, member) in self.scope.members(id).filter(|(_, member)| member.state != MemberState::Gone) {
+            let own = match member.state {
+                MemberState::Waiting => self.failing_inputs(name, member),
+                _ => member.extension.failing_inputs.clone(),
+            };
+            spreading.extend(member.changed_inputs().filter(|input| !own.contains(*input)));
+        }
+        for (name, member) in failed {
+            let failing = &member.extension.failing_inputs;
+            let has_shared_change = member.changed_inputs().any(|it| shared.contains(&it) && !failing.contains(it));
+            if has_shared_change && !failing.iter().any(|input| spreading.contains(&input)) {
+                self.edit_member(id, &name, |member| member.failure.iter_mut().for_each(|it| it.counted_in = None));
+            }
+        }
+    }
+}
+
+impl Member {
+    /// Returns whether the Application was already failing before it got the version, and is not held against the change.
+    #[must_use]
+    pub fn has_earlier_failure(&self) -> bool {
+        self.failure.is_some() && !self.has_counted_failure() && !self.extension.failing_inputs.is_empty()
+    }
+}

@@ -1,0 +1,45 @@
+//! Records the steps of a policy that pass without testing a change, so that the status can give the reason.
+
+use std::collections::BTreeSet;
+
+use windlass_model::ids::NamespacedName;
+
+use super::Pass;
+use crate::{IdleReason, IdleStep, Rollout, RolloutId, Step};
+
+impl Pass<'_> {
+    /// Records the policy steps that select no member of a new rollout.
+    pub(super) fn note_idle_steps(&mut self, id: RolloutId) {
+        let Some(rollout) = self.rollout(id) else { return };
+        let busy = origins(&rollout.steps, self.scope.members(id).map(|(_, member)| &member.selection));
+        let mut idle: Vec<&Step> = rollout.steps.iter().filter(|step| !busy.contains(&step.origin)).collect();
+        idle.dedup_by_key(|step| step.origin);
+        if idle.is_empty() {
+            return;
+        }
+        let governed = self.fleet.applications().iter().filter(|(_, facts)| facts.is_governed);
+        let names: Vec<NamespacedName> = governed.map(|(name, _)| name.clone()).collect();
+        let Some(plan) = self.fleet.plan(&names) else { return };
+        let filled = origins(&plan.steps, plan.selections.iter());
+        let describe = |step: &Step| {
+            let reason = if filled.contains(&step.origin) { IdleReason::Unaffected } else { IdleReason::Empty };
+            IdleStep { name: step.name.clone(), reason }
+        };
+        let idle = idle.into_iter().map(describe).collect();
+        self.edit_rollout(id, |rollout| rollout.extension.idle_steps = idle);
+    }
+}
+
+impl Rollout {
+    /// Returns why a step had no member when the rollout started, if it had none.
+    #[must_use]
+    pub fn idle_reason(&self, step: usize) -> Option<IdleReason> {
+        let name = &self.steps.get(step)?.name;
+        self.extension.idle_steps.iter().find(|idle| idle.name == *name).map(|idle| idle.reason)
+    }
+}
+
+/// Returns the policy steps that at least one of the selections contains.
+fn origins<'a>(steps: &[Step], selections: impl Iterator<Item = &'a Vec<usize>>) -> BTreeSet<usize> {
+    selections.flatten().filter_map(|step| steps.get(*step)).map(|step| step.origin).collect()
+}
