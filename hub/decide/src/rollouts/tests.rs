@@ -6,6 +6,7 @@ mod agents;
 mod air_gap;
 mod availability;
 mod dependencies;
+mod evidence;
 mod placement;
 mod scopes;
 mod site;

@@ -252,6 +252,19 @@ fn a_rollback_of_the_dependency_stops_the_rollout_until_it_is_fixed() {
 }
 
 #[test]
+fn a_dependant_that_a_user_syncs_with_an_override_no_longer_stops_its_rollout() {
+    let mut site = after_the_dependency_was_rolled_back();
+    assert_eq!(site.operate("0a", Site::operation(None, true)), None);
+    site.run();
+    site.work(200);
+    assert_eq!(site.content("0b"), "v2", "the first step has passed");
+    assert_eq!(site.operate("0b", Site::operation(None, true)), None);
+    site.run();
+    site.work(60);
+    assert_eq!(site.progress_of("0a"), "Succeeded");
+}
+
+#[test]
 fn a_stopped_rollout_can_be_rolled_back() {
     let mut site = after_the_dependency_was_rolled_back();
     site.decide_for("0a", "rollback");

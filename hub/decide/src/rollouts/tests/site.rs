@@ -220,11 +220,14 @@ impl Site {
         for change in self.git.values() {
             let record = state.object(&ObjectKey::application(&change.application));
             let Some((record, target)) = record.zip(change.target.as_ref()) else { continue };
-            let objects = self.resources(target.digest);
-            let files: Vec<Input> =
-                objects.iter().map(|it| Input::of(&[&it.key.name, &it.digest.to_string()])).collect();
+            let files = self.files(target.digest);
             self.renders.record(&change.application, record, ApplicationRender::of(record, change, &[], &files));
         }
+    }
+
+    /// Returns the inputs of a bundle, one for each of its objects.
+    pub(crate) fn files(&self, bundle: Digest) -> Vec<Input> {
+        self.resources(bundle).iter().map(|it| Input::of(&[&it.key.name, &it.digest.to_string()])).collect()
     }
 
     fn resources(&self, bundle: Digest) -> Vec<ResourceRef> {
