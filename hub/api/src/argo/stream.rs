@@ -5,7 +5,11 @@ use std::collections::VecDeque;
 
 use axum::body::{Body, BodyDataStream};
 use bytes::Bytes;
-use futures::{StreamExt as _, stream::unfold};
+use futures::{
+    StreamExt as _,
+    future::ready,
+    stream::{once, unfold},
+};
 use http::{HeaderValue, Method, Response, header};
 use serde_json::{Value, json};
 use windlass_formats::{json, percent};
@@ -22,27 +26,47 @@ use crate::subresources::tree::tree;
 
 /// The maximum length of a buffered line. It is well above the size of the largest object.
 const LINE_BYTES_MAX: usize = 8 << 20;
+/// The internal event type for a deletion before the watch began. Its object has no spec, so no filter applies to it.
+const MISSED_DELETION: &str = "MISSED_DELETION";
 
 /// Streams changes to Applications. Handles `GET /api/v1/stream/applications`.
 pub(super) async fn applications(gate: &ArgoRequest<'_>) -> ArgoResult {
-    let mut path =
-        format!("{}?watch=1{}", collection(Kind::Application, gate.query("appNamespace")), labels(gate, '&'));
-    if !gate.query("name").is_empty() {
-        path.push_str(&format!("&fieldSelector={}", percent::encode(&format!("metadata.name={}", gate.query("name")))));
-    }
+    let (name, revision) = (gate.query("name"), gate.query("resourceVersion"));
+    let all = collection(Kind::Application, gate.query("appNamespace"));
+    let mut path = format!("{all}?watch=1{}", labels(gate, '&'));
+    let by_name = format!("fieldSelector={}", percent::encode(&format!("metadata.name={name}")));
     // As in Argo CD, a watch of one Application always starts with its current state.
-    if !gate.query("resourceVersion").is_empty() && gate.query("name").is_empty() {
-        path.push_str(&format!("&resourceVersion={}", percent::encode(gate.query("resourceVersion"))));
+    if !name.is_empty() {
+        path.push_str(&format!("&{by_name}"));
+    } else if !revision.is_empty() {
+        path.push_str(&format!("&resourceVersion={}", percent::encode(revision)));
     }
-    let response = gate.send(Method::GET, &path, "application/json", String::new()).await?;
+    let mut body = gate.send(Method::GET, &path, "application/json", String::new()).await?.into_body();
+    // A client with a resource version has seen the Application, so its absence is a deletion that the client has missed.
+    // That version can be too old to replay. The watch is open by now, so it reports any later deletion.
+    if !name.is_empty() && !matches!(revision, "" | "0") {
+        let list = gate.get(&format!("{all}?{by_name}")).await?;
+        if list.get("items").and_then(Value::as_array).is_none_or(Vec::is_empty) {
+            let version = json::text(&list, &["metadata", "resourceVersion"]);
+            let metadata = json!({"name": name, "namespace": gate.namespace(), "resourceVersion": version});
+            let object = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": metadata});
+            let line = Bytes::from(format!("{}\n", json!({"type": MISSED_DELETION, "object": object})));
+            path.push_str(&format!("&resourceVersion={}", percent::encode(version)));
+            // The first watch may still start with the Application.
+            drop(body);
+            let rest = gate.send(Method::GET, &path, "application/json", String::new()).await?.into_body();
+            body = Body::from_stream(once(ready(Ok(line))).chain(rest.into_data_stream()));
+        }
+    }
     let filter = Filter::of(gate);
     let fields = Fields::parse(gate.query("fields"), &["result", "application"]);
-    Ok(respond(gate, response.into_body(), move |mut event| {
+    Ok(respond(gate, body, move |mut event| {
         let kind = json::text(&event, &["type"]).to_owned();
         let object = event.get_mut("object").map(Value::take).unwrap_or_default();
         match kind.as_str() {
             "ERROR" => Some(failed(&object)),
             "BOOKMARK" => None,
+            MISSED_DELETION => Some(json!({"result": {"type": "DELETED", "application": fields.apply(object)}})),
             _ if !filter.matches(&object) => None,
             _ => Some(json!({"result": {"type": kind, "application": fields.apply(object)}})),
         }
