@@ -20,7 +20,7 @@ use windlass_decide::{desired, rules::CommonRules};
 use windlass_encryption::Recipient;
 use windlass_formats::json;
 use windlass_hub_api::BackendError;
-use windlass_hub_core::{ObjectKey, State, air_gap::AirGapCommand};
+use windlass_hub_core::{ObjectKey, State, air_gap::AirGapCommand, deletions::DeletionCommand, feature::Feature};
 use windlass_hub_state::{blobs::Bundles, calendar, replica::Replica, trust::Trust};
 use windlass_model::{
     ids::{Digest, Epoch, Generation},
@@ -114,7 +114,7 @@ impl Exporter {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             BackendError::Unavailable(format!("this hub is already running {EXPORTS_MAX} exports: try again later"))
         })?;
-        let prepared = self.prepare(by, cluster, request.unwrap_or_default()).await?;
+        let prepared = Box::pin(self.prepare_with_deletions(by, cluster, request.unwrap_or_default())).await?;
         let (this, (sender, receiver)) = (self.clone(), mpsc::channel(1));
         tokio::spawn(async move {
             let _permit = permit;
@@ -151,13 +151,35 @@ impl Exporter {
         Ok(ExportedSite { state, name: name.to_owned(), uid, desired })
     }
 
-    async fn prepare(
+    /// Prepares an export, and commits the tombstones of the site's due deletions. They can no longer be cancelled after
+    /// that, so the export is checked without them first.
+    async fn prepare_with_deletions(
         &self,
-        (subject, source): (&str, &str),
+        by: (&str, &str),
         name: &str,
         request: ExportRequest,
     ) -> Result<PreparedExport, BackendError> {
+        let checked = self.prepare(by, self.site(name).await?, request.clone()).await?;
+        let ExportedSite { state, uid, .. } = &checked.site;
+        if !state.has(Feature::DeletionRecords) || state.due_deletions(uid).next().is_none() {
+            return Ok(checked);
+        }
+        self.replica.propose(by.0, by.1, Vec::new(), DeletionCommand::Export { cluster: uid.clone() }.into()).await?;
         let site = self.site(name).await?;
+        // The tombstones advance the generation, but need no images.
+        let is_covered =
+            |pulled: Generation| site.state.assignments_of(&site.uid).all(|(_, it)| it.changed_at <= pulled);
+        let generation = request.generation.filter(|pulled| !is_covered(*pulled));
+        self.prepare(by, site, ExportRequest { generation, ..request }).await
+    }
+
+    async fn prepare(
+        &self,
+        (subject, source): (&str, &str),
+        site: ExportedSite,
+        request: ExportRequest,
+    ) -> Result<PreparedExport, BackendError> {
+        let name = site.name.clone();
         let agent_key = site.state.cluster(&site.uid).and_then(|record| record.key).ok_or_else(|| {
             BackendError::Invalid(format!(
                 "cluster {name:?} has no agent yet: run `windlass-agent report` at the site, and import that report \

@@ -9,18 +9,20 @@
 //! | module | purpose |
 //! |---|---|
 //! | `compare` | Read-only comparison of desired and live objects, for API requests |
+//! | `deletions` | The deletions of children that wait, or that their parent takes back |
 //! | `slot` | The reconciler of one Application, and its status reports |
 //! | `port` | The adapter that presents the hub's API to the engine as a cluster |
 //! | `part` | The resources of the same Application that the `in-cluster` agent applies, wave by wave |
 
 mod compare;
+mod deletions;
 mod dependencies;
 mod part;
 mod port;
 mod slot;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -37,7 +39,7 @@ use windlass_hub_state::{
     replica::{CommandError, millis, wall_clock},
 };
 use windlass_interpreter::Scripts;
-use windlass_model::ids::{Incarnation, NamespacedName, ReceiptSeq};
+use windlass_model::ids::{Digest, Incarnation, NamespacedName, Ordinal, ReceiptSeq};
 use windlass_protocol::message::{AssignmentReceipt, Receipt};
 
 use self::slot::ParentSync;
@@ -118,6 +120,8 @@ struct Syncer {
     /// Whether the assignments may have changed and must be reloaded in the next pass.
     assignments_changed: bool,
     reload_at: Millis,
+    /// The UIDs of deleted children that their parent still lacks at this release and target.
+    upheld_deletions: BTreeSet<(String, Ordinal, Option<Digest>)>,
 }
 
 impl Syncer {
@@ -135,6 +139,7 @@ impl Syncer {
             slots: BTreeMap::new(),
             assignments_changed: true,
             reload_at: clock.now(),
+            upheld_deletions: BTreeSet::new(),
         };
         syncer.commit_reports(Vec::new()).await.ok()?;
         tracing::info!(incarnation = %syncer.incarnation, "this hub is the leader, and now syncs the Applications that create objects on the \
@@ -189,11 +194,13 @@ impl Syncer {
             self.reload_at = now.plus(PERIOD);
             self.assign(&state, now);
         }
+        self.cancel_deletions(&state).await;
         self.slots.values_mut().for_each(|slot| slot.wake(&self.port, &state, now));
         let (port, clock, incarnation) = (&self.port, self.clock, self.incarnation);
         let busy = self.slots.values_mut().filter(|slot| slot.is_dirty());
         let work: Vec<_> = busy.map(|slot| slot.drive(port, clock, incarnation).boxed()).collect();
         stream::iter(work).buffer_unordered(CONCURRENT_RECONCILERS).collect::<()>().await;
+        self.record_wanted_deletions().await;
         self.report().await
     }
 

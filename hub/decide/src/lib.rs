@@ -12,6 +12,7 @@
 //! | whether a caller has a permission | `access/rights.rs`, checked by `hub/api/src/authorization.rs` |
 //! | whether an object is valid | `validate.rs` |
 //! | which objects are deleted with their owner or Namespace | `planner/owners.rs` |
+//! | which waiting deletions the end of an observe mode must find | `deletions.rs` |
 //! | which Cluster a destination refers to | `projects/destination.rs` |
 //! | whether a project permits an Application | `projects.rs` |
 //! | which rules a project inherits | `projects/global.rs` |
@@ -33,6 +34,7 @@ pub mod access;
 pub mod adoption;
 pub mod agent_upgrade;
 pub mod change_plan;
+pub mod deletions;
 pub mod desired;
 pub mod event_messages;
 pub mod explain;

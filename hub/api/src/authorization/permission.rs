@@ -91,6 +91,11 @@ impl Route {
             Self::Undelete { namespace, name } => {
                 named(if is_read { Verb::Get } else { Verb::Update }, Kind::ApplicationSet, namespace, name)
             }
+            // The Application would otherwise be gone, and it can leave its owner.
+            Self::CancelDeletion { namespace, name } => {
+                let to = |verb| named(verb, Kind::Application, namespace, name);
+                to(Verb::Update).and(to(Verb::Create))
+            }
             Self::Plan => PlanAccess::permission(),
             Self::RepositoryCheck => objects
                 .on_repository_check(input.body.get("spec").filter(|spec| spec.is_object()).unwrap_or(input.body)),
@@ -115,6 +120,7 @@ impl Route {
             }
             Self::JoinToken { cluster } | Self::Export { cluster } => ObjectKey::new(Kind::Cluster, "", cluster),
             Self::Confirmation { namespace, name }
+            | Self::CancelDeletion { namespace, name }
             | Self::Manifests { namespace, name }
             | Self::Terminal { namespace, name }
             | Self::Live { namespace, name, .. } => ObjectKey::new(Kind::Application, namespace, name),

@@ -296,6 +296,7 @@ impl ApiServer {
             Route::Confirmation { namespace, name } => self.confirmation(&request, namespace, name).await,
             Route::RolloutDiff { namespace, name } => self.rollout_diff(&request, namespace, name).await,
             Route::Explanation { namespace, name } => self.explanation(&request, namespace, name).await,
+            Route::CancelDeletion { namespace, name } => self.cancel_deletion(&request, namespace, name).await,
             Route::Undelete { namespace, name } => self.undelete(&request, namespace, name, body).await,
             _ if request.method != Method::GET => Err(ApiError::method_not_allowed()),
             Route::CoreVersions => Ok(discovery::core_versions(&request.headers)),

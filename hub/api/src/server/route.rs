@@ -76,6 +76,11 @@ pub(crate) enum Route {
         namespace: String,
         name: String,
     },
+    /// Cancels an Application's deletion that has not been sent.
+    CancelDeletion {
+        namespace: String,
+        name: String,
+    },
     /// The explanation of why a Rollout is not progressing.
     Explanation {
         namespace: String,
@@ -290,6 +295,7 @@ impl Route {
         let (namespace, name) = ((*namespace).to_owned(), (*name).to_owned());
         Some(match (*group, *plural, rest) {
             ("argoproj.io", "applications", ["confirmation"]) => Self::Confirmation { namespace, name },
+            ("argoproj.io", "applications", ["undelete"]) => Self::CancelDeletion { namespace, name },
             ("argoproj.io", "applications", ["manifests"]) => Self::Manifests { namespace, name },
             ("argoproj.io", "applications", [part]) => Self::Live { namespace, name, part: LiveSubresource::of(part)? },
             ("argoproj.io", "applicationsets", []) if name == "generate" => Self::Generate { namespace },

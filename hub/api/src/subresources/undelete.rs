@@ -1,15 +1,19 @@
-//! The `.../applicationsets/NAME/undelete` endpoint, which lists and restores the Applications that an ApplicationSet
-//! deleted in the last day.
+//! The `undelete` endpoints. That of an ApplicationSet lists and restores the Applications that it deleted in the last day
+//! or whose deletion has not been sent. That of an Application cancels its unsent deletion.
 
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
+use windlass_decide::deletions::refusal_message;
 use windlass_formats::json;
 use windlass_hub_core::{
-    Command, ObjectKey, Precondition, State,
+    Command, ObjectKey, Precondition, Rejection, State,
     command::{ENVELOPE_OBJECTS_MAX, Undeletion},
+    deletions::DeletionCommand,
+    feature::Feature,
     state::WithdrawnRecord,
 };
+use windlass_hub_state::replica::CommandError;
 use windlass_model::{
     ids::NamespacedName,
     resource::{FieldError, Kind},
@@ -17,7 +21,7 @@ use windlass_model::{
 
 use crate::server::{
     body,
-    entry::{ApiRequest, ApiServer},
+    entry::{ApiRequest, ApiServer, require_method},
     error::ApiError,
     response,
 };
@@ -37,7 +41,11 @@ impl ApiServer {
         let uid = state.object(&key).map(|set| set.uid.clone()).ok_or_else(|| ApiError::not_found(&key))?;
         let items = match request.method {
             Method::GET => {
-                state.withdrawals(&uid).map(|(application, record)| deleted_item(&state, application, record)).collect()
+                let withdrawn = state.withdrawals(&uid).map(|(name, record)| deleted_item(&state, name, record));
+                let is_listed = |name| state.withdrawn(name).is_some_and(|record| record.set == uid);
+                let owned = state.applications_owned_by(&uid, namespace).map(|(key, _)| &key.name);
+                let others = owned.filter(|name| is_unsent(&state, name) && !is_listed(*name));
+                withdrawn.chain(others.map(|name| item(name, "Held"))).collect()
             }
             Method::POST => {
                 let bytes = self.read_body(body).await?;
@@ -51,6 +59,36 @@ impl ApiServer {
             "items": Value::Array(items),
         });
         Ok(response::json(StatusCode::OK, &list))
+    }
+
+    /// Handles `POST .../applications/NAME/undelete`.
+    pub(crate) async fn cancel_deletion(
+        &self,
+        request: &ApiRequest,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::POST)?;
+        let key = ObjectKey::new(Kind::Application, namespace, name);
+        let (state, _) = self.read_state(None).await?;
+        let uid = state.object(&key).map(|it| it.uid.clone()).ok_or_else(|| ApiError::not_found(&key))?;
+        let refusal = |state: &State| {
+            let reason = refusal_message(state.cancel_refusal(&key.name)?, &key.name);
+            Some(ApiError::new(StatusCode::CONFLICT, "Conflict", format!("cannot undelete {key}: {reason}")))
+        };
+        if let Some(refusal) = refusal(&state) {
+            return Err(refusal);
+        }
+        let command = DeletionCommand::Cancel { object: key.clone(), uid }.into();
+        match self.context.replica.propose(&request.subject, &request.source, Vec::new(), command).await {
+            Ok(_) => Ok(response::json(StatusCode::OK, &item(&key.name, "Restored"))),
+            // The agent has connected in the meantime.
+            Err(error @ CommandError::Rejected(Rejection::Precondition(_))) => {
+                let (state, _) = self.read_state(None).await?;
+                Err(refusal(&state).unwrap_or_else(|| ApiError::of_command(error, &key)))
+            }
+            Err(error) => Err(ApiError::of_command(error, &key)),
+        }
     }
 
     async fn restore_applications(
@@ -106,14 +144,19 @@ fn deleted_item(state: &State, application: &NamespacedName, record: &WithdrawnR
 }
 
 /// Returns the state of an Application that its ApplicationSet deleted: `Deleted`, `Replaced`, `Held` or `Deleting`.
+/// `Held` means that the deletion can be cancelled.
 fn deletion_state(state: &State, application: &NamespacedName, record: &WithdrawnRecord) -> &'static str {
     let key = ObjectKey::application(application);
     match state.object(&key) {
         None => "Deleted",
         Some(object) if object.uid != record.uid => "Replaced",
-        Some(_) if record.held_until.is_some() => "Held",
+        Some(_) if record.held_until.is_some() || is_unsent(state, application) => "Held",
         Some(_) => "Deleting",
     }
+}
+
+fn is_unsent(state: &State, application: &NamespacedName) -> bool {
+    state.has(Feature::DeletionRecords) && state.cancel_refusal(application).is_none()
 }
 
 fn item(application: &NamespacedName, state: &str) -> Value {

@@ -85,6 +85,7 @@ routes! {
     Route::Terminal { .. } => Admin [],
     Route::Plan => Admin ["/apis/windlass.io/v1alpha1/plans"],
     Route::Generate { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applicationsets/generate"],
+    Route::CancelDeletion { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/undelete"],
     Route::Undelete { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applicationsets/b/undelete"],
     Route::RepositoryCheck => Admin ["/apis/windlass.io/v1alpha1/repositorychecks"],
     Route::Explanation { .. } => Admin ["/apis/windlass.io/v1alpha1/namespaces/a/rollouts/b/explanation"],

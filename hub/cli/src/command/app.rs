@@ -113,6 +113,8 @@ pub(crate) enum App {
     /// Delete Applications and their deployed resources
     #[command(visible_alias = "rm")]
     Delete(delete::Delete),
+    /// Cancel an Application's deletion that has not been sent to its cluster or exported
+    Undelete(operation::AppName),
 }
 
 #[derive(Args, Debug, Default)]
@@ -172,6 +174,7 @@ pub(crate) async fn run(client: &Client, command: App, output: &mut Output) -> R
         App::Actions(command) => actions::run(client, command, output).await,
         App::TerminateOp(options) => operation::terminate(client, options, output).await,
         App::ConfirmDeletion(options) => operation::confirm_deletion(client, options, output).await,
+        App::Undelete(options) => operation::undelete(client, options, output).await,
         App::Delete(options) => delete::run(client, options, output).await,
     }
 }

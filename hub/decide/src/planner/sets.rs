@@ -17,7 +17,7 @@ use serde_json::Value;
 use windlass_formats::{json, time::Millis};
 use windlass_generate::{GenerateError, GeneratedApplication, GeneratorRun};
 use windlass_hub_core::{
-    command::{Command, Part, Undeletion, Withdrawal, Write},
+    command::{Command, ENVELOPE_OBJECTS_MAX, Part, Undeletion, Withdrawal, Write},
     deletion_safeguard,
     feature::Feature,
     state::{ObjectKey, ObjectRecord, State},
@@ -29,7 +29,7 @@ use windlass_model::{
 
 pub(super) use self::content::ApplicationBuilder;
 use self::{report::SetReport, withdrawals::Withdrawals};
-use crate::{adoption, parameters::Parameters};
+use crate::{adoption, deletions, parameters::Parameters};
 
 /// The maximum number of problems in a condition. One per Application could make the status too large to store.
 const PROBLEMS_MAX: usize = 20;
@@ -76,6 +76,7 @@ pub fn plan(
         return SetPlan { report: report.writes(run), ..SetPlan::default() };
     }
     let difference = Difference::of(state, (key, set), spec, (generated, run), new_uid);
+    let wanted = record_wanted(state, key, &difference.withdrawn);
     let withdrawals = Withdrawals::new(state, key, set, difference.withdrawn, report.emptied(counts));
     report.problems = difference.problems;
     if report.problems.len() > PROBLEMS_MAX {
@@ -83,16 +84,14 @@ pub fn plan(
         report.problems.truncate(PROBLEMS_MAX);
         report.problems.push(format!("and {more} more"));
     }
-    let mut plan = SetPlan { settled: difference.settled, ..SetPlan::default() };
-    if !difference.regenerated.is_empty() {
-        plan.first.push(Command::Undelete {
-            set: key.clone(),
-            set_uid: set.uid.clone(),
-            applications: difference.regenerated,
-            rollout: key.name.clone(),
-            rollout_uid: String::new(),
-        });
-    }
+    let mut plan = SetPlan { first: wanted, settled: difference.settled, ..SetPlan::default() };
+    plan.first.extend(difference.regenerated.chunks(ENVELOPE_OBJECTS_MAX).map(|applications| Command::Undelete {
+        set: key.clone(),
+        set_uid: set.uid.clone(),
+        applications: applications.to_vec(),
+        rollout: key.name.clone(),
+        rollout_uid: String::new(),
+    }));
     plan.written = difference.written;
     plan.taken = difference.taken;
     let made = difference.writes.iter().filter(|write| matches!(write, Write::Create { .. })).count();
@@ -109,12 +108,19 @@ pub fn plan(
     plan
 }
 
+/// Returns the commands that record the deletions among `changes`, before a budget or a gate can delay them.
+fn record_wanted(state: &State, set: &ObjectKey, changes: &[Withdrawal]) -> Vec<Command> {
+    let gone: BTreeSet<&str> = changes.iter().filter(|it| it.body.is_none()).map(|it| it.name.as_str()).collect();
+    let keys = gone.iter().map(|name| ObjectKey::new(Kind::Application, set.name.namespace.as_str(), *name));
+    deletions::record_wanted(state, set, keys, |key| !gone.contains(key.name.name.as_str()))
+}
+
 /// The differences between an ApplicationSet's stored and generated Applications.
 #[derive(Debug, Default)]
 struct Difference {
     writes: Vec<Write>,
     withdrawn: Vec<Withdrawal>,
-    /// The Applications that are in their undelete hold and that this run generates again.
+    /// The Applications whose deletion has not been sent and that this run generates again.
     regenerated: Vec<Undeletion>,
     problems: Vec<String>,
     taken: Vec<ObjectKey>,
@@ -156,7 +162,7 @@ impl Difference {
                     }
                 }
                 Some(record) if record.deleting => {
-                    if is_in_undelete_hold(state, &app, record) {
+                    if state.may_set_cancel(&app.name) {
                         difference.regenerated.push(Undeletion { name: app.name.name, uid: String::new() });
                     }
                 }
@@ -200,13 +206,7 @@ impl Difference {
     }
 }
 
-/// Returns whether an Application is in its undelete hold, during which the deletion can be cancelled.
-fn is_in_undelete_hold(state: &State, key: &ObjectKey, record: &ObjectRecord) -> bool {
-    let held = state.withdrawn(&key.name).filter(|held| held.uid == record.uid);
-    record.deleting && held.is_some_and(|held| held.held_until.is_some())
-}
-
-/// Returns whether an Application in its undelete hold can be adopted with the same destination and project, so that
+/// Returns whether an Application with an unsent deletion can be adopted with the same destination and project, so that
 /// none of its resources are deleted.
 fn can_be_adopted(
     state: &State,
@@ -216,7 +216,8 @@ fn can_be_adopted(
     wanted: &GeneratedApplication,
 ) -> bool {
     state.has(Feature::MovesBetweenSets)
-        && is_in_undelete_hold(state, key, record)
+        && record.deleting
+        && state.may_set_cancel(&key.name)
         && !deletion_safeguard::changes_placement(&record.value(), &content.application(wanted, None))
 }
 

@@ -202,26 +202,37 @@ impl Controller {
             self.applications.clear();
         }
         let (mut count, mut changed, mut known) = (0, Vec::new(), Cursor::new(&self.applications));
-        for (key, object) in state.objects(Kind::Application, None).filter(|(_, object)| !object.deleting) {
+        for (key, object) in state.objects(Kind::Application, None).filter(|(key, it)| is_present(state, &key.name, it))
+        {
             count += 1;
             if known.seek(&key.name).is_none_or(|entry| entry.object.revision != object.revision) {
                 changed.push((key, object));
             }
         }
         for (key, object) in changed {
-            let owner = self.policies.of_application(state, &key.name).map(|(owner, _)| ScopeId::from(&owner));
+            let owner = match object.deleting {
+                true => state.ledger().track(&key.name).map(|(scope, ..)| scope.clone()),
+                false => self.policies.of_application(state, &key.name).map(|(owner, _)| ScopeId::from(&owner)),
+            };
             let owner = owner.or_else(|| orphaned_scope(state, key, object));
             let is_read = owner.is_some() || state.is_tracked(&key.name);
             let (is_skipped, has_rollback_request) =
-                (is_read && is_skipped(object), is_read && has_rollback_request(object));
+                (is_read && (object.deleting || is_skipped(object)), is_read && has_rollback_request(object));
             let entry = ApplicationEntry { object: Arc::clone(object), owner, is_skipped, has_rollback_request };
             self.applications.insert(key.name.clone(), entry);
         }
         if self.applications.len() > count {
-            self.applications
-                .retain(|name, _| state.object(&ObjectKey::application(name)).is_some_and(|it| !it.deleting));
+            self.applications.retain(|name, _| {
+                state.object(&ObjectKey::application(name)).is_some_and(|it| is_present(state, name, it))
+            });
         }
     }
+}
+
+/// Returns whether the rules see an Application. While its deletion can be cancelled, it counts as paused, so that it
+/// keeps its history, its quarantines and its place in rollouts.
+fn is_present(state: &State, name: &NamespacedName, object: &ObjectRecord) -> bool {
+    !object.deleting || (state.has(Feature::DeletionRecords) && state.is_tracked(name) && state.is_cancellable(name))
 }
 
 /// Returns the scope of an Application whose project or ApplicationSet was deleted. Deleting them must not release the

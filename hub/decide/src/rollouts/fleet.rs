@@ -121,7 +121,10 @@ impl Surroundings<'_> {
         let mut render = with_migrated_inputs(self.renders.render(name, object), track);
         // After a pause has ended, the assignment is outdated until the planner has stored a result again.
         let is_unstored = self.renders.is_unstored(name);
-        if let Some(record) = record.filter(|record| state.is_target_held(name, record)) {
+        if object.deleting {
+            // The planner skips the Application, as it does a paused one.
+            render = Render::Failed;
+        } else if let Some(record) = record.filter(|record| state.is_target_held(name, record)) {
             let target = record.target.as_ref().map(|bundle| bundle.digest);
             let is_changed = is_unstored && !matches!(&render, Render::Done(it) if Some(it.bundle.digest) == target);
             // Manifests that only an upgrade has changed are not a change.

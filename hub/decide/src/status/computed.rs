@@ -58,6 +58,7 @@ impl ComputedConditions for StatusInputs<'_> {
             conditions.extend(crate::rollouts::condition(state, application));
         }
         if let Some((state, application)) = self.stored {
+            conditions.extend(crate::deletions::condition(state, application));
             conditions.extend(agent_upgrade::conditions(state, application, self.cluster));
             conditions.extend(windlass_hub_core::dependencies::condition(state, application));
             conditions.extend(state.notification_conditions(application));

@@ -47,6 +47,12 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
                     names](../how-to/troubleshoot.md#an-application-stays-in-terminating).",
     },
     CatalogueEntry {
+        name: conditions::DELETION_NOT_SENT,
+        meaning: "The Application is deleted, but its agent is not connected and no export has the deletion yet.",
+        next_step: "Wait for the agent or export the cluster, or [cancel the \
+                    deletion](../how-to/deletion-safeguard.md#cancel-a-deletion-that-was-not-sent).",
+    },
+    CatalogueEntry {
         name: conditions::DEPENDENCY_ERROR,
         meaning: "`windlass.io/depends-on` is invalid, refers to a missing Application or forms a cycle, so new \
                   revisions are not synced.",

@@ -11,6 +11,8 @@ pub const AGENT_VERSION_WARNING: &str = "AgentVersionWarning";
 pub const COMPARISON_ERROR: &str = "ComparisonError";
 /// The Application's deletion is blocked, for example by a hook or a missing permission.
 pub const DELETION_ERROR: &str = "DeletionError";
+/// Windlass only: no agent or export has the Application's deletion yet, so it can be cancelled.
+pub const DELETION_NOT_SENT: &str = "DeletionNotSent";
 /// Windlass only: the Application's dependencies are invalid, missing or form a cycle, so new revisions are not synced.
 pub const DEPENDENCY_ERROR: &str = "DependencyError";
 /// The source contains a resource that the resource exclusion settings ignore.

@@ -12,6 +12,7 @@ use windlass_model::{
     resource::{ClusterPhase, Kind},
     views::ClusterRef,
 };
+use windlass_protocol::message::{Cascade, Tombstone};
 
 use super::images::{ImageExport, ImageOptions};
 use crate::{
@@ -54,6 +55,7 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
     let mut images = ImageExport::new(options.images, &options.output)?;
     let mut writer = ExportWriter::create(&options.output, part_bytes)?;
     let mut table = Table::new(&["CLUSTER", "EXPORT", "APPS", "INCLUDED", "OMITTED"]);
+    let mut deletions = Vec::new();
     for cluster in &clusters {
         let mut request = ExportRequest { full: options.full, ..ExportRequest::default() };
         if let Some(images) = &mut images {
@@ -62,6 +64,7 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
         }
         let index = download(client, cluster, &request, &mut writer).await;
         let index = index.with_context(|| format!("cannot export cluster '{cluster}'"))?;
+        deletions.extend(index.desired.tombstones.iter().map(|it| deletion_message(cluster, it)));
         let counts = [index.desired.assignments.len(), index.blobs.len(), index.omitted.len()];
         table.row([index.cluster, index.order.to_string()].into_iter().chain(counts.map(|count| count.to_string())));
     }
@@ -70,12 +73,24 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
     }
     let bytes: u64 = writer.finish()?.iter().sum();
     output.table(&table)?;
+    for deletion in deletions {
+        output.print_message(deletion);
+    }
     output.print_message(format!(
         "wrote the export to {}, with {bytes} bytes of manifests; carry the directory to each site, and run \
          `windlass-agent import DIR --data DATA` there",
         options.output.display()
     ));
     Ok(())
+}
+
+/// Returns the line that names one deletion in an export.
+fn deletion_message(cluster: &str, tombstone: &Tombstone) -> String {
+    let effect = match tombstone.cascade {
+        Cascade::Orphan => "and keeps its resources",
+        Cascade::Background | Cascade::Foreground => "with its resources",
+    };
+    format!("cluster '{cluster}': the export deletes the Application {} {effect}", tombstone.application)
 }
 
 /// Returns the hub's description of the next export of a cluster.

@@ -30,6 +30,15 @@ pub(super) async fn terminate(client: &Client, options: AppName, output: &mut Ou
     output.line(format!("Application '{}' operation terminating", key.1))
 }
 
+pub(super) async fn undelete(client: &Client, options: AppName, output: &mut Output) -> Result<()> {
+    let key = client.qualified(&options.name);
+    client.create(&format!("{}/undelete", app_path(&key)), &json!({})).await?;
+    output.line(format!(
+        "application '{}/{}' deletion cancelled; the Application's resources were not affected",
+        key.0, key.1
+    ))
+}
+
 pub(super) async fn confirm_deletion(client: &Client, options: AppName, output: &mut Output) -> Result<()> {
     let key = client.qualified(&options.name);
     update(client, &key, |app| {

@@ -26,7 +26,7 @@ pub(crate) struct Approve {
 pub(crate) struct Undelete {
     /// ApplicationSet, as NAME or NAMESPACE/NAME
     name: String,
-    /// Applications to restore, deleted up to a day ago [default: all deleted Applications whose resources still run]
+    /// Applications to restore, deleted up to a day ago [default: all whose deletion has not been sent]
     #[arg(value_name = "APPLICATION")]
     applications: Vec<String>,
     /// Restore every Application that the ApplicationSet deleted in the last day
@@ -81,7 +81,8 @@ pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Ou
                 }
                 "Deleting" => {
                     left.push(application.to_owned());
-                    "is still being deleted: run this command again after the deletion has finished"
+                    "is being deleted, and that can no longer be cancelled: run this command again after the deletion \
+                     has finished, to recreate the Application"
                 }
                 _ => {
                     left.push(application.to_owned());
@@ -98,7 +99,7 @@ pub(super) async fn undelete(client: &Client, options: Undelete, output: &mut Ou
     }
 }
 
-/// Returns the Applications to restore if the user names none: those whose resources still run or, with `all`, every
+/// Returns the Applications to restore if the user names none: those whose deletion has not been sent or, with `all`, every
 /// deleted one.
 fn default_applications(known: &Value, all: bool) -> Result<Vec<String>, String> {
     let of = |states: &[&str]| -> Vec<String> {
@@ -111,8 +112,9 @@ fn default_applications(known: &Value, all: bool) -> Result<Vec<String>, String>
         (true, ..) => Ok(held.into_iter().chain(gone).collect()),
         (false, false, _) => Ok(held),
         (false, true, false) => Err(format!(
-            "no deletion can be cancelled any more, because the resources are already deleted. To recreate \
-                 these Applications from their last manifests, name them or pass --all: {}",
+            "no deletion can be cancelled any more: each has finished, or was already sent to its cluster or \
+             exported. To recreate these Applications from their last manifests once they are gone, name them or pass \
+             --all: {}",
             gone.join(", ")
         )),
     }
