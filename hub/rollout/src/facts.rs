@@ -68,6 +68,21 @@ pub trait Fleet {
 
     /// Returns whether an Application waits for a version that its dependency has not received yet.
     fn awaits_release_of(&self, application: &NamespacedName, dependency: &NamespacedName) -> bool;
+
+    /// Returns whether the policy of an Application's project orders several scopes.
+    fn is_ordered(&self, _application: &NamespacedName) -> bool {
+        false
+    }
+
+    /// Returns the progress of those scopes, unless the policy is missing or invalid.
+    fn order(&self, _application: &NamespacedName) -> Option<&crate::Order> {
+        None
+    }
+
+    /// Returns the revision at which an Application could not be rendered, if it is known.
+    fn failed_revision(&self, _application: &NamespacedName) -> Option<&str> {
+        None
+    }
 }
 
 /// The state of an Application's dependencies, for its current release.

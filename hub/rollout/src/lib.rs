@@ -23,14 +23,17 @@
 //! |---|---|
 //! | what is released, verified, rolled back or quarantined | the rollout rules (`.github/ROLLOUTS.md`) |
 //! | which edits of a spec let an agent write or delete more | `spec.rs` |
+//! | which step of another ApplicationSet a step waits for | `order.rs` |
 //! | which rollout commands are currently possible | `action.rs` |
 
 mod action;
 mod checks;
+mod commits;
 mod cursor;
 mod facts;
 mod ledger;
 mod member;
+mod order;
 mod pass;
 mod rollout;
 mod rules;
@@ -44,10 +47,12 @@ pub use windlass_model::resource::CheckState;
 pub use self::{
     action::{Action, Refusal, Request, refusal},
     checks::{CHECK_RESULTS_MAX, CheckOutcome, CheckProgress, CheckRules},
+    commits::CommitLog,
     cursor::Cursor,
     facts::{Comparison, DependencyState, Facts, Fleet, Link, Repetition, Report, SiteFacts},
     ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
     member::{Failure, FailureReason, Hold, Member, MemberExtension, MemberState},
+    order::{AwaitedStep, Order, Peer, PeerApplication, PeerState, Precedence},
     pass::{
         DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, RENDER_WAIT_MAX, Transition, WAITING_MAX,
         decide,

@@ -12,12 +12,14 @@ mod guards;
 mod idle_steps;
 mod joining;
 mod observe;
+mod ordering;
 mod quarantine;
 mod requests;
 mod retention;
 mod sites;
 mod start;
 mod steps;
+mod tightening;
 mod tracks;
 mod undo;
 mod verification;
@@ -134,6 +136,7 @@ impl<'a> Pass<'a> {
     /// Runs the rules. Everything that can stop a release comes before everything that releases.
     fn run(&mut self) {
         self.update_tracks();
+        self.record_commits();
         self.observe_members();
         self.handle_requests();
         if self.scope.pause().is_none() {

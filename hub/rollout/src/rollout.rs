@@ -43,6 +43,12 @@ pub struct Rollout {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RolloutExtension {
+    /// The step of another scope that [`Wait::Peer`] or [`Wait::PeerStopped`] refers to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaited: Option<crate::AwaitedStep>,
+    /// The step that a user has let start without waiting for other scopes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unordered_step: Option<usize>,
     /// The policy steps that selected no member when the rollout started.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub idle_steps: Vec<IdleStep>,
@@ -62,6 +68,8 @@ pub enum IdleReason {
     Unaffected,
     /// The step selects no Application of the scope.
     Empty,
+    /// The step selects only Applications of other scopes, which the later steps wait for.
+    Elsewhere,
 }
 
 /// The activity of a rollout.
@@ -143,6 +151,10 @@ pub enum Wait {
     ReportsOverdue,
     /// A dependency of an updated Application was rolled back, or can never become ready.
     Dependency,
+    /// Another scope of the project has not passed an earlier step with the change yet.
+    Peer,
+    /// Another scope of the project cannot pass an earlier step with the change.
+    PeerStopped,
 }
 
 /// The reason why a step that has nothing left to do is no evidence for the change.
@@ -160,7 +172,12 @@ impl Wait {
     pub const fn is_blocked(&self) -> bool {
         matches!(
             self,
-            Self::Unhealthy | Self::Misconfigured | Self::Unverified(_) | Self::ReportsOverdue | Self::Dependency
+            Self::Unhealthy
+                | Self::PeerStopped
+                | Self::Misconfigured
+                | Self::Unverified(_)
+                | Self::ReportsOverdue
+                | Self::Dependency
         )
     }
 }
@@ -249,6 +266,12 @@ impl Rollout {
         is_valid && step < self.step
     }
 
+    /// Returns whether a user has removed the gates with an emergency.
+    pub(crate) fn is_emergency(&self) -> bool {
+        let emergency = Action::Decide(windlass_model::resource::Decision::Emergency);
+        self.decisions.iter().any(|record| record.action == emergency && record.refusal.is_none())
+    }
+
     /// Returns whether the steps are those of RollingSync without a policy.
     #[must_use]
     pub fn is_plain(&self) -> bool {
@@ -287,7 +310,7 @@ impl Rollout {
             (_, wait) if wait.is_blocked() => RolloutPhase::Degraded,
             (_, Wait::Approval | Wait::Window) => RolloutPhase::Paused,
             _ if is_paused => RolloutPhase::Paused,
-            (_, Wait::Busy(_)) => RolloutPhase::Pending,
+            (_, Wait::Busy(_) | Wait::Peer) => RolloutPhase::Pending,
             _ => RolloutPhase::Progressing,
         }
     }

@@ -6,7 +6,8 @@ use windlass_model::resource::StepWindow;
 
 use crate::CheckRules;
 
-/// The gates of one step. They are copied from the policy when a rollout starts.
+/// The gates of one step. They are copied from the policy when a rollout starts, and follow a
+/// stricter policy until the step starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rules {
     pub approval: bool,
@@ -30,6 +31,27 @@ impl Rules {
     #[must_use]
     pub fn is_manual(&self) -> bool {
         self.max_update.is_some_and(|most| most.of(1) == 0)
+    }
+
+    /// Adds the gates of another policy to a step of `size` Applications. No gate is ever removed.
+    pub fn tighten(&mut self, other: &Self, size: usize) {
+        // A step can have only one window, so two different windows require an approval instead.
+        let has_two = self.window.is_some() && other.window.is_some() && self.window != other.window;
+        self.approval |= other.approval || has_two;
+        self.window = self.window.take().or_else(|| other.window.clone());
+        (self.soak, self.min_ready) = (self.soak.max(other.soak), self.min_ready.max(other.min_ready));
+        self.max_update = self.max_update.into_iter().chain(other.max_update).min_by_key(|most| most.of(size));
+        self.skips_unreachable &= other.skips_unreachable;
+        for check in &other.checks {
+            let mut check = check.clone();
+            // Check results are identified by name, so names must be unique.
+            while self.checks.iter().any(|known| known.question.name == check.question.name && *known != check) {
+                check.question.name.push('+');
+            }
+            if !self.checks.contains(&check) {
+                self.checks.push(check);
+            }
+        }
     }
 }
 

@@ -167,6 +167,9 @@ impl Write {
             Self::Rollout(id, mut rollout) => {
                 let record = Arc::make_mut(&mut rollout);
                 record.extension = RolloutExtension::default();
+                if matches!(record.wait, crate::Wait::Peer | crate::Wait::PeerStopped) {
+                    record.wait = crate::Wait::EarlierStep;
+                }
                 Self::Rollout(id, rollout)
             }
             Self::Member(id, name, member) => Self::Member(id, name, extend_member(member, Extensions::empty())),

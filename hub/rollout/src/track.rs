@@ -44,7 +44,11 @@ pub struct Track {
 /// The fields of a [`Track`] that are stored by name. A new field goes here, and its default must describe older records.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct TrackExtension {}
+pub struct TrackExtension {
+    /// The commits that have changed the Application, while its project's policy orders several scopes.
+    #[serde(skip_serializing_if = "crate::CommitLog::is_empty")]
+    pub commits: crate::CommitLog,
+}
 
 /// A version that an Application has received.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,6 +136,11 @@ impl Track {
     #[must_use]
     pub fn is_unsettled(&self) -> bool {
         self.pending().is_some() || self.running().is_some_and(|entry| !entry.is_settled)
+    }
+
+    /// Returns whether no commit is recorded for the target, although other scopes may have to wait for it.
+    pub(crate) fn lacks_commit(&self) -> bool {
+        self.extension.commits.ends_unrendered() || (self.extension.commits.is_empty() && self.is_unsettled())
     }
 
     /// Returns the inputs of all versions in the history. An input may appear more than once.

@@ -65,7 +65,7 @@ impl Policy {
         for (outer, inner) in pairs {
             let size = plan.selections.iter().filter(|steps| steps.contains(&outer)).count();
             if let Some((outer, inner)) = plan.steps.get_mut(outer).zip(own.steps.get(inner)) {
-                tighten(&mut outer.rules, &inner.rules, size);
+                outer.rules.tighten(&inner.rules, size);
             }
         }
     }
@@ -130,26 +130,5 @@ fn share(budget: Budget) -> Share {
         Budget::Count(count) => Share::Count(size(count)),
         Budget::Percent(percent) => Share::Percent(size(percent)),
         Budget::Unlimited => Share::Percent(100),
-    }
-}
-
-/// Adds the gates of an inner policy to a step of `size` Applications. No gate is ever removed.
-fn tighten(rules: &mut Rules, other: &Rules, size: usize) {
-    // A step can have only one window, so two different windows require an approval instead.
-    let has_two = rules.window.is_some() && other.window.is_some() && rules.window != other.window;
-    rules.approval |= other.approval || has_two;
-    rules.window = rules.window.take().or_else(|| other.window.clone());
-    (rules.soak, rules.min_ready) = (rules.soak.max(other.soak), rules.min_ready.max(other.min_ready));
-    rules.max_update = rules.max_update.into_iter().chain(other.max_update).min_by_key(|most| most.of(size));
-    rules.skips_unreachable &= other.skips_unreachable;
-    for check in &other.checks {
-        let mut check = check.clone();
-        // Check results are identified by name, so names must be unique.
-        while rules.checks.iter().any(|known| known.question.name == check.question.name && *known != check) {
-            check.question.name.push('+');
-        }
-        if !rules.checks.contains(&check) {
-            rules.checks.push(check);
-        }
     }
 }

@@ -44,6 +44,12 @@ impl Renders {
         self.applications.get(name).is_some_and(|known| known.is_unstored)
     }
 
+    /// Returns the commits at which an Application was last planned.
+    #[must_use]
+    pub fn revisions(&self, name: &NamespacedName) -> Arc<[PinnedRevision]> {
+        self.applications.get(name).map(|known| Arc::clone(&known.revisions)).unwrap_or_default()
+    }
+
     /// Returns the data from which the Applications of an ApplicationSet can be rendered again as they are now.
     ///
     /// Returns `None` for other owners, if the recipe is too large, and while the Applications do not match the

@@ -77,6 +77,15 @@ impl<'a> RolloutView<'a> {
             Reason::Busy(other) => or_nothing(
                 Self::new(self.state, self.scope_id, self.scope, *other).and_then(|it| it.as_obstacle(examined)),
             ),
+            Reason::Peer => or_nothing(self.awaited_peer().and_then(|peer| peer.as_obstacle(examined))),
+            Reason::PeerStopped => self.awaited_peer().and_then(|peer| peer.as_obstacle(examined)).map_or_else(
+                || {
+                    manual(
+                        "let the earlier step that the message names pass with the change, or fix or revert the commit",
+                    )
+                },
+                Advice::Elsewhere,
+            ),
             Reason::EarlierStep | Reason::Updating => or_nothing(self.obstacle_of_members(examined)),
             Reason::Dependency => self
                 .obstacle_of_members(examined)

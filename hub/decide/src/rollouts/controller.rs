@@ -24,6 +24,7 @@ use windlass_rollout::{Comparison, Cursor, Decided, JoinRender, Recipe, Repetiti
 use super::{
     fleet::{HubFleet, Surroundings},
     objects,
+    orders::{Orders, ScopeMembers},
 };
 use crate::{
     planner::{self, Renders},
@@ -116,13 +117,9 @@ impl Controller {
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
         let (policies, memory) = (&self.policies, &self.memory);
         let deadlocked = &std::cell::OnceCell::new();
-        let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows, deadlocked };
-        let mut scopes: BTreeMap<&ScopeId, Vec<_>> = state.ledger().scopes().map(|(id, _)| (id, Vec::new())).collect();
-        for (name, entry) in &self.applications {
-            // An Application whose policy was removed stays in its scope until its rollouts have ended.
-            let scope = entry.owner.as_ref().or_else(|| state.ledger().track(name).map(|(scope, ..)| scope));
-            scope.into_iter().for_each(|scope| scopes.entry(scope).or_default().push((name, entry)));
-        }
+        let scopes = self.scopes(state);
+        let orders = &Orders::of(state, &scopes);
+        let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows, deadlocked, orders };
         let mut is_joining = false;
         for (id, members) in scopes {
             if let Some(rest) = objects::remaining_parts(state, id) {
@@ -157,6 +154,17 @@ impl Controller {
             self.memory.joins.clear();
         }
         work
+    }
+
+    /// Returns the Applications of every scope.
+    fn scopes<'a>(&'a self, state: &'a State) -> ScopeMembers<'a> {
+        let mut scopes: ScopeMembers<'a> = state.ledger().scopes().map(|(id, _)| (id, Vec::new())).collect();
+        for (name, entry) in &self.applications {
+            // An Application whose policy was removed stays in its scope until its rollouts have ended.
+            let scope = entry.owner.as_ref().or_else(|| state.ledger().track(name).map(|(scope, ..)| scope));
+            scope.into_iter().for_each(|scope| scopes.entry(scope).or_default().push((name, entry)));
+        }
+        scopes
     }
 
     /// Records a comparison. `contents` are the resources of the bundles in [`Self::bundles`], or `None` if they

@@ -13,7 +13,7 @@ use windlass_hub_core::{
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     dependencies::{self, Dependant},
     gating::{Opening, PolicyIndex},
-    state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, State, awaits_consent, has_sync_failed},
+    state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, State, TriedOutcome, awaits_consent, has_sync_failed},
 };
 use windlass_model::{
     ids::{Digest, NamespacedName},
@@ -23,17 +23,20 @@ use windlass_model::{
 };
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::{
-    CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, JoinRender, Link, Plan,
-    Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, Track, Version,
+    CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, JoinRender, Link, Order,
+    Plan, Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, Track, Version,
 };
 
 use super::{
     controller::{ApplicationEntry, Memory},
     dependencies::is_overridden,
     messages,
+    orders::Orders,
     sites::site_facts,
 };
 use crate::{planner::Renders, windows};
+
+type Labels = BTreeMap<String, String>;
 
 /// Everything that one pass of the controller reads.
 #[derive(Clone, Copy)]
@@ -48,6 +51,7 @@ pub(super) struct Surroundings<'a> {
     pub(super) has_windows: bool,
     /// The dependants that are in a deadlock, once a rule has needed them.
     pub(super) deadlocked: &'a OnceCell<BTreeSet<NamespacedName>>,
+    pub(super) orders: &'a Orders<'a>,
 }
 
 /// The facts about one scope.
@@ -87,6 +91,17 @@ impl<'a> HubFleet<'a> {
             }
         }
         Self { is_consistent: OnceCell::from(true), ..self }
+    }
+
+    /// Returns the labels of the Cluster that an Application's target goes to, and its own.
+    pub(super) fn labels(&self, name: &NamespacedName) -> (&'a Labels, &'a Labels) {
+        let state = self.hub.state;
+        let uid = match self.applications.get(name).map(|facts| &facts.render) {
+            Some(Render::Done(version)) => Some(&version.placement.cluster),
+            _ => state.assignment(name).map(|record| &record.cluster),
+        };
+        let cluster = uid.and_then(|uid| state.cluster(uid)).map_or("", |cluster| cluster.name.as_str());
+        (labels_of(state, &ObjectKey::new(Kind::Cluster, "", cluster)), labels_of(state, &ObjectKey::application(name)))
     }
 
     /// Returns the Applications that the planner renders for this scope.
@@ -205,6 +220,11 @@ impl Surroundings<'_> {
     }
 }
 
+fn labels_of<'a>(state: &'a State, key: &ObjectKey) -> &'a Labels {
+    static NONE: Labels = Labels::new();
+    state.object(key).map_or(&NONE, |record| &record.labels)
+}
+
 /// Adds the stand-in inputs of a migrated rollout to a render of the same version, until that rollout has succeeded. The
 /// render replaces the stored inputs, and they identify the Applications that a failure must roll back.
 fn with_migrated_inputs(render: Render, track: Option<&Track>) -> Render {
@@ -316,21 +336,12 @@ impl Fleet for HubFleet<'_> {
         policies.of_application(state, first)?;
         let policy = policies.policy_for(state, first).ok()?;
         let added = policies.added(state, applications).ok()?;
-        let nothing = BTreeMap::new();
-        let labels = |key: &ObjectKey| state.object(key).map(|record| &record.labels);
-        let own = |name: &NamespacedName| labels(&ObjectKey::application(name)).unwrap_or(&nothing);
-        let cluster = |name: &NamespacedName| {
-            let uid = match self.applications.get(name).map(|facts| &facts.render) {
-                Some(Render::Done(version)) => &version.placement.cluster,
-                _ => &state.assignment(name)?.cluster,
-            };
-            labels(&ObjectKey::new(Kind::Cluster, "", state.cluster(uid)?.name.as_str()))
-        };
-        let members: Vec<_> = applications.iter().map(|name| (cluster(name).unwrap_or(&nothing), own(name))).collect();
+        let members: Vec<_> = applications.iter().map(|name| self.labels(name)).collect();
         let exists = |selector: &LabelSelector| {
             let mut clusters = state.objects(Kind::Cluster, None);
             clusters.any(|(_, record)| selector.matches(|key| record.labels.get(key).map(String::as_str)))
         };
+        let own = |name: &NamespacedName| labels_of(state, &ObjectKey::application(name));
         let mut plan = policy.sized(self.applications.keys().map(own)).plan(&members, &exists);
         added.iter().for_each(|(policy, named)| policy.add_gates(&mut plan, &members, named));
         Some(plan)
@@ -392,6 +403,19 @@ impl Fleet for HubFleet<'_> {
 
     fn awaits_release_of(&self, application: &NamespacedName, dependency: &NamespacedName) -> bool {
         Dependant::of(self.hub.state, application).is_some_and(|dependant| dependant.awaits_release_of(dependency))
+    }
+
+    fn is_ordered(&self, application: &NamespacedName) -> bool {
+        self.hub.orders.contains(self.hub.state, application)
+    }
+
+    fn order(&self, application: &NamespacedName) -> Option<&Order> {
+        self.hub.orders.get(self.hub, application)
+    }
+
+    fn failed_revision(&self, application: &NamespacedName) -> Option<&str> {
+        let tried = self.hub.state.tried(application)?;
+        (tried.outcome == TriedOutcome::Failed && !tried.revision.is_empty()).then_some(tried.revision.as_str())
     }
 
     fn dependency_state(&self, application: &NamespacedName) -> DependencyState {

@@ -166,6 +166,7 @@ impl RolloutView<'_> {
                 ),
                 None => Wait::new(format!("{step} is busy with another rollout, which must finish the step first")),
             },
+            Reason::Peer | Reason::PeerStopped => self.peer_wait(&step),
             Reason::Dependency => self.stopped_by_dependency(&step),
             Reason::Updating if let Some(wait) = self.awaiting_dependencies(&step) => wait,
             Reason::EarlierStep | Reason::Updating => match unhealthy() {

@@ -264,10 +264,10 @@ impl RolloutView<'_> {
 /// Returns the value of `status.waitingFor`.
 pub(super) const fn waiting_for(stage: &Stage, wait: &Wait) -> WaitingFor {
     match (stage, wait) {
-        (Stage::Halted(_), _) | (_, Wait::Misconfigured) => WaitingFor::Decision,
+        (Stage::Halted(_), _) | (_, Wait::PeerStopped | Wait::Misconfigured) => WaitingFor::Decision,
         (_, Wait::Approval) => WaitingFor::Approval,
         (_, Wait::Window) => WaitingFor::Window,
-        (_, Wait::Busy(_)) => WaitingFor::Rollout,
+        (_, Wait::Busy(_) | Wait::Peer) => WaitingFor::Rollout,
         (_, Wait::EarlierStep | Wait::Updating | Wait::Unhealthy) => WaitingFor::Health,
         (_, Wait::ManualSync) => WaitingFor::ManualSync,
         (_, Wait::Soak(_)) => WaitingFor::Soak,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use windlass_model::ids::NamespacedName;
 
 use super::Pass;
-use crate::{IdleReason, IdleStep, Rollout, RolloutId, Step};
+use crate::{IdleReason, IdleStep, Order, Rollout, RolloutId, Step};
 
 impl Pass<'_> {
     /// Records the policy steps that select no member of a new rollout.
@@ -21,8 +21,13 @@ impl Pass<'_> {
         let names: Vec<NamespacedName> = governed.map(|(name, _)| name.clone()).collect();
         let Some(plan) = self.fleet.plan(&names) else { return };
         let filled = origins(&plan.steps, plan.selections.iter());
+        let elsewhere = names.iter().find_map(|name| self.fleet.order(name)).map(Order::origins).unwrap_or_default();
         let describe = |step: &Step| {
-            let reason = if filled.contains(&step.origin) { IdleReason::Unaffected } else { IdleReason::Empty };
+            let reason = match (filled.contains(&step.origin), elsewhere.contains(&step.origin)) {
+                (true, _) => IdleReason::Unaffected,
+                (false, true) => IdleReason::Elsewhere,
+                (false, false) => IdleReason::Empty,
+            };
             IdleStep { name: step.name.clone(), reason }
         };
         let idle = idle.into_iter().map(describe).collect();

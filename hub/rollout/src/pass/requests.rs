@@ -87,6 +87,11 @@ impl Pass<'_> {
     }
 
     fn skip(&mut self, id: RolloutId, rollout: &Rollout) {
+        if rollout.stage == Stage::Waiting && rollout.wait == Wait::PeerStopped {
+            return self.edit_rollout(id, |rollout| {
+                (rollout.extension.unordered_step, rollout.wait) = (Some(rollout.step), Wait::Updating);
+            });
+        }
         let checks = rollout.rules(rollout.step).map(|rules| rules.checks.as_slice()).unwrap_or_default();
         for (name, member) in self.members(id, |_| true) {
             let is_checked = member.step == rollout.step && member.state == MemberState::Verified && !checks.is_empty();

@@ -25,6 +25,7 @@ impl Pass<'_> {
 
     /// Starts or continues the current step. Returns whether the rollout can go on at once.
     fn advance(&mut self, id: RolloutId) -> bool {
+        self.tighten_step(id);
         let Some(rollout) = self.rollout(id).filter(|it| matches!(it.stage, Stage::Waiting | Stage::Running)) else {
             return false;
         };
@@ -38,7 +39,10 @@ impl Pass<'_> {
             return true;
         }
         let wait = self.dependency_wait(id).or_else(|| match rollout.stage {
-            Stage::Waiting => self.gate(id, &rollout, rules).or_else(|| self.obstacle(id, &rollout)),
+            Stage::Waiting => {
+                let gate = self.gate(id, &rollout, rules);
+                self.keep_order(id, &rollout, gate).or_else(|| self.obstacle(id, &rollout))
+            }
             _ => self.release_step(id, &rollout, rules).or_else(|| self.verify_step(id, &rollout, rules)),
         });
         match wait {
@@ -67,7 +71,7 @@ impl Pass<'_> {
             member.failure.is_some() || running.is_some_and(|entry| entry.rollout == id && !entry.is_manual)
         });
         let is_taken = || !rollout.is_active() && matches!(self.obstacle(id, rollout), Some(Wait::Busy(_)));
-        !has_updated && (self.gate(id, rollout, rules).is_some() || is_taken())
+        !has_updated && (self.gate(id, rollout, rules).is_some() || is_taken() || self.is_out_of_order(id, rollout))
     }
 
     /// Returns the gate that keeps the current step from starting.

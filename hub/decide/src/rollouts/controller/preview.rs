@@ -7,7 +7,10 @@ use windlass_rollout::{JoinRender, Repetition, Scope, ScopeId, decide};
 use super::Controller;
 use crate::{
     planner::Renders,
-    rollouts::fleet::{HubFleet, Surroundings},
+    rollouts::{
+        fleet::{HubFleet, Surroundings},
+        orders::Orders,
+    },
     windows,
 };
 
@@ -37,7 +40,9 @@ impl Controller {
         for _ in 0..EVALUATIONS_MAX {
             let (policies, memory) = (&self.policies, &self.memory);
             let deadlocked = &std::cell::OnceCell::new();
+            let orders = &Orders::default();
             let hub = Surroundings {
+                orders,
                 deadlocked,
                 state,
                 renders,

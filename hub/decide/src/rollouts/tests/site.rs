@@ -18,7 +18,7 @@ use windlass_model::{
     resource::{Kind, ROLLOUT_POLICY_ANNOTATION, RolloutCause},
     status::{HealthStatus, OperationPhase, SyncStatus},
 };
-use windlass_protocol::message::{AssignmentReceipt, OperationReport, Receipt, ResourceRef};
+use windlass_protocol::message::{AssignmentReceipt, BundleRef, OperationReport, Receipt, ResourceRef};
 use windlass_rollout::Input;
 
 use crate::{
@@ -194,6 +194,17 @@ impl Site {
             change.target = Some(bundle.clone());
         }
         self.plan();
+    }
+
+    /// Sets the content that Git specifies for one Application, as rendered from `revision`.
+    pub(crate) fn set_target(&mut self, name: &str, content: &str, revision: &str) {
+        let bundle = BundleRef { revision: revision.to_owned(), ..crate::tests::apply::bundle(content) };
+        self.contents.insert(bundle.digest, content.to_owned());
+        self.git.get_mut(name).unwrap().target = Some(bundle);
+    }
+
+    pub(crate) fn content_of(&self, bundle: &BundleRef) -> String {
+        self.contents[&bundle.digest].clone()
     }
 
     /// Stores the changes in [`Self::git`] and publishes their renders, as the planner does.

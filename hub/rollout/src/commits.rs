@@ -1,0 +1,88 @@
+//! The commits that have changed an Application. They connect the rollouts that one commit starts in several scopes.
+
+use serde::{Deserialize, Serialize};
+use windlass_model::sources;
+
+use crate::{Input, RolloutId, Version};
+
+/// The number of commits that are kept for each Application. It exceeds the number of rollouts that can wait for a
+/// step. Older changes are still connected by the inputs that they share.
+const COMMITS_MAX: usize = 32;
+
+/// A commit or chart version that gave an Application a new target.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CommitRecord {
+    pub(crate) commit: u64,
+    /// The fingerprint of the target, or `None` if the commit could not be rendered.
+    version: Option<u64>,
+    /// The oldest rollout that can contain the change. Earlier ones with the same version are no evidence for it.
+    pub(crate) since: RolloutId,
+}
+
+impl CommitRecord {
+    pub(crate) const fn is_unrendered(self) -> bool {
+        self.version.is_none()
+    }
+
+    /// Returns whether the commit rendered this version.
+    pub(crate) fn produced(self, version: &Version) -> bool {
+        // The bundle alone rules out most versions, and needs no hashing.
+        self.version.is_some_and(|own| own >> 32 == bundle_bits(version) && own == fingerprint(version))
+    }
+}
+
+/// The commits that have changed an Application, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct CommitLog(Vec<CommitRecord>);
+
+impl CommitLog {
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn records(&self) -> &[CommitRecord] {
+        &self.0
+    }
+
+    /// Returns whether the newest commit could not be rendered.
+    pub(crate) fn ends_unrendered(&self) -> bool {
+        self.0.last().is_some_and(|record| record.is_unrendered())
+    }
+
+    /// Records that `revision` follows `previous`, and renders `version`. Of several sources, only those that have moved
+    /// are recorded, unless none has.
+    pub(crate) fn push(&mut self, (previous, revision): (&str, &str), version: Option<&Version>, since: RolloutId) {
+        let (old, all) = (sources::split(previous), sources::split(revision));
+        let moved: Vec<&str> = all.iter().copied().filter(|commit| !old.contains(commit)).collect();
+        let commits = [moved, all].into_iter().find(|it| !it.is_empty()).unwrap_or_else(|| vec![revision]);
+        let version = version.map(fingerprint);
+        self.0.extend(commits.into_iter().map(|commit| CommitRecord { commit: commit_id(commit), version, since }));
+        self.0.drain(..self.0.len().saturating_sub(COMMITS_MAX));
+    }
+
+    /// Returns the commits that lead from the version `from` to the version `to`.
+    pub(crate) fn between(&self, from: Option<&Version>, to: &Version) -> Vec<u64> {
+        let Some(end) = self.0.iter().rposition(|record| record.produced(to)) else {
+            return sources::split(&to.bundle.revision).into_iter().map(commit_id).collect();
+        };
+        let earlier = self.0.iter().take(end).rev().take_while(|it| from.is_none_or(|from| !it.produced(from)));
+        earlier.chain(self.0.get(end)).map(|record| record.commit).collect()
+    }
+}
+
+fn commit_id(commit: &str) -> u64 {
+    Input::of(&["commit", commit]).0
+}
+
+fn bundle_bits(version: &Version) -> u64 {
+    version.bundle.digest.0.first_chunk::<4>().map_or(0, |first| u64::from(u32::from_le_bytes(*first)))
+}
+
+/// Identifies a version without its sync rules, which an edit can restrict afterwards.
+fn fingerprint(version: &Version) -> u64 {
+    let key = Version::new(version.bundle.clone(), version.placement.clone()).key();
+    (bundle_bits(version) << 32) | (key.placement.0 >> 32)
+}

@@ -1,0 +1,257 @@
+//! Orders the scopes that follow one project's policy, such as one ApplicationSet for each environment.
+//!
+//! Invariant: a step starts only when the other scopes have passed the earlier steps with its change. Two changes are
+//! the same if they have a commit or an input in common.
+//!
+//! A step waits only for a rank (a position among the project's steps) below that of everything that its own rollout
+//! has yet to deploy. The ranks along a chain of waits therefore fall, and no cycle can form.
+
+mod progress;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+use windlass_formats::time::Millis;
+use windlass_model::ids::NamespacedName;
+
+use self::progress::{CommitState, Progress};
+use crate::{Input, Member, MemberState, PinnedRevision, Render, Rollout, RolloutId, Scope, ScopeId, Step, SyncRules};
+
+/// One of the scopes that a project's policy orders.
+#[derive(Debug)]
+pub struct Peer<'a> {
+    pub id: &'a ScopeId,
+    pub scope: &'a Scope,
+    /// Whether its ApplicationSet, its Applications and their parents are planned at the same commits.
+    pub is_consistent: bool,
+    /// Its Applications that belong to the project.
+    pub applications: Vec<PeerApplication<'a>>,
+}
+
+/// The facts about an Application of a [`Peer`].
+#[derive(Debug)]
+pub struct PeerApplication<'a> {
+    pub name: &'a NamespacedName,
+    pub render: Render,
+    /// The commits at which it was last planned.
+    pub revisions: Arc<[PinnedRevision]>,
+    /// Whether something outside rollouts forbids an automatic release.
+    pub is_held: bool,
+    /// Whether [`crate::Fleet::failed_revision`] returns a revision.
+    pub has_failed_revision: bool,
+    /// The ranks of the steps that could select it. It belongs to the last one.
+    pub selection: Vec<usize>,
+    /// The Applications that must be updated before its agent starts to sync.
+    pub awaited: Vec<&'a NamespacedName>,
+}
+
+/// The reason why a step of another scope has not passed, with the most serious one last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum PeerState {
+    /// The scope may be about to get another spec or its first render. A step waits for a limited time.
+    Gathering,
+    /// The scope is not rendered at the same commits.
+    Rendering,
+    /// The change is waiting for the step, or is being verified in it.
+    Progressing,
+    /// The step's Applications are unavailable or quarantined, or cannot be rendered.
+    Untested,
+    /// The change has failed there, or a user has rolled it back or aborted it.
+    Stopped,
+}
+
+impl PeerState {
+    /// Returns whether the wait does not end without a user.
+    #[must_use]
+    pub const fn needs_user(self) -> bool {
+        matches!(self, Self::Untested | Self::Stopped)
+    }
+}
+
+/// The step of another scope that a rollout waits for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwaitedStep {
+    pub scope: ScopeId,
+    pub step: String,
+    /// The rollout that contains or blocks the change, if there is one.
+    pub rollout: Option<RolloutId>,
+    pub state: PeerState,
+    /// The start of the wait, for [`PeerState::Gathering`].
+    #[serde(default)]
+    pub since: Millis,
+}
+
+/// The effect of the other scopes on one step of a rollout.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Precedence {
+    Free,
+    Awaits(AwaitedStep),
+    /// An earlier step has left out the rollout's commit in favour of a newer one, which also replaces this rollout.
+    Overtaken,
+}
+
+/// The progress of all scopes of one project through the project's steps. It is computed once for all of them.
+#[derive(Debug, Default)]
+pub struct Order {
+    /// The step of each rank.
+    steps: Vec<Step>,
+    scopes: Vec<ScopeId>,
+    places: BTreeMap<NamespacedName, OrderPlace>,
+    /// The progress of each rank, for each index of `scopes`.
+    progress: BTreeMap<(usize, usize), Progress>,
+    /// For each dependency that a dependant is waiting for, the lowest rank of such a dependant.
+    awaited: BTreeMap<NamespacedName, usize>,
+}
+
+/// The position of an Application in an [`Order`].
+#[derive(Debug)]
+struct OrderPlace {
+    scope: usize,
+    selection: Vec<usize>,
+    revisions: Arc<[PinnedRevision]>,
+}
+
+/// The change that one step of a rollout would deploy to the Applications of one project.
+#[derive(Default)]
+struct StepChange<'a> {
+    scope: usize,
+    commits: BTreeSet<u64>,
+    new_inputs: BTreeSet<Input>,
+    old_inputs: BTreeSet<Input>,
+    revisions: BTreeSet<&'a PinnedRevision>,
+    /// Whether Git has replaced one of the versions since.
+    is_outdated: bool,
+}
+
+impl Order {
+    /// Returns the order of `peers`. `steps` are those that the policy has for all their Applications.
+    #[must_use]
+    pub fn new(steps: Vec<Step>, peers: Vec<Peer<'_>>) -> Self {
+        let mut order = Self { steps, ..Self::default() };
+        for (index, peer) in peers.into_iter().enumerate() {
+            let mut ranks: BTreeMap<usize, Vec<&PeerApplication<'_>>> = BTreeMap::new();
+            for application in &peer.applications {
+                let last = peer.scope.track(application.name).map(|track| track.last).unwrap_or_default();
+                let step = peer.scope.rollout(last).zip(peer.scope.member(last, application.name));
+                let Some(rank) = order.rank(&application.selection, step.map(|(it, member)| (&**it, member.step)))
+                else {
+                    continue;
+                };
+                ranks.entry(rank).or_default().push(application);
+                for dependency in &application.awaited {
+                    let lowest = order.awaited.entry((*dependency).clone()).or_insert(rank);
+                    *lowest = rank.min(*lowest);
+                }
+                let (selection, revisions) = (application.selection.clone(), Arc::clone(&application.revisions));
+                order.places.insert(application.name.clone(), OrderPlace { scope: index, selection, revisions });
+            }
+            order.progress.extend(ranks.into_iter().map(|(rank, all)| ((rank, index), Progress::of(&peer, &all))));
+            order.scopes.push(peer.id.clone());
+        }
+        order
+    }
+
+    /// Returns the policy steps that select an Application of any scope.
+    pub(crate) fn origins(&self) -> BTreeSet<usize> {
+        let ranks = self.places.values().flat_map(|place| &place.selection);
+        ranks.filter_map(|rank| self.steps.get(*rank)).map(|step| step.origin).collect()
+    }
+
+    /// Returns an Application's rank: that of the step that a rollout has put it in, or else that of its own step.
+    fn rank(&self, selection: &[usize], step: Option<(&Rollout, usize)>) -> Option<usize> {
+        let name = step.and_then(|(rollout, step)| rollout.steps.get(step)).map(|step| &step.name);
+        selection
+            .iter()
+            .rfind(|rank| self.steps.get(**rank).map(|step| &step.name) == name)
+            .or_else(|| selection.last())
+            .copied()
+    }
+
+    /// Returns the effect of the other scopes on a step of the rollout `id`. `order_of` returns the order that an
+    /// Application takes part in.
+    #[must_use]
+    pub fn precedence<'a>(
+        scope: &Scope,
+        (id, step): (RolloutId, usize),
+        order_of: &dyn Fn(&NamespacedName) -> Option<&'a Self>,
+    ) -> Precedence {
+        let Some(rollout) = scope.rollout(id) else { return Precedence::Free };
+        let (mut lowest, mut lowest_dependant) = (usize::MAX, usize::MAX);
+        let mut changes: Vec<(&Self, StepChange<'_>)> = Vec::new();
+        for (name, member) in scope.members(id).filter(|(_, member)| member.step >= step) {
+            let order = is_due(scope, name, member).then(|| order_of(name)).flatten();
+            let Some((order, place)) = order.and_then(|it| Some((it, it.places.get(name)?))) else { continue };
+            lowest = lowest.min(order.rank(&place.selection, Some((rollout, member.step))).unwrap_or(usize::MAX));
+            lowest_dependant = lowest_dependant.min(order.awaited.get(name).copied().unwrap_or(usize::MAX));
+            if member.step == step {
+                if !changes.iter().any(|(known, _)| std::ptr::eq(*known, order)) {
+                    changes.push((order, StepChange { scope: place.scope, ..StepChange::default() }));
+                }
+                let own = changes.iter_mut().filter(|(known, _)| std::ptr::eq(*known, order));
+                own.for_each(|(_, change)| change.add(scope, (name, member), &place.revisions));
+            }
+        }
+        // An earlier step cannot pass before its dependency is updated, so the dependency goes first.
+        if lowest_dependant < lowest {
+            return Precedence::Free;
+        }
+        let awaited = changes.iter().filter_map(|(order, change)| order.awaited_step(change, lowest));
+        let is_overtaken = |(order, change): &(&Self, StepChange<'_>)| {
+            change.is_outdated && order.before(change, lowest).any(|(_, progress)| progress.has_left_out(change))
+        };
+        match awaited.max_by_key(|awaited| awaited.state) {
+            Some(awaited) if awaited.state > PeerState::Gathering => Precedence::Awaits(awaited),
+            _ if changes.iter().any(is_overtaken) => Precedence::Overtaken,
+            awaited => awaited.map_or(Precedence::Free, Precedence::Awaits),
+        }
+    }
+
+    /// Returns the progress of the other scopes in the steps before `rank`.
+    fn before(
+        &self,
+        change: &StepChange<'_>,
+        rank: usize,
+    ) -> impl DoubleEndedIterator<Item = (&(usize, usize), &Progress)> {
+        let own = change.scope;
+        self.progress.range(..(rank, 0)).filter(move |((_, scope), _)| *scope != own)
+    }
+
+    /// Returns the earliest of the steps before `rank` that have the most serious reason not to have passed.
+    fn awaited_step(&self, change: &StepChange<'_>, rank: usize) -> Option<AwaitedStep> {
+        let unpassed = self.before(change, rank).rev().filter_map(|(key, it)| Some((key, it.obstacle(change)?)));
+        let ((rank, scope), (state, rollout)) = unpassed.max_by_key(|(_, (state, _))| *state)?;
+        let (scope, step) = (self.scopes.get(*scope)?.clone(), self.steps.get(*rank)?.name.clone());
+        Some(AwaitedStep { scope, step, rollout, state, since: Millis(0) })
+    }
+}
+
+/// Returns whether a rollout has yet to deploy manifests to a member. A deletion needs no evidence from earlier steps.
+fn is_due(scope: &Scope, application: &NamespacedName, member: &Member) -> bool {
+    let found = scope.track(application).zip(member.version.as_ref());
+    matches!(member.state, MemberState::Waiting | MemberState::Deferred)
+        && found.is_some_and(|(track, version)| !track.runs(version) && !version.extension.is_absent)
+}
+
+impl<'a> StepChange<'a> {
+    fn add(&mut self, scope: &Scope, (name, member): (&NamespacedName, &Member), revisions: &'a [PinnedRevision]) {
+        let Some((track, version)) = scope.track(name).zip(member.version.as_ref()) else { return };
+        let settled = track.settled().map(|entry| &*entry.version);
+        self.commits.extend(track.extension.commits.between(settled, version));
+        // New Applications are not related merely because they have the same sync rules.
+        let rules = version.rules().filter(|_| settled.is_none()).map(SyncRules::inputs);
+        for input in member.change.iter().filter(|input| rules.is_none_or(|rules| !rules.contains(input))) {
+            let inputs = if version.inputs.contains(input) { &mut self.new_inputs } else { &mut self.old_inputs };
+            inputs.insert(input);
+        }
+        self.revisions.extend(revisions);
+        self.is_outdated |= track.target.as_ref().is_some_and(|target| !target.is_same(version));
+    }
+
+    /// Returns this change's commits in one Application's history, oldest first.
+    fn states(&self, history: &[(u64, CommitState)]) -> impl DoubleEndedIterator<Item = (u64, CommitState)> {
+        history.iter().filter(|(commit, _)| self.commits.contains(commit)).copied()
+    }
+}

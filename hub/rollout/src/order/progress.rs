@@ -1,0 +1,197 @@
+//! Determines which commits and inputs one scope has brought through one step.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Peer, PeerApplication, PeerState, StepChange};
+use crate::{
+    Input, MemberState, Outcome, PinnedRevision, Render, RolloutId, Scope, Stage, Track, Version, Wait,
+    commits::CommitRecord,
+};
+
+/// The reason why a step has not passed, and the rollout that contains or blocks the change.
+type Obstacle = (PeerState, Option<RolloutId>);
+
+/// The result of one commit for one Application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum CommitState {
+    Passed,
+    /// The step has passed a later commit instead.
+    LeftOut,
+    /// The Application cannot get the commit. As within one rollout, the others of the step can verify it.
+    Missed(Option<RolloutId>),
+    Unpassed(Obstacle),
+}
+
+/// The progress of the Applications that one scope has in one step.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// The different histories of the Applications. Usually the same commits change all of them.
+    histories: BTreeSet<Vec<(u64, CommitState)>>,
+    /// The inputs that an Application is to get, and that none has passed the step with.
+    untested: BTreeMap<Input, Obstacle>,
+    /// The inputs of Applications without a render. Whatever replaces them is untested.
+    unrendered: BTreeMap<Input, Obstacle>,
+    revisions: BTreeSet<PinnedRevision>,
+    /// Set if the ledger or the planner does not know the newest change yet.
+    delay: Option<PeerState>,
+}
+
+impl Progress {
+    pub(super) fn of(peer: &Peer<'_>, applications: &[&PeerApplication<'_>]) -> Self {
+        let mut progress = Self { delay: (!peer.is_consistent).then_some(PeerState::Gathering), ..Self::default() };
+        let mut verifiers = Vec::new();
+        for application in applications {
+            for revision in application.revisions.iter() {
+                if !progress.revisions.contains(revision) {
+                    progress.revisions.insert(revision.clone());
+                }
+            }
+            match peer.scope.track(application.name) {
+                Some(track) if track.target.as_ref().is_some_and(|target| target.extension.is_absent) => {}
+                Some(track) => verifiers.extend(progress.add(peer.scope, application, track).map(|it| (track, it))),
+                None => progress.delay = Some(PeerState::Rendering),
+            }
+        }
+        for (track, version) in verifiers {
+            if !progress.untested.is_empty() {
+                version.inputs.iter().for_each(|input| _ = progress.untested.remove(&input));
+            }
+            // An Application that once read an old value has verified the value that replaces it.
+            if !progress.unrendered.is_empty() && track.target.as_ref().is_some_and(|it| it.is_same(version)) {
+                let replaced = track.inputs().filter(|input| !version.inputs.contains(*input));
+                replaced.for_each(|input| _ = progress.unrendered.remove(&input));
+            }
+        }
+        progress
+    }
+
+    /// Adds an Application. Returns the newest version that has passed the step with it.
+    fn add<'a>(
+        &mut self,
+        scope: &'a Scope,
+        application: &PeerApplication<'_>,
+        track: &'a Track,
+    ) -> Option<&'a Version> {
+        if !is_recorded(application, track) {
+            self.delay = Some(PeerState::Rendering);
+        }
+        let (passed, obstacle) = (passed_versions(scope, application, track), obstacle(scope, application, track));
+        let (mut history, mut newest) = (Vec::new(), None);
+        for record in track.extension.commits.records().iter().rev() {
+            let version = passed.iter().find(|(id, version)| *id >= record.since && record.produced(version));
+            let state = match (version, newest) {
+                (Some(_), _) => CommitState::Passed,
+                (None, Some(_)) => CommitState::LeftOut,
+                (None, None) if is_missed(scope, application, track, *record) => CommitState::Missed(obstacle.1),
+                (None, None) => CommitState::Unpassed(obstacle),
+            };
+            newest = newest.or_else(|| version.map(|(_, version)| *version));
+            history.push((record.commit, state));
+        }
+        history.reverse();
+        self.histories.insert(history);
+        let newest = newest.or_else(|| track.settled().map(|entry| &*entry.version));
+        let Some(target) = &track.target else { return newest };
+        if newest.is_none_or(|newest| !newest.is_same(target)) {
+            self.untested.extend(target.inputs.iter().map(|input| (input, obstacle)));
+        }
+        let state = match application.render {
+            Render::Failed => PeerState::Untested,
+            Render::Pending => PeerState::Rendering,
+            Render::Done(_) => return newest,
+        };
+        self.unrendered.extend(target.inputs.iter().map(|input| (input, (state, None))));
+        newest
+    }
+
+    /// Returns the most serious reason why the step has not passed with a change, if it has not.
+    pub(super) fn obstacle(&self, change: &StepChange<'_>) -> Option<Obstacle> {
+        let states = || self.histories.iter().flat_map(|history| change.states(history));
+        let verified = states().filter(|(_, state)| matches!(state, CommitState::Passed | CommitState::LeftOut));
+        let verified: BTreeSet<u64> = verified.map(|(commit, _)| commit).collect();
+        let of_commits = states().filter_map(|(commit, state)| match state {
+            CommitState::Passed | CommitState::LeftOut => None,
+            CommitState::Missed(rollout) => (!verified.contains(&commit)).then_some((PeerState::Untested, rollout)),
+            CommitState::Unpassed(obstacle) => Some(obstacle),
+        });
+        let untested = change.new_inputs.iter().filter_map(|input| self.untested.get(input));
+        let unrendered = change.old_inputs.iter().filter_map(|input| self.unrendered.get(input));
+        let is_elsewhere = |own: &PinnedRevision| {
+            change.revisions.iter().any(|other| {
+                (&own.repository, &own.reference) == (&other.repository, &other.reference) && own != *other
+            })
+        };
+        let delay = self.delay.max(self.revisions.iter().any(is_elsewhere).then_some(PeerState::Rendering));
+        of_commits.chain(untested.chain(unrendered).copied()).chain(delay.map(|state| (state, None))).max()
+    }
+
+    /// Returns whether an Application has passed the step only with commits that are newer than those of a change.
+    pub(super) fn has_left_out(&self, change: &StepChange<'_>) -> bool {
+        let mut newest = self.histories.iter().filter_map(|history| change.states(history).next_back());
+        newest.any(|(_, state)| state == CommitState::LeftOut)
+    }
+}
+
+/// Returns whether the ledger has recorded an Application's newest render, and the commit that caused it.
+fn is_recorded(application: &PeerApplication<'_>, track: &Track) -> bool {
+    let commits = &track.extension.commits;
+    match &application.render {
+        Render::Pending => true,
+        Render::Failed => !application.has_failed_revision || commits.ends_unrendered(),
+        Render::Done(version) => {
+            track.target.as_ref().is_some_and(|target| target.is_same(version)) && !track.lacks_commit()
+        }
+    }
+}
+
+/// Returns the versions that have passed an Application's step and have not been undone, each with its rollout.
+fn passed_versions<'a>(
+    scope: &'a Scope,
+    application: &PeerApplication<'_>,
+    track: &'a Track,
+) -> Vec<(RolloutId, &'a Version)> {
+    // Health alone is not enough, because it is also recorded after a rollout was aborted during its soak.
+    let completed = track.history.iter().filter(|entry| entry.is_settled || (entry.is_manual && entry.is_healthy));
+    let mut passed: Vec<_> = completed.map(|entry| (entry.rollout, &*entry.version)).collect();
+    // An Application that runs its target after a completed rollout has nothing to verify.
+    let running = track.running().filter(|_| !track.is_unsettled());
+    passed.extend(running.map(|entry| (RolloutId(u64::MAX), &*entry.version)));
+    for (id, rollout) in scope.rollouts() {
+        let member = scope.member(id, application.name).filter(|it| rollout.offers(it.step) && !is_left(it.state));
+        passed.extend(member.and_then(|member| member.version.as_deref()).map(|version| (id, version)));
+    }
+    passed
+}
+
+/// Returns whether a rollout has continued without giving a member its version.
+const fn is_left(state: MemberState) -> bool {
+    matches!(state, MemberState::Quarantined | MemberState::Excluded | MemberState::Superseded)
+}
+
+/// Returns whether a commit could not be attempted on an Application, so that it has not failed there either.
+fn is_missed(scope: &Scope, application: &PeerApplication<'_>, track: &Track, record: CommitRecord) -> bool {
+    let is_excluded = scope.member(track.last, application.name).is_some_and(|it| it.state == MemberState::Excluded);
+    record.is_unrendered() || is_excluded || track.block.is_some_and(|block| block.rollout < record.since)
+}
+
+/// Returns why an Application's target has not passed its step.
+fn obstacle(scope: &Scope, application: &PeerApplication<'_>, track: &Track) -> Obstacle {
+    if let Some(block) = track.block {
+        return (PeerState::Stopped, Some(block.rollout));
+    }
+    let member = scope.member(track.last, application.name);
+    let has_target = member.zip(track.target.as_ref()).is_some_and(|(member, target)| member.deploys(target));
+    let rollout = scope.rollout(track.last).filter(|_| has_target);
+    let has_stopped = rollout.is_some_and(|rollout| match rollout.stage {
+        Stage::Waiting | Stage::Running => rollout.wait.is_blocked(),
+        Stage::Halted(_) | Stage::Undoing(_) | Stage::Ended(Outcome::RolledBack(_) | Outcome::Aborted(_)) => true,
+        Stage::Ended(Outcome::Succeeded | Outcome::Superseded | Outcome::Retried) => false,
+    });
+    let state = match rollout.map(|rollout| &rollout.wait) {
+        _ if application.is_held => PeerState::Stopped,
+        _ if !has_stopped => PeerState::Progressing,
+        Some(Wait::Unverified(_)) if rollout.is_some_and(|it| it.stage == Stage::Running) => PeerState::Untested,
+        _ => PeerState::Stopped,
+    };
+    (state, rollout.map(|_| track.last))
+}

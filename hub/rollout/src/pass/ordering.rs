@@ -1,0 +1,104 @@
+//! Keeps a step from starting before the other scopes of its project have passed the earlier steps. See [`Order`].
+
+use windlass_model::ids::NamespacedName;
+
+use super::{Pass, RENDER_WAIT_MAX};
+use crate::{
+    AwaitedStep, CommitLog, Cursor, Facts, Order, Outcome, PeerState, Precedence, Render, Rollout, RolloutId, Track,
+    Version, Wait,
+};
+
+impl Pass<'_> {
+    /// Records the commits that have changed the Applications of ordered scopes. It also runs during a pause, in which
+    /// no rollout records them.
+    pub(super) fn record_commits(&mut self) {
+        let (scope, mut applications) = (self.scope.clone(), Cursor::new(self.fleet.applications()));
+        for (name, track) in scope.tracks() {
+            match applications.seek(name).filter(|_| self.fleet.is_ordered(name)) {
+                Some(facts) => self.record_commit(name, track, facts),
+                None if track.extension.commits.is_empty() => {}
+                None => self.edit_track(name, |track| track.extension.commits = CommitLog::default()),
+            }
+        }
+    }
+
+    fn record_commit(&mut self, name: &NamespacedName, track: &Track, facts: &Facts) {
+        let previous = self.before.track(name).and_then(|track| track.target.as_ref());
+        let (revision, version) = match &facts.render {
+            Render::Done(version) => {
+                if previous.is_none_or(|previous| previous.is_same(version)) && !track.lacks_commit() {
+                    return;
+                }
+                (version.bundle.revision.as_str(), Some(&**version))
+            }
+            Render::Failed if !track.extension.commits.ends_unrendered() => {
+                let Some(revision) = self.fleet.failed_revision(name) else { return };
+                (revision, None)
+            }
+            Render::Failed | Render::Pending => return,
+        };
+        let since = self.first_rollout_for(name, track, version);
+        let previous = previous.map_or("", |previous| previous.bundle.revision.as_str());
+        self.edit_track(name, |track| track.extension.commits.push((previous, revision), version, since));
+    }
+
+    /// Returns the oldest rollout that can deploy an Application's new target.
+    fn first_rollout_for(&self, name: &NamespacedName, track: &Track, version: Option<&Version>) -> RolloutId {
+        if track.history.is_empty() {
+            // A new cluster joins rollouts that have already passed its step.
+            return RolloutId::default();
+        }
+        if let Some(running) = track.running().filter(|_| version.is_some() && !track.is_unsettled()) {
+            // The commit restores the running version, or only restricts it.
+            return running.rollout;
+        }
+        let deploys = |id: &RolloutId| self.scope.member(*id, name).zip(version).is_some_and(|(it, to)| it.deploys(to));
+        let mut current = self.scope.rollouts().map(|(id, _)| id).filter(|id| *id >= track.reached);
+        current.find(deploys).unwrap_or_else(|| RolloutId(self.scope.header().newest.0 + 1))
+    }
+
+    fn precedence(&self, id: RolloutId, rollout: &Rollout) -> Precedence {
+        if rollout.run.is_promoted || rollout.extension.unordered_step == Some(rollout.step) || rollout.is_emergency() {
+            return Precedence::Free;
+        }
+        let fleet = self.fleet;
+        if !self.scope.members(id).any(|(name, _)| fleet.is_ordered(name)) {
+            return Precedence::Free;
+        }
+        Order::precedence(&self.scope, (id, rollout.step), &|name| fleet.order(name))
+    }
+
+    /// Returns whether the current step could not start now, because another scope has not passed an earlier one.
+    pub(super) fn is_out_of_order(&self, id: RolloutId, rollout: &Rollout) -> bool {
+        match self.precedence(id, rollout) {
+            Precedence::Free => false,
+            Precedence::Awaits(awaited) => awaited.state > PeerState::Gathering,
+            Precedence::Overtaken => true,
+        }
+    }
+
+    /// Returns the wait of a step that has not started, and ends its rollout if it is overtaken. `gate` is the wait
+    /// for the step's own gates, which are asked for last.
+    pub(super) fn keep_order(&mut self, id: RolloutId, rollout: &Rollout, gate: Option<Wait>) -> Option<Wait> {
+        let awaited = match self.precedence(id, rollout) {
+            Precedence::Free => None,
+            Precedence::Overtaken => {
+                self.end(id, Outcome::Superseded);
+                return Some(rollout.wait.clone());
+            }
+            // Every commit and every new leader causes renders, which must not withdraw a request for an approval.
+            Precedence::Awaits(it) if it.state <= PeerState::Rendering && gate.as_ref() == Some(&rollout.wait) => None,
+            Precedence::Awaits(it) if it.state == PeerState::Gathering => {
+                let known = rollout.extension.awaited.as_ref().filter(|known| known.state == it.state);
+                let since = known.map_or(self.now, |known| known.since);
+                (self.now < since.plus(RENDER_WAIT_MAX)).then_some(AwaitedStep { since, ..it })
+            }
+            Precedence::Awaits(it) => Some(it),
+        };
+        let wait = awaited.as_ref().map(|it| if it.state.needs_user() { Wait::PeerStopped } else { Wait::Peer });
+        if awaited != rollout.extension.awaited {
+            self.edit_rollout(id, |rollout| rollout.extension.awaited = awaited);
+        }
+        wait.or(gate)
+    }
+}
