@@ -12,6 +12,7 @@
 //! | `deletions` | The deletions of children that wait, or that their parent takes back |
 //! | `slot` | The reconciler of one Application, and its status reports |
 //! | `port` | The adapter that presents the hub's API to the engine as a cluster |
+//! | `removals` | The prunes that wait for a rollout, because they delete Applications under a RolloutPolicy |
 //! | `part` | The resources of the same Application that the `in-cluster` agent applies, wave by wave |
 
 mod compare;
@@ -19,6 +20,7 @@ mod deletions;
 mod dependencies;
 mod part;
 mod port;
+mod removals;
 mod slot;
 
 use std::{

@@ -503,7 +503,17 @@ declare namespace Api {
     /** `NAMESPACE/NAME` */
     application: string;
     step: string;
-    state: "Failed" | "Progressing" | "Unreachable" | "Skipped" | "Waiting" | "NotUpdated" | "Superseded" | "Returned" | "Proven";
+    state:
+      | "Failed"
+      | "Progressing"
+      | "Unreachable"
+      | "Skipped"
+      | "Waiting"
+      | "NotUpdated"
+      | "Superseded"
+      | "Returned"
+      | "Deleted"
+      | "Proven";
     /** True if the decision `skip` would skip this member. */
     stuck?: boolean;
   }

@@ -255,6 +255,8 @@ pub enum FailureReason {
     /// The failure will resolve itself soon: the namespace is still terminating, or its default ServiceAccount does not
     /// exist yet.
     NotYet,
+    /// The deletion must wait for a rollout, which can take days. Only the hub's own API returns this.
+    Postponed,
     /// The API server does not serve the kind (404 on the path, "no matches for kind").
     NoMatch,
     /// The object or its namespace does not exist.

@@ -8,6 +8,7 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, Epoch, OperationId, Ordinal},
     manifest::ResourceKey,
+    postponed::PostponedPrune,
     status::HealthStatus,
 };
 use windlass_protocol::message::{BundleRef, Cascade, Operation, OperationReport, SyncResultResource};
@@ -57,6 +58,9 @@ pub struct ResumePoint {
     /// The resources whose pruning was postponed because the rollout could still be rolled back.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub spared: BTreeSet<ResourceKey>,
+    /// The prunes that wait for a rollout, sorted by key. The hub reads them as [`windlass_model::postponed::PostponedPrunes`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub postponed_prunes: Vec<PostponedPrune>,
     /// The pre-existing resources that a rollout took over. Until its revision is verified, pruning untracks them
     /// instead of deleting them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]

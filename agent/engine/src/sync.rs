@@ -39,6 +39,7 @@
 //! | `view` | read access to the inputs, bundles, live objects and Pods, and the health that follows from them |
 //! | `rollback` | the changes that a rollback undoes |
 //! | `namespace`, `placement` | the destination namespace, and releases that change it or its metadata |
+//! | `postponed` | prunes of an app-of-apps parent that wait for a rollout |
 //! | `hub_restore` | resources with data after the hub is restored from a backup |
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
 //! | `dependencies` | waiting for other Applications |
@@ -77,6 +78,7 @@ mod operation;
 mod placement;
 mod pod_list;
 mod pods;
+mod postponed;
 mod pruning;
 mod reconciler;
 mod record;

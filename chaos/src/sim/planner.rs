@@ -160,7 +160,11 @@ impl World {
                 (true, false) => SetOutcome::Incomplete,
             };
             (*generated, *taken) = ((is_committed && plan.report.is_empty()).then_some(digest), plan.taken);
-            memory.tracker.renders.record_set(state, SetRender::of(key, set, &run, Vec::new()), outcome);
+            memory.tracker.renders.record_set(
+                state,
+                SetRender::of(key, set, &run, Vec::new()).dropping(plan.dropped),
+                outcome,
+            );
             // Apply the writes only if the ApplicationSet that they were generated from is unchanged.
             let of_set = unchanged(key, set);
             if self.plant == Some(Plant::BorrowsNames) {

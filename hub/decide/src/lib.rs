@@ -13,6 +13,7 @@
 //! | whether an object is valid | `validate.rs` |
 //! | which objects are deleted with their owner or Namespace | `planner/owners.rs` |
 //! | which waiting deletions the end of an observe mode must find | `deletions.rs` |
+//! | which deletions of Applications wait for a rollout | `removal_gate.rs` |
 //! | which Cluster a destination refers to | `projects/destination.rs` |
 //! | whether a project permits an Application | `projects.rs` |
 //! | which rules a project inherits | `projects/global.rs` |
@@ -42,6 +43,7 @@ mod legacy;
 pub mod parameters;
 pub mod planner;
 pub mod projects;
+pub mod removal_gate;
 pub mod rollouts;
 pub mod rules;
 pub mod secret_mirror;

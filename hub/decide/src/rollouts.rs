@@ -18,6 +18,7 @@ mod orders;
 mod outlook;
 mod peers;
 mod refusals;
+mod removals;
 mod sites;
 mod view;
 
@@ -34,6 +35,7 @@ pub use self::{
     outlook::Outlook,
     view::{PendingChange, RequestOutcome, RolloutView},
 };
+pub use crate::removal_gate::RemovalGate;
 
 #[cfg(test)]
 pub(crate) mod tests;

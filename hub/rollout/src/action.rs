@@ -73,10 +73,12 @@ pub fn refusal(scope: &Scope, id: RolloutId, action: Action) -> Option<Refusal> 
     let unless = |is_possible: bool, refusal: Refusal| (!is_possible).then_some(refusal);
     match decision {
         Decision::Resume => unless(is_paused, Refusal::NotPaused),
+        Decision::Rollback if rollout.is_open() && scope.has_waiting_removal(id) => None,
         Decision::Rollback => refusal_to_roll_back(scope, id, rollout),
         Decision::Pause | Decision::Retry if is_paused => Some(Refusal::Paused),
         // A pause on the newest rollout keeps the next one from starting.
         Decision::Pause => unless(!rollout.is_finished() || id == scope.header().newest, Refusal::Finished),
+        Decision::Retry if rollout.is_finished() && scope.has_stopped_removal(id) => None,
         Decision::Retry => refusal_to_retry(scope, id, rollout),
         _ if rollout.is_finished() => Some(Refusal::Finished),
         Decision::Abort => unless(rollout.is_open(), Refusal::AlreadyRollingBack),

@@ -41,6 +41,9 @@ pub trait Fleet {
     /// Returns the data from which the scope is rendered now, if the scope is an ApplicationSet.
     fn recipe(&self) -> Option<Recipe>;
 
+    /// Returns the Applications whose deletion must pass the gates, each with the commit that dropped it.
+    fn removals(&self) -> BTreeMap<NamespacedName, String>;
+
     /// Returns the name for a new rollout.
     fn rollout_name(&self, id: RolloutId) -> NamespacedName;
 

@@ -38,6 +38,8 @@ pub struct Scope {
     tracks: Map<NamespacedName, Arc<Track>>,
     rollouts: Map<RolloutId, Arc<Rollout>>,
     members: Map<RolloutId, Map<NamespacedName, Arc<Member>>>,
+    /// The members with an absent version.
+    removals: Map<RolloutId, Map<NamespacedName, Arc<Member>>>,
     recipes: Map<RolloutId, Arc<Recipe>>,
 }
 
@@ -137,9 +139,19 @@ impl Scope {
         self.members.get(&id)?.get(application)
     }
 
-    /// Returns the members of a rollout, sorted by name.
+    /// Returns the members that a rollout updates, sorted by name.
     pub fn members(&self, id: RolloutId) -> impl Iterator<Item = (&NamespacedName, &Arc<Member>)> {
         self.members.get(&id).into_iter().flatten()
+    }
+
+    #[must_use]
+    pub fn removal(&self, id: RolloutId, application: &NamespacedName) -> Option<&Arc<Member>> {
+        self.removals.get(&id)?.get(application)
+    }
+
+    /// Returns the members that a rollout deletes, sorted by name.
+    pub fn removals(&self, id: RolloutId) -> impl Iterator<Item = (&NamespacedName, &Arc<Member>)> {
+        self.removals.get(&id).into_iter().flatten()
     }
 
     #[must_use]
@@ -171,12 +183,14 @@ impl Scope {
             Write::RemoveRollout(id) => {
                 self.rollouts.remove_mut(id);
                 self.members.remove_mut(id);
+                self.removals.remove_mut(id);
                 self.recipes.remove_mut(id);
             }
             Write::Member(id, name, member) => {
-                let mut members = self.members.get(id).cloned().unwrap_or_default();
+                let all = if member.is_removal() { &mut self.removals } else { &mut self.members };
+                let mut members = all.get(id).cloned().unwrap_or_default();
                 members.insert_mut(name.clone(), Arc::clone(member));
-                self.members.insert_mut(*id, members);
+                all.insert_mut(*id, members);
             }
             Write::Recipe(id, recipe) => self.recipes.insert_mut(*id, Arc::clone(recipe)),
         }
@@ -186,7 +200,7 @@ impl Scope {
     fn writes(&self) -> impl Iterator<Item = Write> + '_ {
         let tracks = self.tracks().map(|(name, track)| Write::Track(name.clone(), Arc::clone(track), None));
         let rollouts = self.rollouts().map(|(id, rollout)| Write::Rollout(id, Arc::clone(rollout)));
-        let members = self.members.iter().flat_map(|(id, members)| {
+        let members = self.members.iter().chain(&self.removals).flat_map(|(id, members)| {
             members.iter().map(|(name, member)| Write::Member(*id, name.clone(), Arc::clone(member)))
         });
         let recipes = self.recipes.iter().map(|(id, recipe)| Write::Recipe(*id, Arc::clone(recipe)));

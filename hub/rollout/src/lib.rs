@@ -35,6 +35,7 @@ mod ledger;
 mod member;
 mod order;
 mod pass;
+mod removal;
 mod rollout;
 mod rules;
 mod spec;
@@ -57,6 +58,7 @@ pub use self::{
         DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, RENDER_WAIT_MAX, Transition, WAITING_MAX,
         decide,
     },
+    removal::{Removal, RemovalRelease},
     rollout::{
         Cause, DecisionRecord, Halt, IdleReason, IdleStep, Outcome, Pause, Rollout, RolloutExtension, RolloutId, Stage,
         StepRun, Unverified, Wait,

@@ -14,6 +14,7 @@ mod joining;
 mod observe;
 mod ordering;
 mod quarantine;
+mod removals;
 mod requests;
 mod retention;
 mod sites;
@@ -139,6 +140,7 @@ impl<'a> Pass<'a> {
         self.record_commits();
         self.observe_members();
         self.handle_requests();
+        self.update_removals();
         if self.scope.pause().is_none() {
             self.undo_reverted();
             self.handle_failures();
@@ -146,6 +148,7 @@ impl<'a> Pass<'a> {
             self.withhold_members();
             self.enrol_joiners();
             self.start_rollouts();
+            self.start_removals();
             self.withhold_members();
             self.advance_steps();
             self.catch_up();
@@ -168,7 +171,7 @@ impl<'a> Pass<'a> {
     /// and readers must not see a rollout without its members.
     fn writes(&self) -> Vec<Write> {
         let (before, after) = (self.before, &self.scope);
-        let mut writes = Vec::new();
+        let mut writes: Vec<Write> = self.removal_writes().collect();
         for (id, name) in &self.members {
             let member = after.member(*id, name).filter(|member| before.member(*id, name) != Some(member));
             writes.extend(member.map(|member| Write::Member(*id, name.clone(), Arc::clone(member))));

@@ -48,6 +48,9 @@ pub struct TrackExtension {
     /// The commits that have changed the Application, while its project's policy orders several scopes.
     #[serde(skip_serializing_if = "crate::CommitLog::is_empty")]
     pub commits: crate::CommitLog,
+    /// Set while the Application's deletion waits for its gates, and until the Application is deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removal: Option<crate::Removal>,
 }
 
 /// A version that an Application has received.

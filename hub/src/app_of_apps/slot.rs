@@ -12,6 +12,7 @@ use windlass_hub_core::{Change, ChangeType, ObjectKey, State, feature::Feature};
 use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::{OWNER_LABEL, ResourceKey},
+    status::Condition,
 };
 use windlass_protocol::{
     clock::ClockOffset,
@@ -24,6 +25,7 @@ use super::{
     Clock,
     part::{self, AgentWaves},
     port::{self, HubApiAdapter},
+    removals,
 };
 
 /// The maximum number of actions that one reconciler performs before other Applications get a turn.
@@ -48,6 +50,8 @@ pub(super) struct ParentSync {
     failed: BTreeSet<Digest>,
     /// Child Applications and ApplicationSets whose status does not reflect their latest spec yet. They are polled.
     unready: BTreeSet<ObjectKey>,
+    /// The condition about prunes that wait for a rollout. They are polled.
+    postponed: Option<Condition>,
     dirty: bool,
     poll_at: Millis,
     report_at: Option<Millis>,
@@ -81,6 +85,7 @@ impl ParentSync {
             parts: AgentWaves::default(),
             failed: BTreeSet::new(),
             unready: BTreeSet::new(),
+            postponed: None,
             dirty: true,
             poll_at: now.plus(POLL_INTERVAL),
             report_at: None,
@@ -167,7 +172,7 @@ impl ParentSync {
         }
         if self.poll_at <= now {
             self.poll_at = now.plus(POLL_INTERVAL);
-            self.dirty |= !self.failed.is_empty() || !self.unready.is_empty();
+            self.dirty |= self.is_polling();
             self.failed.clear();
             for key in std::mem::take(&mut self.unready) {
                 self.reload_object(port, state, &key);
@@ -176,13 +181,17 @@ impl ParentSync {
         self.dirty |= self.reconciler.poll_timeout().is_some_and(|at| at <= now);
     }
 
+    fn is_polling(&self) -> bool {
+        !self.failed.is_empty() || !self.unready.is_empty() || !self.reconciler.postponed_prunes().is_empty()
+    }
+
     pub(super) const fn is_dirty(&self) -> bool {
         self.dirty
     }
 
     /// Returns the time of the next timer, poll or status report, if any is pending.
     pub(super) fn next_wake(&self) -> Option<Millis> {
-        let look = (!self.failed.is_empty() || !self.unready.is_empty()).then_some(self.poll_at);
+        let look = self.is_polling().then_some(self.poll_at);
         let now = self.dirty.then_some(Millis(0));
         [self.reconciler.poll_timeout(), self.report_at, look, now].into_iter().flatten().min()
     }
@@ -194,6 +203,7 @@ impl ParentSync {
             self.load(port).await;
             let Some(action) = self.reconciler.poll_action(clock.now()) else {
                 self.dirty = false;
+                self.postponed = removals::resume_prunes(port, &self.reconciler, clock.now()).await;
                 return;
             };
             let outcome = self.perform(action.work, port, clock.now(), incarnation).await;
@@ -237,6 +247,11 @@ impl ParentSync {
                 Outcome::Gone
             }
             Work::Apply(apply) => port.apply(&application, &apply).await,
+            Work::Delete { ref key, propagation, .. }
+                if let Some(failure) = removals::refusal(&port.replica.state(), &self.reconciler, key, propagation) =>
+            {
+                Outcome::Failed(failure)
+            }
             Work::Delete { key, uid, propagation, .. } => {
                 port.delete(&application, &key, uid.as_deref(), propagation).await
             }
@@ -295,6 +310,7 @@ impl ParentSync {
             view.operation = Some(ended);
             self.report_at = Some(now);
         }
+        view.conditions.extend(self.postponed.clone());
         part::merge(&mut view, port).await;
         view.release = view.release.filter(|_| port.replica.state().has(Feature::Policies));
         let told = self.told.as_ref().and_then(Receipt::assignment);

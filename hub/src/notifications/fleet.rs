@@ -70,7 +70,7 @@ fn count(rollout: &Value, field: &str) -> u64 {
 }
 
 fn rollout_info(state: &State, name: &NamespacedName, object: &Value) -> RolloutInfo {
-    let gated = RolloutView::find(state, name).into_iter().flat_map(|view| view.members());
+    let gated = RolloutView::find(state, name).into_iter().flat_map(|view| view.members_and_removals());
     let gated = gated.filter_map(|(_, member)| Some(&member.version.as_ref()?.placement.cluster));
     let steps = state.rollout(name).into_iter().flat_map(|record| &record.spec.steps);
     let clusters: BTreeSet<&String> = steps.flat_map(|step| &step.members).map(|it| &it.cluster).chain(gated).collect();

@@ -183,11 +183,9 @@ impl Sources for HubSources {
     }
 
     fn summarize(&self, changes: &[PendingChange]) -> String {
-        let mut pairs: BTreeMap<(Option<Digest>, Digest), usize> = BTreeMap::new();
+        let mut pairs: BTreeMap<(Option<Digest>, Option<Digest>), usize> = BTreeMap::new();
         for change in changes {
-            *pairs
-                .entry((change.from.as_ref().map(|from| from.bundle.digest), change.to.bundle.digest))
-                .or_default() += 1;
+            *pairs.entry(change.bundles()).or_default() += 1;
         }
         let mut summary = ChangeSummary::new(changes.len());
         let deadline = Instant::now() + COMPARISON_TIME_MAX;
@@ -195,10 +193,11 @@ impl Sources for HubSources {
             self.runtime
                 .block_on(async { tokio::time::timeout_at(deadline, self.backend.bundle(&digest)).await.ok()?.ok() })
         };
+        let read_side = |digest: Option<Digest>| digest.map_or_else(|| Some(Vec::new()), &read);
         for ((from, to), applications) in
             pairs.into_iter().take(COMPARISONS_MAX).take_while(|_| Instant::now() < deadline)
         {
-            if let Some((before, after)) = from.map_or_else(|| Some(Vec::new()), &read).zip(read(to)) {
+            if let Some((before, after)) = read_side(from).zip(read_side(to)) {
                 summary.add(&changed_resources(before, after, &[]), applications);
             }
         }

@@ -61,6 +61,7 @@ const CONDITIONS = {
   ],
   RenderingChanged: ["An upgrade of Windlass changed the manifests", "Review the diff, then sync."],
   RolloutPending: ["A change is waiting to be rolled out", ""],
+  DeletionPending: ["A deletion is waiting for its rollout", ""],
   SyncPending: ["A sync is waiting to start", ""],
   SharedResourceWarning: ["A resource is also managed by another Application", "Remove the resource from one of the Applications."],
   RepeatedResourceWarning: ["A resource is defined more than once", "Remove the duplicates from Git."],

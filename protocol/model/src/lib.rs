@@ -25,6 +25,7 @@ pub mod manifest;
 pub mod older_peers;
 pub mod orphans;
 pub mod permitted;
+pub mod postponed;
 pub mod repository_settings;
 pub mod repository_url;
 pub mod resource;

@@ -101,6 +101,7 @@ impl Decider<'_> {
         self.operations.clear_successor();
         hub_restore::note_released(view_of!(self), self.record);
         rollback::update(view_of!(self), self.record);
+        super::postponed::update(view_of!(self), self.record);
         self.pruning.record_spared(view_of!(self), self.record, self.schedule, now);
         self.decide_requested(now);
         self.drop_short_heal();

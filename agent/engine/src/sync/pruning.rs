@@ -50,6 +50,7 @@ impl PruneGuard {
                 && !tracking::is_terminating(&live.object)
                 && !self.is_protected_from_pruning(view, record, key)
                 && !hub_restore::is_kept(view.cache, record, key)
+                && record.postponed_prunes.binary_search_by(|prune| prune.key.cmp(key)).is_err()
         });
         allowed.map(|(key, _)| key.clone()).collect()
     }

@@ -11,7 +11,7 @@ use windlass_decide::{
     rules::access::masked_annotations,
 };
 use windlass_hub_core::{ObjectKey, State};
-use windlass_model::{ids::Digest, resource::Kind};
+use windlass_model::resource::Kind;
 
 use crate::{
     kubernetes::read::off_thread,
@@ -72,16 +72,20 @@ impl ApiServer {
     async fn compare(&self, state: Arc<State>, mut changes: Vec<PendingChange>) -> Result<RolloutDiff, ApiError> {
         let backend = &self.context.backend;
         let mut builder = DiffBuilder::default();
-        changes.sort_by_key(bundles);
-        let pairs: Vec<&[PendingChange]> = changes.chunk_by(|one, other| bundles(one) == bundles(other)).collect();
+        changes.sort_by_key(PendingChange::bundles);
+        let pairs: Vec<&[PendingChange]> = changes.chunk_by(|one, other| one.bundles() == other.bundles()).collect();
         builder.omit(pairs.iter().skip(COMPARISONS_MAX).map(|same| same.len()).sum());
         for same in pairs.into_iter().take(COMPARISONS_MAX) {
-            let Some((from, to)) = same.first().map(bundles) else { continue };
+            let Some((from, to)) = same.first().map(PendingChange::bundles) else { continue };
             let before = match from {
                 Some(from) => backend.bundle(&from).await?,
                 None => Vec::new(),
             };
-            let (after, same, state) = (backend.bundle(&to).await?, same.to_vec(), Arc::clone(&state));
+            let after = match to {
+                Some(to) => backend.bundle(&to).await?,
+                None => Vec::new(),
+            };
+            let (same, state) = (same.to_vec(), Arc::clone(&state));
             builder = off_thread(move || {
                 let resources = changed_resources(before, after, &masked_annotations(&state));
                 same.iter().for_each(|change| builder.add(&state, change, &resources));
@@ -91,8 +95,4 @@ impl ApiServer {
         }
         Ok(builder.finish())
     }
-}
-
-fn bundles(change: &PendingChange) -> (Option<Digest>, Digest) {
-    (change.from.as_ref().map(|from| from.bundle.digest), change.to.bundle.digest)
 }

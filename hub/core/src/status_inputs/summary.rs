@@ -39,6 +39,8 @@ impl StatusSummary<'_> {
             Some(_) if self.track.is_some_and(|track| track.block.is_some() || track.is_moving()) => {
                 SyncStatus::OutOfSync
             }
+            // Git no longer specifies the Application.
+            Some(_) if self.track.is_some_and(Track::is_leaving) => SyncStatus::OutOfSync,
             Some(record) => status::sync_status(record),
             None => SyncStatus::Unknown,
         }

@@ -312,8 +312,10 @@ impl Authorizer<'_> {
     /// Returns the project and name of each of a Rollout's Applications that still exists.
     fn members(&self, rollout: &NamespacedName) -> impl Iterator<Item = (&str, &NamespacedName)> {
         let steps = self.state.rollout(rollout).into_iter().flat_map(|rollout| &rollout.spec.steps);
-        let gated =
-            RolloutView::find(self.state, rollout).into_iter().flat_map(|view| view.members()).map(|(name, _)| name);
+        let gated = RolloutView::find(self.state, rollout)
+            .into_iter()
+            .flat_map(|view| view.members_and_removals())
+            .map(|(name, _)| name);
         steps
             .flat_map(|step| &step.members)
             .map(|member| &member.application)

@@ -175,7 +175,7 @@ impl Draft {
     ) -> Result<bool, String> {
         let Some(set) = self.state.object(key).cloned() else { return Ok(false) };
         let (wall, serial) = (self.state.meta().wall, &mut self.serial);
-        let plan = sets::plan(&self.state, key, &set, spec, run, wall, || {
+        let plan = sets::plan_without_gates(&self.state, key, &set, spec, run, wall, || {
             *serial += 1;
             format!("planned-{serial}")
         });

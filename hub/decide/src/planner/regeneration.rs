@@ -14,14 +14,18 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::Digest,
     resource::{APPROVED_ANNOTATION, Kind, WITHHELD_ANNOTATION},
+    status::conditions,
 };
 
-use crate::{parameters::Parameters, projects::GlobalProjects, set_projects};
+use crate::{parameters::Parameters, projects::GlobalProjects, removal_gate::RemovalGate, set_projects};
 
 /// The maximum number of object writes in one Raft command.
 const WRITES_PER_COMMAND_MAX: usize = 100;
 /// The size of a write in a Raft log entry, in addition to the object.
 const WRITE_OVERHEAD: usize = 512;
+
+/// The interval at which waiting deletions are checked, in case a gate was removed before the ledger recorded them.
+const GATE_PERIOD_SECONDS: u64 = 300;
 
 /// The inputs that all ApplicationSets of one pass share.
 #[derive(Debug)]
@@ -63,7 +67,7 @@ impl<'a> SharedInputs<'a> {
         // and it can be created once it is gone.
         let taken: Vec<_> =
             taken.iter().map(|key| state.object(key).map(|it| (it.deleting, &it.owners, it.project()))).collect();
-        let safeguard = safeguard_inputs(state, &value);
+        let safeguard = safeguard_inputs(state, &value) + &gate_inputs(state, &value);
         let text = format!("{} {} {} {safeguard} {taken:?} {names:?} {fits}", set.uid, set.generation, self.text);
         SetInputs { own_clusters, text }
     }
@@ -88,6 +92,16 @@ fn safeguard_inputs(state: &State, set: &Value) -> String {
     // A paused rollout blocks even approved moves, so resuming it must trigger another run.
     let paused: Vec<_> = state.paused().take_while(|_| !withheld.is_empty()).map(|(name, _)| name).collect();
     format!("{:?} {withheld} {} {hour} {paused:?}", SafeguardSettings::of(state, set), annotation(APPROVED_ANNOTATION))
+}
+
+/// Returns the inputs of the [`RemovalGate`] for an ApplicationSet that is not up to date, and may be waiting for it.
+fn gate_inputs(state: &State, set: &Value) -> String {
+    let all = json::at(set, &["status", "conditions"]).and_then(Value::as_array).into_iter().flatten();
+    let mut current = all.filter(|it| json::text(it, &["type"]) == "ResourcesUpToDate");
+    let Some(waiting) = current.find(|it| json::text(it, &["status"]) == "False") else { return String::new() };
+    let is_pending = json::text(waiting, &["reason"]) == conditions::DELETION_PENDING;
+    let period = if is_pending { state.meta().now.as_secs() / GATE_PERIOD_SECONDS } else { 0 };
+    format!("{} {period}", RemovalGate::new(state).fingerprint())
 }
 
 /// Returns a string that changes whenever an object of this kind is created, changed or deleted.

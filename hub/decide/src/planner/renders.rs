@@ -73,6 +73,22 @@ impl Renders {
         (bytes <= RECIPE_BYTES_MAX).then(|| Recipe { spec: spec.to_owned(), revisions })
     }
 
+    /// Returns the Applications that ApplicationSets no longer generate, each with its UID and the generators' commit.
+    pub(crate) fn dropped(&self) -> impl Iterator<Item = (ObjectKey, &str, &str)> {
+        self.sets.values().flat_map(|set| {
+            let revision = set.revisions.first().map_or("", |pin| pin.resolved.as_str());
+            set.dropped.as_deref().unwrap_or_default().iter().map(move |it| {
+                let key = ObjectKey::new(Kind::Application, set.key.name.namespace.as_str(), it.name.as_str());
+                (key, it.uid.as_str(), revision)
+            })
+        })
+    }
+
+    /// Returns whether [`Self::dropped`] covers the ApplicationSet with this UID.
+    pub(crate) fn knows_dropped(&self, set: &str) -> bool {
+        self.sets.get(set).is_some_and(|set| set.dropped.is_some())
+    }
+
     /// Returns a counter that increases with every change, so that an unchanged value need not be published.
     #[must_use]
     pub const fn changes(&self) -> u64 {
@@ -143,6 +159,7 @@ impl Renders {
     pub fn record_set(&mut self, state: &State, mut set: SetRender, outcome: SetOutcome) {
         set.state_revision = state.meta().revision;
         set.is_waiting = outcome == SetOutcome::Incomplete;
+        set.dropped = set.dropped.take().or_else(|| self.sets.get(&set.uid)?.dropped.clone());
         if outcome == SetOutcome::NotApplied {
             // The stored Applications are still those of an earlier run.
             set.spec = None;

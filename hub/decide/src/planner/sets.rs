@@ -1,7 +1,8 @@
 //! Compares an ApplicationSet's generated Applications with the stored ones, and computes the commands to propose.
 //!
 //! Nothing is changed if a generator fails. An invalid Application is reported and does not block the others. The whole
-//! run waits for an approval if it exceeds the deletion budget or a generator has become empty.
+//! run waits for an approval if it exceeds the deletion budget or a generator has become empty. Under a
+//! RolloutPolicy, a deletion reaches the budget only after its rollout has released it.
 
 pub mod capacity;
 mod content;
@@ -29,7 +30,11 @@ use windlass_model::{
 
 pub(super) use self::content::ApplicationBuilder;
 use self::{report::SetReport, withdrawals::Withdrawals};
-use crate::{adoption, deletions, parameters::Parameters};
+use crate::{
+    adoption, deletions,
+    parameters::Parameters,
+    removal_gate::{Dependents, RemovalGate, waiting_message},
+};
 
 /// The maximum number of problems in a condition. One per Application could make the status too large to store.
 const PROBLEMS_MAX: usize = 20;
@@ -55,6 +60,9 @@ pub struct SetPlan {
     /// Whether the Applications match the run once the plan is committed. They do not if a generator failed or the
     /// changes need an approval.
     pub is_applied: bool,
+    /// The Applications that are no longer generated, including those whose deletion waits for a rollout. It is `None`
+    /// if the generators have failed.
+    pub dropped: Option<Vec<Withdrawal>>,
 }
 
 /// Compares the generated Applications with the stored ones. `new_uid` supplies UIDs for new Applications, and `wall`
@@ -63,6 +71,31 @@ pub fn plan(
     state: &State,
     key: &ObjectKey,
     set: &Arc<ObjectRecord>,
+    spec: &ApplicationSetSpec,
+    run: &GeneratorRun,
+    wall: Millis,
+    new_uid: impl FnMut() -> String,
+) -> SetPlan {
+    plan_behind(Some(&RemovalGate::new(state)), state, (key, set), spec, run, wall, new_uid)
+}
+
+/// Does the same as [`plan`], as if the rollouts had released every deletion.
+pub(crate) fn plan_without_gates(
+    state: &State,
+    key: &ObjectKey,
+    set: &Arc<ObjectRecord>,
+    spec: &ApplicationSetSpec,
+    run: &GeneratorRun,
+    wall: Millis,
+    new_uid: impl FnMut() -> String,
+) -> SetPlan {
+    plan_behind(None, state, (key, set), spec, run, wall, new_uid)
+}
+
+fn plan_behind(
+    gate: Option<&RemovalGate<'_>>,
+    state: &State,
+    (key, set): (&ObjectKey, &Arc<ObjectRecord>),
     spec: &ApplicationSetSpec,
     run: &GeneratorRun,
     wall: Millis,
@@ -77,14 +110,23 @@ pub fn plan(
     }
     let difference = Difference::of(state, (key, set), spec, (generated, run), new_uid);
     let wanted = record_wanted(state, key, &difference.withdrawn);
-    let withdrawals = Withdrawals::new(state, key, set, difference.withdrawn, report.emptied(counts));
+    let dropped = difference.withdrawn.iter().filter(|change| change.body.is_none()).cloned().collect();
+    let (mut withdrawn, mut obstacles) = (difference.withdrawn, Vec::new());
+    withdrawn.retain(|change| {
+        let application = ObjectKey::new(Kind::Application, key.name.namespace.as_str(), change.name.as_str());
+        let gate = gate.filter(|_| change.body.is_none());
+        let obstacle = gate.and_then(|gate| gate.obstacle(&application, Dependents::Deleted));
+        obstacle.map(|obstacle| obstacles.push(obstacle)).is_none()
+    });
+    report.waiting = obstacles.first().map(|first| waiting_message(first, obstacles.len() - 1));
+    let withdrawals = Withdrawals::new(state, key, set, withdrawn, report.emptied(counts));
     report.problems = difference.problems;
     if report.problems.len() > PROBLEMS_MAX {
         let more = report.problems.len() - PROBLEMS_MAX;
         report.problems.truncate(PROBLEMS_MAX);
         report.problems.push(format!("and {more} more"));
     }
-    let mut plan = SetPlan { first: wanted, settled: difference.settled, ..SetPlan::default() };
+    let mut plan = SetPlan { first: wanted, settled: difference.settled, dropped: Some(dropped), ..SetPlan::default() };
     plan.first.extend(difference.regenerated.chunks(ENVELOPE_OBJECTS_MAX).map(|applications| Command::Undelete {
         set: key.clone(),
         set_uid: set.uid.clone(),

@@ -61,11 +61,14 @@ pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &O
     ))
 }
 
-/// Returns the `Quarantined` or `RolloutPending` condition of an Application that does not run its target.
+/// Returns the `DeletionPending`, `Quarantined` or `RolloutPending` condition of an Application that does not run its target.
 pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
     let (id, scope, track) = state.ledger().track(application)?;
     // An Application that is being deleted gets no further change, and a manual sync of it is refused.
     let is_deleting = state.object(&ObjectKey::application(application)).is_some_and(|object| object.deleting);
+    if let Some(removal) = track.extension.removal.as_ref().filter(|_| !is_deleting) {
+        return Some(super::removals::condition(state, (id, scope), application, removal));
+    }
     let target = track.pending().filter(|_| !is_deleting)?;
     let revision = &target.bundle.revision;
     let Some(block) = track.block else {

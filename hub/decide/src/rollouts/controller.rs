@@ -25,6 +25,7 @@ use super::{
     fleet::{HubFleet, Surroundings},
     objects,
     orders::{Orders, ScopeMembers},
+    removals::WantedRemovals,
 };
 use crate::{
     planner::{self, Renders},
@@ -52,6 +53,7 @@ pub(super) struct Memory {
     pub(super) repetitions: BTreeMap<Comparison, Repetition>,
     /// The renders of new Applications, by their UID and the rollout whose recipe was used.
     pub(super) joins: BTreeMap<(String, RolloutId), JoinRender>,
+    pub(super) removals: WantedRemovals,
 }
 
 /// The values that are parsed from one version of an Application object.
@@ -89,7 +91,12 @@ impl Controller {
     /// Creates the controller of a hub that has just become the leader.
     #[must_use]
     pub fn new(state: &State) -> Self {
-        let memory = Memory { led_since: state.meta().now, repetitions: BTreeMap::new(), joins: BTreeMap::new() };
+        let memory = Memory {
+            led_since: state.meta().now,
+            repetitions: BTreeMap::new(),
+            joins: BTreeMap::new(),
+            removals: WantedRemovals::default(),
+        };
         Self {
             memory,
             applications: BTreeMap::new(),
@@ -114,6 +121,7 @@ impl Controller {
         if self.read_at.replace(state.meta().revision) != Some(state.meta().revision) {
             self.read_applications(state);
         }
+        self.memory.removals.read(state, renders);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
         let (policies, memory) = (&self.policies, &self.memory);
         let deadlocked = &std::cell::OnceCell::new();
@@ -165,6 +173,11 @@ impl Controller {
             scope.into_iter().for_each(|scope| scopes.entry(scope).or_default().push((name, entry)));
         }
         scopes
+    }
+
+    /// Makes a preview assume that a commit drops these Applications.
+    pub fn assume_removed(&mut self, applications: impl IntoIterator<Item = NamespacedName>) {
+        self.memory.removals.applications = applications.into_iter().map(|name| (name, String::new())).collect();
     }
 
     /// Records a comparison. `contents` are the resources of the bundles in [`Self::bundles`], or `None` if they

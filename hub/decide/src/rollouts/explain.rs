@@ -30,7 +30,7 @@ pub(crate) fn explain(view: &RolloutView<'_>, hub: MemberExplainer<'_>) -> Expla
     let exits = view.offer(exits, Decision::Skip, "continues without this Application, regardless of its health");
     let mut members: Vec<_> = view.members().map(|(name, member)| (progress(member), name, member)).collect();
     members.sort_by_key(|(state, _, member)| (*state, member.step));
-    let more = members.len().saturating_sub(MEMBERS_MAX);
+    let more = members.len().saturating_sub(MEMBERS_MAX) + view.removals().count().saturating_sub(MEMBERS_MAX);
     let report = |(state, name, member): (MemberProgress, &NamespacedName, &Member)| MemberReport {
         application: name.to_string(),
         cluster: cluster_name(view, name),
@@ -40,7 +40,7 @@ pub(crate) fn explain(view: &RolloutView<'_>, hub: MemberExplainer<'_>) -> Expla
         wait: member_wait(view, hub, (name, member), (&own, &exits)),
     };
     let mut members: Vec<MemberReport> = members.into_iter().take(MEMBERS_MAX).map(report).collect();
-    members.extend(outsiders(view));
+    members.extend(outsiders(view).chain(view.removal_reports().take(MEMBERS_MAX)));
     if !view.rollout.is_open() {
         let waiting = members.iter_mut().filter(|member| member.state == MemberProgress::Waiting);
         waiting.for_each(|member| member.state = MemberProgress::NotUpdated);
@@ -217,7 +217,13 @@ fn outsiders<'a>(view: &'a RolloutView<'a>) -> impl Iterator<Item = MemberReport
     let tracks = view.scope.tracks().filter(|_| view.id == view.scope.header().newest);
     let waiting = tracks.filter(|(name, track)| {
         let is_new = |target: &_| view.scope.member(track.last, name).is_none_or(|member| !member.deploys(target));
-        view.scope.member(view.id, name).is_none() && track.pending().is_some_and(|target| is_new(target))
+        let is_unassigned = |it: &windlass_rollout::Removal| {
+            it.release.is_none() && it.stopped_by.is_none() && view.scope.rollouts_removing(name).next().is_none()
+        };
+        match &track.extension.removal {
+            Some(removal) => is_unassigned(removal) && view.scope.removal(view.id, name).is_none(),
+            None => view.scope.member(view.id, name).is_none() && track.pending().is_some_and(|target| is_new(target)),
+        }
     });
     waiting.take(OUTSIDERS_MAX).map(|(name, _)| MemberReport {
         application: name.to_string(),
@@ -243,8 +249,9 @@ fn step_report(view: &RolloutView<'_>, step: usize) -> StepReport {
     StepReport {
         name: view.step_name(step).to_owned(),
         state,
-        members: size,
-        proven: count(&[MemberState::Verified, MemberState::Unchanged]),
+        members: size + view.count_removals(Some(step), &super::removals::COUNTED),
+        proven: count(&[MemberState::Verified, MemberState::Unchanged])
+            + view.count_removals(Some(step), &[MemberProgress::Deleted]),
         on_way: count(&[MemberState::Updating, MemberState::RollingBack]),
         failed: view.failed().filter(|(_, member)| member.step == step).count(),
         left_out: count(&[

@@ -107,6 +107,8 @@ impl<'a> HubFleet<'a> {
     /// Returns the Applications that the planner renders for this scope.
     fn planned(&self) -> Vec<NamespacedName> {
         let planned = self.applications.iter().filter(|(_, facts)| facts.is_governed);
+        // The source of an Application that is waiting for its deletion is often gone.
+        let planned = planned.filter(|(name, _)| !self.hub.memory.removals.applications.contains_key(*name));
         planned.map(|(name, _)| name.clone()).collect()
     }
 
@@ -351,6 +353,17 @@ impl Fleet for HubFleet<'_> {
         let owner = Owner::from(self.scope);
         (owner.key.kind == Kind::ApplicationSet)
             .then(|| self.hub.renders.recipe(self.hub.state, &owner, &self.planned()))?
+    }
+
+    fn removals(&self) -> BTreeMap<NamespacedName, String> {
+        let Surroundings { state, renders, memory, .. } = self.hub;
+        let wanted = &memory.removals.applications;
+        let own = wanted.iter().filter(|(name, _)| self.applications.contains_key(*name));
+        let tracks = state.ledger().scope(self.scope).into_iter().flat_map(Scope::tracks);
+        let recorded = tracks.filter_map(|(name, track)| Some((name, &track.extension.removal.as_ref()?.revision)));
+        let kept = recorded
+            .filter(|(name, _)| !wanted.contains_key(*name) && super::removals::is_undecided(state, renders, name));
+        own.chain(kept).map(|(name, revision)| (name.clone(), revision.clone())).collect()
     }
 
     fn rollout_name(&self, id: RolloutId) -> NamespacedName {

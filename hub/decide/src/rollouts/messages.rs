@@ -47,6 +47,10 @@ impl RolloutView<'_> {
 
     /// Returns what the rollout is doing or waiting for.
     pub(crate) fn wait(&self) -> Wait {
+        self.wait_or_pause().and(&self.removal_note())
+    }
+
+    fn wait_or_pause(&self) -> Wait {
         let Some(pause) = self.pause() else { return self.wait_of_stage() };
         if self.rollout.is_finished() {
             let paused = Wait::new(format!("paused by {}, so no new rollout starts", pause.by));
@@ -398,7 +402,7 @@ impl RolloutView<'_> {
                 .pending()
                 .is_some_and(|target| self.scope.member(track.last, name).is_none_or(|it| !it.deploys(target)))
         };
-        let mut waiting = self.scope.tracks().filter(|(name, track)| is_new(name, track));
+        let mut waiting = self.scope.tracks().filter(|(name, track)| is_new(name, track) && !track.is_leaving());
         let blocked = waiting.next().and_then(|(name, track)| {
             let revision = track.target.as_ref()?.bundle.revision.clone();
             let wait = match track.block {

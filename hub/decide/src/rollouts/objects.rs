@@ -21,7 +21,8 @@ use windlass_rollout::{
     Event, EventKind, IdleReason, MemberState, Outcome, RolloutId, Scope, ScopeId, Stage, Transition, Wait, Write,
 };
 
-use super::{RolloutView, fleet::Surroundings};
+use super::{RolloutView, fleet::Surroundings, removals::COUNTED};
+use crate::explain::MemberProgress;
 
 /// The maximum number of records in one log entry. Storing an entry blocks other requests.
 const PART_RECORDS_MAX: usize = 400;
@@ -97,7 +98,8 @@ impl Parts {
 
 impl RolloutView<'_> {
     fn projects(&self) -> String {
-        let objects = self.members().filter_map(|(name, _)| self.state.object(&ObjectKey::application(name)));
+        let objects =
+            self.members_and_removals().filter_map(|(name, _)| self.state.object(&ObjectKey::application(name)));
         projects_label(objects.map(|record| record.project()))
     }
 
@@ -128,7 +130,7 @@ impl RolloutView<'_> {
         let shown = self.shown_steps();
         let mut steps = vec![RolloutStep::default(); shown.len()];
         let most = (LISTED_TOTAL_MAX / shown.len().max(1)).clamp(1, LISTED_MAX);
-        for (name, member) in self.members() {
+        for (name, member) in self.members_and_removals() {
             let step = shown.binary_search(&member.step).ok().and_then(|place| steps.get_mut(place));
             let Some((step, version)) = step.filter(|it| it.members.len() < most).zip(member.version.as_ref()) else {
                 continue;
@@ -158,8 +160,8 @@ impl RolloutView<'_> {
             "steps": names.len(),
             "stepName": names.get(place).copied().unwrap_or_default(),
             "stepNames": names,
-            "members": self.members().count() - self.count(&[MemberState::Gone]),
-            "proven": self.proven(),
+            "members": self.members().count() - self.count(&[MemberState::Gone]) + self.count_removals(None, &COUNTED),
+            "proven": self.proven() + self.count_removals(None, &[MemberProgress::Deleted]),
             "manual": 0,
             "superseded": self.count(&[MemberState::Superseded]),
             "unreached": self.count(&[MemberState::Deferred]),

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{
-    ids::NamespacedName,
+    ids::{Digest, NamespacedName},
     resource::{Decision, Kind, RolloutPhase},
 };
 use windlass_rollout::{
@@ -32,6 +32,15 @@ pub struct PendingChange {
     /// The version that the Application runs, or `None` if it is new.
     pub from: Option<Arc<Version>>,
     pub to: Arc<Version>,
+}
+
+impl PendingChange {
+    /// Returns the bundles before and after the change. A side on which the Application does not exist is `None`.
+    #[must_use]
+    pub fn bundles(&self) -> (Option<Digest>, Option<Digest>) {
+        let to = Some(self.to.bundle.digest).filter(|_| !self.to.extension.is_absent);
+        (self.from.as_ref().map(|from| from.bundle.digest), to)
+    }
 }
 
 /// The state of a user's action after its request was committed.
@@ -103,9 +112,12 @@ impl<'a> RolloutView<'a> {
         let end = gated.nth(usize::from(!is_waiting)).unwrap_or(usize::MAX);
         let is_pending =
             |member: &Member| matches!(member.state, MemberState::Waiting | MemberState::Deferred) && member.step < end;
-        let pending = self.members().filter(|(_, member)| self.rollout.is_open() && is_pending(member));
+        let pending = self.members_and_removals().filter(|(_, member)| self.rollout.is_open() && is_pending(member));
         let changes = pending.filter_map(|(name, member)| {
-            let to = member.version.clone().filter(|to| self.scope.track(name).is_some_and(|track| !track.runs(to)))?;
+            let to = member
+                .version
+                .clone()
+                .filter(|to| self.scope.track(name).is_some_and(|track| to.extension.is_absent || !track.runs(to)))?;
             let from = self.scope.track(name)?.running().map(|entry| Arc::clone(&entry.version));
             Some(PendingChange { application: name.clone(), step: self.step_name(member.step).to_owned(), from, to })
         });
@@ -158,7 +170,7 @@ impl<'a> RolloutView<'a> {
 
     /// Returns the steps that users see: those with members, and those that block the steps after them.
     pub(super) fn shown_steps(&self) -> Vec<usize> {
-        let mut shown: BTreeSet<usize> = self.members().map(|(_, member)| member.step).collect();
+        let mut shown: BTreeSet<usize> = self.members_and_removals().map(|(_, member)| member.step).collect();
         let last = shown.last().copied().unwrap_or_default();
         let is_blocking = |(index, step): &(usize, &windlass_rollout::Step)| {
             step.misconfiguration.is_some() || (*index == self.rollout.step && step.take.is_some())

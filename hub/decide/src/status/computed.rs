@@ -44,7 +44,7 @@ impl ComputedConditions for StatusInputs<'_> {
         {
             if self.is_rerendered {
                 conditions.push(rendering_changed(application, &target.revision));
-            } else if self.track.is_none_or(|track| track.pending().is_none()) {
+            } else if self.track.is_none_or(|track| track.pending().is_none() && !track.is_leaving()) {
                 let why = if self.track.is_some() {
                     "waits for its rollout to begin".to_owned()
                 } else {
@@ -54,7 +54,9 @@ impl ComputedConditions for StatusInputs<'_> {
                     .push(Condition::new(conditions::ROLLOUT_PENDING, format!("commit {} {why}", target.revision)));
             }
         }
-        if let Some((state, application)) = self.stored.filter(|_| self.track.is_some() && self.quarantine.is_none()) {
+        if let Some((state, application)) =
+            self.stored.filter(|_| self.track.is_some_and(|it| it.is_leaving() || self.quarantine.is_none()))
+        {
             conditions.extend(crate::rollouts::condition(state, application));
         }
         if let Some((state, application)) = self.stored {

@@ -2,7 +2,10 @@
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::{application_status::ApplicationStatus, status::HealthStatus};
+use windlass_model::{
+    application_status::ApplicationStatus,
+    status::{HealthStatus, conditions::DELETION_PENDING},
+};
 
 /// Adds `controllerNamespace` to an Application's status, and names the revision and the source in an operation that
 /// was requested without them.
@@ -34,6 +37,10 @@ pub fn add_set_health(value: &mut Value) {
     let found = by_priority.into_iter().find_map(|(kind, health)| {
         let is_it = |it: &&Value| json::text(it, &["type"]) == kind && json::text(it, &["status"]) == "True";
         Some(json!({"status": health.as_str(), "message": json::text(conditions.iter().find(is_it)?, &["message"])}))
+    });
+    let found = found.or_else(|| {
+        let waiting = conditions.iter().find(|it| json::text(it, &["reason"]) == DELETION_PENDING)?;
+        Some(json!({"status": HealthStatus::Healthy.as_str(), "message": json::text(waiting, &["message"])}))
     });
     let health = found.unwrap_or_else(|| json!({"status": HealthStatus::Unknown.as_str()}));
     json::set(value, &["status", "health"], health);

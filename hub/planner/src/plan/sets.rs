@@ -21,7 +21,7 @@ use windlass_formats::json;
 use windlass_generate::{ClusterView, GeneratorRun};
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, Precondition, State,
-    command::{Part, Write},
+    command::{Part, Withdrawal, Write},
 };
 use windlass_hub_state::{
     replica::wall_clock,
@@ -58,6 +58,8 @@ pub(super) struct SetCache {
     fresh: Option<Instant>,
     /// The Applications that the ApplicationSet cannot create because another owner has an Application of that name.
     taken: Vec<ObjectKey>,
+    /// The Applications that the last run no longer generated, until they are recorded with its result.
+    dropped: Option<Vec<Withdrawal>>,
     /// The bytes that the last run would have added, if it failed on the hub-wide size limit.
     awaited_bytes: Option<usize>,
     /// The commits that the generators read in the last run.
@@ -151,7 +153,8 @@ impl Planner {
             if missing.is_empty() {
                 seen.awaited_bytes = self.reserve_room(key, &mut run);
                 let result = SetRender::of(key, record, &run, self.note_revisions(record, seen, &reader));
-                let (taken, outcome) = self.propose_set(state, (key, record), &spec, run, &mut seen.taken).await;
+                let (taken, outcome) = self.propose_set(state, (key, record), &spec, run, seen).await;
+                let result = result.dropping(seen.dropped.take());
                 let outcome = if reader.is_incomplete() { SetOutcome::Incomplete } else { outcome };
                 self.tracker.renders.record_set(&self.replica.state(), result, outcome);
                 seen.fingerprint =
@@ -215,7 +218,7 @@ impl Planner {
         (key, record): (&ObjectKey, &Arc<ObjectRecord>),
         spec: &Arc<ApplicationSetSpec>,
         run: GeneratorRun,
-        taken_by_others: &mut Vec<ObjectKey>,
+        cache: &mut SetCache,
     ) -> (Option<(GeneratedApplications, u64)>, SetOutcome) {
         let (state, spec, set) = (Arc::clone(state), Arc::clone(spec), Arc::clone(record));
         let (name, replica) = (key.clone(), self.replica.clone());
@@ -225,7 +228,7 @@ impl Planner {
             sets::plan(&state, &name, &set, &spec, &run, state.time_by(wall_clock()), new_uid)
         });
         let Ok(mut plan) = planning.await else { return (None, SetOutcome::Incomplete) };
-        *taken_by_others = std::mem::take(&mut plan.taken);
+        (cache.taken, cache.dropped) = (std::mem::take(&mut plan.taken), plan.dropped.take());
         let mut made = GeneratedApplications::of(&self.application_index, key, record, &mut plan);
         // The precondition prevents deletions that are based on an outdated spec. A changed ApplicationSet is generated
         // again.

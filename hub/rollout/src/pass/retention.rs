@@ -28,6 +28,7 @@ impl Pass<'_> {
             succeeded.map(|(id, _)| id).filter(|_| !is_abandoned).into_iter().collect();
         for (name, track) in self.scope.tracks() {
             needed.extend(track.block.map(|block| block.rollout));
+            needed.extend(track.extension.removal.as_ref().and_then(|removal| removal.stopped_by));
             needed.extend(track.is_deferred.then(|| self.offer(name, track)).flatten());
         }
         for id in old.into_iter().filter(|id| !needed.contains(id)) {

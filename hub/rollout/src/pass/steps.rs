@@ -34,16 +34,21 @@ impl Pass<'_> {
             return false;
         };
         self.draw_canaries(id, rollout.step);
-        if rollout.stage == Stage::Running && self.must_start_again(id, &rollout, rules) {
+        if rollout.stage == Stage::Running
+            && (self.must_start_again(id, &rollout, rules) || !self.release_removals(id, &rollout, rules))
+        {
             self.edit_rollout(id, |rollout| rollout.stage = Stage::Waiting);
             return true;
         }
         let wait = self.dependency_wait(id).or_else(|| match rollout.stage {
             Stage::Waiting => {
-                let gate = self.gate(id, &rollout, rules);
+                let gate = self.gate(id, &rollout, rules).or_else(|| self.removal_gate(id, &rollout, rules));
                 self.keep_order(id, &rollout, gate).or_else(|| self.obstacle(id, &rollout))
             }
-            _ => self.release_step(id, &rollout, rules).or_else(|| self.verify_step(id, &rollout, rules)),
+            _ => self
+                .release_step(id, &rollout, rules)
+                .or_else(|| self.misplaced_removal(id, &rollout))
+                .or_else(|| self.verify_step(id, &rollout, rules)),
         });
         match wait {
             Some(wait) => {

@@ -16,7 +16,7 @@ impl Pass<'_> {
             matches!(member.state, MemberState::Waiting | MemberState::Deferred)
                 && (member.step == rollout.step || member.selection.contains(&rollout.step))
         };
-        let due = self.scope.members(id).filter(|(_, member)| is_due(member));
+        let due = self.scope.members(id).chain(self.scope.removals(id)).filter(|(_, member)| is_due(member));
         let names: Vec<NamespacedName> = due.map(|(name, _)| name.clone()).collect();
         let Some(plan) = self.fleet.plan(&names) else { return };
         let named = |is_exact: bool| {

@@ -342,6 +342,10 @@ impl Fleet for World {
         (self.policy.kind != ScopeKind::Project).then_some(recipe)
     }
 
+    fn removals(&self) -> BTreeMap<NamespacedName, String> {
+        BTreeMap::new()
+    }
+
     fn rollout_name(&self, id: RolloutId) -> NamespacedName {
         NamespacedName::new("a", id.0.to_string())
     }

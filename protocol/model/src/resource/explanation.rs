@@ -48,6 +48,8 @@ pub enum MemberProgress {
     Superseded,
     /// The Application was rolled back to its previous revision.
     Returned,
+    /// The rollout has released the deletion of the Application, and that deletion has begun.
+    Deleted,
     Proven,
 }
 

@@ -8,6 +8,8 @@ use super::LabelSelector;
 /// The annotation on an ApplicationSet, Application or AppProject that names the RolloutPolicy to follow. The policy
 /// must be in the same namespace.
 pub const ROLLOUT_POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
+/// The RolloutPolicy annotation whose value `false` lets ApplicationSets and parents delete Applications without a rollout.
+pub const GATE_DELETIONS_ANNOTATION: &str = "windlass.io/gate-deletions";
 /// The Rollout annotation through which a user submits a [`Decision`]. The hub acts on it and then removes it.
 pub const DECISION_ANNOTATION: &str = "windlass.io/decision";
 

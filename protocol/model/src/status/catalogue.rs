@@ -53,6 +53,12 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
                     deletion](../how-to/deletion-safeguard.md#cancel-a-deletion-that-was-not-sent).",
     },
     CatalogueEntry {
+        name: conditions::DELETION_PENDING,
+        meaning: "Git no longer contains the Application, or a child that it prunes. The deletion is waiting for its \
+                  rollout step.",
+        next_step: "Run the command that the message names, or restore the Application in Git.",
+    },
+    CatalogueEntry {
         name: conditions::DEPENDENCY_ERROR,
         meaning: "`windlass.io/depends-on` is invalid, refers to a missing Application or forms a cycle, so new \
                   revisions are not synced.",

@@ -13,6 +13,8 @@ pub const COMPARISON_ERROR: &str = "ComparisonError";
 pub const DELETION_ERROR: &str = "DeletionError";
 /// Windlass only: no agent or export has the Application's deletion yet, so it can be cancelled.
 pub const DELETION_NOT_SENT: &str = "DeletionNotSent";
+/// Windlass only: the deletion of the Application, or of one that it prunes, is waiting for a rollout.
+pub const DELETION_PENDING: &str = "DeletionPending";
 /// Windlass only: the Application's dependencies are invalid, missing or form a cycle, so new revisions are not synced.
 pub const DEPENDENCY_ERROR: &str = "DependencyError";
 /// The source contains a resource that the resource exclusion settings ignore.

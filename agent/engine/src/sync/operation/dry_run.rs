@@ -206,6 +206,7 @@ impl Runner<'_> {
             FailureReason::Invalid | FailureReason::AlreadyExists | FailureReason::Conflict => {}
             FailureReason::Rejected
             | FailureReason::NotYet
+            | FailureReason::Postponed
             | FailureReason::NoMatch
             | FailureReason::NotFound
             | FailureReason::Forbidden

@@ -146,6 +146,7 @@ impl Runner<'_> {
                 task.message = failure.message;
                 task.not_before = now.plus(retries::WRITE.delay(task.attempts));
             }
+            FailureReason::Postponed if task.is_prune() => self.postpone_prune(task, &failure.message),
             FailureReason::NotYet if !dry_run => self.wait_behind(task, &failure.message, now),
             // Discovery can list a kind shortly before the API server serves it.
             FailureReason::NoMatch if !dry_run => {
@@ -180,6 +181,7 @@ impl Runner<'_> {
             FailureReason::Conflict
             | FailureReason::AlreadyExists
             | FailureReason::NotYet
+            | FailureReason::Postponed
             | FailureReason::NoMatch
             | FailureReason::Invalid
             | FailureReason::Rejected

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::time::Millis;
-use windlass_model::status::PruneSkipReason;
+use windlass_model::{postponed::PostponedPrune, status::PruneSkipReason};
 
 use super::{
     Runner,
@@ -118,6 +118,23 @@ impl Runner<'_> {
             _ => Propagation::Foreground,
         };
         Some(Work::Delete { key: task.key.clone(), version: Some(task.version.clone()), uid, propagation })
+    }
+
+    /// Records a prune that must wait for a rollout, and lets the operation continue without it.
+    pub(super) fn postpone_prune(&mut self, task: &mut Task, reason: &str) {
+        (task.state, task.message) = (TaskState::Skipped, format!("ignored (not pruned yet: {reason})"));
+        let Some((live, running)) = self.cache.object(&task.key).zip(self.record.running.as_ref()) else { return };
+        let options = self.inputs.sync_options(self.record);
+        let prune = PostponedPrune {
+            key: task.key.clone(),
+            uid: tracking::uid(live).to_owned(),
+            revision: running.bundle.revision.clone(),
+            is_requested: matches!(running.cause, crate::resume::Cause::Requested(_)),
+            keeps_dependents: options.value_for(live, "PrunePropagationPolicy") == Some("orphan"),
+        };
+        if let Err(place) = self.record.postponed_prunes.binary_search_by(|known| known.key.cmp(&prune.key)) {
+            self.record.edit().postponed_prunes.insert(place, prune);
+        }
     }
 
     /// Returns whether the resource needs no confirmation to be pruned, or a user has confirmed since the operation

@@ -2,9 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, NamespacedName},
     manifest::ResourceKey,
+    postponed::PostponedPrune,
 };
 use windlass_protocol::message::Assignment;
 
@@ -15,6 +17,7 @@ use crate::{
     sync::{
         dependencies::{self, DependencyStatus, DependencyStatuses},
         managed::{self, ManagedObject},
+        postponed,
         site_rollback::{self, SiteRollbackView},
         view::view_of,
     },
@@ -94,6 +97,27 @@ impl Reconciler {
             || self.cache.was_requested(key)
             || self.cache.get(key).is_some()
             || self.cache.inventory().contains_key(key)
+    }
+
+    /// Returns the prunes that the cluster has postponed.
+    #[must_use]
+    pub fn postponed_prunes(&self) -> &[PostponedPrune] {
+        &self.record.postponed_prunes
+    }
+
+    /// Returns whether the caller may carry out a postponed prune now, as far as this Application is concerned.
+    #[must_use]
+    pub fn may_resume_prune(&self, prune: &PostponedPrune, now: Millis) -> bool {
+        let (rules, time) = (&self.inputs.rules, self.inputs.time.offset.apply(now));
+        let is_denied = rules.windows.as_ref().is_some_and(|windows| windows.at(time).is_some());
+        let is_stopped = rules.skip_reconcile || rules.held || rules.observes || rules.unread;
+        !is_denied && !is_stopped && postponed::is_wanted(view_of!(self), prune) == Some(true)
+    }
+
+    /// Returns whether the Application itself is being deleted.
+    #[must_use]
+    pub fn is_ending(&self) -> bool {
+        self.record.is_deleting()
     }
 
     /// Returns whether an operation is running.

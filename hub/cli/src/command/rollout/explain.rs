@@ -25,7 +25,8 @@ use crate::{
 /// The maximum number of Applications to list for each waiting reason, unless `--all` is set.
 const SAME_MAX: usize = 5;
 /// The states of Applications that are not waiting for anything and are omitted from the explanation.
-const SETTLED: [MemberProgress; 3] = [MemberProgress::Proven, MemberProgress::Returned, MemberProgress::Superseded];
+const SETTLED: [MemberProgress; 4] =
+    [MemberProgress::Proven, MemberProgress::Deleted, MemberProgress::Returned, MemberProgress::Superseded];
 /// The Application condition types that explain why a rollout has not started or cannot start.
 pub(super) const PENDING: [&str; 4] = [
     conditions::ROLLOUT_PENDING,

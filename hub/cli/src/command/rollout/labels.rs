@@ -15,7 +15,10 @@ pub(super) fn member_state(state: OpenEnum<'_, MemberProgress>) -> &str {
     match state.known() {
         Some(Proven) => "Verified",
         Some(Returned) => "RolledBack",
-        Some(Failed | Progressing | Unreachable | Skipped | Waiting | NotUpdated | Superseded) | None => state.as_str(),
+        Some(
+            MemberProgress::Deleted | Failed | Progressing | Unreachable | Skipped | Waiting | NotUpdated | Superseded,
+        )
+        | None => state.as_str(),
     }
 }
 

@@ -183,7 +183,8 @@ impl Transaction {
         let Some(known) = self.state.assignment(name).filter(|it| it.uid == track.uid).cloned() else {
             return deploy.is_none();
         };
-        let shown = |track: &Track| (track.block, track.pending().is_some(), track.last);
+        let shown =
+            |track: &Track| (track.block, track.pending().is_some(), track.last, track.extension.removal.clone());
         if self.state.ledger().track(name).map(|(_, _, known)| shown(known)).unwrap_or_default() != shown(track) {
             self.touch_application(name);
         }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::Value;
 use windlass_generate::GeneratorRun;
 use windlass_hub_core::{
-    command::TargetChange,
+    command::{TargetChange, Withdrawal},
     state::{ObjectKey, ObjectRecord},
 };
 use windlass_model::{ids::StateRevision, resource::ApplicationSource};
@@ -128,6 +128,8 @@ pub struct SetRender {
     pub(super) revisions: Vec<PinnedRevision>,
     /// The inputs of each generated Application, by name.
     pub(super) inputs: Arc<BTreeMap<String, Inputs>>,
+    /// The Applications that the ApplicationSet no longer generates, or `None` until its generators have succeeded.
+    pub(super) dropped: Option<Arc<[Withdrawal]>>,
     /// A state revision that contains the run's writes.
     pub(super) state_revision: StateRevision,
     pub(super) is_waiting: bool,
@@ -146,8 +148,15 @@ impl SetRender {
             spec: spec.map(Arc::from),
             revisions,
             inputs: Arc::new(inputs.collect()),
+            dropped: None,
             state_revision: StateRevision::ZERO,
             is_waiting: false,
         }
+    }
+
+    /// Returns the result with [`SetPlan::dropped`](crate::planner::sets::SetPlan::dropped).
+    #[must_use]
+    pub fn dropping(self, dropped: Option<Vec<Withdrawal>>) -> Self {
+        Self { dropped: dropped.map(Arc::from), ..self }
     }
 }

@@ -19,6 +19,8 @@ pub(super) struct SetReport<'a> {
     new: Value,
     wall: Millis,
     pub(super) problems: Vec<String>,
+    /// The message about deletions that wait for a rollout.
+    pub(super) waiting: Option<String>,
 }
 
 /// One generator's entry in the annotation that stores result counts.
@@ -33,7 +35,7 @@ struct GeneratorCountEntry {
 impl<'a> SetReport<'a> {
     pub(super) fn new(key: &'a ObjectKey, set: &ObjectRecord, wall: Millis) -> Self {
         let old = set.value();
-        Self { key, new: old.clone(), old, wall, problems: Vec::new() }
+        Self { key, new: old.clone(), old, wall, problems: Vec::new(), waiting: None }
     }
 
     fn known(&self) -> Vec<GeneratorCountEntry> {
@@ -127,6 +129,18 @@ impl<'a> SetReport<'a> {
                     json::set(condition, &["reason"], json!(reason));
                 }
                 json::set(condition, &["message"], json!(message));
+            }
+        }
+        let mut all = conditions.as_array_mut().into_iter().flatten();
+        let current = all.find(|condition| json::text(condition, &["type"]) == "ResourcesUpToDate");
+        if let Some((condition, waiting)) = current.zip(self.waiting.as_ref()) {
+            if json::text(condition, &["status"]) == "False" {
+                let message = format!("{}; {waiting}", json::text(condition, &["message"]));
+                json::set(condition, &["message"], json!(message));
+            } else {
+                json::set(condition, &["status"], json!("False"));
+                json::set(condition, &["reason"], json!(windlass_model::status::conditions::DELETION_PENDING));
+                json::set(condition, &["message"], json!(waiting));
             }
         }
         let old = json::at(&self.old, &["status", "conditions"]).and_then(Value::as_array);

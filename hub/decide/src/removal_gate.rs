@@ -1,0 +1,169 @@
+//! The one gate for the deletions that the hub starts on its own: an ApplicationSet that stops generating an
+//! Application, and a parent that prunes or recreates an Application or an ApplicationSet.
+//!
+//! Invariant: such a deletion begins only when every Application that it takes with it is released by a rollout or needs
+//! none. The cascade that follows is therefore not checked again, and neither is that of a user's deletion.
+
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use windlass_hub_core::{
+    app_of_apps,
+    cluster_modes::observe::ObservedCluster,
+    feature::Feature,
+    gating::{PolicyIndex, named_by},
+    state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
+};
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    manifest,
+    postponed::PostponedPrune,
+    resource::{GATE_DELETIONS_ANNOTATION, Kind, RESOURCES_FINALIZER},
+    status::HealthStatus,
+};
+
+/// The annotation with the sync options of one resource.
+const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
+
+/// Decides which deletions must wait for a rollout. Build it once for many objects.
+#[derive(Debug)]
+pub struct RemovalGate<'a> {
+    state: &'a State,
+    policies: OnceCell<PolicyIndex>,
+    /// The Applications and ApplicationSets that each parent manages.
+    children: OnceCell<BTreeMap<&'a NamespacedName, Vec<&'a ObjectKey>>>,
+}
+
+/// Whether a deletion also deletes the Applications of an ApplicationSet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dependents {
+    Deleted,
+    Kept,
+}
+
+impl From<&PostponedPrune> for Dependents {
+    fn from(prune: &PostponedPrune) -> Self {
+        if prune.keeps_dependents { Self::Kept } else { Self::Deleted }
+    }
+}
+
+impl<'a> RemovalGate<'a> {
+    #[must_use]
+    pub const fn new(state: &'a State) -> Self {
+        Self { state, policies: OnceCell::new(), children: OnceCell::new() }
+    }
+
+    /// Returns an Application that keeps the hub from deleting an object now.
+    #[must_use]
+    pub fn obstacle(&self, key: &ObjectKey, dependents: Dependents) -> Option<NamespacedName> {
+        self.gated_with(key, dependents).into_iter().find(|name| !self.is_released(name))
+    }
+
+    /// Returns the Applications that would be deleted with an object, and whose deletion needs a rollout.
+    #[must_use]
+    pub fn gated_with(&self, key: &ObjectKey, dependents: Dependents) -> Vec<NamespacedName> {
+        if dependents == Dependents::Kept && key.kind == Kind::ApplicationSet {
+            return Vec::new();
+        }
+        let (mut gated, mut seen, mut open) = (Vec::new(), BTreeSet::new(), vec![key]);
+        // Tracking annotations can form a cycle.
+        while let Some(key) = open.pop() {
+            let Some(record) = self.state.object(key).filter(|it| !it.deleting && seen.insert(key)) else { continue };
+            if key.kind == Kind::ApplicationSet {
+                open.extend(self.state.applications_owned_by(&record.uid, &key.name.namespace).map(|(key, _)| key));
+            } else if key.kind == Kind::Application {
+                gated.extend(self.is_gated(&key.name).then(|| key.name.clone()));
+                open.extend(self.deleted_children(&key.name, record));
+            }
+        }
+        gated
+    }
+
+    /// Returns whether the deletion of an Application needs a rollout.
+    #[must_use]
+    pub fn is_gated(&self, application: &NamespacedName) -> bool {
+        let (state, key) = (self.state, ObjectKey::application(application));
+        let Some(record) = state.object(&key).filter(|_| state.has(Feature::LedgerExtensions)) else { return false };
+        // An Application loses its assignment with its cluster, and a deletion in observe mode keeps all resources.
+        let is_deployed = state.assignment(application).is_some_and(|it| it.uid == record.uid && has_resources(it));
+        if !is_deployed || ObservedCluster::of_application(state, application).is_some() {
+            return false;
+        }
+        match self.policies.get_or_init(|| PolicyIndex::of(state)).of_application(state, application) {
+            Some((owner, Some(policy))) => {
+                // An ApplicationSet or Application can add a policy to that of its project.
+                let added = [&owner.key, &key].into_iter().filter_map(|key| named_by(key, state.object(key)?));
+                std::iter::once(policy).chain(added).any(|policy| self.gates_deletions(policy))
+            }
+            Some((_, None)) => false,
+            // A commit that also deletes the project must not take the project's gates away.
+            None => {
+                state.is_tracked(application)
+                    && state.object(&state.control_key(Kind::AppProject, record.project())).is_none()
+            }
+        }
+    }
+
+    fn is_released(&self, application: &NamespacedName) -> bool {
+        let found = self.state.ledger().track(application).zip(self.state.object(&ObjectKey::application(application)));
+        found.is_some_and(|((_, scope, _), record)| scope.may_delete(application, &record.uid))
+    }
+
+    /// Returns whether a policy applies to deletions. A missing one does, as it blocks all other changes.
+    fn gates_deletions(&self, name: NamespacedName) -> bool {
+        let policy = self.state.object(&ObjectKey { kind: Kind::RolloutPolicy, name });
+        let policy = policy.filter(|record| record.has_annotation(GATE_DELETIONS_ANNOTATION));
+        policy.is_none_or(|record| manifest::annotation(&record.value(), GATE_DELETIONS_ANNOTATION) != Some("false"))
+    }
+
+    /// Returns the objects of the hub's API that the deletion of a parent deletes.
+    fn deleted_children(&self, parent: &NamespacedName, record: &ObjectRecord) -> Vec<&'a ObjectKey> {
+        let state = self.state;
+        let is_parent = state.assignment(parent).is_some_and(|it| it.cluster == app_of_apps::CLUSTER);
+        let cascades = || manifest::finalizers(&record.value()).iter().any(|it| it.starts_with(RESOURCES_FINALIZER));
+        if !is_parent || !cascades() {
+            return Vec::new();
+        }
+        let children = self.children.get_or_init(|| {
+            let mut children: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            for (key, child) in state.objects(Kind::Application, None).chain(state.objects(Kind::ApplicationSet, None))
+            {
+                if let Some(parent) = child.parent(state.control_namespace()) {
+                    children.entry(parent).or_default().push(key);
+                }
+            }
+            children
+        });
+        let is_kept = |key: &ObjectKey| {
+            let child = state.object(key).filter(|child| child.has_annotation(SYNC_OPTIONS));
+            child.is_some_and(|child| manifest::annotation_has(&child.value(), SYNC_OPTIONS, "Delete=false"))
+        };
+        children.get(parent).into_iter().flatten().copied().filter(|key| !is_kept(key)).collect()
+    }
+
+    /// Returns a string that changes when a recorded deletion is released, blocked again or dropped.
+    pub(crate) fn fingerprint(&self) -> String {
+        let tracks = self.state.ledger().scopes().flat_map(|(_, scope)| scope.tracks());
+        let leaving = tracks.filter(|(_, track)| track.is_leaving());
+        let lines: Vec<String> = leaving.map(|(name, _)| format!("{name} {}", self.is_released(name))).collect();
+        Digest::of(lines.join("\n").as_bytes()).short()
+    }
+}
+
+/// Returns whether an Application may have resources. One that was never synced can have those of another tool.
+fn has_resources(record: &AssignmentRecord) -> bool {
+    let is_found = |health: HealthStatus| !matches!(health, HealthStatus::Missing | HealthStatus::Unknown);
+    record.released.is_some() || record.receipt.as_ref().is_some_and(|receipt| is_found(receipt.health))
+}
+
+/// Returns the reason why a deletion waits, for the ApplicationSet or parent that requests it.
+#[must_use]
+pub fn waiting_message(application: &NamespacedName, others: usize) -> String {
+    let more = if others > 0 { format!(" and {others} more") } else { String::new() };
+    format!(
+        "the deletion of Application {application}{more} waits for a rollout: run `windlass app get {application}` for \
+         details"
+    )
+}

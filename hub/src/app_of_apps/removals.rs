@@ -1,0 +1,70 @@
+//! Puts a parent's deletions of Applications and ApplicationSets behind the [`RemovalGate`].
+//!
+//! The engine records a prune that the gate blocks, and finishes the sync without it. The rollout controller reads that
+//! record, and the prune is carried out here once the rollouts have released it.
+
+use windlass_decide::removal_gate::{Dependents, RemovalGate, waiting_message};
+use windlass_engine::{
+    Failure, FailureReason, Outcome, Propagation, Reconciler,
+    hook::{self, Role},
+};
+use windlass_formats::time::Millis;
+use windlass_hub_core::State;
+use windlass_model::{
+    manifest::ResourceKey,
+    postponed::PostponedPrune,
+    status::{Condition, conditions},
+};
+
+use super::port::{self, HubApiAdapter};
+
+/// Returns the failure for a deletion that must wait for a rollout. The deletion of the parent itself has passed the gate
+/// or is a user's, and a hook is deleted by its own policy.
+pub(super) fn refusal(
+    state: &State,
+    parent: &Reconciler,
+    key: &ResourceKey,
+    propagation: Propagation,
+) -> Option<Failure> {
+    let key = port::object_key(key).ok().filter(|_| !parent.is_ending())?;
+    let dependents = if propagation == Propagation::Orphan { Dependents::Kept } else { Dependents::Deleted };
+    let obstacle = RemovalGate::new(state).obstacle(&key, dependents)?;
+    let message = if parent.has_own(&port::resource_key(&key)) {
+        format!(
+            "cannot delete and recreate {key}: a RolloutPolicy gates the deletion of Application {obstacle}. Delete \
+             the object manually"
+        )
+    } else {
+        waiting_message(&obstacle, 0)
+    };
+    (hook::role(&state.object(&key)?.value()) == Role::Resource)
+        .then(|| Failure::new(FailureReason::Postponed, message))
+}
+
+/// Carries out the postponed prunes that are released. Returns the parent's condition for the others.
+pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now: Millis) -> Option<Condition> {
+    let (mut released, mut waiting) = (Vec::new(), Vec::new());
+    {
+        let state = port.replica.state();
+        let gate = RemovalGate::new(&state);
+        for prune in parent.postponed_prunes().iter().filter(|_| !parent.is_ending()) {
+            match port::object_key(&prune.key).ok().and_then(|key| gate.obstacle(&key, prune.into())) {
+                Some(obstacle) => waiting.push(obstacle),
+                None if parent.may_resume_prune(prune, now) => released.push(prune),
+                None => {}
+            }
+        }
+    }
+    let mut message = waiting.first().map(|first| waiting_message(first, waiting.len() - 1));
+    for prune in released {
+        if let Outcome::Failed(failure) = carry_out(port, parent, prune).await {
+            message = Some(format!("failed to prune {}: {}", prune.key, failure.message));
+        }
+    }
+    message.map(|message| Condition::new(conditions::DELETION_PENDING, message))
+}
+
+async fn carry_out(port: &HubApiAdapter, parent: &Reconciler, prune: &PostponedPrune) -> Outcome {
+    let propagation = if prune.keeps_dependents { Propagation::Orphan } else { Propagation::Foreground };
+    port.delete(&parent.assignment().application, &prune.key, Some(&prune.uid), propagation).await
+}

@@ -1,0 +1,26 @@
+//! The prunes that an app-of-apps parent has postponed, because they delete Applications under a RolloutPolicy.
+
+use serde::{Deserialize, Serialize};
+
+use crate::manifest::ResourceKey;
+
+/// A prune that a sync has requested, and that waits for a rollout.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PostponedPrune {
+    pub key: ResourceKey,
+    pub uid: String,
+    /// The revision that the sync applied.
+    pub revision: String,
+    /// Whether a user requested the sync, so that the prune does not depend on `automated.prune`.
+    pub is_requested: bool,
+    /// Whether `PrunePropagationPolicy=orphan` keeps the object's dependents.
+    pub keeps_dependents: bool,
+}
+
+/// The field of a parent's saved sync progress that the rollout rules read.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PostponedPrunes {
+    pub postponed_prunes: Vec<PostponedPrune>,
+}
