@@ -235,3 +235,57 @@ async fn pruning_most(setting: &Fixture) -> Result<()> {
     setting.windlass(&["app", "sync", "bulk", "--approve-prune", "--timeout", "40"]).await?;
     left(1).await
 }
+
+/// The cluster `far` has no agent, so no deletion is ever sent to it.
+#[test]
+fn a_parent_and_a_user_cancel_deletions_that_were_not_sent() -> Result<()> {
+    scenario(async {
+        let setting = Fixture::start().await?;
+        for cluster in ["in-cluster", "far"] {
+            setting.windlass(&["cluster", "add", cluster]).await?;
+        }
+        let application = |name: &str, path: &str, cluster: &str, namespace: &str| {
+            let url = format!("file://{}", setting.repository().display());
+            json!({
+                "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
+                "metadata": {"name": name, "namespace": "argocd", "finalizers": ["resources-finalizer.argocd.argoproj.io"]},
+                "spec": {
+                    "project": "default", "source": {"repoURL": url, "path": path, "targetRevision": "main"},
+                    "destination": {"name": cluster, "namespace": namespace},
+                    "syncPolicy": {"automated": {"prune": true, "selfHeal": true, "allowEmpty": true}},
+                },
+            })
+        };
+        let folder = setting.repository().join("children");
+        std::fs::create_dir_all(&folder)?;
+        let add = |name: &str| {
+            std::fs::write(
+                folder.join(format!("{name}.yaml")),
+                application(name, "tenants/t0", "far", name).to_string(),
+            )
+        };
+        add("child")?;
+        add("sibling")?;
+        setting.commit_tenants(1)?;
+        let parent = application("parent", "children", "in-cluster", "argocd");
+        setting.group.request_until_accepted(Method::POST, APPLICATIONS, Some(&parent)).await?;
+        let path = format!("{APPLICATIONS}/child");
+        let uid = setting.wait_for_condition(&path, "AgentPending").await?["metadata"]["uid"].clone();
+        let is_restored = |child: &Value| {
+            ensure!(child["metadata"]["uid"] == uid && child["metadata"]["deletionTimestamp"].is_null(), "{child}");
+            Ok(())
+        };
+
+        std::fs::remove_file(folder.join("child.yaml"))?;
+        setting.delivery.commit("remove the child")?;
+        setting.wait_for_condition(&path, "DeletionNotSent").await?;
+        add("child")?;
+        setting.delivery.commit("add the child again")?;
+        setting.group.wait_for_object(WAIT_DEADLINE, &path, is_restored).await?;
+
+        setting.windlass(&["app", "delete", "child", "--yes"]).await?;
+        setting.wait_for_condition(&path, "DeletionNotSent").await?;
+        setting.windlass(&["app", "undelete", "child"]).await?;
+        setting.group.wait_for_object(WAIT_DEADLINE, &path, is_restored).await.map(drop)
+    })
+}

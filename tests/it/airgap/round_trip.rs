@@ -81,6 +81,9 @@ impl Trip {
     async fn deletes_the_application(&self) -> Result<()> {
         let Self { centre, plant, look, .. } = self;
         centre.hub.kubectl.run(&["delete", "applications.argoproj.io", "north", "--wait=false"]).await?;
+        let listed = centre.run(&["airgap", "export", "--cluster", "north", "-o", "listed"]).await?;
+        ensure!(listed.contains("deletes the Application argocd/north with its resources"), "{listed}");
+        ensure!(centre.run(&["app", "undelete", "north"]).await.is_err(), "an exported deletion was cancelled");
         let (export, _) = centre.export_when(plant, "last", &[], |index| !index.desired.tombstones.is_empty()).await?;
         let printed = plant.import(&export, &[]).await?;
         ensure!(printed.contains("argocd/north: deleted with its resources"), "{printed}");

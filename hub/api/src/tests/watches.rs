@@ -192,3 +192,26 @@ async fn large_objects_are_sent_in_several_batches() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_of_one_application_reports_a_deletion_since_the_clients_read() {
+    let hub = Hub::start().await;
+    let all = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
+    let read = hub.create(all, &application("web")).await;
+    let version = read["metadata"]["resourceVersion"].as_str().unwrap();
+    let path = format!("/api/v1/stream/applications?name=web&resourceVersion={version}");
+    let next = async |lines: &mut Lines| {
+        let event = lines.next().await.unwrap();
+        assert_eq!(event["result"]["application"]["metadata"]["name"], "web");
+        event["result"]["type"].clone()
+    };
+    assert_eq!(next(&mut Lines::open(&hub, &path).await).await, "ADDED");
+
+    hub.delete(&format!("{all}/web"), &Value::Null).await;
+    let mut late = Lines::open(&hub, &path).await;
+    let mut fresh = Lines::open(&hub, "/api/v1/stream/applications?name=web").await;
+    assert_eq!(next(&mut late).await, "DELETED");
+    hub.create(all, &application("web")).await;
+    assert_eq!(next(&mut late).await, "ADDED");
+    assert_eq!(next(&mut fresh).await, "ADDED");
+}

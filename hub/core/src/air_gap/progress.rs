@@ -12,6 +12,7 @@ use windlass_rollout::MemberState;
 use super::AirGapRecord;
 use crate::{
     State,
+    feature::Feature,
     state::{AssignmentRecord, ClusterRecord, has_sync_failed},
 };
 
@@ -83,8 +84,10 @@ impl State {
     pub(crate) fn air_gap_status(&self, uid: &str) -> Option<Value> {
         let (site, cluster, epoch) = (self.air_gap(uid)?, self.cluster(uid)?, self.meta.epoch);
         let awaited = self.awaited_report(uid, site, cluster);
+        let has_due_deletion =
+            self.has(Feature::DeletionRecords) && cluster.key.is_some() && self.due_deletions(uid).next().is_some();
         let mut fields = vec![
-            ("needsExport", json!(site.needs_export(cluster, epoch))),
+            ("needsExport", json!(site.needs_export(cluster, epoch) || has_due_deletion)),
             ("awaitsReport", json!(awaited.is_some())),
             ("reportDeadline", json!(site.report_deadline().human_duration())),
         ];

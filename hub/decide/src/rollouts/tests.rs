@@ -13,6 +13,7 @@ mod scopes;
 mod site;
 mod status;
 mod transitions;
+mod undeletion;
 mod users;
 mod views;
 

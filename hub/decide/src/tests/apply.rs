@@ -26,6 +26,7 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Command, Effect, Envelope, ObjectKey, Precondition, Rejection, Reply, State,
     command::{Part, PlannedChange, SessionChange, TargetChange, Write},
+    deletions::DeletionCommand,
     snapshot,
 };
 use windlass_model::{
@@ -127,6 +128,16 @@ impl Hub {
     pub(crate) fn delete(&mut self, name: &str) {
         let key = ObjectKey::new(Kind::Application, "argocd", name);
         self.apply(Command::Write { writes: vec![Write::Delete { key }] }).unwrap();
+        self.send_deletions();
+    }
+
+    /// Creates the tombstones of the due deletions, as an export does. The cluster has no session that would.
+    pub(crate) fn send_deletions(&mut self) {
+        if self.state.due_deletions(CLUSTER).next().is_some() {
+            let earlier = std::mem::take(&mut self.effects);
+            self.apply(DeletionCommand::Export { cluster: CLUSTER.to_owned() }.into()).unwrap();
+            self.effects.splice(..0, earlier);
+        }
     }
 
     pub(crate) fn target(&mut self, name: &str, uid: &str, content: &str, automated: bool) -> Result<Reply, Rejection> {

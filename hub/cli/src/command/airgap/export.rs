@@ -74,7 +74,7 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
     let bytes: u64 = writer.finish()?.iter().sum();
     output.table(&table)?;
     for deletion in deletions {
-        output.print_message(deletion);
+        output.line(deletion)?;
     }
     output.print_message(format!(
         "wrote the export to {}, with {bytes} bytes of manifests; carry the directory to each site, and run \

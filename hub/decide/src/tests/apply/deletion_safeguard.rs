@@ -1,5 +1,7 @@
 //! Tests of the deletion safeguard of ApplicationSets: the budget, approvals, the undelete period and restoring.
 
+mod unsent;
+
 use std::collections::BTreeMap;
 
 use windlass_generate::{GeneratedApplication, GeneratorCount, GeneratorRun};
@@ -139,7 +141,9 @@ impl Fleet {
         serde_json::from_str(&reply.bodies[0]).unwrap_or_default()
     }
 
-    fn tombstones(&self) -> usize {
+    /// Sends the due deletions, and returns the number of those in progress.
+    fn tombstones(&mut self) -> usize {
+        self.hub.send_deletions();
         self.hub.state.cluster(CLUSTER).unwrap().tombstones.len()
     }
 }
@@ -353,6 +357,7 @@ fn undelete_recreates_a_deleted_application_from_its_last_bundle() {
     let mut fleet = Fleet::new(10, json!({}));
     fleet.generate(&names(9));
     fleet.pass(Millis::from_secs(310));
+    fleet.hub.send_deletions();
     let uid = fleet.hub.state.withdrawn(&NamespacedName::new("argocd", "app-09")).unwrap().uid.clone();
     let still = fleet.undelete("app-09", "new");
     assert!(!still["metadata"]["deletionTimestamp"].is_null(), "the resources are already being deleted");
