@@ -88,6 +88,12 @@ impl GitServer {
         &self.url
     }
 
+    /// Returns the directory of the bare repositories.
+    #[must_use]
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
     /// Returns the URL of the repository `name`, without credentials.
     #[must_use]
     pub fn repository_url(&self, name: &str) -> String {

@@ -5,6 +5,7 @@ mod broken;
 mod deletion;
 mod drift;
 mod in_cluster;
+mod late_poll;
 mod manual;
 mod multi_cluster;
 mod prune;
@@ -25,6 +26,7 @@ fn a_commit_reaches_every_cluster() -> Result<()> {
         parts(vec![
             ("manual", Box::pin(manual::check(&fleet))),
             ("prune", Box::pin(prune::check(&fleet))),
+            ("late poll", Box::pin(late_poll::check(&fleet))),
             ("broken", Box::pin(broken::check(&fleet))),
             ("skipping", Box::pin(rules::check_skipping(&fleet))),
             ("consent", Box::pin(rules::check_consent(&fleet))),

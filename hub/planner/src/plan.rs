@@ -6,6 +6,7 @@
 
 mod applications;
 mod cluster_secrets;
+mod data_moves;
 mod joining;
 mod proposals;
 mod requests;
@@ -92,6 +93,7 @@ pub struct Planner {
     /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
     /// retried until the next full pass.
     unrendered: BTreeMap<NamespacedName, String>,
+    pending_prunes: BTreeMap<NamespacedName, data_moves::PendingPrune>,
     published: Sender<Renders>,
 }
 
@@ -135,6 +137,7 @@ impl Planner {
             application_index: ApplicationIndex::default(),
             cluster_secrets: BTreeMap::new(),
             unrendered: BTreeMap::new(),
+            pending_prunes: BTreeMap::new(),
             published: Sender::default(),
         }
     }
@@ -221,7 +224,7 @@ impl Planner {
                 self.tracker.begin(&self.replica.state());
                 let news = std::mem::take(&mut changed);
                 // Cancelling a pass is as safe as a crash: the next leader continues from the committed state.
-                if shutdown.run_until_cancelled(self.pass(&news)).await.is_none() {
+                if shutdown.run_until_cancelled(Box::pin(self.pass(&news))).await.is_none() {
                     return;
                 }
                 (took, ended) = (began.elapsed(), Instant::now());
@@ -240,6 +243,7 @@ impl Planner {
         self.sets.clear();
         self.cluster_secrets.clear();
         self.unrendered.clear();
+        self.pending_prunes.clear();
         self.providers.retain(&BTreeSet::new());
         self.renderer.cancel_plugin_jobs();
         self.publish();
@@ -277,6 +281,7 @@ impl Planner {
         self.catch_up(changed, &repositories).await;
         self.handle_requests(&repositories).await;
         self.advance_revisions().await;
+        self.review_pending_prunes(&repositories).await;
         self.watches.end();
     }
 

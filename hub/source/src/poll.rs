@@ -67,7 +67,8 @@ impl Sources {
         let shutdown = CancellationToken::new();
         let backend = Arc::new(Backend::new(config, shutdown.clone()));
         let (commands, inbox) = mpsc::channel(Self::QUEUE);
-        let owner = PollerSupervisor { backend: Arc::clone(&backend), pollers: BTreeMap::new(), idle: JoinSet::new() };
+        let (pollers, idle) = (BTreeMap::new(), JoinSet::new());
+        let owner = PollerSupervisor { backend: Arc::clone(&backend), commands: commands.downgrade(), pollers, idle };
         tokio::spawn(owner.run(inbox, shutdown.clone()));
         tokio::spawn(Arc::clone(&backend).remove_idle_periodically());
         Self { commands, backend, _alive: Arc::new(shutdown.drop_guard()) }
@@ -251,7 +252,13 @@ impl Target {
 #[derive(Debug)]
 enum Command {
     Subscribe(Box<Target>, oneshot::Sender<watch::Receiver<RefState>>),
-    Refresh { repository: String, reference: Option<String>, reply: oneshot::Sender<usize> },
+    Refresh {
+        repository: String,
+        reference: Option<String>,
+        reply: oneshot::Sender<usize>,
+    },
+    /// The reference of this poller has a new commit.
+    Moved(PollerKey),
 }
 
 fn failed(error: SourceError) -> watch::Receiver<RefState> {
@@ -262,6 +269,8 @@ fn failed(error: SourceError) -> watch::Receiver<RefState> {
 /// The task that owns the table of pollers, and starts and stops them.
 struct PollerSupervisor {
     backend: Arc<Backend>,
+    /// The task's own queue, for its pollers. It is weak, so that the task ends with the last handle.
+    commands: mpsc::WeakSender<Command>,
     pollers: BTreeMap<PollerKey, Poller>,
     /// One task per poller, which completes when the poller's last receiver is dropped.
     idle: JoinSet<PollerKey>,
@@ -311,6 +320,22 @@ impl PollerSupervisor {
                 }
                 let _ = reply.send(woken);
             }
+            Command::Moved(key) => self.wake_other_spellings(&key),
+        }
+    }
+
+    /// Wakes the pollers that read the same branch or tag over another URL or with other credentials, and lack its new
+    /// commit. The others already share a listing with the poller `key`.
+    fn wake_other_spellings(&self, key: &PollerKey) {
+        let Some(moved) = self.pollers.get(key).filter(|moved| moved.target.remote.chart.is_none()) else { return };
+        let new = moved.state.borrow().clone();
+        for (other_key, other) in self.pollers.iter().filter(|(_, other)| other.target.name == moved.target.name) {
+            let shares_listing = (&other_key.0, &other_key.2) == (&key.0, &key.2);
+            let state = other.state.borrow();
+            if !shares_listing && state.error.is_none() && state.resolved == new.resolved && state.commit != new.commit
+            {
+                other.wake.notify_one();
+            }
         }
     }
 
@@ -332,6 +357,7 @@ impl PollerSupervisor {
         };
         let task = PollTask {
             backend: Arc::clone(&self.backend),
+            commands: self.commands.clone(),
             target: poller.target.clone(),
             state: state.clone(),
             wake: Arc::clone(&poller.wake),
@@ -381,6 +407,7 @@ impl PollerSupervisor {
 /// The task that polls one reference until it is stopped.
 struct PollTask {
     backend: Arc<Backend>,
+    commands: mpsc::WeakSender<Command>,
     target: Target,
     state: watch::Sender<RefState>,
     wake: Arc<Notify>,
@@ -408,7 +435,13 @@ impl PollTask {
                 self.refreshed_at = Some(since);
             }
             let pause = self.pause(&outcome);
+            let before = self.state.borrow().commit.clone();
+            let has_moved = before.zip(outcome.as_ref().ok()).is_some_and(|(old, new)| old != new.commit);
             self.publish(outcome, since, awaited);
+            if let Some(commands) = self.commands.upgrade().filter(|_| has_moved) {
+                // If the queue is full, the other pollers keep their schedule.
+                let _ = commands.try_send(Command::Moved(self.target.key()));
+            }
             let sleep = async {
                 match pause {
                     Some(pause) => tokio::time::sleep(pause).await,

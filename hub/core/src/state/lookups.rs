@@ -55,6 +55,8 @@ pub struct StatusFlags {
     pub has_comparison_error: bool,
     /// Whether a condition has the type `InvalidSpecError`.
     pub has_invalid_spec: bool,
+    /// Whether a condition has the type `PrunePending`.
+    pub has_pending_prune: bool,
     /// Whether `sync.status` is `Unknown`.
     pub is_sync_unknown: bool,
     /// Whether `operationState.phase` is `Terminating`.
@@ -64,7 +66,8 @@ pub struct StatusFlags {
 impl StatusFlags {
     pub(super) fn of(application: &ObjectRecord) -> Self {
         let (unknown, terminating) = (SyncStatus::Unknown.as_str(), OperationPhase::Terminating.as_str());
-        let is_unusual = |status: &&str| ["Error\"", unknown, terminating].iter().any(|text| status.contains(text));
+        let markers = ["Error\"", conditions::PRUNE_PENDING, unknown, terminating];
+        let is_unusual = |status: &&str| markers.iter().any(|text| status.contains(text));
         let Some(status) = application.any_status_text().filter(is_unusual).map(members) else {
             return Self::default();
         };
@@ -75,6 +78,7 @@ impl StatusFlags {
             has_error: types.iter().any(|name| name.ends_with("Error")),
             has_comparison_error: types.iter().any(|name| name == conditions::COMPARISON_ERROR),
             has_invalid_spec: types.iter().any(|name| name == conditions::INVALID_SPEC_ERROR),
+            has_pending_prune: types.iter().any(|name| name == conditions::PRUNE_PENDING),
             is_sync_unknown: string_at(field("sync"), &["status"]).as_deref() == Some(unknown),
             is_terminating: string_at(field("operationState"), &["phase"]).as_deref() == Some(terminating),
         }
@@ -127,6 +131,13 @@ impl ObjectRecord {
         let json = Some(self.body.serialized()).filter(|json| may_contain(json, name));
         json.and_then(|json| json_at(json, &["metadata", "finalizers"]))
             .is_some_and(|list| strings(list).any(|finalizer| finalizer == name))
+    }
+
+    /// Returns whether any string in the object, or any quoted text within a string, starts with `prefix`.
+    #[must_use]
+    pub fn has_string_with_prefix(&self, prefix: &str) -> bool {
+        let quoted = Value::from(prefix).to_string();
+        self.body.serialized().contains(quoted.strip_suffix('"').unwrap_or(&quoted))
     }
 
     /// Returns whether an Application has a requested `operation`.

@@ -261,6 +261,17 @@ impl<S: SourceTypes> Tracker<S> {
         self.planned.get(name).is_some_and(|seen| seen.is_of(record) && is_at(seen))
     }
 
+    /// Returns the references that an Application's current spec was planned with, and their states at that time. Returns
+    /// `None` if that spec is not planned yet.
+    pub fn planned_sources<'a>(
+        &'a self,
+        name: &NamespacedName,
+        record: &ObjectRecord,
+    ) -> Option<impl Iterator<Item = (&'a S::Key, &'a RefSnapshot<S::Commit>)> + use<'a, S>> {
+        let seen = self.planned.get(name).filter(|seen| seen.is_of(record))?;
+        Some(seen.sources.iter().map(|source| (&*source.key, &*source.state)))
+    }
+
     /// Returns the newest revision that is known to render an Application's target.
     #[must_use]
     pub fn newest_revision(&self, state: &State, name: &NamespacedName, record: &ObjectRecord) -> Option<String> {

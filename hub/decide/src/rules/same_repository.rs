@@ -14,19 +14,18 @@ pub(super) fn link_unreadable_applications(applications: &mut [(String, &Arc<Obj
     let unknown = applications.iter().filter(|(.., rules)| rules.unread || rules.skip_reconcile);
     let mut unknown: Vec<_> = unknown.map(|(name, record, rules)| ((!rules.unread, name.clone()), *record)).collect();
     unknown.sort_by(|(one, _), (other, _)| one.cmp(other));
-    // The candidates of each repository, best first.
-    let mut by_repository: BTreeMap<String, Vec<&(bool, String)>> = BTreeMap::new();
+    // The candidates of each spelling of a repository, best first.
+    let mut by_repository: BTreeMap<Spelling, Vec<&(bool, String)>> = BTreeMap::new();
     for (candidate, record) in &unknown {
         for source in sources::of_application(&record.value()) {
-            let identity = RepositoryUrl::new(json::text(source, &["repoURL"])).identity();
-            let candidates = by_repository.entry(identity).or_default();
+            let candidates = by_repository.entry(Spelling::of(json::text(source, &["repoURL"]))).or_default();
             // Keep two, because the first Application needs another one for itself.
             if candidates.len() < 2 && !candidates.contains(&candidate) {
                 candidates.push(candidate);
             }
         }
     }
-    by_repository.remove("");
+    by_repository.retain(|repository, _| !repository.identity.is_empty());
     for (name, record, rules) in applications {
         let shared = by_repository.iter().filter(|(repository, _)| may_use(record, repository));
         let candidates = shared.flat_map(|(_, candidates)| candidates);
@@ -36,8 +35,25 @@ pub(super) fn link_unreadable_applications(applications: &mut [(String, &Arc<Obj
     }
 }
 
-/// Returns whether an Application uses or has used a repository, or one whose URL extends it. The comparison is
-/// generous, because a needless link only postpones pruning, while a missing one can delete a resource.
-fn may_use(application: &ObjectRecord, repository: &str) -> bool {
-    application.repository_identities().iter().any(|identity| identity.starts_with(repository))
+/// A repository's URL as one Application writes it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Spelling {
+    identity: String,
+    /// The URL without `.git` or a trailing slash.
+    written: String,
+}
+
+impl Spelling {
+    fn of(url: &str) -> Self {
+        let written = url.trim_end_matches('/').trim_end_matches(".git").to_owned();
+        Self { identity: RepositoryUrl::new(url).identity(), written }
+    }
+}
+
+/// Returns whether an Application uses or has used a repository, or one whose URL extends it, or has the URL in another
+/// field, such as a plugin's parameter. The comparison is generous, because a needless link only postpones pruning,
+/// while a missing one can delete a resource. Narrowing it would make an upgrade prune resources.
+fn may_use(application: &ObjectRecord, repository: &Spelling) -> bool {
+    application.repository_identities().iter().any(|identity| identity.starts_with(&repository.identity))
+        || application.has_string_with_prefix(&repository.written)
 }

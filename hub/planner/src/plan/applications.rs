@@ -18,6 +18,7 @@ use windlass_store::blobs::BlobLease;
 
 use super::{
     Planner,
+    data_moves::{MoveSearch, removes_data},
     proposals::{self, Proposals},
     tracked_refs::{Polled, snapshot},
 };
@@ -37,6 +38,15 @@ struct PlanResult {
     outcome: PlanOutcome<Polled>,
     lease: Option<BlobLease>,
     rerendered: Option<Rerendered>,
+    /// Whether the new target lacks a resource with data that the current one has.
+    removes_data: bool,
+}
+
+impl PlanResult {
+    /// Returns the result for an outcome without new manifests.
+    const fn unrendered(outcome: PlanOutcome<Polled>) -> Self {
+        Self { outcome, lease: None, rerendered: None, removes_data: false }
+    }
 }
 
 impl Planner {
@@ -158,7 +168,7 @@ impl Planner {
         // Failures are committed first, so that no other Application prunes resources that a failed Application may now
         // want.
         let mut failures = Proposals::new(&self.replica, &self.renderer, Arc::clone(state));
-        let mut outcomes = Vec::new();
+        let (mut outcomes, mut search) = (Vec::new(), MoveSearch::new(state, applications, repositories));
         loop {
             while rendering.len() < IN_FLIGHT
                 && let Some(name) = names.next()
@@ -186,11 +196,14 @@ impl Planner {
                 };
                 rendering.push(job.run(self.renderer.clone()));
             }
-            let Some(PlanResult { mut outcome, lease, rerendered }) = rendering.next().await else { break };
+            let Some(PlanResult { mut outcome, lease, rerendered, removes_data }) = rendering.next().await else {
+                break;
+            };
             proposals.add_rerendered(rerendered);
             if self.tracker.is_paused(&outcome.name) {
                 proposals.keep(lease);
-            } else if let Some((change, found)) = outcome.change.take() {
+            } else if let Some((mut change, found)) = outcome.change.take() {
+                self.postpone_data_pruning(&mut search, &outcome.record, &mut change, removes_data).await;
                 let to = if change.target.is_some() { &mut proposals } else { &mut failures };
                 to.add(&outcome.record, change, &found, lease).await;
             }
@@ -233,7 +246,6 @@ impl Planner {
             ResolvedSources::Commits { commits, errors } => (commits, errors),
         };
         let deployed = self.replica.state().assignment(name).and_then(|known| known.target.clone());
-        let last = deployed.map(|bundle| bundle.revision).unwrap_or_default();
         let (sources, repositories) = (self.sources.clone(), Arc::clone(repositories));
         let mut outdated = OutdatedTarget::of(&self.replica.state(), &render);
         if let Some(outdated) = outdated.take_if(|_| self.tracker.is_paused(name)) {
@@ -246,7 +258,7 @@ impl Planner {
             sources,
             repositories,
             commits,
-            last,
+            deployed,
             outdated,
             errors,
             places,
@@ -270,8 +282,8 @@ struct RenderJob {
     repositories: Arc<Repositories>,
     /// The resolved commit of each source.
     commits: Vec<CommitId>,
-    /// The revision of the Application's current target manifests. It is empty if there are none.
-    last: String,
+    /// The Application's current target manifests.
+    deployed: Option<BundleRef>,
     outdated: Option<OutdatedTarget>,
     /// The errors of sources whose last poll failed and that use their last good commit.
     errors: Vec<String>,
@@ -285,7 +297,7 @@ impl Job {
 
     async fn run(self, renderer: Renderer) -> PlanResult {
         match self {
-            Self::Known(outcome) => PlanResult { outcome: *outcome, lease: None, rerendered: None },
+            Self::Known(outcome) => PlanResult::unrendered(*outcome),
             Self::Render(job) => job.run(&renderer).await,
         }
     }
@@ -306,7 +318,7 @@ impl RenderJob {
             Ok(Some(rendering)) => rendering,
             Ok(None) => {
                 let outcome = PlanOutcome::pending(self.render.application().clone(), Arc::clone(&self.record));
-                return PlanResult { outcome, lease: None, rerendered: None };
+                return PlanResult::unrendered(outcome);
             }
             Err(refused) => {
                 let is_transient = refused.is_transient || reader.is_incomplete();
@@ -318,16 +330,18 @@ impl RenderJob {
         }
         renderer.note_reads(&self.record, &rendering);
         let rerendered = self.compare_versions(&rendering.observed.bundle, &opened, renderer).await;
+        let deployed = self.deployed.as_ref().map(|bundle| bundle.digest);
+        let removes_data = removes_data(renderer, deployed, rendering.observed.bundle.digest).await;
         let read =
             rendering.read.as_ref().map(|read| read.iter().flat_map(ReadPaths::keys).map(String::as_str).collect());
         let attempt = RenderAttempt::Rendered { observed: rendering.observed, read, files: &rendering.inputs };
-        PlanResult { lease: rendering.lease, rerendered, ..self.finish(attempt) }
+        PlanResult { lease: rendering.lease, rerendered, removes_data, ..self.finish(attempt) }
     }
 
     fn finish(self, attempt: RenderAttempt<'_>) -> PlanResult {
         let at = (self.places, rendering::revision(&self.commits));
         let outcome = PlanOutcome::of_attempt(self.record, *self.render, at, self.errors, attempt);
-        PlanResult { outcome, lease: None, rerendered: None }
+        PlanResult::unrendered(outcome)
     }
 
     /// Renders the same commits with the behaviour of the Windlass version that rendered the current target, to find
@@ -351,7 +365,8 @@ impl RenderJob {
     }
 
     async fn damaged(&self, unreadable: &[Vec<String>]) -> Option<String> {
-        for ((source, last), files) in self.render.sources.iter().zip(sources::split(&self.last)).zip(unreadable) {
+        let revision = self.deployed.as_ref().map_or("", |bundle| &bundle.revision);
+        for ((source, last), files) in self.render.sources.iter().zip(sources::split(revision)).zip(unreadable) {
             if !files.is_empty()
                 && let Some(problem) =
                     damaged(&self.sources, &self.repositories.source(source, &self.render.rules), last, files).await

@@ -86,6 +86,12 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "List them with `windlass app resources NAME --orphaned`.",
     },
     CatalogueEntry {
+        name: conditions::PRUNE_PENDING,
+        meaning: "Resources that may contain data are not pruned yet, because they may have [moved to another \
+                  Application](sync.md#resources-that-move-between-applications).",
+        next_step: "Wait. If the condition stays, check why the Application in the message cannot read its repository.",
+    },
+    CatalogueEntry {
         name: conditions::QUARANTINED,
         meaning: "The target revision was rolled back, or its rollout was aborted. That revision is not synced \
             automatically.",

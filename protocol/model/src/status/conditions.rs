@@ -25,6 +25,9 @@ pub const INVALID_SPEC_ERROR: &str = "InvalidSpecError";
 pub const OBSERVE_MODE: &str = "ObserveMode";
 /// The destination namespace has resources that belong to no Application.
 pub const ORPHANED_RESOURCE_WARNING: &str = "OrphanedResourceWarning";
+/// Windlass only: resources with data are not pruned yet, because they may have moved to an Application that the hub has
+/// not evaluated at the same commit.
+pub const PRUNE_PENDING: &str = "PrunePending";
 /// Windlass only: the target revision was rolled back and will not be synced automatically.
 pub const QUARANTINED: &str = "Quarantined";
 /// Windlass only: a Windlass upgrade changed the rendered manifests, and the change waits for a manual sync or a

@@ -105,6 +105,7 @@ fn assert_lookups(record: &ObjectRecord) {
         has_error: status.conditions().any(|condition| condition.kind().ends_with("Error")),
         has_comparison_error: status.conditions().any(|condition| condition.kind() == "ComparisonError"),
         has_invalid_spec: status.conditions().any(|condition| condition.kind() == "InvalidSpecError"),
+        has_pending_prune: status.conditions().any(|condition| condition.kind() == "PrunePending"),
         is_sync_unknown: status.sync().status_text() == "Unknown",
         is_terminating: status.operation_state().phase() == Some(OperationPhase::Terminating),
     };

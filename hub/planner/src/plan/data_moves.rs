@@ -1,0 +1,204 @@
+//! Postpones the pruning of data that a change may have moved to another Application.
+//!
+//! Invariant: a target that removes a resource with data is committed together with the condition `PrunePending`. The
+//! condition stays until every other Application of that cluster and repository has a committed result from a successful
+//! poll that started after the removal was found. It does not matter why an Application is late: its URL may have
+//! another poller, its poll may fail, or its plugin may still run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::time::Instant;
+use windlass_decide::planner::Applications;
+use windlass_engine::neighbours::may_hold_data;
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped, command::TargetChange};
+use windlass_hub_state::repositories::Repositories;
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    repository_url::RepositoryUrl,
+    resource::Kind,
+    status::{Condition, conditions},
+};
+
+use super::{Planner, tracked_refs::snapshot};
+use crate::rendering::Renderer;
+
+/// The postponed pruning of one Application.
+#[derive(Debug)]
+pub(super) struct PendingPrune {
+    uid: String,
+    /// The time at which the removal was found.
+    since: Instant,
+    /// The Application's newest rendered bundle. Planning it again does not restart the wait.
+    bundle: Option<Digest>,
+    /// An Application that is not evaluated yet, or `None` once the wait has ended.
+    awaited: Option<NamespacedName>,
+}
+
+/// The search for Applications that are not evaluated yet, with its results for one snapshot of the state.
+pub(super) struct MoveSearch<'a> {
+    state: &'a State,
+    applications: &'a Applications,
+    repositories: &'a Repositories,
+    /// All removals that this search is used for share this time, and therefore one poll.
+    started_at: Instant,
+    /// The Applications whose spec is not planned, by the UID of their destination. Their assignment may be missing or
+    /// name another cluster.
+    unplanned: Option<BTreeMap<Option<String>, Vec<NamespacedName>>>,
+    /// The late Applications, by cluster, repository and time of the removal.
+    late: BTreeMap<(String, String, Instant), BTreeSet<NamespacedName>>,
+}
+
+impl<'a> MoveSearch<'a> {
+    pub(super) fn new(state: &'a State, applications: &'a Applications, repositories: &'a Repositories) -> Self {
+        Self { state, applications, repositories, started_at: Instant::now(), unplanned: None, late: BTreeMap::new() }
+    }
+}
+
+/// Returns whether the bundle `old` has a resource that may contain data, and `new` lacks it. Returns true if in doubt.
+pub(super) async fn removes_data(renderer: &Renderer, old: Option<Digest>, new: Digest) -> bool {
+    let Some(old) = old.filter(|old| *old != new) else { return false };
+    let indexes = renderer.indexes(vec![old, new]).await;
+    let Some([old, new]) = indexes.as_deref() else { return true };
+    let kept: BTreeSet<_> = new.iter().map(|resource| &resource.key).filter(|key| may_hold_data(key)).collect();
+    old.iter().any(|resource| may_hold_data(&resource.key) && !kept.contains(&resource.key))
+}
+
+impl Planner {
+    /// Adds the condition `PrunePending` to a change while the Application must wait. Every change needs this call,
+    /// because a change replaces all conditions.
+    pub(super) async fn postpone_data_pruning(
+        &mut self,
+        search: &mut MoveSearch<'_>,
+        record: &ObjectRecord,
+        change: &mut TargetChange,
+        removes_data: bool,
+    ) {
+        let (name, bundle) = (&change.application, change.target.as_ref().map(|target| target.digest));
+        let is_new = match self.pending_prunes.get(name).filter(|known| known.uid == record.uid) {
+            Some(known) => removes_data && known.bundle != bundle,
+            // An earlier leader may have set the condition.
+            None => removes_data || record.status_flags().has_pending_prune,
+        };
+        if is_new {
+            let since = search.started_at;
+            let awaited = self.awaited_application(search, name, record, since).await;
+            self.pending_prunes.insert(name.clone(), PendingPrune { uid: record.uid.clone(), since, bundle, awaited });
+        }
+        let Some(pending) = self.pending_prunes.get_mut(name).filter(|known| known.uid == record.uid) else { return };
+        pending.bundle = bundle.or(pending.bundle);
+        if let Some(awaited) = &pending.awaited {
+            let message = format!(
+                "Resources that may contain data are not pruned until the hub has evaluated the newest commit for \
+                 Application {awaited}, to which they may have moved"
+            );
+            change.conditions.push(Condition::new(conditions::PRUNE_PENDING, message));
+        }
+    }
+
+    /// Makes the next pass plan the Applications whose condition `PrunePending` is outdated.
+    pub(super) async fn review_pending_prunes(&mut self, repositories: &Repositories) {
+        if self.pending_prunes.is_empty() {
+            return;
+        }
+        let state = self.replica.state();
+        let read = |state: &State| repositories.applications(state);
+        let (applications, _) = self.cluster_cache.applications(&state, repositories.version, read);
+        let mut search = MoveSearch::new(&state, &applications, repositories);
+        let mut outdated = Vec::new();
+        for (name, mut pending) in std::mem::take(&mut self.pending_prunes) {
+            let record = state.object(&ObjectKey::application(&name));
+            let Some(record) = record.filter(|record| record.uid == pending.uid && !record.deleting) else { continue };
+            if pending.awaited.is_some() {
+                let awaited = self.awaited_application(&mut search, &name, record, pending.since).await;
+                if awaited != pending.awaited {
+                    pending.awaited = awaited;
+                    outdated.push(name.clone());
+                }
+            }
+            let target = state.assignment(&name).and_then(|known| Some(known.target.as_ref()?.digest));
+            if pending.awaited.is_some() || record.status_flags().has_pending_prune || target != pending.bundle {
+                self.pending_prunes.insert(name, pending);
+            }
+        }
+        if !outdated.is_empty() {
+            self.tracker.retry(outdated);
+            self.watches.schedule_pass();
+        }
+    }
+
+    /// Returns another Application of the same cluster and repository that has not been evaluated after `since`.
+    async fn awaited_application(
+        &mut self,
+        search: &mut MoveSearch<'_>,
+        name: &NamespacedName,
+        record: &ObjectRecord,
+        since: Instant,
+    ) -> Option<NamespacedName> {
+        let state = search.state;
+        // A parent can have objects in the hub and resources in a cluster.
+        let assigned = state.assignment(name).map(|known| known.cluster.clone());
+        let clusters: BTreeSet<String> =
+            assigned.into_iter().chain(state.on_agent(name).map(|known| known.cluster.clone())).collect();
+        let mut awaited = None;
+        for cluster in clusters {
+            for repository in record.repository_identities() {
+                let key = (cluster.clone(), repository.clone(), since);
+                if !search.late.contains_key(&key) {
+                    let late = self.late_applications(search, &cluster, repository, since).await;
+                    search.late.insert(key.clone(), late);
+                }
+                awaited = awaited.or_else(|| search.late.get(&key)?.iter().find(|other| *other != name).cloned());
+            }
+        }
+        awaited
+    }
+
+    /// Returns the Applications of a cluster that read `repository` and have not been evaluated after `since`. Triggers
+    /// the polls that they need.
+    async fn late_applications(
+        &mut self,
+        search: &mut MoveSearch<'_>,
+        cluster: &str,
+        repository: &str,
+        since: Instant,
+    ) -> BTreeSet<NamespacedName> {
+        let mut late = BTreeSet::new();
+        for name in self.applications_of(search, cluster) {
+            let record = search.state.object(&ObjectKey::application(&name));
+            // The agent's rules cover a skipped Application, which is never evaluated.
+            let Some(record) = record.filter(|record| !record.deleting && !is_skipped(record)) else { continue };
+            let Some(sources) = self.tracker.planned_sources(&name, record) else {
+                late.extend(record.repository_identities().iter().any(|own| own == repository).then_some(name));
+                continue;
+            };
+            let is_shared = |url: &str| RepositoryUrl::new(url).identity() == repository;
+            let shared = sources.filter(|((origin, _), _)| origin.is_git() && is_shared(&origin.url));
+            for ((origin, reference), planned) in shared {
+                let polled = self.watches.read_since(&search.repositories.at(origin), reference, since).await;
+                if polled.is_none_or(|polled| polled.error.is_some() || snapshot(&polled) != *planned) {
+                    late.insert(name.clone());
+                }
+            }
+        }
+        late
+    }
+
+    /// Returns the Applications that are assigned to a cluster, or may be about to be.
+    fn applications_of(&self, search: &mut MoveSearch<'_>, cluster: &str) -> BTreeSet<NamespacedName> {
+        let (state, applications) = (search.state, search.applications);
+        let unplanned = search.unplanned.get_or_insert_with(|| {
+            let mut unplanned: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            for (key, record) in state.objects(Kind::Application, None) {
+                let is_unplanned = self.tracker.planned_sources(&key.name, record).is_none();
+                if is_unplanned && !applications.stays_paused(state, &key.name, record) {
+                    unplanned.entry(applications.cluster_of(record)).or_default().push(key.name.clone());
+                }
+            }
+            unplanned
+        });
+        // A parent's destination need not be a registered Cluster.
+        let destination = (cluster != app_of_apps::CLUSTER).then(|| cluster.to_owned());
+        let arriving = unplanned.get(&destination).into_iter().flatten();
+        state.assignments_of(cluster).map(|(name, _)| name).chain(arriving).cloned().collect()
+    }
+}
