@@ -211,7 +211,7 @@ impl RequestHandler {
                 Ok(PreparedResponse::Lines(Vec::new()))
             }
             AskRequest::Events { object, uid, .. } => lines(&self.events(&view, object, &uid).await?),
-            AskRequest::Live { keys, .. } => Ok(PreparedResponse::Live(self.live(view, &keys).await?)),
+            AskRequest::Live { of, keys } => Ok(PreparedResponse::Live(self.live(of.application, view, &keys).await?)),
             AskRequest::Actions { object, .. } => lines(&self.offers(&view, &object).await?),
             AskRequest::Act { of, object, action, parameters, subject } => {
                 tracing::info!(application = %of.application, %object, action, subject, "running a resource action that a user requested");
@@ -233,7 +233,7 @@ impl RequestHandler {
                 // Do not log the patch, which may contain the values of a Secret.
                 let deletes = matches!(change, windlass_protocol::ask::ObjectChange::Delete { .. });
                 tracing::info!(application = %of.application, %object, deletes, subject, "patching or deleting a resource as a user requested");
-                self.change(&view, &object, &change).await?;
+                self.change(&view, &object, &change, &of.application, &subject).await?;
                 Ok(PreparedResponse::Lines(Vec::new()))
             }
         }

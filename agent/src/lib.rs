@@ -11,7 +11,7 @@
 //! `windlass-engine` determines which actions are needed, and this crate performs them. The agent works the same
 //! whether or not a hub is reachable: the executor starts from the checkpoint before the uplink (the hub connection) is
 //! established. The executor runs only while this process is the active agent (see `term`), and each write needs a
-//! permit (see `writer`).
+//! permit (see `writer`). Every delete request passes `deletion`, which requires and logs its cause.
 //!
 //! # Where decisions are made
 //!
@@ -45,6 +45,7 @@ pub mod cluster;
 pub mod commands;
 pub mod config;
 mod control;
+mod deletion;
 mod executor;
 pub mod flags;
 mod hold;

@@ -481,6 +481,9 @@ pub struct SyncResultResource {
     /// The container images in the applied manifest. Older agents omit them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub images: Vec<String>,
+    /// Windlass only: the cause, if the operation deleted the resource. Older agents omit it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletion_cause: Option<Box<windlass_model::deletion_cause::DeletionCause>>,
 }
 
 /// A request from an agent that has no valid certificate. It can be repeated with the same token and key.

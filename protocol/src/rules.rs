@@ -10,6 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::{
+    deletion_cause::{DeletionOrigin, StepApproval},
     ids::{Digest, NamespacedName},
     permitted::Permitted,
     windows::SyncWindowSchedule,
@@ -23,6 +24,10 @@ use crate::{
 /// The maximum size of an encoded rules document. Settings take up to 1 MiB, and 1,000 Applications about 0.5 MiB. A
 /// new field must keep the total below this limit, by rejecting oversized input when it is written to the API.
 pub const RULES_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// The maximum size of each string in [`ApplicationRules::approved_release`] and [`ApplicationRules::deletion_origin`].
+/// An Application has only one of the two, so that 1,000 Applications fit into a document.
+pub const ORIGIN_TEXT_BYTES_MAX: usize = 100;
 
 /// The settings and per-Application rules that the agent of one cluster must follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,6 +130,19 @@ pub struct ApplicationRules {
     /// hold data automatically, because a rollback could not restore the data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_data: bool,
+    /// Whether the hub has yet to evaluate an Application to which resources may have moved. Nothing that may hold data
+    /// is pruned meanwhile.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_pending_prune: bool,
+    /// Whether `keeps_data` is set only for agents that lack `has_pending_prune`. [`ClusterRules::of`] clears both.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_data_in_older_agents: bool,
+    /// The approval with which a rollout released the running version. It is part of the cause of deletions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub approved_release: Option<Box<ApprovedRelease>>,
+    /// The user or commit behind the deletion of the Application.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deletion_origin: Option<Box<DeletionOrigin>>,
     /// The time for which a container that the current release started must run without a restart. It is set from the
     /// release until the Application's step has passed, and is never zero.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -135,6 +153,14 @@ pub struct ApplicationRules {
     /// The Application's dependencies and dependants, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dependencies: Option<Box<crate::dependencies::DependencyRules>>,
+}
+
+/// A bundle that a rollout released after an approval.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ApprovedRelease {
+    pub bundle: Digest,
+    pub approval: StepApproval,
 }
 
 /// The rules by which the agent of an air-gapped cluster rolls back an Application without a hub.
@@ -203,6 +229,8 @@ impl ClusterRules {
             permitted: self.projects.get(&rules.project).cloned(),
             skip_reconcile: rules.skip_reconcile && !rules.skips_in_older_agents,
             skips_in_older_agents: false,
+            keeps_data: rules.keeps_data && !rules.keeps_data_in_older_agents,
+            keeps_data_in_older_agents: false,
             observes: self.observes,
             ..rules
         }
@@ -284,6 +312,9 @@ mod tests {
         let mut rules = ClusterRules::default();
         rules.settings.insert("resource.exclusions".to_owned(), "x".repeat(1024 * 1024));
         let limits = CheckLimits { min: Some("0.001".into()), max: Some("0.999".into()), passes_without_data: true };
+        let text = || "t".repeat(ORIGIN_TEXT_BYTES_MAX);
+        let approval = Some(StepApproval { user: text(), rollout: text(), step: text() });
+        let origin = DeletionOrigin { user: text(), owner: text(), revision: text(), approval };
         for number in 0..1_000 {
             let name = format!("{}/{number:0>253}", "n".repeat(63));
             let said = ApplicationRules {
@@ -305,6 +336,10 @@ mod tests {
                 check_limits: (0..10).map(|check| (format!("{check:0>20}"), limits.clone())).collect(),
                 way_back: Some(Digest::of(b"")),
                 keeps_data: true,
+                has_pending_prune: true,
+                keeps_data_in_older_agents: true,
+                approved_release: None,
+                deletion_origin: Some(Box::new(origin.clone())),
                 min_ready: Some(Millis(u64::MAX)),
                 site: Some(SiteRules { rolls_back: true, deadline: Millis(u64::MAX), soak: Millis(u64::MAX) }),
                 dependencies: None,

@@ -5,6 +5,7 @@
 mod adapters;
 mod affected;
 mod cycles;
+mod deletions;
 mod fixtures;
 mod http_clients;
 mod layers;
@@ -51,6 +52,11 @@ fn heavy_dependencies_are_used_only_in_their_adapter_modules() -> Result<()> {
 #[test]
 fn only_the_state_reads_stored_json_as_text() -> Result<()> {
     report(stored_json::check(&sources()?))
+}
+
+#[test]
+fn every_deletion_has_a_cause() -> Result<()> {
+    report(deletions::check(&sources()?))
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{fmt, sync::Arc};
 
 use serde_json::Value;
 use windlass_formats::time::Millis;
-use windlass_model::manifest::ResourceKey;
+use windlass_model::{deletion_cause::DeletionCause, manifest::ResourceKey};
 
 use crate::{discovery::GroupKind, metadata::Metadata, packed::Packed, resume::ResumePoint};
 
@@ -63,6 +63,8 @@ pub enum Work {
         uid: Option<String>,
         /// The propagation policy for the object's dependents.
         propagation: Propagation,
+        /// The caller must log the cause.
+        cause: Box<DeletionCause>,
     },
     /// Removes the tracking annotation, owner label and hook finalizer from an object if its UID matches. Respond with
     /// [`Outcome::Applied`] or [`Outcome::Gone`].
@@ -81,6 +83,24 @@ pub enum Work {
     /// Saves the resume point to disk. The engine requests nothing else until it gets [`Outcome::Done`], and retries
     /// after a failure.
     Persist(Box<ResumePoint>),
+}
+
+impl Work {
+    /// Returns the cause if this request can delete an object.
+    #[must_use]
+    pub fn deletion_cause(&self) -> Option<&DeletionCause> {
+        match self {
+            Self::Delete { cause, .. }
+            | Self::Apply(Apply { mode: ApplyMode::Recreate(cause), dry_run: DryRun::No, .. }) => Some(cause),
+            Self::Apply(_)
+            | Self::Observe { .. }
+            | Self::RefreshKinds
+            | Self::Untrack { .. }
+            | Self::LetGo { .. }
+            | Self::Pods { .. }
+            | Self::Persist(_) => None,
+        }
+    }
 }
 
 /// A request to write one object. The manifest is either parsed or [`Packed`].
@@ -126,7 +146,7 @@ impl<O> fmt::Debug for Apply<O> {
 }
 
 /// The method used to write an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ApplyMode {
     /// Forced server-side apply with the field manager `windlass`.
     ServerSide,
@@ -136,7 +156,7 @@ pub enum ApplyMode {
     Replace,
     /// Deletes the object, waits until it is gone, and creates it again. Used for `Replace=true,Force=true`, and for a
     /// forced change of an immutable field.
-    Recreate,
+    Recreate(Box<DeletionCause>),
     /// Creates the object. If it exists, the action fails with [`FailureReason::AlreadyExists`] and the engine reads
     /// the object.
     Create,

@@ -22,7 +22,7 @@ use serde_json::{Map, Value};
 use windlass_model::{ids::Digest, manifest};
 
 pub use self::{
-    ignore::{IGNORE_FAILED, IgnoreRules, IgnoredFields},
+    ignore::{IgnoreRules, IgnoredFields},
     replicas::{REPLICAS, keep_replicas},
     respect::WriteMethod,
 };

@@ -14,7 +14,7 @@ use crate::action::{Failure, FailureReason};
 const RENAME_GRACE: Millis = Millis::from_secs(2);
 /// The delay before a resource that may contain data is pruned. If a commit moves it to a new Application, the agent
 /// learns of the removal first.
-const DATA_MOVE_GRACE: Millis = Millis::from_secs(5);
+pub(crate) const DATA_MOVE_GRACE: Millis = Millis::from_secs(5);
 /// The delay before an automatic prune. The agent learns that another Application cannot be rendered shortly after the
 /// commit that broke it.
 const RENDER_ERROR_GRACE: Millis = Millis::from_secs(1);

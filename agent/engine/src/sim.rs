@@ -154,11 +154,11 @@ impl SimulatedCluster {
             }
             ApplyMode::Create => self.apply(&apply.manifest, FIELD_MANAGER, apply.dry_run),
             ApplyMode::Replace => self.replace(&apply.manifest, FIELD_MANAGER, apply.dry_run),
-            ApplyMode::Recreate if exists && apply.dry_run != DryRun::No => {
+            ApplyMode::Recreate(_) if exists && apply.dry_run != DryRun::No => {
                 self.admit(&apply.manifest)?;
                 Ok(Arc::clone(&apply.manifest))
             }
-            ApplyMode::Recreate => {
+            ApplyMode::Recreate(_) => {
                 if exists {
                     self.delete(&apply.key, None, Propagation::Background)?;
                 }

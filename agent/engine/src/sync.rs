@@ -42,13 +42,14 @@
 //! | `postponed` | prunes of an app-of-apps parent that wait for a rollout |
 //! | `hub_restore` | resources with data after the hub is restored from a backup |
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
+//! | `deletion_cause` | the commit or user, and the approvals, behind each deletion |
 //! | `dependencies` | waiting for other Applications |
 //! | `report` | the Application's status |
 //! | `managed`, `diff_view` | desired and live objects for diffs |
 //!
 //! # Paths that delete
 //!
-//! No other function returns a request that deletes an object, or that ends its tracking.
+//! No other function returns a request that deletes an object, or that ends its tracking. Each delete request has a cause.
 //!
 //! | object | module | decided by | requested by |
 //! |---|---|---|---|
@@ -63,6 +64,7 @@ mod bundles;
 mod compare;
 mod decide;
 mod deletion;
+mod deletion_cause;
 mod dependencies;
 mod diff_view;
 mod endpoints;

@@ -4,6 +4,8 @@ use serde_json::{Value, json};
 use windlass_engine::Propagation;
 use windlass_formats::json;
 use windlass_model::{
+    deletion_cause::{DeletionCause, DeletionOrigin, DeletionReason},
+    ids::NamespacedName,
     manifest::{self, ResourceKey},
     secrets,
     sops::FIELDS_ANNOTATION,
@@ -11,7 +13,10 @@ use windlass_model::{
 use windlass_protocol::ask::{AskError, AskFailure, ObjectChange};
 
 use super::{ManagedObjects, RequestHandler, failure, redacted};
-use crate::cluster::{DeleteOptions, Write, WriteOptions};
+use crate::{
+    cluster::{DeleteOptions, Write, WriteOptions},
+    deletion::{DeleteRequest, delete_resource},
+};
 
 impl RequestHandler {
     /// Patches or deletes an object of the Application. The write is conditional on the uid whose ownership was
@@ -21,6 +26,8 @@ impl RequestHandler {
         view: &ManagedObjects,
         key: &ResourceKey,
         change: &ObjectChange,
+        application: &NamespacedName,
+        subject: &str,
     ) -> Result<(), AskError> {
         let live = self.owned(view, key).await?;
         let uid = json::text(&live, &["metadata", "uid"]);
@@ -54,7 +61,12 @@ impl RequestHandler {
                     (false, false) => Propagation::Foreground,
                 };
                 let options = DeleteOptions { propagation, uid: Some(uid.to_owned()), at_once: *force };
-                self.port.delete(&target, &options).await.map(drop)
+                let user = subject.strip_prefix("user:").unwrap_or(subject).to_owned();
+                let origin = DeletionOrigin { user, ..DeletionOrigin::default() };
+                let cause = &DeletionCause::new(DeletionReason::UserRequest, origin);
+                delete_resource(&*self.port, DeleteRequest { application, target: &target, options, cause })
+                    .await
+                    .map(drop)
             }
             ObjectChange::Merge { patch } => {
                 self.port.write(&target, Write::Merge(&bound(patch)?), options).await.map(drop)

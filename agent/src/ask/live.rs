@@ -6,7 +6,7 @@ use serde_json::Value;
 use windlass_engine::{Packed, sync::ManagedObject, takeover::takeover};
 use windlass_formats::json;
 use windlass_interpreter::Scripts;
-use windlass_model::{live_object::LiveObject, manifest::ResourceKey};
+use windlass_model::{ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey};
 use windlass_protocol::ask::AskError;
 
 use super::{ManagedObjects, RequestHandler, line, owned::not_ours, owned_tree::CHILD_KINDS, writer::ResponseWriter};
@@ -21,6 +21,7 @@ const PREDICTIONS_MAX: usize = 200;
 /// The objects to return for one request for live objects.
 pub(super) struct Live {
     port: Arc<dyn ClusterPort>,
+    application: NamespacedName,
     scripts: Scripts,
     objects: Vec<ManagedObject>,
     /// Objects that managed objects own, such as Pods. They have no desired state.
@@ -29,7 +30,12 @@ pub(super) struct Live {
 
 impl RequestHandler {
     /// Returns the objects with the given keys, or all managed objects if `keys` is empty.
-    pub(super) async fn live(&self, mut view: ManagedObjects, keys: &[ResourceKey]) -> Result<Live, AskError> {
+    pub(super) async fn live(
+        &self,
+        application: NamespacedName,
+        mut view: ManagedObjects,
+        keys: &[ResourceKey],
+    ) -> Result<Live, AskError> {
         let mut owned = Vec::new();
         for key in keys.iter().filter(|key| !view.contains_key(*key)) {
             // Allow only the kinds that the resource tree shows. For example, a Secret that an operator created must
@@ -42,7 +48,7 @@ impl RequestHandler {
         }
         view.retain(|key, _| keys.is_empty() || keys.contains(key));
         let objects: Vec<ManagedObject> = self.readable_part(view).await?.into_values().collect();
-        Ok(Live { port: Arc::clone(&self.port), scripts: self.shared.scripts(), objects, owned })
+        Ok(Live { port: Arc::clone(&self.port), application, scripts: self.shared.scripts(), objects, owned })
     }
 }
 
@@ -80,7 +86,11 @@ impl Live {
             replicas(target).is_some() && live.as_ref().is_some_and(|live| replicas(live) != replicas(target));
         // A sync keeps the replica count that an autoscaler set, even if the autoscaler is not part of the Application.
         let kept = match is_scaled {
-            true => Performer { port: Arc::clone(&self.port), discovery }.scaled(&place, target).await.ok().flatten(),
+            true => {
+                let performer =
+                    Performer { port: Arc::clone(&self.port), discovery, application: self.application.clone() };
+                performer.scaled(&place, target).await.ok().flatten()
+            }
             false => None,
         };
         let target = kept.as_ref().unwrap_or(target);

@@ -13,13 +13,18 @@ use windlass_engine::{
 };
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
+    deletion_cause::DeletionCause,
+    ids::NamespacedName,
     manifest::{self, OWNER_LABEL, ResourceKey},
     secrets,
 };
 
 use super::{conflicting_fields, decryption, merge, write_budget::WriteBudget};
-use crate::cluster::{
-    ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ResourceType, Target, Write, WriteOptions,
+use crate::{
+    cluster::{
+        ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ResourceType, Target, Write, WriteOptions,
+    },
+    deletion::{DeleteRequest, delete_resource},
 };
 
 /// The maximum number of concurrent reads when fetching the live objects of one type.
@@ -34,6 +39,8 @@ const RECREATE_POLL: Duration = Duration::from_millis(250);
 pub(crate) struct Performer {
     pub(crate) port: Arc<dyn ClusterPort>,
     pub(crate) discovery: Arc<Discovery>,
+    /// The Application whose actions are performed.
+    pub(crate) application: NamespacedName,
 }
 
 impl Performer {
@@ -162,7 +169,7 @@ impl Performer {
         options: WriteOptions,
         refusal: Option<ClusterError>,
     ) -> Result<Value, ClusterError> {
-        match apply.mode {
+        match &apply.mode {
             ApplyMode::ServerSide => {
                 if apply.takes_over && !options.dry_run {
                     let live = self.port.get_whole(target).await?;
@@ -193,7 +200,7 @@ impl Performer {
             ApplyMode::ClientSide => self.merge(target, object, options).await,
             ApplyMode::Create => self.port.write(target, Write::Create(object), options).await,
             ApplyMode::Replace => self.replace(target, object, options).await,
-            ApplyMode::Recreate => self.recreate(target, object, options).await,
+            ApplyMode::Recreate(cause) => self.recreate(target, object, options, cause).await,
         }
     }
 
@@ -277,7 +284,13 @@ impl Performer {
         self.port.write(target, Write::Replace(&desired), options).await
     }
 
-    async fn recreate(&self, target: &Target, object: &Value, options: WriteOptions) -> Result<Value, ClusterError> {
+    async fn recreate(
+        &self,
+        target: &Target,
+        object: &Value,
+        options: WriteOptions,
+        cause: &DeletionCause,
+    ) -> Result<Value, ClusterError> {
         if options.dry_run {
             return match self.port.write(target, Write::Create(object), options).await {
                 // The server reports AlreadyExists only after all other validation has passed.
@@ -292,9 +305,10 @@ impl Performer {
         while let Some(live) = self.port.get(target).await? {
             let uid = json::text(&live, &["metadata", "uid"]).to_owned();
             if asked.as_ref() != Some(&uid) {
-                let delete =
+                let options =
                     DeleteOptions { propagation: Propagation::Foreground, uid: Some(uid.clone()), at_once: false };
-                self.port.delete(target, &delete).await?;
+                delete_resource(&*self.port, DeleteRequest { application: &self.application, target, options, cause })
+                    .await?;
                 asked = Some(uid);
             }
             if Instant::now() >= deadline {
@@ -305,16 +319,17 @@ impl Performer {
         self.port.write(target, Write::Create(object), options).await
     }
 
-    pub(super) async fn delete(
+    pub(super) async fn remove(
         &self,
         key: &ResourceKey,
         version: Option<&str>,
         uid: Option<String>,
         propagation: Propagation,
+        cause: &DeletionCause,
     ) -> Outcome<Packed> {
         let deleted = async {
-            let target = self.target(key, version)?;
-            self.port.delete(&target, &DeleteOptions { propagation, uid, at_once: false }).await
+            let (target, options) = (&self.target(key, version)?, DeleteOptions { propagation, uid, at_once: false });
+            delete_resource(&*self.port, DeleteRequest { application: &self.application, target, options, cause }).await
         };
         match deleted.await {
             Ok(Deletion::Accepted) => Outcome::Deleting,

@@ -111,7 +111,7 @@ impl Executor {
             }
             return;
         };
-        let performer = Performer { port: Arc::clone(&self.port), discovery };
+        let performer = Performer { port: Arc::clone(&self.port), discovery, application: key.0.clone() };
         let acting = match self.acting(key, &work, &performer) {
             Ok(acting) => acting,
             Err(failure) => return self.finish_later(key, id, Outcome::Failed(failure)),
@@ -139,7 +139,7 @@ impl Executor {
                 let (apply, budget) = (apply.pack(), Arc::clone(&self.write_budget));
                 self.perform(key, id, async move { acting.apply(apply, &budget).await });
             }
-            Work::Delete { key: object, version, uid, propagation } => {
+            Work::Delete { key: object, version, uid, propagation, cause } => {
                 let leaver = self.leaver(key);
                 // An object that this Application deletes in order to recreate it, such as a hook, is not moving to
                 // another Application.
@@ -151,7 +151,8 @@ impl Executor {
                 } else if let Some(failure) = wanted.failure(leaver) {
                     self.finish_later(key, id, Outcome::Failed(failure));
                 } else {
-                    let deleted = async move { acting.delete(&object, version.as_deref(), uid, propagation).await };
+                    let deleted =
+                        async move { acting.remove(&object, version.as_deref(), uid, propagation, &cause).await };
                     self.perform(key, id, deleted);
                 }
             }

@@ -228,6 +228,16 @@ pub(crate) fn short(revision: &str) -> &str {
     revision.get(..7).filter(|_| is_commit).unwrap_or(revision)
 }
 
+/// Prints the message of a sync that has not finished. As in Argo CD, the sync status only compares the resources with
+/// Git, so it can be Synced while a sync waits for a wave or is retried.
+pub(crate) fn running_operation(output: &mut Output, app: &Value) -> Result<()> {
+    let state = ApplicationStatus::of(app).operation_state();
+    if state.is_in_progress() {
+        output.field("Sync in progress", state.message())?;
+    }
+    Ok(())
+}
+
 /// Prints the revision, phase, times and message of the last operation, if there is one.
 pub(crate) fn operation(output: &mut Output, app: &Value) -> Result<()> {
     let state = ApplicationStatus::of(app).operation_state();
@@ -319,7 +329,7 @@ pub(crate) fn resource_rows(app: &Value) -> Vec<ResourceRow> {
             status: json::text(result, &[status]).to_owned(),
             health: String::new(),
             hook: hook.to_owned(),
-            message: json::text(result, &["message"]).to_owned(),
+            message: result::with_cause(json::text(result, &["message"]), result),
         };
         results.insert(row.key.clone(), row);
     }
@@ -486,6 +496,17 @@ mod tests {
         assert_eq!(policy(json!({})), Policy::Auto);
         assert_eq!(policy(json!({"enabled": false, "prune": true})), Policy::Manual);
         assert_eq!(policy(Value::Null), Policy::Manual);
+    }
+
+    #[test]
+    fn a_retried_sync_is_shown_although_the_resources_are_synced() {
+        let (mut output, data, _) = captured();
+        for phase in ["Running", "Failed"] {
+            let state = json!({"phase": phase, "message": "Retrying attempt #2 in 10s."});
+            let app = json!({"status": {"sync": {"status": "Synced"}, "operationState": state}});
+            running_operation(&mut output, &app).unwrap();
+        }
+        assert_eq!(data.text(), "Sync in progress:   Retrying attempt #2 in 10s.\n");
     }
 
     #[test]

@@ -14,6 +14,7 @@
 
 use serde::{Deserialize, Serialize};
 use windlass_model::{
+    deletion_cause::{DeletionOrigin, StepApproval},
     ids::{NamespacedName, Ordinal},
     resource::{HELD_FINALIZER, Kind},
 };
@@ -45,6 +46,9 @@ pub struct DeletionRecord {
     /// The finalizers that were added together with the deletion. Cancelling removes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub added_finalizers: Vec<String>,
+    /// The user or commit behind the deletion, and its approval.
+    #[serde(default)]
+    pub origin: DeletionOrigin,
 }
 
 impl DeletionRecord {
@@ -56,6 +60,7 @@ impl DeletionRecord {
             wanted_by: None,
             observed_cluster: None,
             added_finalizers: Vec::new(),
+            origin: DeletionOrigin::default(),
         }
     }
 
@@ -121,6 +126,48 @@ impl State {
     #[must_use]
     pub fn deletion(&self, uid: &str) -> Option<&DeletionRecord> {
         self.deletions.get(uid).map(|record| &**record)
+    }
+
+    /// Returns the origin of a deletion that `request` records. A deletion that follows from the deletion of an owner
+    /// inherits its user, commit and approval.
+    pub(crate) fn deletion_origin(&self, request: &DeletionRecord, object: &ObjectRecord) -> DeletionOrigin {
+        let key = &request.object;
+        let owner = match request.parent() {
+            Some(parent) => ObjectKey::application(&parent),
+            None if request.is_by_hub() => app_of_apps::owner(self, key),
+            None => {
+                let user = request.deleted_by.strip_prefix("user:").unwrap_or(&request.deleted_by).to_owned();
+                return DeletionOrigin { user, ..DeletionOrigin::default() };
+            }
+        };
+        let mut uids = self.object(&owner).map(|it| &it.uid).into_iter().chain(&object.owners);
+        let inherited = uids.find_map(|uid| self.deletion(uid).filter(|it| !it.deleted_by.is_empty()));
+        let owner = inherited.map_or(&owner, |record| &record.object);
+        let mut origin = inherited.map(|record| record.origin.clone()).unwrap_or_default();
+        if owner != key {
+            origin.owner = format!("{} {}", owner.kind.info().name, owner.name);
+        }
+        if let Some(parent) = request.parent().filter(|_| inherited.is_none()).and_then(|it| self.assignment(&it)) {
+            // A manual sync can apply another revision than the released one.
+            let has_own_bundle = parent.operation.as_ref().is_some_and(|operation| operation.bundle.is_some());
+            let released = parent.released.as_ref().filter(|_| !has_own_bundle);
+            origin.revision = released.map(|bundle| bundle.revision.clone()).unwrap_or_default();
+        }
+        let track = self.ledger().track(&key.name).filter(|(.., track)| track.uid == object.uid);
+        if let Some(removal) = track.and_then(|(.., track)| track.extension.removal.as_ref()) {
+            origin.revision.clone_from(&removal.revision);
+            origin.approval = self.removal_approval(&key.name);
+        }
+        origin
+    }
+
+    /// Returns the approval with which a rollout has released the deletion of an Application.
+    #[must_use]
+    pub fn removal_approval(&self, application: &NamespacedName) -> Option<StepApproval> {
+        let (.., track) = self.ledger().track(application)?;
+        let release = track.extension.removal.as_ref()?.release.as_ref()?;
+        let (rollout, step) = (release.rollout.name.clone(), release.step.clone());
+        Some(StepApproval { user: release.approved_by.clone()?, rollout, step })
     }
 
     /// Returns all records of deletions, with the UIDs of their objects.

@@ -9,6 +9,7 @@ mod accounts;
 pub(crate) mod deletions;
 mod kinds;
 pub(crate) mod modes;
+mod origins;
 mod orphans;
 pub mod redaction;
 mod same_repository;
@@ -215,14 +216,16 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
             // Pruning by other Applications waits while this one fails to render. Its conditions clear just before its
             // sync status stops being Unknown, so watch both.
             let says = |object: &ObjectRecord| {
-                (has_comparison_error(object), is_unverified(object), object.status_flags().is_sync_unknown)
+                let flags = object.status_flags();
+                (has_comparison_error(object), is_unverified(object), flags.is_sync_unknown, flags.has_pending_prune)
             };
             let turns = change.previous.as_deref().is_some_and(|before| says(before) != says(&change.object));
-            let mut clusters = if turns || (!change.is_status_only() && is_any(has_rule_metadata)) {
-                clusters_of(state, &change.key.name)
-            } else {
-                BTreeSet::new()
-            };
+            let mut clusters =
+                if turns || (!change.is_status_only() && is_any(|it| it.deleting || has_rule_metadata(it))) {
+                    clusters_of(state, &change.key.name)
+                } else {
+                    BTreeSet::new()
+                };
             // A deletion on any cluster may be waiting for this Application.
             if state.assignment(&change.key.name).is_none() && is_any(has_comparison_error) {
                 clusters.extend(ending_clusters(state));
@@ -279,6 +282,8 @@ impl<'a> RulesBuilder<'a> {
         rules.uid.clone_from(&record.uid);
         rules.unread = self.state.status_inputs(name, &record.uid).is_failing();
         rules.unverified = is_unverified(record);
+        rules.has_pending_prune = record.status_flags().has_pending_prune;
+        origins::add(self.state, name, record, &mut rules);
         if self.has_windows {
             let windows = windows::of_application(self.state, record, &name.name);
             rules.windows = (!windows.is_empty()).then(|| self.table(windows));
@@ -331,6 +336,10 @@ fn applications(
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
         let mut said = sayer.rules_for(name, record);
         rollouts::add_agent_rules(state, cluster, name, &mut said);
+        // While a rollout has a rollback target, it decides whether data is kept.
+        if said.has_pending_prune && !said.keeps_data && said.way_back.is_none() {
+            (said.keeps_data, said.keeps_data_in_older_agents) = (true, true);
+        }
         said.dependencies = dependencies::agent_rules(state, cluster, name);
         said.site = is_air_gapped.then(|| rollouts::site_rules(state, name));
         if record.deleting

@@ -37,6 +37,8 @@ pub struct Removal {
 #[serde(rename_all = "camelCase")]
 pub struct RemovalRelease {
     pub rollout: NamespacedName,
+    #[serde(default)]
+    pub step: String,
     /// The user who approved or promoted the step, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approved_by: Option<String>,

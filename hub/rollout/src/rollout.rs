@@ -43,6 +43,9 @@ pub struct Rollout {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RolloutExtension {
+    /// The user who approved or promoted each step, by the step's name.
+    #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub approvers: std::collections::BTreeMap<String, String>,
     /// The step of another scope that [`Wait::Peer`] or [`Wait::PeerStopped`] refers to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub awaited: Option<crate::AwaitedStep>,

@@ -316,10 +316,11 @@ pub(super) async fn merge(view: &mut StatusView, port: &HubApiAdapter) {
     view.resources.retain(|line| !is_part(&line.key()));
     view.sync_result.retain(|line| line.group != GROUP || line.kind != KIND);
     wait_for(view, part);
-    let Some(receipt) = part.receipt.clone() else { return };
     if view.sync == SyncStatus::Synced {
-        view.sync = receipt.sync;
+        // The agent's last report may still describe an earlier bundle.
+        view.sync = windlass_hub_core::status::sync_status(part);
     }
+    let Some(receipt) = part.receipt.clone() else { return };
     let bundles = port.bundles.clone();
     let reading = tokio::task::spawn_blocking(move || bundles.detail(&receipt.detail?));
     let Some(detail) = reading.await.ok().flatten() else { return };

@@ -20,6 +20,7 @@ use windlass_hub_state::{
 };
 use windlass_model::{
     application_status::{ApplicationStatus, ApplicationStatusMut},
+    deletion_cause::DeletionCause,
     ids::{Incarnation, NamespacedName},
     manifest::{OWNER_LABEL, ResourceKey},
     resource::{KINDS, Kind},
@@ -157,13 +158,16 @@ impl HubApiAdapter {
         applied.await.map_or_else(Outcome::Failed, Outcome::Applied)
     }
 
+    /// Logs the cause and deletes one object. No other function deletes on behalf of a parent.
     pub(super) async fn delete(
         &self,
         application: &NamespacedName,
         key: &ResourceKey,
         uid: Option<&str>,
         propagation: Propagation,
+        cause: &DeletionCause,
     ) -> Outcome {
+        tracing::info!(%application, object = %key, uid, reason = ?cause.reason, cause = cause.to_string(), "deleting a resource");
         let deleted = async {
             let key = object_key(key)?;
             match self.api.delete_for(application, &key, uid, propagation).await {

@@ -11,8 +11,10 @@ use windlass_engine::{
 use windlass_formats::time::Millis;
 use windlass_hub_core::State;
 use windlass_model::{
+    deletion_cause::{DeletionCause, DeletionOrigin, DeletionReason},
     manifest::ResourceKey,
     postponed::PostponedPrune,
+    resource::Kind,
     status::{Condition, conditions},
 };
 
@@ -66,5 +68,10 @@ pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now
 
 async fn carry_out(port: &HubApiAdapter, parent: &Reconciler, prune: &PostponedPrune) -> Outcome {
     let propagation = if prune.keeps_dependents { Propagation::Orphan } else { Propagation::Foreground };
-    port.delete(&parent.assignment().application, &prune.key, Some(&prune.uid), propagation).await
+    let unknown = || DeletionCause::new(DeletionReason::Prune, DeletionOrigin::default());
+    let mut cause = prune.cause.as_deref().cloned().unwrap_or_else(unknown);
+    let child = port::object_key(&prune.key).ok().filter(|key| key.kind == Kind::Application);
+    let approval = child.and_then(|key| port.replica.state().removal_approval(&key.name));
+    cause.origin.approval = approval.or(cause.origin.approval);
+    port.delete(&parent.assignment().application, &prune.key, Some(&prune.uid), propagation, &cause).await
 }

@@ -252,8 +252,8 @@ impl ParentSync {
             {
                 Outcome::Failed(failure)
             }
-            Work::Delete { key, uid, propagation, .. } => {
-                port.delete(&application, &key, uid.as_deref(), propagation).await
+            Work::Delete { key, uid, propagation, cause, .. } => {
+                port.delete(&application, &key, uid.as_deref(), propagation, &cause).await
             }
             Work::Untrack { key, uid } => {
                 let name = self.reconciler.assignment().tracking_name.clone();

@@ -17,6 +17,7 @@ pub mod application;
 pub mod application_status;
 pub mod audit;
 pub mod backup;
+pub mod deletion_cause;
 pub mod ids;
 pub mod images;
 pub mod jsonnet;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::manifest::ResourceKey;
+use crate::{deletion_cause::DeletionCause, manifest::ResourceKey};
 
 /// A prune that a sync has requested, and that waits for a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +16,9 @@ pub struct PostponedPrune {
     pub is_requested: bool,
     /// Whether `PrunePropagationPolicy=orphan` keeps the object's dependents.
     pub keeps_dependents: bool,
+    /// The cause that the sync gave for the prune.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<Box<DeletionCause>>,
 }
 
 /// The field of a parent's saved sync progress that the rollout rules read.

@@ -12,7 +12,7 @@ use super::fields::{self, OwnedFields};
 use crate::extension::Extension;
 
 /// The prefix of the error message for a jq path expression that fails.
-pub const IGNORE_FAILED: &str = "jqPathExpressions ";
+const IGNORE_FAILED: &str = "jqPathExpressions ";
 
 /// All `ignoreDifferences` rules that apply to one Application.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -44,8 +44,17 @@ pub(super) enum ResourceComparison {
     Different(Difference),
     /// The named other Application tracks the live object.
     Shared(String),
-    /// The resource could not be compared, for the given reason.
-    Unknown(String),
+    /// The resource could not be compared. Contains the message for the user.
+    Unknown(UnknownReason, String),
+}
+
+/// The reason why a resource could not be compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UnknownReason {
+    /// The live object has not been read, or cannot be read.
+    Unread,
+    /// A jq expression in `ignoreDifferences` failed.
+    IgnoreFailed,
 }
 
 impl ResourceComparison {
@@ -112,7 +121,7 @@ impl Comparison {
 
     /// Returns whether every resource could be compared.
     pub(super) fn is_known(&self) -> bool {
-        !self.verdicts.values().any(|verdict| matches!(verdict, ResourceComparison::Unknown(_)))
+        !self.verdicts.values().any(|verdict| matches!(verdict, ResourceComparison::Unknown(..)))
     }
 
     /// Returns whether `argocd-cm` excludes the resource's kind.
@@ -154,6 +163,7 @@ pub(super) fn verdict(
         CacheLookup::Unknown => {
             let reason = cache.error(&GroupKind::of(&item.key));
             return ResourceComparison::Unknown(
+                UnknownReason::Unread,
                 reason.unwrap_or("the resource has not been read from the cluster yet").to_owned(),
             );
         }
@@ -167,7 +177,7 @@ pub(super) fn verdict(
     }
     let (desired, parsed) = match parse_pair(&item.manifest, &live.object, &ignored, criteria.extension) {
         Ok(pair) => pair,
-        Err(error) => return ResourceComparison::Unknown(error),
+        Err(error) => return ResourceComparison::Unknown(UnknownReason::IgnoreFailed, error),
     };
     let difference = difference(&desired, &parsed, criteria);
     let known = cache.baseline(&item.key).filter(|(sent, _)| *sent == sent_digest(&item.manifest));

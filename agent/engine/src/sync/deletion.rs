@@ -15,7 +15,7 @@ use windlass_protocol::message::Cascade;
 
 use super::{
     bundles::Bundles,
-    dependencies,
+    deletion_cause, dependencies,
     inputs::Inputs,
     live_cache::LiveCache,
     observe::{DueHooks, NeededObjects, Observer},
@@ -185,7 +185,7 @@ impl Deleter<'_> {
 
     /// Returns the next request that deletes or untracks a resource of the highest remaining wave.
     fn next_removal(&mut self, now: Millis) -> Option<(Work, ResourceKey)> {
-        let needed = NeededObjects::collect(view_of!(self), DueHooks::Sync, self.operations.task_objects());
+        let needed = NeededObjects::collect(view_of!(self), DueHooks::of(self.record), self.operations.task_objects());
         if !self.observer.has_read(&needed, self.cache) {
             return None;
         }
@@ -288,7 +288,8 @@ impl Deleter<'_> {
             return None;
         }
         let (_, version) = live.group_version();
-        Some(Work::Delete { key: key.clone(), version: Some(version.to_owned()), uid: Some(uid), propagation })
+        let cause = deletion_cause::of_cascade(self.inputs, self.record, live);
+        Some(Work::Delete { key: key.clone(), version: Some(version.to_owned()), uid: Some(uid), propagation, cause })
     }
 
     /// Returns a blocked state if a resource has `Delete=confirm` and neither it nor the Application has a

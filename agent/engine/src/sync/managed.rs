@@ -93,7 +93,7 @@ pub(super) fn collect(view: View<'_>) -> BTreeMap<ResourceKey, ManagedObject> {
     let comparison = target.and_then(|target| view.bundles.comparison(target.digest));
     for (key, item) in comparison.into_iter().flat_map(|comparison| &comparison.placed.items) {
         let verdict = comparison.and_then(|comparison| comparison.verdict(key));
-        let modified = !matches!(verdict, None | Some(ResourceComparison::Synced | ResourceComparison::Unknown(_)));
+        let modified = !matches!(verdict, None | Some(ResourceComparison::Synced | ResourceComparison::Unknown(..)));
         let tracking_name = Some(view.inputs.assignment.tracking_name.clone());
         let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name };
         all.insert(key.clone(), managed_one(view, key, item.version.clone(), Some(target), modified, false));

@@ -11,7 +11,7 @@ use super::{
     compare::Comparison, hub_restore, inputs::Inputs, record::Record, rollback, schedule::Schedule, view::View,
 };
 use crate::{
-    neighbours::may_hold_data,
+    neighbours::{DATA_MOVE_GRACE, may_hold_data},
     options::SyncOptions,
     prune::{self, DeletionPermission},
     tracking,
@@ -26,9 +26,26 @@ const GRACE: Millis = Millis(30_000);
 pub(super) struct PruneGuard {
     /// The time after which resources that were kept for a possible rollback may be pruned.
     spared_until: Option<Millis>,
+    /// Whether the rules had a pending prune at the last poll.
+    had_pending_prune: bool,
+    moves_known_at: Option<Millis>,
 }
 
 impl PruneGuard {
+    /// Records when the hub ends a pending prune. Call this at every poll.
+    pub(super) fn note_rules(&mut self, inputs: &Inputs, now: Millis) {
+        let is_pending = inputs.rules.has_pending_prune;
+        if mem::replace(&mut self.had_pending_prune, is_pending) && !is_pending {
+            self.moves_known_at = Some(now.plus(DATA_MOVE_GRACE));
+        }
+    }
+
+    /// Returns the time from which data may be pruned after the last pending prune. The manifests of the other
+    /// Application can arrive shortly after the rules.
+    pub(super) const fn moves_known_at(&self) -> Option<Millis> {
+        self.moves_known_at
+    }
+
     /// Returns the resources that an automatic sync would prune.
     pub(super) fn prunable(
         &self,

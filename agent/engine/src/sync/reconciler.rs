@@ -95,6 +95,7 @@ impl Reconciler {
         self.schedule.begin_poll();
         self.inputs.polled_at = now;
         self.record.take_blank();
+        self.pruning.note_rules(&self.inputs, now);
         if !self.record.is_rolled_back_at_site() {
             self.site.follow_release(&self.inputs, &mut self.record);
             self.inputs.rules.way_back = self.site.rollback_target(&self.record);

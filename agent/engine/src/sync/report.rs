@@ -22,6 +22,7 @@ use super::{
     operation::{self, Operations},
     placement,
     record::Record,
+    rollback,
     schedule::Schedule,
     site_rollback::{self, SiteRollbacks, SyncProgress},
     view::{View, unhealthy_message},
@@ -134,7 +135,7 @@ impl Reporter<'_> {
                 ResourceComparison::Missing | ResourceComparison::Different(_) | ResourceComparison::Shared(_) => {
                     SyncStatus::OutOfSync
                 }
-                ResourceComparison::Unknown(_) => SyncStatus::Unknown,
+                ResourceComparison::Unknown(..) => SyncStatus::Unknown,
             };
             let message = match (failed.get(&key_parts(key)), verdict) {
                 (Some(result), _) => result.message.clone(),
@@ -145,7 +146,7 @@ impl Reporter<'_> {
                 }
                 (None, ResourceComparison::Different(difference)) => format!("differs: {}", difference.describe()),
                 (None, ResourceComparison::Shared(other)) => format!("part of application {other}"),
-                (None, ResourceComparison::Unknown(reason)) => reason.clone(),
+                (None, ResourceComparison::Unknown(_, reason)) => reason.clone(),
                 (None, ResourceComparison::Synced | ResourceComparison::Missing) => String::new(),
             };
             let mut line = line(key, &item.version, status, message);
@@ -185,8 +186,32 @@ impl Reporter<'_> {
             let message = "differs from managedNamespaceMetadata".to_owned();
             lines.push(line(&key, "v1", SyncStatus::OutOfSync, message));
         }
+        self.mark_pending_rollback(&mut lines);
         lines.sort_by(|left, right| line_key(left).cmp(&line_key(right)));
         lines
+    }
+
+    /// Marks the resources as OutOfSync that match the latest commit only because its rollback has not changed them yet.
+    fn mark_pending_rollback(&self, lines: &mut [ResourceStatus]) {
+        let inputs = self.view.inputs;
+        let released = inputs.assignment.released.as_ref().filter(|released| {
+            rollback::digest(inputs.assignment.target.as_ref()) != Some(released.digest)
+                && rollback::is_target(inputs, self.record, released.digest)
+                && !inputs.rules.observes
+        });
+        let Some((released, restored)) = released.and_then(|it| Some((it, self.view.bundles.comparison(it.digest)?)))
+        else {
+            return;
+        };
+        for line in lines.iter_mut().filter(|line| line.status == SyncStatus::Synced && !line.hook) {
+            let key = line.key();
+            if matches!(restored.verdict(&key), Some(ResourceComparison::Different(_)))
+                || (!restored.desires(&key) && rollback::undoes(self.view, self.record, released.digest, &key))
+            {
+                line.status = SyncStatus::OutOfSync;
+                line.message = format!("not rolled back to revision {} yet", released.revision);
+            }
+        }
     }
 
     fn is_unmanaged_secret(&self, key: &ResourceKey) -> bool {
@@ -240,13 +265,13 @@ impl Reporter<'_> {
                     );
                     conditions.push(Condition::new(conditions::SHARED_RESOURCE_WARNING, text));
                 }
-                ResourceComparison::Unknown(reason) if self.view.cache.error(&GroupKind::of(key)).is_some() => {
+                ResourceComparison::Unknown(_, reason) if self.view.cache.error(&GroupKind::of(key)).is_some() => {
                     conditions.push(Condition::new(conditions::COMPARISON_ERROR, format!("{}: {reason}", key.kind)));
                 }
-                ResourceComparison::Unknown(reason) if self.view.cache.knows(key) => {
+                ResourceComparison::Unknown(_, reason) if self.view.cache.knows(key) => {
                     conditions.push(Condition::new(conditions::COMPARISON_ERROR, format!("{key}: {reason}")));
                 }
-                ResourceComparison::Unknown(_)
+                ResourceComparison::Unknown(..)
                 | ResourceComparison::Synced
                 | ResourceComparison::Missing
                 | ResourceComparison::Different(_) => {}

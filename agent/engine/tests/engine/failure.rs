@@ -167,3 +167,19 @@ fn a_briefly_postponed_prune_does_not_wait_for_healthy_resources() {
     driver.run(Millis(10_000));
     assert!(driver.live("ConfigMap", "old").is_none(), "{:?}", driver.phase());
 }
+
+#[test]
+fn a_resource_is_not_applied_if_its_ignore_expression_fails() {
+    let mut driver = Driver::new(None);
+    driver.release(&[config("a", "1")]);
+    driver.sync(|_| {});
+    driver.run(Millis(60_000));
+    driver.writes();
+    // This environment has no interpreter, so every expression fails.
+    let rule = json!({"kind": "ConfigMap", "jqPathExpressions": [".data.value"]});
+    driver.assignment.policy.ignore_differences = vec![windlass_formats::json::Json(rule)];
+    driver.release(&[config("a", "2")]);
+    driver.sync(|_| {});
+    driver.run(Millis(60_000));
+    assert_eq!((driver.phase().0, driver.writes()), (OperationPhase::Failed, Vec::new()));
+}

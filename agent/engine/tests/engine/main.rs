@@ -5,6 +5,7 @@
 mod baseline_health;
 mod comparison;
 mod delete_hooks;
+mod deletion_causes;
 mod dependencies;
 mod driver;
 mod dry_run;

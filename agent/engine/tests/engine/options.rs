@@ -43,7 +43,7 @@ impl Options {
         driver.release(&[self.object(config("a", "1"))]);
         driver.run(MINUTE);
         let Some(Work::Apply(apply)) = driver.works.first() else { panic!("{:?}", driver.log) };
-        (apply.mode, apply.validation)
+        (apply.mode.clone(), apply.validation)
     }
 
     /// Removes the resource from Git while adding another one in a later wave.

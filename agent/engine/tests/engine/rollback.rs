@@ -262,3 +262,17 @@ fn a_rollback_applies_valid_resources_although_one_is_rejected() {
     assert_eq!(driver.live("ConfigMap", "b").unwrap()["data"]["value"], "1");
     assert!(driver.phase().1.contains("immutable"), "{:?}", driver.phase());
 }
+
+#[test]
+fn a_resource_is_not_synced_while_its_rollback_is_blocked() {
+    let mut driver = Driver::new(None);
+    driver.roll_out(&[config("a", "good"), config("same", "1")]);
+    driver.roll_out(&[config("a", "bad"), config("new", "1"), config("same", "1")]);
+    driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
+    // Git still has the bad version, and no sync starts.
+    driver.assignment.released.clone_from(&driver.assignment.last_good);
+    driver.assign();
+    driver.run(MINUTE);
+    let statuses: Vec<_> = driver.status().resources.iter().map(|resource| resource.status).collect();
+    assert_eq!(statuses, [SyncStatus::OutOfSync, SyncStatus::OutOfSync, SyncStatus::Synced]);
+}

@@ -43,13 +43,15 @@ impl ApiServer {
                 self.server_side_apply(&request, key, TargetPart::Whole, &bytes).await
             }
             ApplyMode::Create => self.create_for(application, key, &query, &bytes).await,
-            ApplyMode::Replace | ApplyMode::Recreate => match self.create_for(application, key, &query, &bytes).await {
-                Err(error) if error.reason == "AlreadyExists" => {
-                    let request = internal_request(application, Method::PUT, &query, "")?;
-                    self.replace(&request, key, TargetPart::Whole, &bytes).await
+            ApplyMode::Replace | ApplyMode::Recreate(_) => {
+                match self.create_for(application, key, &query, &bytes).await {
+                    Err(error) if error.reason == "AlreadyExists" => {
+                        let request = internal_request(application, Method::PUT, &query, "")?;
+                        self.replace(&request, key, TargetPart::Whole, &bytes).await
+                    }
+                    created => created,
                 }
-                created => created,
-            },
+            }
         };
         self.object_of(written).await
     }

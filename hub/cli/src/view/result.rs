@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::application_status::{ApplicationStatus, SyncResultView};
+use windlass_model::{
+    application_status::{ApplicationStatus, SyncResultView},
+    deletion_cause::DeletionCause,
+};
 
 use super::{ResourceRow, key};
 
@@ -40,6 +43,16 @@ pub(super) fn hook<'a>(result: &'a Value, live: Option<&Value>) -> &'a str {
     }
 }
 
+/// Returns `message`, followed by the cause if the operation has pruned or recreated the resource. Hooks are deleted in
+/// most syncs, so their cause is left to the JSON output.
+pub(super) fn with_cause(message: &str, result: &Value) -> String {
+    let cause = result.get("deletionCause").filter(|_| hook(result, None).is_empty());
+    match cause.and_then(|cause| serde_json::from_value::<DeletionCause>(cause.clone()).ok()) {
+        Some(cause) => format!("{message} ({cause})"),
+        None => message.to_owned(),
+    }
+}
+
 fn row(result: &Value, live: Option<&Value>) -> ResourceRow {
     let text = |field: &str| json::text(result, &[field]);
     let seen = |path: &[&str]| live.map(|live| json::text(live, path)).unwrap_or_default();
@@ -63,7 +76,7 @@ fn row(result: &Value, live: Option<&Value>) -> ResourceRow {
         status: status.to_owned(),
         health: health.to_owned(),
         hook: hook.to_owned(),
-        message: messages.into_iter().find(|message| !message.is_empty()).unwrap_or_default().to_owned(),
+        message: with_cause(messages.into_iter().find(|message| !message.is_empty()).unwrap_or_default(), result),
     }
 }
 
@@ -72,6 +85,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_pruned_resource_shows_its_cause() {
+        let cause = json!({"reason": "Prune", "revision": "3f2a1c", "user": "alice"});
+        let result = json!({"status": "Pruned", "message": "pruned", "deletionCause": cause});
+        let expected = "pruned (removed from the manifests, revision 3f2a1c, requested by alice)";
+        assert_eq!(row(&result, None).message, expected);
+    }
 
     #[test]
     fn rows_list_only_the_tasks_that_the_operation_started() {

@@ -172,7 +172,7 @@ impl Planner {
                 continue;
             };
             let is_shared = |url: &str| RepositoryUrl::new(url).identity() == repository;
-            let shared = sources.filter(|((origin, _), _)| origin.is_git() && is_shared(&origin.url));
+            let shared: Vec<_> = sources.filter(|((origin, _), _)| origin.is_git() && is_shared(&origin.url)).collect();
             for ((origin, reference), planned) in shared {
                 let polled = self.watches.read_since(&search.repositories.at(origin), reference, since).await;
                 if polled.is_none_or(|polled| polled.error.is_some() || snapshot(&polled) != *planned) {

@@ -227,7 +227,9 @@ impl Pass<'_> {
         let due = self.scope.removals(id).filter(|(_, it)| it.state == MemberState::Waiting && it.step == rollout.step);
         let due: Names = due.map(|(name, _)| name.clone()).collect();
         let Some(rollout_name) = rollout.name.as_ref().filter(|_| !due.is_empty()) else { return true };
-        let release = RemovalRelease { rollout: rollout_name.clone(), approved_by: approver(rollout) };
+        let step = rollout.step_name().to_owned();
+        let approved_by = rollout.extension.approvers.get(&step).cloned();
+        let release = RemovalRelease { rollout: rollout_name.clone(), step, approved_by };
         for name in due {
             for other in self.scope.rollouts_removing(&name).collect::<Vec<_>>() {
                 let state = if other == id { MemberState::Updating } else { MemberState::Superseded };
@@ -286,11 +288,4 @@ const fn is_stopped(rollout: &Rollout) -> bool {
 /// Returns whether a deletion needs a user. A step that updates nothing automatically deletes nothing automatically.
 fn needs_approval(rules: &Rules) -> bool {
     rules.approval || rules.is_manual()
-}
-
-/// Returns the user who approved or promoted the current step.
-fn approver(rollout: &Rollout) -> Option<String> {
-    let mut accepted = rollout.decisions.iter().filter(|record| record.refusal.is_none());
-    let record = accepted.rfind(|it| matches!(it.action, Action::Decide(Decision::Approve | Decision::Promote)));
-    record.filter(|_| rollout.run.is_approved || rollout.run.is_promoted).map(|record| record.by.clone())
 }

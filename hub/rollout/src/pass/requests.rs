@@ -35,8 +35,13 @@ impl Pass<'_> {
         match action {
             Action::Decide(Decision::Approve) => self.edit_rollout(id, |rollout| {
                 (rollout.run.is_approved, rollout.wait) = (true, Wait::Updating);
+                rollout.extension.approvers.insert(rollout.step_name().to_owned(), by.to_owned());
             }),
-            Action::Decide(Decision::Promote) => self.edit_rollout(id, |rollout| rollout.run.is_promoted = true),
+            Action::Decide(Decision::Promote) => self.edit_rollout(id, |rollout| {
+                rollout.run.is_promoted = true;
+                let step = rollout.step_name().to_owned();
+                rollout.extension.approvers.entry(step).or_insert_with(|| by.to_owned());
+            }),
             Action::Decide(Decision::Pause) => {
                 self.edit_rollout(id, |rollout| rollout.pause = Some(Pause { by: by.to_owned(), at: now }));
             }

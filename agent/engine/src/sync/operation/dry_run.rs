@@ -153,7 +153,7 @@ impl Runner<'_> {
         apply.dry_run = DryRun::Server;
         // Validate a resource that will be recreated as a create. The API server reports "already exists" only after
         // validation passes.
-        if apply.mode == ApplyMode::Recreate || task.is_hook() {
+        if matches!(apply.mode, ApplyMode::Recreate(_)) || task.is_hook() {
             apply.mode = ApplyMode::Create;
         }
         Some(Work::Apply(apply))

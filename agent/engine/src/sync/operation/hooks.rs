@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
-use windlass_model::{manifest::ResourceKey, status::HealthStatus};
+use windlass_model::{deletion_cause::DeletionReason, manifest::ResourceKey, status::HealthStatus};
 
 use super::{
     Operation, OperationStep, RESOURCE_RETRIES_MAX, Runner,
@@ -20,7 +20,7 @@ use crate::{
     packed::Packed,
     resume::Cause,
     retries,
-    sync::{baseline_health, live_cache::Live, schedule::Purpose, view::view_of},
+    sync::{baseline_health, deletion_cause, live_cache::Live, schedule::Purpose, view::view_of},
     tracking,
 };
 
@@ -51,7 +51,14 @@ impl Runner<'_> {
         }
         task.replacing = Some(uid.clone());
         let version = Some(task.version.clone());
-        Some(Work::Delete { key: task.key.clone(), version, uid: Some(uid), propagation: Propagation::Background })
+        let cause = deletion_cause::new(self.inputs, self.record, DeletionReason::HookReplacement);
+        Some(Work::Delete {
+            key: task.key.clone(),
+            version,
+            uid: Some(uid),
+            propagation: Propagation::Background,
+            cause,
+        })
     }
 
     /// Updates applied tasks from the live state: finished hooks, completed prunes and vanished resources.
@@ -157,7 +164,9 @@ impl Runner<'_> {
                 version: Some(task.version.clone()),
                 uid: Some(tracking::uid(live).to_owned()),
                 propagation: Propagation::Background,
+                cause: deletion_cause::new(self.inputs, self.record, DeletionReason::HookCleanup),
             };
+            task.note_request(&work);
             return Some(OperationStep::Act(self.schedule.start(work, purpose)));
         }
         waits.then_some(OperationStep::Wait)
@@ -179,6 +188,7 @@ impl Runner<'_> {
             }
             Outcome::Done | Outcome::Applied(_) | Outcome::Deleting | Outcome::Gone | Outcome::Observed(_) => {
                 task.is_cleaned_up = true;
+                task.note_deleted();
             }
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use windlass_formats::time::Millis;
-use windlass_model::manifest::ResourceKey;
+use windlass_model::{deletion_cause::DeletionReason, manifest::ResourceKey};
 
 use super::{
     Runner,
@@ -18,7 +18,7 @@ use crate::{
     packed::Packed,
     prepare,
     resume::Cause,
-    sync::live_cache::CacheLookup,
+    sync::{deletion_cause, live_cache::CacheLookup},
     takeover, tracking,
 };
 
@@ -159,7 +159,7 @@ impl Runner<'_> {
             ApplyMode::ServerSide if is_doubled || validation == Validation::Ignore => WriteMethod::Merge,
             ApplyMode::ServerSide => WriteMethod::Apply,
             ApplyMode::ClientSide => WriteMethod::Merge,
-            ApplyMode::Replace | ApplyMode::Recreate | ApplyMode::Create => WriteMethod::Whole,
+            ApplyMode::Replace | ApplyMode::Recreate(_) | ApplyMode::Create => WriteMethod::Whole,
         };
         let mut object = prepare::into_prepared(parsed, &task.key, &self.inputs.assignment.tracking_name);
         let respects = options.is(manifest, "RespectIgnoreDifferences", "true");
@@ -183,7 +183,7 @@ impl Runner<'_> {
         if let Some(live) = live.filter(|_| is_autoscaled) {
             diff::leave_replicas(&mut object, live, writing);
         }
-        match (mode, live) {
+        match (&mode, live) {
             (ApplyMode::ClientSide, _) => prepare::clear_rolling_update(&mut object),
             (ApplyMode::Replace, Some(live)) => prepare::keep_cluster_assigned_fields(&mut object, live),
             _ => {}
@@ -203,7 +203,7 @@ impl Runner<'_> {
         // Deleting a Namespace or CRD would delete all the resources that depend on it.
         let contains_others = matches!(&*task.key.kind, "Namespace" | "CustomResourceDefinition");
         if task.replacing.as_deref() == Some(RECREATE) || (replace && force && !contains_others) {
-            ApplyMode::Recreate
+            ApplyMode::Recreate(deletion_cause::new(self.inputs, self.record, DeletionReason::Recreate))
         } else if replace {
             ApplyMode::Replace
         } else if options.is(manifest, "ServerSideApply", "false") {

@@ -56,6 +56,7 @@ impl Runner<'_> {
             }
             Outcome::Applied(object) => self.settle_applied(&mut task, object),
             Outcome::Deleting => {
+                task.note_deleted();
                 task.was_written = true;
                 if task.is_prune() {
                     task.state = TaskState::Applied;
@@ -65,6 +66,7 @@ impl Runner<'_> {
                 }
             }
             Outcome::Gone => {
+                task.note_deleted();
                 self.cache.gone(&task.key, None, &self.inputs.assessment(&*self.operations));
                 task.state = if task.is_prune() { TaskState::Applied } else { TaskState::Pending };
                 if task.is_prune() {
@@ -85,6 +87,9 @@ impl Runner<'_> {
 
     fn settle_applied(&mut self, task: &mut Task, object: Packed) {
         task.message = applied_message(task, &object);
+        if task.before.as_ref().is_some_and(|(uid, _)| uid != tracking::uid(&object)) {
+            task.note_deleted();
+        }
         task.state = TaskState::Applied;
         task.was_written = true;
         let applied = match &task.work {
@@ -147,7 +152,9 @@ impl Runner<'_> {
                 task.not_before = now.plus(retries::WRITE.delay(task.attempts));
             }
             FailureReason::Postponed if task.is_prune() => self.postpone_prune(task, &failure.message),
-            FailureReason::NotYet if !dry_run => self.wait_behind(task, &failure.message, now),
+            FailureReason::NotYet if !dry_run => {
+                self.wait_behind(task, wave_after_others(task, self.operations.tasks()), &failure.message, now);
+            }
             // Discovery can list a kind shortly before the API server serves it.
             FailureReason::NoMatch if !dry_run => {
                 self.observer.rediscover();
@@ -194,16 +201,12 @@ impl Runner<'_> {
         }
     }
 
-    /// Schedules a retry of a task. A prune that has waited for [`PRUNE_KEEPS_WAVE`] is also moved after the last wave, so
+    /// Schedules a retry of a task. A prune that has waited for [`PRUNE_KEEPS_WAVE`] is also moved to `last_wave`, so
     /// that waiting for another Application does not block the rest of the sync.
-    fn wait_behind(&mut self, task: &mut Task, message: &str, now: Millis) {
-        if task.waiting_since.is_none_or(|since| now.since(since) < PRUNE_KEEPS_WAVE) {
-            return self.wait(task, message, now);
+    pub(super) fn wait_behind(&mut self, task: &mut Task, last_wave: i64, message: &str, now: Millis) {
+        if task.waiting_since.is_some_and(|since| now.since(since) >= PRUNE_KEEPS_WAVE) {
+            task.wave = last_wave;
         }
-        let tasks = self.operations.tasks();
-        let others =
-            tasks.iter().filter(|other| task.is_prune() && other.phase == Phase::Sync && other.key != task.key);
-        task.wave = others.map(|other| other.wave.saturating_add(1)).fold(task.wave, i64::max);
         self.wait(task, message, now);
     }
 
@@ -235,6 +238,12 @@ impl Runner<'_> {
         operation.rebuilds += 1;
         operation.rebuilds <= RESOURCE_RETRIES_MAX
     }
+}
+
+/// Returns the wave in which a prune follows all other tasks of the Sync phase. Other tasks keep their wave.
+pub(super) fn wave_after_others(task: &Task, tasks: &[Task]) -> i64 {
+    let others = tasks.iter().filter(|other| task.is_prune() && other.phase == Phase::Sync && other.key != task.key);
+    others.map(|other| other.wave.saturating_add(1)).fold(task.wave, i64::max)
 }
 
 /// Returns a kubectl-style result such as `configmap/a created`. It compares with the object from before the request,

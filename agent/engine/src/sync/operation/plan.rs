@@ -7,7 +7,7 @@ use windlass_protocol::message::Operation as RequestedOperation;
 
 use super::task::{Stage, Task, TaskState, TaskWork};
 use crate::{
-    diff::{self, IGNORE_FAILED, IgnoreRules},
+    diff::{self, IgnoreRules},
     hook,
     metadata::Metadata as _,
     options::SyncOptions,
@@ -15,7 +15,7 @@ use crate::{
     packed::Packed,
     settings::Settings,
     sync::{
-        compare::{Comparison, ResourceComparison},
+        compare::{Comparison, ResourceComparison, UnknownReason},
         live_cache::{CacheLookup, LiveCache},
         namespace::{self, NewNamespace},
     },
@@ -123,11 +123,9 @@ impl TaskPlanner<'_> {
                 task.changes = !synced || was_changed;
                 task.affects_result = was_changed || (!synced && !verdict.differs_only_in_tracking());
                 deny_task(&mut task, item.denied.as_deref());
-                if let ResourceComparison::Unknown(reason) = verdict
-                    && reason.starts_with(IGNORE_FAILED)
-                {
+                if let ResourceComparison::Unknown(UnknownReason::IgnoreFailed, message) = verdict {
                     // Without the jq result, the apply could overwrite fields that must be ignored.
-                    deny_task(&mut task, Some(reason));
+                    deny_task(&mut task, Some(message));
                 }
                 self.deny_if_shared(&mut task, &item.manifest, verdict);
                 task

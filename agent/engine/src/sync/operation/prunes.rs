@@ -9,21 +9,28 @@ use windlass_formats::time::Millis;
 use windlass_model::{postponed::PostponedPrune, status::PruneSkipReason};
 
 use super::{
-    Runner,
+    Operation, Runner,
+    outcome::wave_after_others,
     plan::TaskPlanner,
     task::{Task, TaskState, TaskWork, is_application},
 };
 use crate::{
     action::{Propagation, Work},
     metadata::Metadata as _,
+    neighbours::may_hold_data,
     order::{self, Phase},
     packed::Packed,
     prune::{self, DeletionPermission},
+    sync::deletion_cause,
     tracking,
 };
 
 /// The prune result for a resource that has moved to another Application.
 pub(super) const MOVED_MESSAGE: &str = "not pruned: the resource now belongs to another Application";
+
+/// The message of a prune that waits for the hub.
+const PENDING_MESSAGE: &str = "the resource may have moved to an Application that the hub has not evaluated yet; see the \
+                               condition PrunePending";
 
 impl TaskPlanner<'_> {
     /// Returns a task for each resource that is no longer in the bundle. The task is skipped if a safeguard applies.
@@ -83,6 +90,23 @@ impl TaskPlanner<'_> {
 }
 
 impl Runner<'_> {
+    /// Delays the task at `index` if it prunes data that may have moved to an Application whose manifests have not
+    /// arrived. The task fails if the hub takes too long.
+    pub(super) fn await_data_move(&mut self, operation: &mut Operation, index: usize, now: Millis) {
+        let is_due = |task: &&Task| task.is_prune() && may_hold_data(&task.key) && task.not_before <= now;
+        let Some(task) = operation.tasks().get(index).filter(is_due).filter(|_| !self.record.is_dry_run()) else {
+            return;
+        };
+        let last_wave = self.inputs.rules.has_pending_prune.then(|| wave_after_others(task, operation.tasks()));
+        let Some(task) = operation.task_mut(index) else { return };
+        if let Some(last_wave) = last_wave {
+            self.wait_behind(task, last_wave, PENDING_MESSAGE, now);
+        } else if let Some(until) = self.pruning.moves_known_at().filter(|until| now < *until) {
+            (task.not_before, task.waiting_since) = (until, None);
+            task.message.clear();
+        }
+    }
+
     /// Returns the request that prunes a resource, provided that this Application still owns it and it is in the
     /// inventory.
     pub(super) fn issue_prune(&mut self, task: &mut Task, now: Millis) -> Option<Work> {
@@ -117,7 +141,8 @@ impl Runner<'_> {
             Some("orphan") => Propagation::Orphan,
             _ => Propagation::Foreground,
         };
-        Some(Work::Delete { key: task.key.clone(), version: Some(task.version.clone()), uid, propagation })
+        let cause = deletion_cause::of_prune(self.inputs, self.record, &live.object);
+        Some(Work::Delete { key: task.key.clone(), version: Some(task.version.clone()), uid, propagation, cause })
     }
 
     /// Records a prune that must wait for a rollout, and lets the operation continue without it.
@@ -131,6 +156,7 @@ impl Runner<'_> {
             revision: running.bundle.revision.clone(),
             is_requested: matches!(running.cause, crate::resume::Cause::Requested(_)),
             keeps_dependents: options.value_for(live, "PrunePropagationPolicy") == Some("orphan"),
+            cause: task.requested_deletion.take(),
         };
         if let Err(place) = self.record.postponed_prunes.binary_search_by(|known| known.key.cmp(&prune.key)) {
             self.record.edit().postponed_prunes.insert(place, prune);

@@ -234,15 +234,21 @@ impl Runner<'_> {
         "one or more tasks are running".clone_into(&mut operation.message);
         let (mut changed, mut waits) = (false, None);
         for index in pending {
+            self.await_data_move(operation, index, now);
             let Some(task) = operation.task_mut(index) else { continue };
             if !task.message.is_empty() {
                 waits = Some(format!("waiting for {}: {}", task.key, task.message));
+            }
+            if task.is_final() {
+                changed = true;
+                continue;
             }
             if now < task.not_before {
                 self.schedule.wake(task.not_before);
                 continue;
             }
             if let Some(work) = self.issue(task, now) {
+                task.note_request(&work);
                 let purpose =
                     Purpose::Task { sequence: self.record.sequence, index, dry_run: self.record.is_dry_run() };
                 let action = self.schedule.start(work, purpose);

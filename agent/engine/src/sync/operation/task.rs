@@ -2,6 +2,7 @@
 
 use windlass_formats::time::Millis;
 use windlass_model::{
+    deletion_cause::DeletionCause,
     manifest::{self, ResourceKey},
     status::PruneSkipReason,
 };
@@ -9,7 +10,7 @@ use windlass_protocol::message::SyncResultResource;
 
 use super::succession::HookStartCheck;
 use crate::{
-    action::ActionId,
+    action::{ActionId, Work},
     order::{self, Phase},
     packed::Packed,
 };
@@ -60,6 +61,10 @@ pub(super) struct Task {
     pub(super) skip_reason: Option<PruneSkipReason>,
     /// The container images in the manifest, for the sync result.
     pub(super) images: Vec<String>,
+    /// The cause in the last request, if that request can delete the object.
+    pub(super) requested_deletion: Option<Box<DeletionCause>>,
+    /// The cause of the last deletion that the API server accepted.
+    pub(super) deletion_cause: Option<Box<DeletionCause>>,
 }
 
 /// A sync wave within a phase. Its tasks are ordered only by kind, and do not wait for each other's health.
@@ -143,7 +148,19 @@ impl Task {
             start_check: None,
             needs_confirmation: false,
             skip_reason: None,
+            requested_deletion: None,
+            deletion_cause: None,
         }
+    }
+
+    /// Records the request that is being sent for this task.
+    pub(super) fn note_request(&mut self, work: &Work) {
+        self.requested_deletion = work.deletion_cause().cloned().map(Box::new);
+    }
+
+    /// Records that the last request has deleted the object, so that the result shows its cause.
+    pub(super) fn note_deleted(&mut self) {
+        self.deletion_cause = self.requested_deletion.take().or_else(|| self.deletion_cause.take());
     }
 
     pub(super) const fn is_hook(&self) -> bool {
@@ -209,6 +226,7 @@ impl Task {
             hook_phase: hook_phase.to_owned(),
             skip_reason: self.skip_reason,
             images: self.images.clone(),
+            deletion_cause: self.deletion_cause.clone(),
         }
     }
 }

@@ -102,6 +102,8 @@ pub(super) async fn get(client: &Client, options: Get, output: &mut Output) -> R
     view::conditions(output, &app)?;
     if options.show_operation {
         view::operation(output, &app)?;
+    } else {
+        view::running_operation(output, &app)?;
     }
     if options.show_params {
         parameters(&app, &options.choice, output)?;

@@ -44,11 +44,13 @@ impl Transaction {
             return;
         }
         let (subject, added) = (self.subject.clone(), self.added_finalizers(key, object));
-        let parent = DeletionRecord { deleted_by: subject.clone(), ..DeletionRecord::new(key) }.parent();
+        let request = DeletionRecord { deleted_by: subject.clone(), ..DeletionRecord::new(key) };
+        let (parent, origin) = (request.parent(), self.state.deletion_origin(&request, object));
         let ordinal = parent.and_then(|parent| Some(self.state.assignment(&parent)?.ordinal));
         self.edit_deletion(key, &object.uid, |record| {
             (record.deleted_by, record.parent_ordinal, record.wanted_by) = (subject, ordinal, None);
             record.added_finalizers.extend(added);
+            record.origin = origin;
         });
     }
 

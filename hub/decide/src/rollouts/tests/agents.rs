@@ -77,3 +77,15 @@ fn a_step_syncs_an_application_without_automated_sync() {
     let is_syncing = |name| site.state().assignment(&app(name)).unwrap().operation.is_some();
     assert_eq!(["a", "b"].map(is_syncing), [true, false]);
 }
+
+#[test]
+fn an_agent_learns_the_approval_of_its_own_step() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    site.work(50);
+    site.decide("approve");
+    site.work(50);
+    assert_eq!(site.rules("a").approved_release, None);
+    let approved = site.rules("b").approved_release.unwrap();
+    assert_eq!((approved.bundle, approved.approval.rollout), (bundle("v2").digest, site.newest().name));
+}

@@ -357,3 +357,45 @@ fn a_paused_cluster_skips_every_application_until_it_is_resumed() {
         assert_eq!(paused.map(|cluster| cluster.name), is_paused.then_some("east"));
     }
 }
+
+#[test]
+fn pruning_waits_for_a_broken_application_whose_url_is_in_any_field() {
+    let mut hub = Hub::new();
+    add_with_repositories(&mut hub, "broken", &["https://git/one.git"]);
+    fail_to_render(&mut hub, "broken");
+    add_with_repositories(&mut hub, "linked", &["https://git/two"]);
+    assert_eq!(postponed_by(&hub, "linked"), "");
+    annotate(&mut hub, "linked", "link.argocd.argoproj.io/source", "https://git/one/tree/main");
+    assert_eq!(postponed_by(&hub, "linked"), "argocd/broken");
+}
+
+#[test]
+fn a_pending_prune_reaches_current_and_older_agents() {
+    let mut hub = Hub::new();
+    hub.application("shop", "u", &[]);
+    let name = NamespacedName::new("argocd", "shop");
+    for (number, is_pending) in [false, true, false].into_iter().enumerate() {
+        let mut change = change("shop", "u", "v1", true);
+        change.conditions.extend(is_pending.then(|| Condition::new("PrunePending", "")));
+        let rollout = NamespacedName::new("argocd", format!("r{number}"));
+        hub.effects.clear();
+        hub.activate(rollout, ObjectKey::application(&name), change).unwrap();
+        assert!(number == 0 || told(&hub).contains(CLUSTER));
+        let rules = rules(&hub);
+        let (current, older) = (rules.of(&name, "u"), rules.applications.get("argocd/shop"));
+        assert_eq!((current.has_pending_prune, current.keeps_data), (is_pending, false));
+        assert_eq!(older.is_some_and(|older| older.keeps_data), is_pending);
+    }
+}
+
+#[test]
+fn an_agent_learns_which_user_deleted_an_application() {
+    let mut hub = Hub::new();
+    hub.application("shop", "u", &[RESOURCES_FINALIZER]);
+    hub.target("shop", "u", "v1", true).unwrap();
+    hub.effects.clear();
+    hub.delete("shop");
+    assert!(told(&hub).contains(CLUSTER));
+    let origin = rules(&hub).of(&NamespacedName::new("argocd", "shop"), "u").deletion_origin.unwrap();
+    assert_eq!((origin.user.as_str(), origin.owner.as_str()), ("test", ""));
+}
