@@ -79,6 +79,16 @@ impl Pass<'_> {
         }
     }
 
+    /// Returns the rollouts that ended on private failures, whose failed members have all completed a later rollout.
+    pub(super) fn fixed_rollouts(&self) -> Vec<RolloutId> {
+        let mut failed = self.rollouts(|rollout| rollout.rollback_cause() == Some(&Cause::PrivateFailure));
+        failed.retain(|id| {
+            let is_fixed = |name| self.scope.track(name).and_then(|it| it.settled()).is_some_and(|it| it.rollout > *id);
+            self.scope.members(*id).all(|(name, member)| member.failure.is_none() || is_fixed(name))
+        });
+        failed
+    }
+
     /// Returns whether an Application runs one of these inputs, and did not after its last completed rollout.
     fn has_received(&self, application: &NamespacedName, inputs: &Inputs) -> bool {
         let Some(track) = self.scope.track(application) else { return false };

@@ -71,7 +71,7 @@ impl<'a> Pass<'a> {
     /// Returns the Applications that need a new rollout, with those first whose target is new.
     fn seeds(&self) -> Vec<NamespacedName> {
         let mut seeds = Vec::new();
-        let newest = self.scope.header().newest;
+        let (newest, fixed) = (self.scope.header().newest, self.fixed_rollouts());
         let (mut applications, mut members) =
             (Cursor::new(self.fleet.applications()), Cursor::new(self.scope.members(newest)));
         for (name, track) in self.scope.tracks().filter(|(_, track)| !track.is_joining && !track.is_leaving()) {
@@ -82,7 +82,7 @@ impl<'a> Pass<'a> {
             if !is_eligible {
                 continue;
             }
-            if (track.runs(target) && self.is_abandoned(name, track))
+            if (track.runs(target) && self.is_abandoned(name, track, &fixed))
                 || last.is_some_and(|it| self.is_awaited(track, it))
             {
                 seeds.push((true, name.clone()));
@@ -112,7 +112,7 @@ impl<'a> Pass<'a> {
     }
 
     /// Returns whether an Application runs a version whose rollout was replaced by one that did not complete it.
-    fn is_abandoned(&self, application: &NamespacedName, track: &Track) -> bool {
+    fn is_abandoned(&self, application: &NamespacedName, track: &Track, fixed: &[RolloutId]) -> bool {
         let was_replaced = |id: RolloutId| {
             self.scope.rollout(id).is_some_and(|rollout| {
                 matches!(rollout.stage, Stage::Ended(Outcome::Superseded | Outcome::RolledBack(Cause::Revert(_))))
@@ -131,6 +131,8 @@ impl<'a> Pass<'a> {
         };
         track.is_unsettled()
             && ((was_replaced(track.reached) && was_replaced(track.last))
+                // It joined the failed rollout after the fix had started.
+                || (fixed.contains(&track.last) && was_bystander())
                 || (was_unrendered() && (was_replaced(track.reached) || was_bystander())))
             && !self.scope.rollouts().any(is_in_progress)
     }
