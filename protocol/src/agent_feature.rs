@@ -15,6 +15,9 @@ use crate::{
 /// The key in `status.facts` of a Cluster that lists the features that its agent lacks. The hub sets it, not the agent.
 pub const MISSING_FEATURES_FACT: &str = "missingFeatures";
 
+/// The capability of an agent that obeys [`crate::rules::ApplicationRules::user_rollback`].
+pub const USER_ROLLBACK_CAPABILITY: &str = "user-rollbacks";
+
 /// A feature that agents of an earlier Windlass version lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AgentFeature {
@@ -37,10 +40,12 @@ pub enum AgentFeature {
     Dependencies,
     /// The agent replaces references to SOPS files with the decrypted values.
     Sops,
+    /// The agent syncs a user's rollback during a sync window that allows manual syncs.
+    UserRollbacks,
 }
 
 impl AgentFeature {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::ApplicationRules,
         Self::CompleteCheckResults,
         Self::ScopedRequests,
@@ -50,6 +55,7 @@ impl AgentFeature {
         Self::SecretMirror,
         Self::Dependencies,
         Self::Sops,
+        Self::UserRollbacks,
     ];
 
     /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
@@ -65,6 +71,7 @@ impl AgentFeature {
             Self::SecretMirror => "secret-mirror",
             Self::Dependencies => "dependencies",
             Self::Sops => "sops",
+            Self::UserRollbacks => "user-rollbacks",
         }
     }
 
@@ -82,6 +89,7 @@ impl AgentFeature {
             Self::SecretMirror => offers(MIRROR_CAPABILITY),
             Self::Dependencies => offers(DEPENDENCIES_CAPABILITY),
             Self::Sops => offers(windlass_model::sops::CAPABILITY),
+            Self::UserRollbacks => offers(USER_ROLLBACK_CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }

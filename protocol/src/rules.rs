@@ -126,6 +126,9 @@ pub struct ApplicationRules {
     /// rules arrive before their assignment and must also be correct for the previous one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub way_back: Option<Digest>,
+    /// The digest of the bundle that a user's rollback has restored. Sync windows treat its sync as a manual one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_rollback: Option<Digest>,
     /// Whether the Application's version is not that of a succeeded rollout. The agent then prunes nothing that may
     /// hold data automatically, because a rollback could not restore the data.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -335,6 +338,7 @@ mod tests {
                 asked: Some(AssignedChecks { questions: "q".repeat(12), ordinal: Ordinal(u64::MAX) }),
                 check_limits: (0..10).map(|check| (format!("{check:0>20}"), limits.clone())).collect(),
                 way_back: Some(Digest::of(b"")),
+                user_rollback: Some(Digest::of(b"")),
                 keeps_data: true,
                 has_pending_prune: true,
                 keeps_data_in_older_agents: true,

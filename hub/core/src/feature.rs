@@ -115,6 +115,8 @@ pub enum Feature {
     LedgerExtensions,
     /// Deletions are recorded, and get a tombstone only when their cluster has a session or is exported.
     DeletionRecords,
+    /// The decision annotation of a Rollout can request the rollback of a step.
+    StepRollbacks,
 }
 
 impl Feature {
@@ -178,7 +180,8 @@ impl Feature {
             | Self::ComparisonReasons
             | Self::RepositoryIdentities
             | Self::ExactLookups
-            | Self::LedgerExtensions => 8,
+            | Self::LedgerExtensions
+            | Self::StepRollbacks => 8,
         }
     }
 }

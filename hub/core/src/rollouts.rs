@@ -7,7 +7,9 @@ mod records;
 use std::sync::Arc;
 
 use windlass_model::{ids::NamespacedName, resource::Kind};
-pub use windlass_rollout::{Action, Comparison, JoinRender, Ledger, Recipe, Repetition, RolloutId, ScopeId, Version};
+pub use windlass_rollout::{
+    Action, Comparison, JoinRender, Ledger, Recipe, Repetition, RolloutId, Scope, ScopeId, Version,
+};
 
 pub(crate) use self::records::{RolloutState, needed_bundles};
 pub use self::{

@@ -50,6 +50,7 @@ fn restriction(
         AgentFeature::ScopedRequests
         | AgentFeature::SingleWriter
         | AgentFeature::HubTime
+        | AgentFeature::UserRollbacks
         | AgentFeature::SecretMirror => None,
     }
 }

@@ -37,7 +37,7 @@ pub mod sets;
 pub mod tracker;
 mod tried;
 
-pub(crate) use self::repeats::repeats;
+pub(crate) use self::repeats::{keeps_any_field, repeats};
 pub use self::{
     application_index::ApplicationIndex,
     applications::{

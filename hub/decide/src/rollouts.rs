@@ -19,6 +19,7 @@ mod outlook;
 mod peers;
 mod refusals;
 mod removals;
+mod rollbacks;
 mod sites;
 mod view;
 
@@ -33,6 +34,7 @@ pub use self::{
     controller::{Controller, JoinWork, Work},
     diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources},
     outlook::Outlook,
+    rollbacks::{ApplicationNames, RollbackGroup, RollbackPreview, RollbackStatus, StepRollback},
     view::{PendingChange, RequestOutcome, RolloutView},
 };
 pub use crate::removal_gate::RemovalGate;

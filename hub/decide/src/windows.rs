@@ -1,12 +1,19 @@
 //! Selects the sync windows of an Application from the state. [`windlass_model::windows`] evaluates them.
 
-use windlass_formats::json;
-use windlass_hub_core::state::{ObjectRecord, State};
-use windlass_model::windows::Windows;
+use windlass_formats::{json, time::Millis};
+use windlass_hub_core::{
+    app_of_apps,
+    feature::Feature,
+    state::{ObjectKey, ObjectRecord, State},
+};
 use windlass_model::{
     application,
+    ids::NamespacedName,
     resource::{AppProjectSpec, Kind},
+    windows::{CHANGES_MAX, Moment, Windows},
 };
+use windlass_protocol::agent_feature::AgentFeature;
+use windlass_rollout::Track;
 
 use crate::projects::GlobalProjects;
 
@@ -26,6 +33,27 @@ pub fn of_application(state: &State, application: &ObjectRecord, name: &str) -> 
     Windows::of(&spec, name, &serde_json::from_value(destination).unwrap_or_default())
 }
 
+/// Returns whether sync windows keep an Application's agent from applying its rollback now. A user's rollback counts as
+/// a manual sync, if the hubs and the agent support that.
+pub(crate) fn block_rollback(
+    state: &State,
+    name: &NamespacedName,
+    application: &ObjectRecord,
+    track: &Track,
+    Moment { calendar, now }: Moment<'_>,
+) -> bool {
+    let windows = of_application(state, application, &name.name);
+    let until = now.plus(Millis::from_secs(60));
+    let table = (!windows.is_empty()).then(|| windows.timetable(calendar, now, until, CHANGES_MAX));
+    let has_older_agent = || {
+        let uid = state.assignment(name).map(|record| &record.cluster).filter(|uid| *uid != app_of_apps::CLUSTER);
+        let key = uid.and_then(|uid| state.cluster(uid)).map(|it| ObjectKey::new(Kind::Cluster, "", it.name.as_str()));
+        key.and_then(|key| state.object(&key)).is_some_and(|it| AgentFeature::UserRollbacks.is_missing_in(&it.value()))
+    };
+    let is_manual = || track.user_rollback().is_some() && state.has(Feature::LedgerExtensions) && !has_older_agent();
+    table.and_then(|table| table.at(now)).is_some_and(|closed| !(closed.by_hand && is_manual()))
+}
+
 /// Returns whether a project has the field `spec.syncWindows`.
 #[must_use]
 pub fn has_any(project: &ObjectRecord) -> bool {
@@ -34,10 +62,9 @@ pub fn has_any(project: &ObjectRecord) -> bool {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use windlass_formats::time::Millis;
     use windlass_model::{
         resource::{Destination, SyncWindow},
-        windows::{BlockedPeriod, CHANGES_MAX, Calendar, HORIZON},
+        windows::{BlockedPeriod, Calendar, HORIZON},
     };
 
     use super::*;

@@ -338,6 +338,11 @@ impl Renderer {
         self.bundles.indexes(bundles).await
     }
 
+    /// Returns the manifests of a stored bundle.
+    pub(crate) async fn manifests(&self, bundle: &Digest) -> Result<Vec<serde_json::Value>, BundleError> {
+        self.bundles.manifests(bundle).await
+    }
+
     /// Compares the contents of bundles, as Rollouts require before they start. Returns the command that records the
     /// results.
     pub async fn compare(&self, comparisons: Vec<planner::Comparison>) -> windlass_hub_core::Command {

@@ -12,7 +12,7 @@ use windlass_decide::{
 };
 use windlass_hub_core::{
     Command, ObjectKey,
-    rollouts::{JoinRender, RolloutId},
+    rollouts::{Comparison, JoinRender, Repetition, RolloutId},
 };
 use windlass_hub_state::{calendar::CronCalendar, replica::Replica};
 use windlass_model::ids::NamespacedName;
@@ -28,6 +28,8 @@ const REST_MIN: Duration = Duration::from_millis(5);
 const REST_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of scopes whose transitions are being proposed at the same time.
 const SCOPES_IN_FLIGHT: usize = 32;
+/// The maximum number of comparisons whose manifests are in memory at the same time.
+const COMPARISONS_IN_FLIGHT: usize = 4;
 
 type Joined = (JoinWork, Vec<(NamespacedName, JoinRender)>);
 
@@ -84,7 +86,13 @@ impl RolloutLoop {
                 }
                 stream::iter(commands).for_each_concurrent(SCOPES_IN_FLIGHT, |it| propose(&self.replica, it)).await;
                 seen = seen.filter(|_| comparisons.is_empty());
-                for comparison in comparisons {
+                let (by_field, by_object): (Vec<_>, Vec<_>) = comparisons.into_iter().partition(|it| it.is_by_field);
+                let renderer = self.renderer.clone();
+                let compare = move |comparison| compare_fields(renderer.clone(), comparison);
+                let results: Vec<_> =
+                    stream::iter(by_field).map(compare).buffer_unordered(COMPARISONS_IN_FLIGHT).collect().await;
+                results.into_iter().for_each(|(comparison, result)| controller.remember(comparison, result));
+                for comparison in by_object {
                     let found = self.renderer.indexes(Controller::bundles(&comparison)).await;
                     let contents: Option<Vec<_>> =
                         found.as_ref().map(|all| all.iter().map(|it| it.as_slice()).collect());
@@ -112,6 +120,18 @@ impl RolloutLoop {
             }
         }
     }
+}
+
+async fn compare_fields(renderer: Renderer, comparison: Comparison) -> (Comparison, Repetition) {
+    let mut manifests = Vec::new();
+    for bundle in Controller::bundles(&comparison) {
+        match renderer.manifests(&bundle).await {
+            Ok(read) => manifests.push(read),
+            Err(error) => tracing::warn!(%error, "cannot read manifests to compare them with a rolled-back change"),
+        }
+    }
+    let result = tokio::task::spawn_blocking(move || Controller::compare_manifests(&comparison, &manifests)).await;
+    (comparison, result.unwrap_or(Repetition::All))
 }
 
 async fn render(joins: JoinRenderer, work: JoinWork) -> Joined {

@@ -1,7 +1,7 @@
 //! The actions of users, and when a rollout accepts them.
 
 use serde::{Deserialize, Serialize};
-use windlass_model::resource::Decision;
+use windlass_model::{ids::NamespacedName, resource::Decision};
 
 use crate::{Member, MemberState, Outcome, Rollout, RolloutId, Scope, Stage, Wait};
 
@@ -11,9 +11,15 @@ pub enum Action {
     Decide(Decision),
     /// Undoes all later rollouts of the scope.
     RollBackTo,
+    /// Undoes the rollout in the step with this index and in all later steps.
+    RollBackStep(usize),
 }
 
+/// The text that precedes the name of a step in the decision annotation.
+const STEP_PREFIX: &str = "rollback-step=";
+
 impl Action {
+    /// Returns the actions that have no argument.
     pub fn all() -> impl Iterator<Item = Self> {
         Decision::ALL.into_iter().map(Self::Decide).chain([Self::RollBackTo])
     }
@@ -24,12 +30,34 @@ impl Action {
         match self {
             Self::Decide(decision) => decision.as_str(),
             Self::RollBackTo => "rollback-to",
+            Self::RollBackStep(_) => "rollback-step",
         }
     }
 
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         Self::all().find(|action| action.as_str() == text)
+    }
+
+    /// Does the same as [`Self::parse`], and also accepts the rollback of one of the rollout's steps.
+    #[must_use]
+    pub fn parse_for(text: &str, rollout: &Rollout) -> Option<Self> {
+        match Self::step_in(text) {
+            Some(name) => rollout.steps.iter().position(|step| step.name == name).map(Self::RollBackStep),
+            None => Self::parse(text),
+        }
+    }
+
+    /// Returns the name of the step that a decision annotation rolls back.
+    #[must_use]
+    pub fn step_in(text: &str) -> Option<&str> {
+        text.strip_prefix(STEP_PREFIX)
+    }
+
+    /// Returns the decision annotation that rolls back a step.
+    #[must_use]
+    pub fn text_for_step(name: &str) -> String {
+        format!("{STEP_PREFIX}{name}")
     }
 }
 
@@ -62,19 +90,26 @@ pub enum Refusal {
     NoLaterRollout,
     /// An Application no longer has a version from that time.
     HistoryTooShort,
+    /// No Application of the step runs the rollout's version.
+    NotInStep,
 }
 
 /// Returns why a rollout does not accept an action now, or `None` if it does.
 #[must_use]
 pub fn refusal(scope: &Scope, id: RolloutId, action: Action) -> Option<Refusal> {
     let Some(rollout) = scope.rollout(id) else { return Some(Refusal::Finished) };
-    let Action::Decide(decision) = action else { return refusal_to_return(scope, id, rollout) };
+    let decision = match action {
+        Action::Decide(decision) => decision,
+        Action::RollBackTo => return refusal_to_return(scope, id, rollout),
+        Action::RollBackStep(step) if !scope.steps_running(id).any(|it| it == step) => return Some(Refusal::NotInStep),
+        Action::RollBackStep(step) => return refusal_to_roll_back(scope, id, rollout, step),
+    };
     let is_paused = scope.pause().is_some();
     let unless = |is_possible: bool, refusal: Refusal| (!is_possible).then_some(refusal);
     match decision {
         Decision::Resume => unless(is_paused, Refusal::NotPaused),
         Decision::Rollback if rollout.is_open() && scope.has_waiting_removal(id) => None,
-        Decision::Rollback => refusal_to_roll_back(scope, id, rollout),
+        Decision::Rollback => refusal_to_roll_back(scope, id, rollout, 0),
         Decision::Pause | Decision::Retry if is_paused => Some(Refusal::Paused),
         // A pause on the newest rollout keeps the next one from starting.
         Decision::Pause => unless(!rollout.is_finished() || id == scope.header().newest, Refusal::Finished),
@@ -114,21 +149,45 @@ impl Member {
     }
 }
 
-fn refusal_to_roll_back(scope: &Scope, id: RolloutId, rollout: &Rollout) -> Option<Refusal> {
-    if scope.members(id).any(|(_, member)| member.state == MemberState::RollbackFailed) {
+impl Scope {
+    /// Returns the step of each member that runs a rollout's version, or is still returning from it.
+    pub fn steps_running(&self, id: RolloutId) -> impl Iterator<Item = usize> + '_ {
+        let is_back = |member: &Member| matches!(member.state, MemberState::RollingBack | MemberState::RollbackFailed);
+        let running = self.members(id).filter(move |(name, member)| is_back(member) || self.runs(id, name, member));
+        running.map(|(_, member)| member.step)
+    }
+
+    /// Returns whether an Application runs the version that it received from a rollout.
+    fn runs(&self, id: RolloutId, application: &NamespacedName, member: &Member) -> bool {
+        let running = self.track(application).and_then(|track| track.running());
+        running.is_some_and(|entry| entry.rollout == id && member.deploys(&entry.version))
+    }
+
+    /// Returns whether a user's rollback would restart a member's rollback: it has failed, or it is an automatic one
+    /// that is suspended, as by a sync window that allows manual syncs.
+    pub(crate) fn has_stalled_rollback(&self, application: &NamespacedName, member: &Member) -> bool {
+        let is_automatic = || self.track(application).is_some_and(|track| track.user_rollback().is_none());
+        member.state == MemberState::RollbackFailed
+            || (member.state == MemberState::RollingBack && member.since.is_none() && is_automatic())
+    }
+}
+
+/// Returns why the members from the step `first` on cannot be rolled back.
+fn refusal_to_roll_back(scope: &Scope, id: RolloutId, rollout: &Rollout, first: usize) -> Option<Refusal> {
+    let members = || scope.members(id).filter(|(_, member)| member.step >= first);
+    if members().any(|(name, member)| scope.has_stalled_rollback(name, member)) {
         return None;
     }
-    let can_return = scope.members(id).any(|(name, member)| {
+    let can_return = members().any(|(name, member)| {
         let Some((track, version)) = scope.track(name).zip(member.version.as_ref()) else { return false };
-        let has_received = track.runs(version) && track.running().is_some_and(|entry| entry.rollout == id);
         let mut earlier = track.history.iter().filter(|entry| entry.rollout <= id && !entry.version.is_same(version));
-        has_received && earlier.any(|entry| scope.can_restore(name, entry))
+        scope.runs(id, name, member) && earlier.any(|entry| scope.can_restore(name, entry))
     });
     match rollout.stage {
         _ if can_return => None,
         Stage::Undoing(_) => Some(Refusal::AlreadyRollingBack),
         // Rolling back a change that no Application runs yet quarantines it. A first install has nothing to return to.
-        _ if rollout.is_open() && scope.members(id).any(|(_, member)| member.previous.is_some()) => None,
+        _ if rollout.is_open() && members().any(|(_, member)| member.previous.is_some()) => None,
         _ => Some(Refusal::NothingToRollBack),
     }
 }

@@ -202,6 +202,8 @@ pub struct Comparison {
     pub candidate: Digest,
     /// Whether the sync failed. A changed hook may then be the fix, even if the failed change did not touch it.
     pub has_sync_failed: bool,
+    /// Whether to compare fields instead of objects. A single field that is kept then counts as [`Repetition::All`].
+    pub is_by_field: bool,
 }
 
 /// The amount of a failed change that a newer version leaves as it was.

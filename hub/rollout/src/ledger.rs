@@ -170,7 +170,12 @@ impl Scope {
         let is_undone = !entry.is_settled
             && self.member(entry.rollout, application).is_some_and(|member| member.hold.is_some())
             && self.rollout(entry.rollout).is_some_and(|rollout| rollout.rollback_cause().is_some());
-        entry.is_healthy && !is_undone
+        let is_rejected =
+            self.rollouts().filter(|(id, it)| *id >= entry.rollout && it.quarantine.is_some()).any(|(id, _)| {
+                self.member(id, application)
+                    .is_some_and(|it| it.extension.rejection.is_some() && it.deploys(&entry.version))
+            });
+        entry.is_healthy && !is_undone && !is_rejected
     }
 
     pub(crate) fn store(&mut self, write: &Write) {

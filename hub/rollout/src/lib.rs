@@ -24,6 +24,7 @@
 //! | what is released, verified, rolled back or quarantined | the rollout rules (`.github/ROLLOUTS.md`) |
 //! | which edits of a spec let an agent write or delete more | `spec.rs` |
 //! | which step of another ApplicationSet a step waits for | `order.rs` |
+//! | whether a version keeps part of a change that a user rolled back | `fields.rs` |
 //! | which rollout commands are currently possible | `action.rs` |
 
 mod action;
@@ -31,6 +32,7 @@ mod checks;
 mod commits;
 mod cursor;
 mod facts;
+mod fields;
 mod ledger;
 mod member;
 mod order;
@@ -51,12 +53,13 @@ pub use self::{
     commits::CommitLog,
     cursor::Cursor,
     facts::{Comparison, DependencyState, Facts, Fleet, Link, Repetition, Report, SiteFacts},
+    fields::keeps_change,
     ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
-    member::{Failure, FailureReason, Hold, Member, MemberExtension, MemberState},
+    member::{Failure, FailureReason, Hold, Member, MemberExtension, MemberState, Rejection},
     order::{AwaitedStep, Order, Peer, PeerApplication, PeerState, Precedence},
     pass::{
         DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, RENDER_WAIT_MAX, Transition, WAITING_MAX,
-        decide,
+        decide, preview,
     },
     removal::{Removal, RemovalRelease},
     rollout::{

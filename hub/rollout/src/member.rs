@@ -51,6 +51,9 @@ pub struct MemberExtension {
     /// Whether a user has synced the version regardless of its dependencies, which then no longer stop the rollout.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub overrides_dependencies: bool,
+    /// Set if a user has rolled back the member's change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rejection: Option<Rejection>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -113,6 +116,16 @@ pub enum Hold {
     Exact,
 }
 
+/// A user's rollback of a member's change. It blocks every version that keeps any field of that change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Rejection {
+    /// The version without the change.
+    pub good: VersionKey,
+    /// Whether the user rolled back the Application and not the rollout.
+    pub is_manual: bool,
+}
+
 impl Member {
     /// Returns a member that is waiting for the last step of `selection`.
     #[must_use]
@@ -166,6 +179,7 @@ impl Member {
             Some(Hold::Own { good }) => good.map(|good| good.bundle),
             Some(Hold::Dependent | Hold::Exact) | None => None,
         };
-        self.version.as_ref().map(|version| version.bundle.digest).into_iter().chain(good)
+        let unchanged = self.extension.rejection.map(|rejection| rejection.good.bundle);
+        self.version.as_ref().map(|version| version.bundle.digest).into_iter().chain(good).chain(unchanged)
     }
 }

@@ -14,6 +14,7 @@ mod joining;
 mod observe;
 mod ordering;
 mod quarantine;
+mod rejections;
 mod removals;
 mod requests;
 mod retention;
@@ -98,21 +99,22 @@ pub enum EventKind {
 /// Evaluates all rules for one scope.
 #[must_use]
 pub fn decide(scope: &Scope, fleet: &dyn Fleet) -> Decided {
-    let mut pass = Pass {
-        before: scope,
-        scope: scope.clone(),
-        fleet,
-        now: fleet.now(),
-        tracks: BTreeSet::new(),
-        members: BTreeSet::new(),
-        deploys: BTreeMap::new(),
-        events: Vec::new(),
-        joins: BTreeSet::new(),
-        comparisons: RefCell::default(),
-        quarantines: RefCell::default(),
-    };
+    let mut pass = Pass::new(scope, fleet);
     pass.run();
     pass.finish()
+}
+
+/// Returns a scope as it would be right after an action that the rollout `id` accepts.
+///
+/// # Errors
+/// Returns the comparisons that must be made first.
+pub fn preview(scope: &Scope, fleet: &dyn Fleet, id: RolloutId, action: Action) -> Result<Scope, BTreeSet<Comparison>> {
+    let mut pass = Pass::new(scope, fleet);
+    if let Some(rollout) = scope.rollout(id) {
+        pass.carry_out(id, rollout, action, "");
+    }
+    let comparisons = pass.comparisons.take();
+    if comparisons.is_empty() { Ok(pass.scope) } else { Err(comparisons) }
 }
 
 type Members = Vec<(NamespacedName, Arc<Member>)>;
@@ -134,10 +136,27 @@ struct Pass<'a> {
 }
 
 impl<'a> Pass<'a> {
+    fn new(scope: &'a Scope, fleet: &'a dyn Fleet) -> Self {
+        Self {
+            before: scope,
+            scope: scope.clone(),
+            fleet,
+            now: fleet.now(),
+            tracks: BTreeSet::new(),
+            members: BTreeSet::new(),
+            deploys: BTreeMap::new(),
+            events: Vec::new(),
+            joins: BTreeSet::new(),
+            comparisons: RefCell::default(),
+            quarantines: RefCell::default(),
+        }
+    }
+
     /// Runs the rules. Everything that can stop a release comes before everything that releases.
     fn run(&mut self) {
         self.update_tracks();
         self.record_commits();
+        self.note_manual_rollbacks();
         self.observe_members();
         self.handle_requests();
         self.update_removals();

@@ -51,6 +51,9 @@ pub struct TrackExtension {
     /// Set while the Application's deletion waits for its gates, and until the Application is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removal: Option<crate::Removal>,
+    /// Whether a user requested the rollback that restored the running version.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_rolled_back_by_user: bool,
 }
 
 /// A version that an Application has received.
@@ -129,6 +132,12 @@ impl Track {
         self.history.iter().rfind(|entry| entry.is_settled)
     }
 
+    /// Returns the bundle that a user's rollback has restored. Sync windows treat its sync as a manual one.
+    #[must_use]
+    pub fn user_rollback(&self) -> Option<Digest> {
+        self.running().filter(|_| self.extension.is_rolled_back_by_user).map(|entry| entry.version.bundle.digest)
+    }
+
     /// Returns the newest version other than `version` that the Application ran healthy.
     #[must_use]
     pub fn healthy_before(&self, version: &Version) -> Option<&Entry> {
@@ -161,7 +170,7 @@ impl Track {
         // No rollback restores a version that was never healthy.
         self.history.retain(|known| known.is_healthy);
         self.history.push(entry);
-        self.is_rolled_back = false;
+        (self.is_rolled_back, self.extension.is_rolled_back_by_user) = (false, false);
         if self.history.len() > HISTORY_MAX {
             let settled = self.history.iter().rposition(|entry| entry.is_settled);
             self.history.remove(usize::from(settled == Some(0)));

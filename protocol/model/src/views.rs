@@ -11,6 +11,7 @@ mod cluster;
 mod diff;
 mod explanation;
 mod field;
+mod rollback;
 mod rollout;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ pub use self::{
     diff::*,
     explanation::*,
     field::{Field, OpenEnum, Shape},
+    rollback::*,
     rollout::*,
 };
 

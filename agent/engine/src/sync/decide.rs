@@ -112,7 +112,7 @@ impl Decider<'_> {
             return;
         }
         if self.inputs.assignment.policy.automated.is_some() && !self.inputs.rules.held {
-            if self.inputs.blocked_period(self.schedule, now).is_some() {
+            if self.is_blocked_by_window(self.has_unattempted_release(), now) {
                 self.decisions.blocked_reason = self.inputs.window_message(now);
             } else if !self.is_blocked_by_signatures() && !self.is_blocked_by_hold(self.has_unattempted_release()) {
                 self.decide_after_dependencies(now);
@@ -122,6 +122,13 @@ impl Decider<'_> {
             self.adopt();
             self.record_delete_hook_bundle();
         }
+    }
+
+    /// Returns whether a sync window blocks a sync that no user has requested directly. `is_release` is whether the sync
+    /// deploys the released bundle, as opposed to correcting drift.
+    fn is_blocked_by_window(&mut self, is_release: bool, now: Millis) -> bool {
+        let is_manual = is_release && self.inputs.is_user_rollback();
+        self.inputs.blocked_period(self.schedule, now).is_some_and(|closed| !(is_manual && closed.by_hand))
     }
 
     /// Returns whether an automatic operation would deploy something new from the hub, as opposed to correcting drift or
@@ -181,7 +188,7 @@ impl Decider<'_> {
         }
         let is_by_step = requested.sync_options.iter().any(|option| option == BY_STEP_OPTION);
         let Some(running) = &self.record.running else {
-            if is_by_step && self.inputs.blocked_period(self.schedule, now).is_some() {
+            if is_by_step && self.is_blocked_by_window(true, now) {
                 self.decisions.blocked_reason = self.inputs.window_message(now);
                 return;
             }

@@ -121,6 +121,11 @@ impl Inputs {
         Some(closed)
     }
 
+    /// Returns whether the released bundle is a user's rollback. Sync windows treat its sync as a manual one.
+    pub(super) fn is_user_rollback(&self) -> bool {
+        self.assignment.released.as_ref().is_some_and(|released| self.rules.user_rollback == Some(released.digest))
+    }
+
     /// Returns the message for a sync that a window blocks.
     pub(super) fn window_message(&self, now: Millis) -> Option<String> {
         self.rules.windows.as_ref().map(|windows| windows.blocked_message(self.time.offset.apply(now)))

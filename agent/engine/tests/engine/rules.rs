@@ -218,6 +218,35 @@ fn a_closed_window_blocks_rollout_steps_but_not_manual_syncs() {
 }
 
 #[test]
+fn a_window_treats_a_users_rollback_as_a_manual_sync() {
+    for (automated, by_hand, is_by_user) in
+        [Some(ALL), None].into_iter().flat_map(|it| [(it, true, true), (it, true, false), (it, false, true)])
+    {
+        let mut driver = Driver::new(automated);
+        driver.roll_out(&[config("a", "1")]);
+        driver.roll_out(&[config("a", "2")]);
+        let way_back = driver.assignment.last_good.as_ref().map(|good| good.digest);
+        let user_rollback = way_back.filter(|_| is_by_user);
+        driver.say(ApplicationRules { way_back, user_rollback, ..closed_for_an_hour(driver.now, by_hand, false) });
+        driver.release(&[config("a", "1")]);
+        if automated.is_none() {
+            driver.sync(|operation| operation.sync_options.push(BY_STEP_OPTION.to_owned()));
+        }
+        driver.run(MINUTE);
+        let expected = if by_hand && is_by_user { "1" } else { "2" };
+        assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], expected);
+
+        // The window still blocks self-heal and the next release.
+        driver.writes();
+        edit(&mut driver, "a", &json!({"data": {"value": "drift"}}));
+        driver.run(MINUTE);
+        driver.release(&[config("a", "3")]);
+        driver.run(MINUTE);
+        assert_eq!(driver.writes(), [""; 0]);
+    }
+}
+
+#[test]
 fn without_a_hub_a_timetable_ends_closed() {
     let mut driver = Driver::new(Some(ALL));
     let windows = Some(SyncWindowSchedule { until: driver.now.plus(HOUR), ..SyncWindowSchedule::default() });

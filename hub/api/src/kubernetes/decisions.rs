@@ -35,11 +35,7 @@ pub(crate) fn decision_in(write: &Write) -> Option<String> {
 /// Returns why a gated rollout does not accept a decision. `State::apply` checks the decisions about other Rollouts.
 fn refusal(state: &State, key: &ObjectKey, decision: &str) -> Option<String> {
     let view = RolloutView::find(state, &key.name)?;
-    let Some(action) = Action::parse(decision) else {
-        let valid = Action::all().map(Action::as_str).collect::<Vec<_>>().join(", ");
-        return Some(format!("metadata.annotations.{DECISION_ANNOTATION}: {decision:?}: must be one of {valid}"));
-    };
-    view.refusal(action)
+    view.action(decision).map_or_else(Some, |action| view.refusal(action))
 }
 
 impl ApiServer {
@@ -62,10 +58,8 @@ impl ApiServer {
         mut reply: Reply,
     ) -> Result<Reply, ApiError> {
         let replica = &self.context.replica;
-        let action = decision.and_then(Action::parse).filter(|_| mode == WriteMode::Commit);
-        let Some(action) = action.filter(|_| RolloutView::find(&replica.state(), &key.name).is_some()) else {
-            return Ok(reply);
-        };
+        let action = |text| RolloutView::find(&replica.state(), &key.name)?.action(text).ok();
+        let Some(action) = decision.filter(|_| mode == WriteMode::Commit).and_then(action) else { return Ok(reply) };
         let (mut changes, committed) = (replica.live().changes_of(Kind::Rollout), reply.revision);
         let evaluated = async {
             loop {

@@ -6,6 +6,7 @@ mod diff;
 mod explain;
 mod history;
 mod labels;
+mod rollback;
 mod show;
 mod watch;
 
@@ -81,9 +82,14 @@ pub(crate) enum Rollout {
     /// For an owner, undoes the newest rollout that was deployed and is not undone yet, even if it has succeeded. Each
     /// Application returns to the revision that it last ran healthy, without a soak or an approval.
     ///
+    /// The command lists the steps that it leaves unchanged. Use --step to undo the rollout that one of them runs.
+    ///
     /// The rolled-back change is quarantined: it is not deployed again until you run `windlass rollout retry` or push
-    /// a commit that changes the same resources.
-    Rollback(decide::Rollback),
+    /// a commit that replaces every field that it changed.
+    ///
+    /// The rollback counts as a manual sync for sync windows. If a window still blocks some Applications, their rollback
+    /// is queued, and the command names them and exits with 1.
+    Rollback(rollback::Rollback),
     /// Stop a rollout without rolling back
     ///
     /// Applications that already have the new revision keep it. No further Applications are updated.
@@ -124,7 +130,7 @@ pub(crate) async fn run(client: &Client, command: Rollout, output: &mut Output) 
         Rollout::Skip(of) => decide::run(client, &of, Decision::Skip, output).await,
         Rollout::Pause(of) => decide::run(client, &of, Decision::Pause, output).await,
         Rollout::Resume(of) => decide::run(client, &of, Decision::Resume, output).await,
-        Rollout::Rollback(options) => decide::rollback(client, options, output).await,
+        Rollout::Rollback(options) => rollback::run(client, options, output).await,
         Rollout::Abort(of) => decide::run(client, &of, Decision::Abort, output).await,
         Rollout::Retry(of) => decide::run(client, &of, Decision::Retry, output).await,
     }

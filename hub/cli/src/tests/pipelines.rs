@@ -101,6 +101,29 @@ async fn a_rollback_counts_only_the_applications_that_it_concerns() {
 }
 
 #[tokio::test]
+async fn a_rollback_of_a_step_reports_what_stays_and_fails_if_a_window_blocks_it() {
+    let hub = hub(&[SUCCEEDED, APPROVAL]).await;
+    let queued = json!({"count": 1, "names": ["argocd/west"]});
+    let steps = json!([
+        {"name": "canary", "groups": [{"from": "v3", "applications": 1}]},
+        {"name": "fleet", "groups": [{"from": "v2", "to": "v1", "applications": 2}]},
+    ]);
+    let preview = json!({"steps": steps, "queued": queued, "dependants": {"count": 1, "names": ["argocd/api"]}});
+    explain(&hub, 1, json!({"undone": 0, "rollback": {"runningIn": ["fleet"], "queued": queued, "preview": preview}}));
+    explain(&hub, 2, json!({"rollback": {"runningIn": ["canary"]}}));
+    let unknown = run(&hub, "rollout rollback shop --step flet").await;
+    assert!(unknown.code == 1 && unknown.error.contains("canary, fleet"), "{unknown:?}");
+    for (flag, sent) in [(" --dry-run", &[][..]), ("", &["r1 rollback-step=fleet"][..])] {
+        let ended = run(&hub, &format!("rollout rollback shop --step fleet{flag}")).await;
+        assert_eq!(decisions(&hub), sent);
+        let steps =
+            "step canary is unchanged: 1 Application stays on v3\nstep fleet: 2 Applications return from v2 to v1\n";
+        assert!(ended.stdout.contains(steps) && ended.stderr.contains("argocd/api"), "{ended:?}");
+        assert!(ended.code == 1 && ended.error.contains("argocd/west"), "{ended:?}");
+    }
+}
+
+#[tokio::test]
 async fn watch_follows_the_latest_change_and_not_an_older_unfinished_one() {
     for (latest, code) in [(UNDONE, 1), (SUCCEEDED, 0)] {
         let ended = run(&hub(&[APPROVAL, latest]).await, "rollout watch shop --timeout 20").await;

@@ -114,7 +114,9 @@ impl Authorizer<'_> {
                 Some(self.on_rollback_to(&key.name))
             }
             (Kind::Rollout, ["metadata", "annotations", DECISION_ANNOTATION]) => {
-                let action = match change.new.as_str().and_then(Decision::parse) {
+                let text = change.new.as_str().unwrap_or_default();
+                let step = windlass_hub_core::rollouts::Action::step_in(text);
+                let action = match Decision::parse(text).or_else(|| step.map(|_| Decision::Rollback)) {
                     Some(Decision::Pause | Decision::Rollback | Decision::Abort) => "rollback",
                     Some(
                         Decision::Approve

@@ -1,10 +1,14 @@
 //! Determines how much of a rolled-back change a newer revision still contains, because that part may fail again.
 
+mod fields;
+
 use std::collections::BTreeMap;
 
 use windlass_hub_core::command::Repetition;
 use windlass_model::{ids::Digest, manifest::ResourceKey};
 use windlass_protocol::message::ResourceRef;
+
+pub(crate) use self::fields::keeps_any_field;
 
 /// The kinds that are assumed to be hooks that can fail. A bundle index has no annotations to identify real hooks.
 const HOOK_KINDS: [&str; 3] = ["Job", "Pod", "Workflow"];

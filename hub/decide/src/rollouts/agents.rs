@@ -27,6 +27,7 @@ pub(crate) fn add_agent_rules(
     if let Some((_, scope, track)) = state.ledger().track(application).filter(|_| runs_it) {
         let guard = &track.guard;
         (rules.way_back, rules.keeps_data, rules.min_ready) = (guard.way_back, guard.keeps_data, guard.min_ready);
+        rules.user_rollback = track.user_rollback();
         let step = guard.checks.filter(|_| state.air_gap(cluster).is_some());
         let step = step.and_then(|(rollout, step)| scope.rollout(rollout)?.rules(step));
         for check in step.into_iter().flat_map(|step| &step.checks) {

@@ -101,7 +101,7 @@ pub(super) fn quarantine_reason(view: &RolloutView<'_>, revision: &str, cause: B
         BlockCause::Same => format!("revision {revision} failed or was rolled back in rollout {name}"),
         BlockCause::Repeats => {
             format!(
-                "revision {revision} still contains all changes of revision {failed}, which failed or was \
+                "revision {revision} still contains changes of revision {failed}, which failed or was \
                      rolled back in rollout {name}"
             )
         }

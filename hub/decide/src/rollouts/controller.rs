@@ -1,9 +1,11 @@
 //! The leader's loop for gated rollouts, without its I/O: it evaluates every scope and returns the work to do.
 
+mod dry_run;
 mod preview;
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use serde_json::Value;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     applications::is_skipped,
@@ -14,7 +16,8 @@ use windlass_hub_core::{
     state::{ObjectKey, ObjectRecord, Owner, State},
 };
 use windlass_model::{
-    ids::{NamespacedName, StateRevision},
+    ids::{Digest, NamespacedName, StateRevision},
+    manifest::{self, ResourceKey},
     resource::Kind,
     windows::Calendar,
 };
@@ -71,7 +74,7 @@ pub(super) struct ApplicationEntry {
 pub struct Work {
     /// For each scope, the commands to propose in order. Drop the rest of a list if one is rejected.
     pub commands: Vec<Vec<Command>>,
-    /// The comparisons to answer with [`Controller::compared`].
+    /// The comparisons to answer with [`Controller::compared`], or by field with [`Controller::remember`].
     pub comparisons: Vec<Comparison>,
     /// The renders to answer with [`Controller::joined`].
     pub joins: Vec<JoinWork>,
@@ -183,17 +186,30 @@ impl Controller {
     /// Records a comparison. `contents` are the resources of the bundles in [`Self::bundles`], or `None` if they
     /// cannot be read. The candidate then stays quarantined until a user retries it.
     pub fn compared(&mut self, comparison: Comparison, contents: Option<&[&[ResourceRef]]>) {
-        let repeats =
-            |good, failed, candidate| match planner::repeats(good, failed, candidate, comparison.has_sync_failed) {
-                command::Repetition::Nothing => Repetition::Nothing,
-                command::Repetition::Part => Repetition::Part,
-                command::Repetition::All => Repetition::All,
-            };
-        let repetition = match contents {
-            Some([candidate, failed]) => repeats(&[], failed, candidate),
-            Some([candidate, failed, good]) => repeats(good, failed, candidate),
-            _ => Repetition::All,
+        self.remember(comparison, compare_objects(&comparison, contents));
+    }
+
+    /// Returns the result of a comparison, from the manifests of the bundles in [`Self::bundles`]. If one is missing, the
+    /// candidate stays quarantined until a user retries it.
+    #[must_use]
+    pub fn compare_manifests(comparison: &Comparison, manifests: &[Vec<Value>]) -> Repetition {
+        if comparison.is_by_field {
+            let is_fixed =
+                matches!(manifests, [candidate, bad, good] if !planner::keeps_any_field(good, bad, candidate));
+            return if is_fixed { Repetition::Nothing } else { Repetition::All };
+        }
+        let index = |it: &Value| ResourceRef {
+            key: ResourceKey::of(it),
+            digest: Digest::of(&manifest::canonical(it)),
+            size: 0,
+            sealed: false,
         };
+        let indexes: Vec<Vec<ResourceRef>> = manifests.iter().map(|all| all.iter().map(index).collect()).collect();
+        compare_objects(comparison, Some(&indexes.iter().map(Vec::as_slice).collect::<Vec<_>>()))
+    }
+
+    /// Records the result of a comparison.
+    pub fn remember(&mut self, comparison: Comparison, repetition: Repetition) {
         if self.memory.repetitions.len() >= REPETITIONS_MAX {
             self.memory.repetitions.clear();
         }
@@ -202,7 +218,7 @@ impl Controller {
 
     /// Returns the bundles whose resources [`Self::compared`] needs.
     #[must_use]
-    pub fn bundles(comparison: &Comparison) -> Vec<windlass_model::ids::Digest> {
+    pub fn bundles(comparison: &Comparison) -> Vec<Digest> {
         [comparison.candidate, comparison.failed].into_iter().chain(comparison.good).collect()
     }
 
@@ -262,4 +278,18 @@ fn orphaned_scope(state: &State, key: &ObjectKey, object: &ObjectRecord) -> Opti
     let (scope, ..) = state.ledger().track(&key.name)?;
     let project = ObjectKey::new(Kind::AppProject, state.control_namespace(), object.project());
     (state.object(&project).is_none() || state.goes_with_its_set(key, object)).then(|| scope.clone())
+}
+
+fn compare_objects(comparison: &Comparison, contents: Option<&[&[ResourceRef]]>) -> Repetition {
+    let repeats = |good, failed, candidate| match planner::repeats(good, failed, candidate, comparison.has_sync_failed)
+    {
+        command::Repetition::Nothing => Repetition::Nothing,
+        command::Repetition::Part => Repetition::Part,
+        command::Repetition::All => Repetition::All,
+    };
+    match contents {
+        Some([candidate, failed]) => repeats(&[], failed, candidate),
+        Some([candidate, failed, good]) => repeats(good, failed, candidate),
+        _ => Repetition::All,
+    }
 }

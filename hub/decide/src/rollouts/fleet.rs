@@ -19,7 +19,7 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::{Kind, LabelSelector, StepWindow},
     status::{HealthStatus, SyncStatus},
-    windows::{CHANGES_MAX, Calendar, Windows},
+    windows::{CHANGES_MAX, Calendar, Moment, Windows},
 };
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::{
@@ -178,6 +178,12 @@ impl Surroundings<'_> {
         {
             link = Link::Lost;
         }
+        // The deadline of a user's rollback runs during a window that allows it.
+        let may_roll_back = || {
+            let moment = Moment { calendar: self.calendar, now: state.meta().wall };
+            let track = track.filter(|track| track.user_rollback().is_some() && !report.is_applied);
+            track.is_some_and(|track| !windows::block_rollback(state, name, object, track, moment))
+        };
         let awaits_children = |record: &AssignmentRecord| {
             record.cluster == app_of_apps::CLUSTER
                 && report.health != HealthStatus::Degraded
@@ -191,7 +197,7 @@ impl Surroundings<'_> {
             is_observed: !is_quiet && record.is_some_and(|it| ObservedCluster::with_uid(state, &it.cluster).is_some()),
             is_governed: entry.owner.is_some(),
             is_held: record.is_none() || is_pinned || entry.has_rollback_request,
-            is_denied: self.has_windows && !is_quiet && self.is_denied(name, object, denied),
+            is_denied: self.has_windows && !is_quiet && self.is_denied(name, object, denied) && !may_roll_back(),
             is_waiting: !is_quiet && record.is_some_and(|record| awaits_consent(record) || awaits_children(record)),
             site: record.and_then(|record| site_facts(state, name, record)),
             render,

@@ -285,7 +285,7 @@ impl RolloutView<'_> {
     pub(super) fn cause(&self, cause: &Cause) -> String {
         match cause {
             Cause::SharedFailure | Cause::PrivateFailure => self.failures(),
-            Cause::User(by) => format!("{by} requested a rollback"),
+            Cause::User(by) => format!("{by} requested a rollback{}", self.rollback_extent()),
             Cause::Revert(revision) => format!("commit {revision} reverts the change"),
             Cause::Quarantined => "the rollout contains a change that failed or was rolled back".to_owned(),
         }
@@ -409,8 +409,9 @@ impl RolloutView<'_> {
                 Some(block) => {
                     let failed = Self::new(self.state, self.scope_id, self.scope, block.rollout)?;
                     Wait::new(format!(
-                        "a newer commit is blocked: {}",
-                        quarantine_reason(&failed, &revision, block.cause)
+                        "a newer commit is blocked: {}{}",
+                        quarantine_reason(&failed, &revision, block.cause),
+                        failed.retry_hint(name)
                     ))
                 }
                 None if self.scope.pause().is_some() => {

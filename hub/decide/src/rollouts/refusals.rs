@@ -1,11 +1,32 @@
 //! The messages for actions that a gated rollout refuses.
 
-use windlass_model::resource::Decision;
+use windlass_hub_core::feature::Feature;
+use windlass_model::resource::{DECISION_ANNOTATION, Decision};
 use windlass_rollout::{Action, HISTORY_MAX, Refusal};
 
 use super::RolloutView;
 
 impl RolloutView<'_> {
+    /// Returns the action that a value of the decision annotation requests.
+    ///
+    /// # Errors
+    /// Returns the message that rejects the value.
+    pub fn action(&self, text: &str) -> Result<Action, String> {
+        let name = self.name;
+        match (Action::parse_for(text, self.rollout), Action::step_in(text)) {
+            (_, Some(_)) if !self.state.has(Feature::StepRollbacks) => Err(format!(
+                "cannot roll back a step of rollout {name} until all hubs are upgraded; roll back the whole rollout instead"
+            )),
+            (Some(action), _) => Ok(action),
+            (None, Some(step)) => Err(format!("cannot roll back rollout {name}: it has no step {step:?}")),
+            (None, None) => {
+                let valid = Action::all().map(Action::as_str).collect::<Vec<_>>().join(", ");
+                let step = Action::text_for_step("STEP");
+                Err(format!("metadata.annotations.{DECISION_ANNOTATION}: {text:?}: must be one of {valid}, {step}"))
+            }
+        }
+    }
+
     pub(super) fn refusal_message(&self, action: Action, refusal: Refusal) -> String {
         let paused_by = self.scope.pause().map(|(_, pause)| pause.by.as_str()).unwrap_or("a user");
         let why = match refusal {
@@ -27,6 +48,7 @@ impl RolloutView<'_> {
             Refusal::NothingToRollBack => {
                 "none of the updated Applications has an earlier revision to return to".to_owned()
             }
+            Refusal::NotInStep => "no Application of that step runs the rollout's revision".to_owned(),
             Refusal::Undone => "that rollout was itself rolled back; choose an earlier rollout".to_owned(),
             Refusal::NoLaterRollout => "no later rollout has updated an Application".to_owned(),
             Refusal::HistoryTooShort => format!(
@@ -34,7 +56,7 @@ impl RolloutView<'_> {
             ),
         };
         let verb = match action {
-            Action::Decide(Decision::Rollback) => "roll back",
+            Action::Decide(Decision::Rollback) | Action::RollBackStep(_) => "roll back",
             Action::Decide(Decision::Skip) => "skip in",
             Action::Decide(Decision::Emergency) => "expedite",
             Action::Decide(decision) => decision.as_str(),

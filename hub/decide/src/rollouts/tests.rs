@@ -9,6 +9,7 @@ mod dependencies;
 mod evidence;
 mod order;
 mod placement;
+mod rollbacks;
 mod scopes;
 mod site;
 mod status;

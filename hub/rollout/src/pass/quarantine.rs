@@ -53,10 +53,13 @@ impl Pass<'_> {
         as_of: Option<RolloutId>,
     ) -> Option<BlockCause> {
         let culprits = self.scope.rollout(id)?.quarantine.as_ref()?;
-        let track = self.scope.track(application).filter(|track| track.overridden < id)?;
         let member = self.scope.member(id, application).filter(|member| member.state != MemberState::Gone);
         let is_later = as_of.is_none_or(|as_of| as_of > id);
         let is_same = member.is_some_and(|member| member.deploys(version));
+        if is_later && member.is_some_and(|member| self.keeps_rejected(id, application, member, version)) {
+            return Some(if is_same { BlockCause::Same } else { BlockCause::Repeats });
+        }
+        let track = self.scope.track(application).filter(|track| track.overridden < id)?;
         let has_moved_on = track.settled().is_some_and(|entry| entry.rollout > id);
         let is_dependent = match member.and_then(|member| Some((member, member.hold?))) {
             Some((_, Hold::Exact)) if is_same => return Some(BlockCause::Aborted),
@@ -65,6 +68,8 @@ impl Pass<'_> {
                 return Some(BlockCause::Repeats);
             }
             Some((_, Hold::Dependent)) => is_same || (is_later && !has_moved_on),
+            // A new Application has no version to compare with, so it follows the others.
+            Some((member, Hold::Own { .. })) => is_later && track.history.is_empty() && member.failure.is_none(),
             _ => false,
         };
         if !is_dependent && culprits.is_empty() {
@@ -79,7 +84,7 @@ impl Pass<'_> {
             return None;
         }
         let fix = self.fix(id, as_of);
-        if fix.is_by_user && member.is_some_and(|member| has_own_hold(member)) {
+        if fix.is_by_user && !is_dependent && member.is_some_and(|member| has_own_hold(member)) {
             return None;
         }
         let is_unfixed = fix.is_repeated && (is_dependent || reads_culprit || fix.inputs.overlaps(&version.inputs));
@@ -105,7 +110,7 @@ impl Pass<'_> {
             let is_unrendered = later.map_or_else(is_broken, |member| member.state == MemberState::Unrendered);
             fix.is_repeated |= is_unrendered && track.settled().is_none_or(|entry| entry.rollout <= id);
             let Some(version) = own.or(track.target.as_ref()) else { continue };
-            if self.repetition(failed, version) == Repetition::All {
+            if self.keeps_rejected(id, name, failed, version) || self.repetition(failed, version) == Repetition::All {
                 fix.is_repeated = true;
                 let settled = track.settled().map(|entry| &entry.version.inputs);
                 inputs.extend(version.inputs.iter().filter(|input| settled.is_none_or(|it| !it.contains(*input))));
@@ -129,21 +134,25 @@ impl Pass<'_> {
         if failed.is_same(candidate) {
             return Repetition::All;
         }
-        let is_placed_alike = failed.placement == candidate.placement;
+        let is_placed_alike = failed.placement == candidate.placement && failed.has_same_rules(candidate);
         let good = good.map(|good| good.bundle);
         if good == Some(failed.bundle.digest) {
-            // Only the placement changed. New manifests may fix a failure there, but not a user's objection to it.
+            // Only the placement or the rules changed. New manifests may fix a failure there, but not a user's objection.
             let kept = if member.failure.is_some() { Repetition::Part } else { Repetition::All };
             return if is_placed_alike { kept } else { Repetition::Nothing };
         }
         let has_sync_failed = member.failure.as_ref().is_some_and(|it| it.reason == FailureReason::SyncFailed);
-        let comparison =
-            Comparison { good, failed: failed.bundle.digest, candidate: candidate.bundle.digest, has_sync_failed };
-        let objects = self.fleet.repetition(&comparison).unwrap_or_else(|| {
+        let (failed, candidate) = (failed.bundle.digest, candidate.bundle.digest);
+        let objects = self.compare(Comparison { good, failed, candidate, has_sync_failed, is_by_field: false });
+        if is_placed_alike { objects } else { objects.min(Repetition::Part) }
+    }
+
+    /// Returns the result of a comparison. If it is not known yet, it is requested and the pass is discarded.
+    pub(super) fn compare(&self, comparison: Comparison) -> Repetition {
+        self.fleet.repetition(&comparison).unwrap_or_else(|| {
             self.comparisons.borrow_mut().insert(comparison);
             Repetition::All
-        });
-        if is_placed_alike { objects } else { objects.min(Repetition::Part) }
+        })
     }
 
     /// Quarantines a member's change for its own Application.
@@ -169,8 +178,8 @@ impl Pass<'_> {
     }
 
     pub(super) fn lift_quarantine(&mut self, id: RolloutId) {
-        for (name, _) in self.members(id, |member| member.hold.is_some()) {
-            self.edit_member(id, &name, |member| member.hold = None);
+        for (name, _) in self.members(id, |member| member.hold.is_some() || member.extension.rejection.is_some()) {
+            self.edit_member(id, &name, |member| (member.hold, member.extension.rejection) = (None, None));
         }
         self.edit_rollout(id, |rollout| rollout.quarantine = None);
         self.quarantines.get_mut().clear();

@@ -3,7 +3,7 @@
 use windlass_formats::time::Millis;
 use windlass_model::resource::Decision;
 
-use super::{EventKind, Pass};
+use super::{EventKind, Pass, undo::Extent};
 use crate::{
     Action, CheckState, DecisionRecord, Hold, Inputs, Link, Member, MemberState, Outcome, Pause, Request, Rollout,
     RolloutId, Stage, Wait, refusal,
@@ -30,7 +30,7 @@ impl Pass<'_> {
         }
     }
 
-    fn carry_out(&mut self, id: RolloutId, rollout: &Rollout, action: Action, by: &str) {
+    pub(super) fn carry_out(&mut self, id: RolloutId, rollout: &Rollout, action: Action, by: &str) {
         let now = self.now;
         match action {
             Action::Decide(Decision::Approve) => self.edit_rollout(id, |rollout| {
@@ -48,7 +48,11 @@ impl Pass<'_> {
             Action::Decide(Decision::Resume) => self.resume(),
             Action::Decide(Decision::Rollback) => {
                 self.end_own_pause(rollout);
-                self.undo_for_user(id, by, None);
+                self.undo_for_user(id, by, Extent::FromStep(0));
+            }
+            Action::RollBackStep(step) => {
+                self.end_own_pause(rollout);
+                self.undo_for_user(id, by, Extent::FromStep(step));
             }
             Action::RollBackTo => {
                 let later = self.rollouts(|rollout| rollout.name.is_some());
@@ -56,7 +60,7 @@ impl Pass<'_> {
                     .into_iter()
                     .rev()
                     .take_while(|later| *later > id)
-                    .for_each(|it| self.undo_for_user(it, by, Some(id)));
+                    .for_each(|it| self.undo_for_user(it, by, Extent::BackTo(id)));
             }
             Action::Decide(Decision::Retry) => {
                 self.lift_quarantine(id);
@@ -114,7 +118,7 @@ impl Pass<'_> {
             for (name, _) in self.members(id, |member| member.hold.is_some() && !is_back(member)) {
                 self.edit_member(id, &name, |member| member.hold = None);
             }
-            let has_hold = self.scope.members(id).any(|(_, member)| member.hold.is_some());
+            let has_hold = self.scope.members(id).any(|(_, it)| it.hold.is_some() || it.extension.rejection.is_some());
             self.edit_rollout(id, |rollout| rollout.quarantine = has_hold.then(Inputs::default));
             self.quarantines.get_mut().clear();
         }

@@ -31,6 +31,7 @@ impl Pass<'_> {
             needed.extend(track.extension.removal.as_ref().and_then(|removal| removal.stopped_by));
             needed.extend(track.is_deferred.then(|| self.offer(name, track)).flatten());
         }
+        needed.extend(old.iter().filter(|id| self.has_latent_rejection(**id)));
         for id in old.into_iter().filter(|id| !needed.contains(id)) {
             self.scope.store(&Write::RemoveRollout(id));
         }

@@ -3,7 +3,16 @@
 use windlass_model::ids::NamespacedName;
 
 use super::Pass;
-use crate::{Cause, Entry, Member, MemberState, Outcome, Rollout, RolloutId, Stage};
+use crate::{Cause, Entry, Member, MemberState, Outcome, Rollout, RolloutId, Stage, Track};
+
+/// The part of a rollout that a user rolls back.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Extent {
+    /// The members of this step and of later steps return to their last healthy version.
+    FromStep(usize),
+    /// All members return to this rollout.
+    BackTo(RolloutId),
+}
 
 impl Pass<'_> {
     /// Rolls a member back if it runs the rollout's version, a newer one that the rollout's quarantine blocks, or an
@@ -40,7 +49,7 @@ impl Pass<'_> {
         let Some(place) = place else { return false };
         self.edit_track(application, |track| {
             track.history.truncate(place + 1);
-            track.is_rolled_back = true;
+            (track.is_rolled_back, track.extension.is_rolled_back_by_user) = (true, false);
         });
         self.deploy(application, false);
         self.set_state(id, application, MemberState::RollingBack);
@@ -54,11 +63,14 @@ impl Pass<'_> {
         true
     }
 
-    /// Undoes a rollout for a user, and quarantines its change. With `floor`, Applications return to that rollout
-    /// instead of to their last healthy version.
-    pub(super) fn undo_for_user(&mut self, id: RolloutId, by: &str, floor: Option<RolloutId>) {
+    /// Undoes a rollout for a user, and quarantines its change.
+    pub(super) fn undo_for_user(&mut self, id: RolloutId, by: &str, extent: Extent) {
         let Some(rollout) = self.rollout(id) else { return };
-        let mut own = self.members(id, |member| member.version.is_some());
+        let is_meant = |member: &Member| match extent {
+            Extent::FromStep(first) => member.step >= first,
+            Extent::BackTo(_) => true,
+        };
+        let mut own = self.members(id, |member| member.version.is_some() && is_meant(member));
         // A change that is carried along stays in the care of its own rollout, as long as that one is running.
         own.retain(|(name, member)| {
             let Some((track, version)) = self.scope.track(name).zip(member.version.as_ref()) else { return false };
@@ -72,19 +84,36 @@ impl Pass<'_> {
             // The inputs keep the change from clusters that join later.
             self.open_quarantine(id, &own.iter().flat_map(|(_, member)| member.changed_inputs()).collect());
         }
+        // A user who only restarts an automatic rollback adds no objection to the change.
+        let is_objection = rollout.rollback_cause().is_none_or(|cause| matches!(cause, Cause::User(_)));
         let mut has_undone = false;
         for (name, member) in &own {
+            if is_objection {
+                // A newer version that keeps the change is rolled back too, so the rejection must come first.
+                self.reject(id, name, false);
+            }
             let running = self.scope.track(name).and_then(|track| track.running());
-            has_undone |= match floor {
-                Some(floor) => {
+            let has_returned = match extent {
+                Extent::BackTo(floor) => {
                     running.is_some_and(|it| it.rollout == id) && self.restore(id, name, |it| it.rollout <= floor)
                 }
-                None => self.undo_member(id, name, member, |_| true),
+                Extent::FromStep(_) => self.undo_member(id, name, member, |_| true),
             };
+            if has_returned {
+                self.reject(id, name, true);
+                self.edit_track(name, |track| track.extension.is_rolled_back_by_user = true);
+            }
+            has_undone |= has_returned;
         }
-        for (name, _) in self.members(id, |member| member.state == MemberState::RollbackFailed) {
-            self.deploy(&name, true);
+        for (name, member) in self.members(id, is_meant) {
+            if !self.scope.has_stalled_rollback(&name, &member) {
+                continue;
+            }
+            if member.state == MemberState::RollbackFailed {
+                self.deploy(&name, true);
+            }
             self.set_state(id, &name, MemberState::RollingBack);
+            self.edit_track(&name, |track| track.extension.is_rolled_back_by_user = track.is_rolled_back);
         }
         let is_undoing = matches!(rollout.stage, Stage::Undoing(_));
         if !is_undoing && (has_undone || rollout.rollback_cause().is_none()) {
@@ -92,13 +121,19 @@ impl Pass<'_> {
         }
     }
 
-    /// Undoes the rollouts whose whole change Git has reverted, without gates and without a quarantine.
+    /// Undoes the rollouts whose whole change Git has reverted, without gates and without a quarantine. Only members
+    /// that have received the change move, and none of them loses a version that a rollout has completed.
     pub(super) fn undo_reverted(&mut self) {
         for id in self.rollouts(|rollout| rollout.is_open() && !rollout.is_plain()).into_iter().rev() {
             let Some(revision) = self.reverting_revision(id).filter(|_| self.fleet.is_consistent()) else { continue };
             for (name, member) in self.members(id, |_| true) {
-                let Some(target) = self.scope.track(&name).and_then(|track| track.target.clone()) else { continue };
-                if !member.deploys(&target) && !self.undo_member(id, &name, &member, |it| it.version.is_same(&target)) {
+                let Some(track) = self.scope.track(&name).cloned() else { continue };
+                let Some((target, running)) = track.target.as_ref().zip(track.running()) else { continue };
+                if member.deploys(target) || running.is_settled {
+                    continue;
+                }
+                let is_target = |entry: &Entry| entry.version.is_same(target) && precedes(&track, entry, id);
+                if !(member.deploys(&running.version) && self.restore(id, &name, is_target)) {
                     self.undo_member(id, &name, &member, |_| true);
                 }
             }
@@ -106,7 +141,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Returns the revision in which every member that the rollout changes has an earlier version again.
+    /// Returns the revision in which every member that the rollout changes has its predecessor again.
     fn reverting_revision(&self, id: RolloutId) -> Option<String> {
         let mut revision = None;
         for (name, member) in self.scope.members(id) {
@@ -115,7 +150,7 @@ impl Pass<'_> {
                 continue;
             }
             let target = track.target.as_ref().filter(|target| !version.is_same(target))?;
-            let has_run = track.history.iter().any(|entry| entry.rollout < id && entry.version.is_same(target));
+            let has_run = track.history.iter().any(|entry| entry.version.is_same(target) && precedes(track, entry, id));
             if !has_run && member.previous != Some(target.key()) {
                 return None;
             }
@@ -147,4 +182,10 @@ impl Pass<'_> {
         let min_ready = rollout.rules(member.step).map(|rules| rules.min_ready).unwrap_or_default();
         self.site(application).is_some() || member.since.is_some_and(|since| since.plus(min_ready) <= self.now)
     }
+}
+
+/// Returns whether only unfinished changes lie between an entry of a track's history and the rollout `id`. One commit
+/// can revert several of those.
+fn precedes(track: &Track, entry: &Entry, id: RolloutId) -> bool {
+    entry.rollout < id && track.settled().is_none_or(|settled| settled.rollout <= entry.rollout)
 }

@@ -53,6 +53,13 @@ impl Hub {
         self.publish();
     }
 
+    /// Commits the files of an earlier commit, as a wrong merge does.
+    pub(crate) fn restore(&mut self, commit: usize) {
+        self.log(|hub| format!("commit {}: restore {commit}", hub.world.git.commits.len()));
+        self.world.git.commits.push(self.world.git.commits[commit].clone());
+        self.publish();
+    }
+
     /// Shows the newest commit to the hub. An Application keeps its old render unless its spec has changed.
     fn publish(&mut self) {
         self.world.generate();
@@ -155,6 +162,10 @@ impl Hub {
         if head > 0 && random.chance(12) {
             self.count("commit: revert");
             return self.revert(if random.chance(70) { head } else { 1 + random.below(head) });
+        }
+        if head > 1 && random.chance(4) {
+            self.count("commit: old version");
+            return self.restore(random.below(head - 1));
         }
         if self.world.is_consistent() && self.scope().header().gathering_since.is_none() && random.chance(6) {
             return self.commit_to_app_of_apps(random);
@@ -274,7 +285,8 @@ impl Hub {
 
     fn random_command(&mut self, random: &mut Choices) {
         let ids = self.named_rollouts();
-        let Some(action) = random.choose(Action::all()) else { return };
+        let step = Action::RollBackStep(random.below(self.world.policy.steps.len()));
+        let Some(action) = random.choose(Action::all().chain([step])) else { return };
         let start = random.below(ids.len().max(1)) * usize::from(random.chance(40));
         // The command arrives while the leader is evaluating the rules.
         let stale = random.chance(25).then(|| self.decide_early()).flatten();

@@ -34,11 +34,13 @@ const SEEDS_DEFAULT: u64 = 1000;
 const EXPECTED: &str = "abort, approve, awaits approval, blocked, cluster: deny window starts, cluster: disconnects, \
     cluster: joins, cluster: joins again, cluster: leaves, cluster: returns, commit: app-of-apps, \
     commit: chart version, commit: destination, commit: fix, commit: generator file, commit: hook, \
-    commit: namespace metadata, commit: new matrix element, commit: no effect, commit: private file, commit: revert, \
+    commit: namespace metadata, commit: new matrix element, commit: no effect, commit: old version, \
+    commit: private file, commit: revert, \
     commit: shared file, commit: tag, commit: template, emergency, halted: failed, halted: nothing to restore, \
     commit: broken tenant, mode: observed, mode: paused, mode: stuck, \
     leader change, manual rollback, manual sync, outage, override, pause, policy removed, promote, release, resume, \
-    retry, rollback, rollback-to, rolled back, rolled back alone, site: automatic rollback, site: export lost, \
+    retry, rollback, rollback-step, \
+    rollback-to, rolled back, rolled back alone, site: automatic rollback, site: export lost, \
     site: export overtaken, site: failed, site: manual rollback, site: release skipped, site: report lost, \
     site: report overdue, site: report overtaken, site: verified, skip, stale transition, step passed, \
     stream of commits, succeeded, superseded, synced in a rollout, undoing: private failure, undoing: revert, \

@@ -4,6 +4,7 @@
 //! against that history. It never reads a change, a hold, a quarantine or the flags of a history entry.
 
 mod blame;
+mod rejections;
 mod releases;
 mod rollbacks;
 mod sites;
@@ -131,6 +132,7 @@ pub(crate) struct Oracle {
     emergencies: BTreeSet<RolloutId>,
     paused_by: Option<RolloutId>,
     undone: Vec<Undone>,
+    rejected: Vec<rejections::Rejected>,
     /// The newest commit and the number of Applications that were ever created, when each rollout started.
     started: BTreeMap<RolloutId, (usize, usize)>,
     /// The commit of the last rollout that started with all renders complete.
@@ -209,6 +211,7 @@ impl Oracle {
     }
 
     pub(crate) fn note_manual(&mut self, world: &World, name: &NamespacedName, content: Content, is_override: bool) {
+        self.note_manual_rejection(world, name, content);
         let (newest, place) = (self.newest, world.applications[name].place);
         self.needs_help |= is_override || world.target(name) != Some(content);
         let commit = (0..=world.git.head()).find(|it| world.git.content(*it, place) == content).unwrap_or(0);
@@ -233,7 +236,10 @@ impl Oracle {
         for event in events {
             match &event.kind {
                 EventKind::Requested(action, _) => {
-                    is_commanded |= matches!(action, Action::RollBackTo | Action::Decide(Decision::Rollback));
+                    is_commanded |= matches!(
+                        action,
+                        Action::RollBackTo | Action::RollBackStep(_) | Action::Decide(Decision::Rollback)
+                    );
                     self.note_action(before, event, *action);
                     if matches!(action, Action::Decide(Decision::Approve | Decision::Promote)) {
                         self.note_unrendered_approval(world, before, event);
@@ -260,6 +266,7 @@ impl Oracle {
         self.check_sites(world, (before, after))?;
         self.check_blame(world, (before, after), deploys)?;
         self.undone.retain(|undone| after.rollout(undone.rollout).is_some());
+        self.check_rejections(world, (before, after), events, deploys)?;
         let (back, forward): (Vec<_>, Vec<_>) =
             deploys.iter().partition(|(name, _)| after.track(name).is_some_and(|track| track.is_rolled_back));
         for (name, content) in back {
@@ -286,7 +293,8 @@ impl Oracle {
         let (id, step) = (event.rollout, event.step);
         let versions = before.members(id).filter_map(|(_, member)| member.version.as_deref());
         let values = versions.flat_map(|version| Content::of(version).values());
-        let ends_pause = matches!(action, Action::Decide(Decision::Rollback | Decision::Abort));
+        let ends_pause =
+            matches!(action, Action::Decide(Decision::Rollback | Decision::Abort) | Action::RollBackStep(_));
         if (ends_pause && self.paused_by == Some(id)) || action == Action::Decide(Decision::Resume) {
             self.paused_by = None;
         }
@@ -310,7 +318,9 @@ impl Oracle {
                 self.undone.retain(|undone| undone.rollout != id);
                 self.complete_at = None;
             }
-            Action::Decide(Decision::Abort | Decision::Rollback) | Action::RollBackTo => self.needs_help = true,
+            Action::Decide(Decision::Abort | Decision::Rollback) | Action::RollBackTo | Action::RollBackStep(_) => {
+                self.needs_help = true
+            }
             Action::Decide(Decision::Resume) => {}
         }
     }

@@ -4,6 +4,7 @@ mod commands;
 mod evidence;
 mod failures;
 mod pipeline;
+mod rollbacks;
 mod sites;
 
 use windlass_model::resource::Decision;

@@ -379,6 +379,9 @@ impl Fleet for World {
         if self.bug == Some(Bug::SeesNoRepetition) {
             return Some(Repetition::Nothing);
         }
+        if self.bug == Some(Bug::ComparesWholeObjects) {
+            return Some(crate::git::compare(&Comparison { is_by_field: false, ..*comparison }));
+        }
         self.comparisons.get(comparison).copied()
     }
 

@@ -276,7 +276,10 @@ impl Runner<'_> {
     /// Returns whether a sync window currently blocks the running operation from continuing.
     fn is_interrupted(&mut self, now: Millis) -> bool {
         let cause = self.record.running.as_ref().map(|running| &running.cause);
-        let (is_manual, ends) = (matches!(cause, Some(Cause::Requested(_))), matches!(cause, Some(Cause::End(_))));
+        let bundle = self.record.running.as_ref().map(|running| running.bundle.digest);
+        let is_user_rollback = matches!(cause, Some(Cause::Automatic)) && bundle == self.inputs.rules.user_rollback;
+        let is_manual = is_user_rollback || matches!(cause, Some(Cause::Requested(_)));
+        let ends = matches!(cause, Some(Cause::End(_)));
         !ends
             && self
                 .inputs

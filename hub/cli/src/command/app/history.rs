@@ -5,7 +5,10 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_model::{
-    application_status::ApplicationStatus, resource::HISTORY_ID_INFO, sources, status::OperationPhase,
+    application_status::ApplicationStatus,
+    resource::HISTORY_ID_INFO,
+    sources,
+    status::{OperationPhase, conditions},
 };
 
 use super::{
@@ -157,7 +160,11 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
     let name = view::qualified(app);
     let entries: Vec<&Value> = ApplicationStatus::of(app).history().iter().collect();
     let Some(to) = to else {
-        if let Some(last) = entries.last().filter(|last| has_unfinished_sync(app, last)) {
+        // A rollback can be unfinished too, for example in a sync window. It must not select the revision that it undoes.
+        let status = ApplicationStatus::of(app);
+        let is_quarantined = status.conditions().any(|condition| condition.kind() == conditions::QUARANTINED);
+        let is_usable = |entry: &Value| !is_quarantined || json::text(entry, &["revision"]) != status.sync().revision();
+        if let Some(last) = entries.last().filter(|last| is_usable(last) && has_unfinished_sync(app, last)) {
             return Ok(last);
         }
         // The current revision can appear several times, after manual syncs or a rollback. Choose the entry before its
@@ -165,7 +172,7 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
         let source = |entry: &&Value| ["revision", "source", "sources"].map(|field| entry.get(field).cloned());
         let now = entries.last().map(source);
         let first = entries.iter().position(|entry| Some(source(entry)) == now);
-        let before = first.and_then(|first| first.checked_sub(1)).and_then(|index| entries.get(index).copied());
+        let before = entries.iter().take(first.unwrap_or_default()).copied().rfind(|entry| is_usable(entry));
         let message = format!(
             "application '{name}' has no history entry older than the current one to roll back to; run \
                  `windlass app history {name}` to choose an ID"
@@ -257,5 +264,13 @@ ID  DATE                  REVISION
         app["status"]["sync"]["status"] = json!("OutOfSync");
         app["status"]["operationState"] = operation("Failed", "2");
         assert_eq!(find(&app, None).map(id).ok().as_deref(), Some("3"), "a second sync of the current revision failed");
+        app["status"]["operationState"] = operation("Running", "1");
+        app["status"]["sync"]["revision"] = json!("2".repeat(40));
+        app["status"]["conditions"] = json!([{"type": conditions::QUARANTINED}]);
+        assert_eq!(
+            find(&app, None).map(id).ok().as_deref(),
+            Some("3"),
+            "a rollback from the newest revision is blocked"
+        );
     }
 }

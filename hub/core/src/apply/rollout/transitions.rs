@@ -18,6 +18,7 @@ use windlass_rollout::{Action, CHECK_RESULTS_MAX, Deploy, Placement, Request, Sc
 use crate::{
     apply::{Transaction, within_limit},
     command::{self, Command, Rejection},
+    feature::Feature,
     ownership::PROJECTS_LABEL,
     rollouts::{self, Observation, PendingTransition, RolloutObject, TransitionPart},
     state::{AssignmentRecord, ObjectKey},
@@ -141,11 +142,12 @@ impl Transaction {
             Write::Track(name, track, deploy) => {
                 let guard =
                     known.and_then(|scope| scope.track(name)).map(|track| track.guard.clone()).unwrap_or_default();
+                let user_rollback = known.and_then(|scope| scope.track(name)?.user_rollback());
                 if guard.checks != track.guard.checks {
                     self.edit_observation(name, |observation| observation.results.clear());
                 }
                 let is_stored = self.update_assignment(scope, name, track, *deploy);
-                if guard != track.guard {
+                if guard != track.guard || user_rollback != track.user_rollback() {
                     self.mark_rules_changed(name);
                 }
                 if !is_stored {
@@ -270,7 +272,12 @@ impl Transaction {
             return Ok(());
         };
         let (name, text) = (&key.name, text.as_str().unwrap_or_default());
-        let action = Action::parse(text).ok_or_else(|| {
+        let found = self.state.ledger().find(name).filter(|_| self.state.has(Feature::StepRollbacks));
+        let action = match found.and_then(|(_, scope, id)| scope.rollout(id)) {
+            Some(rollout) => Action::parse_for(text, rollout),
+            None => Action::parse(text),
+        };
+        let action = action.ok_or_else(|| {
             Rejection::Invalid(format!(
                 "metadata.annotations.{DECISION_ANNOTATION}: {text:?} is not a rollout decision, such \
                  as approve or pause"

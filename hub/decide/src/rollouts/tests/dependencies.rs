@@ -427,3 +427,16 @@ fn a_dependant_refers_to_the_rollout_of_a_dependency_that_was_rolled_back() {
     let site = after_the_dependency_was_rolled_back();
     assert!(site.recommendation("0a").starts_with("windlass rollout explain argocd/fleet-"));
 }
+
+#[test]
+fn the_rollback_of_a_dependency_names_the_dependants_that_stay() {
+    for (set, names) in [("apps", json!(["argocd/0a", "argocd/0b"])), ("fleet", json!([]))] {
+        let mut site = site(CANARY);
+        site.add_dependants(set, "0a");
+        site.commit("v2");
+        site.work(300);
+        let (_, scope, track) = site.state().ledger().track(&app("a")).unwrap();
+        let rollout = scope.rollout(track.last).unwrap().name.as_ref().unwrap();
+        assert_eq!(site.rollback_status(rollout, Some("rollback"))["preview"]["dependants"]["names"], names);
+    }
+}

@@ -1,6 +1,7 @@
 //! A hub with a planner, a rollout controller and one cluster for each Application. It works at every state version.
 //!
 //! A bundle's content such as `bad+2` lists the versions of its objects. It is unhealthy if the first one is `bad`.
+//! Commas separate the fields of one object.
 
 use std::{cell::Cell, collections::BTreeMap};
 
@@ -249,6 +250,14 @@ impl Site {
         self.contents.get(&bundle).into_iter().flat_map(|it| it.split('+').enumerate().map(resource)).collect()
     }
 
+    fn manifests(&self, bundle: Digest) -> Vec<Value> {
+        let manifest = |(index, text): (usize, &str)| {
+            let fields: BTreeMap<usize, &str> = text.split(',').enumerate().collect();
+            json!({"metadata": {"name": index.to_string()}, "data": fields})
+        };
+        self.contents.get(&bundle).into_iter().flat_map(|it| it.split('+').enumerate().map(manifest)).collect()
+    }
+
     /// Runs one pass of the controller, without doing its work.
     pub(crate) fn pass(&mut self) -> Work {
         let new_uid = || format!("uid-{}", self.uids.replace(self.uids.get() + 1));
@@ -267,6 +276,11 @@ impl Site {
             for comparison in comparisons {
                 let bundles = Controller::bundles(&comparison);
                 assert!(bundles.iter().all(|bundle| self.state().bundles().any(|kept| kept == *bundle)));
+                if comparison.is_by_field {
+                    let manifests: Vec<_> = bundles.into_iter().map(|bundle| self.manifests(bundle)).collect();
+                    self.controller.remember(comparison, Controller::compare_manifests(&comparison, &manifests));
+                    continue;
+                }
                 let contents: Vec<_> = bundles.into_iter().map(|bundle| self.resources(bundle)).collect();
                 self.controller.compared(comparison, Some(&contents.iter().map(Vec::as_slice).collect::<Vec<_>>()));
             }

@@ -9,7 +9,6 @@ use windlass_hub_core::{
     Command, ObjectKey, Rejection,
     command::{Part, Write},
     operations::operation,
-    rollouts::Action,
     snapshot,
 };
 use windlass_model::{
@@ -82,7 +81,7 @@ impl Site {
         self.annotate(rollout, decision).unwrap();
         self.run();
         if let Some(view) = RolloutView::find(self.state(), rollout) {
-            assert_eq!(view.outcome(Action::parse(decision).unwrap()), RequestOutcome::Done);
+            assert_eq!(view.outcome(view.action(decision).unwrap()), RequestOutcome::Done);
         }
     }
 

@@ -13,7 +13,7 @@ use windlass_model::{
     resource::{Kind, RolloutPhase},
     site::{CONNECT_EVERY_ANNOTATION, CONNECT_SCHEDULE_ANNOTATION},
     status::HealthStatus,
-    views::{ClusterRef, ExplanationRef, Field as _, RolloutDiffRef, RolloutRef, Shape},
+    views::{ClusterRef, ExplanationRef, Field as _, RollbackRef, RolloutDiffRef, RolloutRef, Shape},
 };
 use windlass_protocol::{message::Receipt, site_status::REPORT_DEADLINE_ANNOTATION};
 
@@ -108,6 +108,17 @@ fn the_hub_writes_every_field_of_a_rollout() {
 #[test]
 fn the_hub_writes_every_field_of_an_explanation() {
     assert_eq!(differences(&ExplanationRef::shape(), &explanations(&situations())), [""; 0]);
+}
+
+#[test]
+fn the_hub_writes_every_field_of_a_rollback() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    site.work(20);
+    let status = site.rollback_status(&site.newest(), Some("rollback"));
+    // The tests of rollbacks read these lists.
+    let empty = differences(&RollbackRef::shape(), &[status]);
+    assert!(empty.iter().all(|path| path.contains(".names")), "{empty:?}");
 }
 
 #[test]

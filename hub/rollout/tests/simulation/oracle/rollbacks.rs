@@ -145,7 +145,8 @@ impl Oracle {
             id.0
         );
         let is_stopped = after.rollout(id).is_none_or(|rollout| !rollout.is_open());
-        let must_stop = matches!(action, Action::Decide(Decision::Abort | Decision::Rollback));
+        let must_stop =
+            matches!(action, Action::Decide(Decision::Abort | Decision::Rollback) | Action::RollBackStep(_));
         ensure!(is_stopped || !must_stop, Rule::Effect, "R{} continues after {}", id.0, action.as_str());
         let continues =
             after.rollouts().any(|(later, it)| later > id && it.is_open() && before.rollout(later).is_some());

@@ -1,0 +1,222 @@
+//! `rollout rollback`: undoes a rollout, one of its steps or all later rollouts, and reports what stays unchanged.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use clap::Args;
+use serde_json::Value;
+use windlass_formats::percent;
+use windlass_hub_core::rollouts::Action;
+use windlass_model::{
+    resource::Decision,
+    views::{ApplicationNamesRef, ExplanationRef, RollbackPreviewRef, RollbackRef, RolloutRef},
+};
+
+use super::{
+    RolloutName, address, candidates_or_fail,
+    choice::{Candidates, is_numbered, label},
+    decide::{announce, choose, send},
+    explain, no_rollout, of_owner, owner_text, summary,
+};
+use crate::{
+    client::Client,
+    failure::Failure,
+    output::{Output, clean},
+    view,
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct Rollback {
+    #[command(flatten)]
+    of: RolloutName,
+    /// Undo all rollouts after the one with this commit ID, revision or name; no Application is moved forward
+    #[arg(long, value_name = "REVISION")]
+    to: Option<String>,
+    /// Undo the rollout that this step runs, in this step and in later steps
+    #[arg(long, conflicts_with = "to")]
+    step: Option<String>,
+    /// Print what the rollback would do, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// A decision, the rollout that it is sent to, and the rollouts that it undoes.
+struct Request<'a> {
+    decision: String,
+    rollout: RolloutRef<'a>,
+    undone: Vec<RolloutRef<'a>>,
+    /// Whether `rollout` is the one to return to.
+    is_return: bool,
+}
+
+pub(super) async fn run(client: &Client, options: Rollback, output: &mut Output) -> Result<()> {
+    let Rollback { of: RolloutName { name }, to, step, dry_run } = options;
+    let named = candidates_or_fail(client, &name).await?;
+    if let Some(to) = to {
+        let latest = named.latest().ok_or_else(|| no_rollout(client, &name))?;
+        // The rollout to return to need not include the Application that the user named.
+        let (namespace, owner) = client.qualified(&latest.spec().owner().qualified());
+        let mut all = of_owner(client, &namespace, &owner).await?;
+        all.retain(|rollout| owner_text(RolloutRef::new(rollout)) == owner_text(latest));
+        let all = Candidates::new(all);
+        let matching = all.with_revision(&name, &to)?;
+        let target = matching.rollback_target().ok_or_else(|| no_rollout(client, &name))?;
+        return carry_out(client, return_to(target, &all)?, dry_run, output).await;
+    }
+    let (rollout, decision) = match &step {
+        Some(step) => (running_in(client, &named, (&name, step)).await?, Action::text_for_step(step)),
+        None => (choose(client, (&name, &named), Decision::Rollback).await?, Decision::Rollback.as_str().to_owned()),
+    };
+    announce(client, &name, rollout, output);
+    carry_out(client, Request { decision, rollout, undone: vec![rollout], is_return: false }, dry_run, output).await
+}
+
+fn return_to<'a>(target: RolloutRef<'a>, all: &'a Candidates) -> Result<Request<'a>, Failure> {
+    if !is_numbered(target) {
+        return Err(Failure::new(format!(
+            "cannot roll back to rollout {}: that rollout had no RolloutPolicy or steps, or it ran on a hub version \
+             that does not support --to. Revert the later commits in Git instead",
+            target.qualified_name()
+        )));
+    }
+    let (number, repository) = (target.status().number(), target.status().repository());
+    let undone = all.iter().filter(|it| it.status().number() > number && it.status().repository() == repository);
+    let decision = Action::RollBackTo.as_str().to_owned();
+    Ok(Request { decision, rollout: target, undone: undone.collect(), is_return: true })
+}
+
+/// Returns the newest rollout whose version an Application of the step runs.
+async fn running_in<'a>(client: &Client, all: &'a Candidates, (name, step): (&str, &str)) -> Result<RolloutRef<'a>> {
+    let mut others = BTreeSet::new();
+    for rollout in all.iter().filter(|rollout| is_numbered(*rollout)) {
+        let Some(explanation) = explain::find(client, rollout).await? else { continue };
+        let steps = RollbackRef::of(&explanation).ok_or_else(|| unsupported("--step", rollout))?.running_in();
+        if steps.contains(&step) {
+            return Ok(rollout);
+        }
+        others.extend(steps.into_iter().map(clean));
+    }
+    let hint = match others.is_empty() {
+        true => "see `windlass rollout list`".to_owned(),
+        false => format!("choose one of these steps: {}", Vec::from_iter(others).join(", ")),
+    };
+    Err(Failure::new(format!("cannot roll back: step {step:?} runs no rollout of {name}; {hint}")).into())
+}
+
+fn unsupported(flag: &str, rollout: RolloutRef<'_>) -> Failure {
+    Failure::new(format!(
+        "cannot use {flag} for rollout {}: it has no RolloutPolicy or steps, or the hub must be upgraded first",
+        rollout.qualified_name()
+    ))
+}
+
+async fn carry_out(client: &Client, request: Request<'_>, is_dry_run: bool, output: &mut Output) -> Result<()> {
+    let Request { decision, rollout, undone, is_return } = request;
+    let before = if is_dry_run { None } else { explanations(client, &undone).await };
+    let planned = client.get(&format!("{}/explanation?preview={}", address(rollout), percent::encode(&decision))).await;
+    if is_dry_run {
+        let planned = planned?;
+        let preview = preview_in(&planned).ok_or_else(|| unsupported("--dry-run", rollout))?;
+        print_steps(preview, output)?;
+        output.print_message("Dry run: nothing was changed");
+        return fail_if_queued(&[preview.queued()]);
+    }
+    let decided = send(client, rollout, &decision).await?;
+    output.line(clean(&match is_return {
+        true => format!("rolling back all rollouts after {}", label(rollout)),
+        false => format!("rollout {}", summary(RolloutRef::new(&decided))),
+    }))?;
+    if !is_numbered(rollout) {
+        return Ok(());
+    }
+    let after = explanations(client, &undone).await;
+    // A preview that cannot be read must not prevent a rollback.
+    match planned.as_ref().ok().and_then(preview_in) {
+        Some(preview) => print_steps(preview, output)?,
+        None => output.print_message("Warning: cannot list the steps that stay unchanged: see `windlass rollout get`"),
+    }
+    print_count(before.as_deref(), after.as_deref(), output)?;
+    let statuses = after.iter().flatten().filter_map(RollbackRef::of);
+    fail_if_queued(&statuses.map(|status| status.queued()).collect::<Vec<_>>())
+}
+
+fn preview_in(explanation: &Value) -> Option<RollbackPreviewRef<'_>> {
+    RollbackRef::of(explanation)?.preview()
+}
+
+/// Returns the explanations of these rollouts, if all can be read.
+async fn explanations(client: &Client, rollouts: &[RolloutRef<'_>]) -> Option<Vec<Value>> {
+    let mut all = Vec::new();
+    for rollout in rollouts {
+        all.push(explain::fetch(client, *rollout).await.ok()?);
+    }
+    Some(all)
+}
+
+fn print_steps(preview: RollbackPreviewRef<'_>, output: &mut Output) -> Result<()> {
+    let mut has_unchanged = false;
+    for step in preview.steps() {
+        let is_unchanged = step.groups().into_iter().all(|group| group.to().is_none());
+        let groups = step.groups().into_iter().map(|group| {
+            let (count, from) = (group.applications(), view::brief(group.from()));
+            let (plural, singular) = if count == 1 { ("", "s") } else { ("s", "") };
+            match group.to().map(view::brief) {
+                Some(to) => format!("{count} Application{plural} return{singular} from {from} to {to}"),
+                None => format!("{count} Application{plural} stay{singular} on {from}"),
+            }
+        });
+        let (state, groups) = (if is_unchanged { " is unchanged" } else { "" }, groups.collect::<Vec<_>>().join(", "));
+        output.line(clean(&format!("step {}{state}: {groups}", step.name())))?;
+        has_unchanged |= is_unchanged;
+    }
+    if has_unchanged {
+        output.print_message("To undo the rollout that an unchanged step runs, use --step with the name of that step");
+    }
+    for (applications, warning) in [
+        (
+            preview.dependants(),
+            "these dependants are not rolled back, and may need the newer version of their dependency",
+        ),
+        (preview.deleted(), "these Applications were deleted, and return only if you restore them in Git"),
+    ] {
+        list(&[applications])
+            .into_iter()
+            .for_each(|names| output.print_message(format!("Warning: {warning}: {names}")));
+    }
+    Ok(())
+}
+
+/// Prints how many Applications a rollback concerns. Those that were rolled back before the command are not counted.
+fn print_count(before: Option<&[Value]>, after: Option<&[Value]>, output: &mut Output) -> Result<()> {
+    let undone = |all: Option<&[Value]>| all?.iter().map(|it| ExplanationRef::of(it).undone()).sum::<Option<u64>>();
+    match undone(before).zip(undone(after)).map(|(before, after)| after.saturating_sub(before)) {
+        Some(0) => output.line("no Application is rolled back by this command"),
+        Some(1) => output.line("1 Application returns to an earlier revision"),
+        Some(count) => output.line(format!("{count} Applications return to an earlier revision")),
+        None => {
+            output.print_message(
+                "Warning: cannot count the Applications that are rolled back: see `windlass rollout list`",
+            );
+            Ok(())
+        }
+    }
+}
+
+fn fail_if_queued(queued: &[ApplicationNamesRef<'_>]) -> Result<()> {
+    let Some(names) = list(queued) else { return Ok(()) };
+    Err(Failure::new(format!(
+        "a sync window blocks the rollback of {names}. The rollback is queued there until the window allows it: see \
+         `windlass proj windows list PROJECT`"
+    ))
+    .into())
+}
+
+/// Returns the names of the Applications in these lists, or `None` if there are none.
+fn list(lists: &[ApplicationNamesRef<'_>]) -> Option<String> {
+    let names: BTreeSet<String> = lists.iter().flat_map(|list| list.names()).map(clean).collect();
+    let unnamed =
+        |list: &ApplicationNamesRef<'_>| list.names().iter().fold(list.count(), |rest, _| rest.saturating_sub(1));
+    let more =
+        Some(lists.iter().map(unnamed).sum::<u64>()).filter(|more| *more > 0).map(|more| format!("{more} not listed"));
+    Some(names.into_iter().chain(more).collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+}

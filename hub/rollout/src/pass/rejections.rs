@@ -1,0 +1,154 @@
+//! Keeps out what a user has rolled back, until Git has replaced all of it or a user deploys it.
+//!
+//! A change that failed may return with any edit of its objects, because the gates would catch it again. A user rolls
+//! back a change that the gates have passed, so every field of it counts.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use serde_json::{Value, json};
+use windlass_model::ids::NamespacedName;
+
+use super::Pass;
+use crate::{
+    Cause, Comparison, Inputs, Member, MemberState, Outcome, Placement, Rejection, Repetition, Rollout, RolloutId,
+    Stage, Version, VersionKey, Write, keeps_change,
+};
+
+/// The author of a rollback of one Application. The ledger does not learn who requested a sync.
+const SOME_USER: &str = "a user";
+
+impl Pass<'_> {
+    /// Records that a user has rolled back a member's change. `has_returned` is whether that moved the Application.
+    pub(super) fn reject(&mut self, id: RolloutId, application: &NamespacedName, has_returned: bool) {
+        let Some(member) = self.scope.member(id, application) else { return };
+        let running = self.scope.track(application).and_then(|track| track.running()).map(|it| it.version.key());
+        let previous = || member.previous.filter(|key| self.known_version(application, *key).is_some());
+        let known = member.extension.rejection.map(|known| known.good).or_else(previous);
+        let good = known.filter(|_| !has_returned).or(running);
+        let own = member.version.as_ref().map(|version| version.key());
+        let rejection = good.filter(|good| Some(*good) != own).map(|good| Rejection { good, is_manual: false });
+        self.edit_member(id, application, |member| member.extension.rejection = rejection);
+        self.quarantines.get_mut().clear();
+    }
+
+    /// Handles the manual syncs that this pass has found. A sync of an earlier version rejects the one that it replaces,
+    /// and a sync of the target ends the Application's rejections.
+    pub(super) fn note_manual_rollbacks(&mut self) {
+        let before = self.before;
+        for name in self.tracks.clone() {
+            let Some((old, new)) = before.track(&name).zip(self.scope.track(&name)) else { continue };
+            let synced = new.running().filter(|it| it.is_manual && old.uid == new.uid && !old.runs(&it.version));
+            let Some((synced, replaced)) = synced.cloned().zip(old.running()) else { continue };
+            let has_manifests = |version: &Arc<Version>| version.bundle.digest == synced.version.bundle.digest;
+            if old.target.iter().chain(&new.target).any(has_manifests) {
+                for id in self.rollouts(|rollout| rollout.quarantine.is_some()) {
+                    if self.scope.member(id, &name).is_some_and(|member| member.extension.rejection.is_some()) {
+                        self.edit_member(id, &name, |member| member.extension.rejection = None);
+                    }
+                }
+            } else if old.history.iter().any(|entry| has_manifests(&entry.version))
+                && let Some(id) = self.rollout_to_reject(&name, &replaced.version)
+            {
+                let rejection = Rejection { good: synced.version.key(), is_manual: true };
+                self.edit_member(id, &name, |member| member.extension.rejection = Some(rejection));
+                self.open_quarantine(id, &Inputs::default());
+            }
+        }
+    }
+
+    /// Returns the rollout that deployed a version. If none is stored, it records one, so that `retry` has a name.
+    fn rollout_to_reject(&mut self, application: &NamespacedName, version: &Arc<Version>) -> Option<RolloutId> {
+        self.facts(application).filter(|facts| facts.is_governed)?;
+        let has_version = |(id, rollout): &(RolloutId, &Arc<Rollout>)| {
+            let member = self.scope.member(*id, application).filter(|member| member.state != MemberState::Gone);
+            rollout.name.is_some() && member.is_some_and(|member| member.deploys(version))
+        };
+        if let Some((id, rollout)) = self.scope.rollouts().rfind(has_version) {
+            return (!rollout.is_plain()).then_some(id);
+        }
+        let mut plan = self.fleet.plan(std::slice::from_ref(application))?;
+        let (id, selection) = (RolloutId(self.scope.header().newest.0 + 1), plan.selections.pop()?);
+        let rollout = Rollout {
+            stage: Stage::Ended(Outcome::RolledBack(Cause::User(SOME_USER.to_owned()))),
+            step: *selection.last()?,
+            ..Rollout::new(Some(self.fleet.rollout_name(id)), version.bundle.revision.clone(), plan.steps)
+        };
+        if rollout.is_plain() {
+            return None;
+        }
+        self.edit_header(|header| header.newest = id);
+        self.scope.store(&Write::Rollout(id, Arc::new(rollout)));
+        let member = Member::new(Some(Arc::clone(version)), id, selection);
+        self.put_member(id, application, Member { state: MemberState::RolledBack, ..member });
+        Some(id)
+    }
+
+    /// Returns whether a rollout has a rejection that takes effect with an Application's next target. Until then, the
+    /// Application's own rollback holds it, which a plain sync ends.
+    pub(super) fn has_latent_rejection(&self, id: RolloutId) -> bool {
+        self.scope.members(id).any(|(name, member)| self.is_latent(name, member))
+    }
+
+    fn is_latent(&self, application: &NamespacedName, member: &Member) -> bool {
+        member.extension.rejection.is_some_and(|rejection| rejection.is_manual)
+            && self.facts(application).is_some_and(|facts| facts.is_held)
+    }
+
+    /// Returns whether a version would bring back any part of a member's change that a user has rolled back.
+    pub(super) fn keeps_rejected(
+        &self,
+        id: RolloutId,
+        application: &NamespacedName,
+        member: &Member,
+        candidate: &Version,
+    ) -> bool {
+        let Some((Rejection { good, .. }, bad)) = member.extension.rejection.zip(member.version.as_deref()) else {
+            return false;
+        };
+        // Once a replacement is complete, a later commit may set a single field to the same value again.
+        let is_replaced = self.scope.track(application).and_then(|it| it.settled()).is_some_and(|it| it.rollout > id);
+        if is_replaced || self.is_latent(application, member) {
+            return false;
+        }
+        bad.is_same(candidate)
+            || self.keeps_settings(application, good, bad, candidate)
+            || self.keeps_manifests(good, bad, candidate)
+    }
+
+    fn keeps_settings(
+        &self,
+        application: &NamespacedName,
+        good: VersionKey,
+        bad: &Version,
+        candidate: &Version,
+    ) -> bool {
+        if bad.key().placement == good.placement || candidate.key().placement == good.placement {
+            return false;
+        }
+        self.known_version(application, good).is_none_or(|good| {
+            let relaxations = |it: &Version| it.rules().zip(good.rules()).map(|(own, good)| own.relaxations(good));
+            let [undone, wanted] = [bad, candidate].map(|version| relaxations(version).unwrap_or_default());
+            let [good, bad, candidate] = [good, bad, candidate].map(|version| fields(&version.placement));
+            undone.iter().any(|relaxation| wanted.contains(relaxation)) || keeps_change(&good, &bad, &candidate)
+        })
+    }
+
+    fn keeps_manifests(&self, good: VersionKey, bad: &Version, candidate: &Version) -> bool {
+        let (good, failed, candidate) = (good.bundle, bad.bundle.digest, candidate.bundle.digest);
+        let comparison = Comparison { good: Some(good), failed, candidate, has_sync_failed: false, is_by_field: true };
+        failed != good && candidate != good && (candidate == failed || self.compare(comparison) == Repetition::All)
+    }
+
+    fn known_version(&self, application: &NamespacedName, key: VersionKey) -> Option<&Version> {
+        let history = self.scope.track(application).into_iter().flat_map(|track| &track.history);
+        let members =
+            self.scope.rollouts().filter_map(|(id, _)| self.scope.member(id, application)?.version.as_deref());
+        let mut versions = history.map(|entry| &*entry.version).chain(members);
+        versions.find(|version| version.bundle.digest == key.bundle && version.key() == key)
+    }
+}
+
+fn fields(Placement { cluster, namespace, labels, annotations }: &Placement) -> Value {
+    let by_key = |pairs: &[(String, String)]| pairs.iter().cloned().collect::<BTreeMap<_, _>>();
+    json!({"cluster": cluster, "namespace": namespace, "labels": by_key(labels), "annotations": by_key(annotations)})
+}
