@@ -8,7 +8,7 @@ use windlass_hub_core::{
     ObjectKey,
     command::{Part, Write},
 };
-use windlass_model::resource::{Kind, SKIP_RECONCILE_ANNOTATION};
+use windlass_model::resource::{Kind, ROLLOUT_POLICY_ANNOTATION, SKIP_RECONCILE_ANNOTATION};
 use windlass_tests::{GitRepo, GitServer, WAIT_DEADLINE, scenario, wait_until};
 
 use crate::embedded::{InProcessAgent, InProcessFleet};
@@ -85,6 +85,59 @@ fn a_paused_cluster_is_not_deployed_to_until_it_is_resumed() -> Result<()> {
         set_paused(&fleet, false).await?;
         deployed(&east, "old", "two").await?;
         deployed(&east, "new", "two").await?;
+        fleet.stop().await;
+        Ok(())
+    })
+}
+
+#[test]
+fn a_paused_first_step_keeps_a_commit_from_the_later_steps() -> Result<()> {
+    scenario(async {
+        let fleet = InProcessFleet::start(Duration::from_millis(200)).await?;
+        let git = GitServer::temporary().await?;
+        let repository = git.create("web")?;
+        let first = commit(&repository, "one")?;
+        let east = fleet.join(1, "east", "https://east.example.com").await?;
+        let west = fleet.join(2, "west", "https://west.example.com").await?;
+        let steps = json!([{"name": "trial", "applications": {"matchLabels": {"name": "trial"}}}, {"name": "rest"}]);
+        let policy = json!({
+            "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "careful"},
+            "spec": {"minReady": "0s", "steps": steps},
+        });
+        fleet.create(Kind::RolloutPolicy, &policy).await?;
+        let project = json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject",
+            "metadata": {"name": "gated", "annotations": {ROLLOUT_POLICY_ANNOTATION: "careful"}},
+            "spec": {
+                "sourceRepos": ["*"], "destinations": [{"server": "*", "namespace": "*"}],
+                "clusterResourceWhitelist": [{"group": "*", "kind": "*"}],
+            },
+        });
+        fleet.create(Kind::AppProject, &project).await?;
+        for (name, cluster) in [("trial", "east"), ("rest", "west")] {
+            let mut application = application(name, cluster, &repository);
+            application["metadata"]["labels"] = json!({"name": name});
+            application["spec"]["project"] = json!("gated");
+            fleet.create(Kind::Application, &application).await?;
+        }
+        deployed(&east, "trial", "one").await?;
+        deployed(&west, "rest", "one").await?;
+
+        set_paused(&fleet, true).await?;
+        commit(&repository, "two")?;
+        wait_until(WAIT_DEADLINE, "a rollout that waits for the paused cluster", async || {
+            let state = fleet.node.replica.state();
+            let mut statuses = state.objects(Kind::Rollout, None).map(|(_, record)| record.value()["status"].take());
+            Ok(statuses.find(|status| status["waitingFor"] == "Verification" && status["stepName"] == "trial"))
+        })
+        .await?;
+        let trial = fleet.until("trial", |_| Ok(())).await?;
+        ensure!(trial["status"]["sync"]["revision"] == first.as_str(), "{}", trial["status"]);
+        ensure!(content(&west, "rest") == "one", "the commit skipped the paused step");
+
+        set_paused(&fleet, false).await?;
+        deployed(&east, "trial", "two").await?;
+        deployed(&west, "rest", "two").await?;
         fleet.stop().await;
         Ok(())
     })
