@@ -473,6 +473,7 @@ declare namespace Api {
     /** The Application whose manifests are shown, as `NAMESPACE/NAME`. */
     example: string;
     destination?: { before: Destination | null; after: Destination };
+    spec?: { before: unknown; after: unknown };
     resources: { kind: string; name: string; before: Manifest | null; after: Manifest | null }[];
     omittedResources: number;
   }

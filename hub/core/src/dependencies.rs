@@ -10,6 +10,7 @@ pub mod graph;
 pub(crate) mod parents;
 mod progress;
 pub mod refresh;
+mod released;
 mod source_reference;
 
 use std::collections::BTreeMap;

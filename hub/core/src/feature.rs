@@ -113,6 +113,8 @@ pub enum Feature {
     ExactLookups,
     /// The records of gated rollouts have extensions with named fields.
     LedgerExtensions,
+    /// A gated Application gets only the sync rules that were released to it, and history entries name the deployed sources.
+    ReleaseSpecs,
     /// Deletions are recorded, and get a tombstone only when their cluster has a session or is exported.
     DeletionRecords,
     /// The decision annotation of a Rollout can request the rollback of a step.
@@ -181,6 +183,7 @@ impl Feature {
             | Self::RepositoryIdentities
             | Self::ExactLookups
             | Self::LedgerExtensions
+            | Self::ReleaseSpecs
             | Self::StepRollbacks => 8,
         }
     }

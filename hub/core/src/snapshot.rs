@@ -86,6 +86,7 @@ enum Record {
     PluginRuns(NamespacedName, crate::state::PluginRuns),
     Dependencies(String, crate::dependencies::ClusterDependencies),
     Deletion(String, Named<DeletionRecord>),
+    Spec(NamespacedName, windlass_rollout::Named<crate::state::SpecRecord>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -207,6 +208,9 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     }
     for (name, record) in &state.plugin_runs {
         put(&Record::PluginRuns(name.clone(), (**record).clone()))?;
+    }
+    for (name, record) in &state.specs {
+        put(&Record::Spec(name.clone(), windlass_rollout::Named((**record).clone())))?;
     }
     for (version, end) in &state.version_ends {
         put(&Record::VersionEnd(*version, **end))?;
@@ -336,6 +340,7 @@ impl Reader {
             Record::Tried(name, record) => state.tried.insert_mut(name, Arc::new(record)),
             Record::PluginRuns(name, record) => state.plugin_runs.insert_mut(name, Arc::new(record)),
             Record::Dependencies(cluster, records) => state.dependencies.insert_mut(cluster, Arc::new(records)),
+            Record::Spec(name, record) => state.specs.insert_mut(name, Arc::new(record.0)),
             Record::Rendering(name, record) => state.renderings.insert_mut(name, Arc::new(record)),
             Record::VersionEnd(version, end) => state.version_ends.insert_mut(version, Arc::new(end)),
             Record::Replaced(name, record) => state.replaced.insert_mut(name, Arc::new(record)),
@@ -428,6 +433,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::Tried(..)
         | Record::Rendering(..)
         | Record::PluginRuns(..)
+        | Record::Spec(..)
         | Record::VersionEnd(..)
         | Record::Replaced(..)
         | Record::Silent(..)

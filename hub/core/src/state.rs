@@ -24,6 +24,7 @@ mod sessions;
 mod sets;
 mod sites;
 mod sources;
+mod specs;
 mod sync_counts;
 mod waits;
 
@@ -43,6 +44,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::{Assignment, AssignmentPolicy, AssignmentReceipt, BundleRef, Operation, Tombstone};
 
+pub(crate) use self::specs::{RequestedSettings, SpecRecord};
 pub use self::{
     body::Body,
     clocks::{CLOCKS_DIFFER_MAX, apart},
@@ -381,6 +383,8 @@ pub struct State {
     pub(crate) renderings: Map<NamespacedName, RenderingRecord>,
     /// The results of config management plugins, by Application, from state version 7.
     pub(crate) plugin_runs: Map<NamespacedName, PluginRuns>,
+    /// The differences between specs and assignments, by Application, from state version 8.
+    pub(crate) specs: Map<NamespacedName, SpecRecord>,
     /// The dependencies between Applications, by Cluster UID, from state version 7.
     pub(crate) dependencies: Map<String, crate::dependencies::ClusterDependencies>,
     /// The wall-clock time at which each earlier state version was replaced. Only versions that rendered manifests are

@@ -219,6 +219,12 @@ impl<'a> StatusInputs<'a> {
         same.map(|tried| tried.revision.as_str()).or_else(|| named.map(|bundle| bundle.revision.as_str()))
     }
 
+    /// Returns an object with the `source` or `sources` that rendered a bundle, unless only the spec is known.
+    pub(crate) fn sources_of(&self, digest: Digest, revision: &str) -> Option<serde_json::Value> {
+        let ((state, name), record) = self.stored.zip(self.assignment)?;
+        Some(state.sources_of((name, &record.uid), digest, revision)?.to_value())
+    }
+
     fn awaits_dependencies(&self) -> bool {
         let dependant = self.stored.and_then(|(state, name)| crate::dependencies::Dependant::of(state, name));
         dependant.is_some_and(|dependant| dependant.wait_reason().is_some())

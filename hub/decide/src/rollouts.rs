@@ -32,7 +32,7 @@ pub(crate) use self::{
 pub use self::{
     applications::{is_tracked_at, sync_rejection},
     controller::{Controller, JoinWork, Work},
-    diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources},
+    diff::{DiffBuilder, DiffGroup, DiffMember, ResourceDiff, RolloutDiff, States, changed_resources, rule_states},
     outlook::Outlook,
     rollbacks::{ApplicationNames, RollbackGroup, RollbackPreview, RollbackStatus, StepRollback},
     view::{PendingChange, RequestOutcome, RolloutView},

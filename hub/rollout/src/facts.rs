@@ -9,7 +9,7 @@ use windlass_model::{
     status::HealthStatus,
 };
 
-use crate::{CheckRules, CheckState, JoinRender, Plan, Recipe, Render, RolloutId, Version};
+use crate::{CheckRules, CheckState, JoinRender, Plan, Recipe, Render, RolloutId, SyncRules, Version};
 
 /// The world outside the ledger, for one scope at one moment. The methods other than [`Self::applications`] are called
 /// only when a rule needs them, so they may be slow.
@@ -28,6 +28,9 @@ pub trait Fleet {
 
     /// Returns the version that an Application's agent may apply, without inputs.
     fn released(&self, application: &NamespacedName) -> Option<Version>;
+
+    /// Returns the sync rules that an Application's agent has now, or `None` while versions cannot record them.
+    fn assigned_rules(&self, application: &NamespacedName) -> Option<SyncRules>;
 
     /// Returns the last version that an Application ran healthy before it followed a policy, without inputs.
     fn last_good(&self, application: &NamespacedName) -> Option<Version>;

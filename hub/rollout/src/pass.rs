@@ -17,6 +17,7 @@ mod quarantine;
 mod rejections;
 mod removals;
 mod requests;
+mod restriction;
 mod retention;
 mod sites;
 mod start;
@@ -306,7 +307,10 @@ impl<'a> Pass<'a> {
     /// policy.
     fn release(&mut self, id: RolloutId, application: &NamespacedName, version: &Arc<Version>) {
         let is_new = self.scope.track(application).is_some_and(|track| !track.runs(version));
-        let repeats_sync = !is_new && self.report(application).has_sync_failed;
+        let running = self.scope.track(application).and_then(|track| track.running());
+        // An agent does not repeat a failed sync of the same manifests, even if new sync rules would fix it.
+        let is_attempted = running.is_some_and(|entry| entry.version.has_same_manifests(version));
+        let repeats_sync = is_attempted && self.report(application).has_sync_failed;
         self.note_failing_inputs(id, application);
         self.edit_track(application, |track| {
             track.reached = id;

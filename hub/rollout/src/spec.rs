@@ -3,10 +3,13 @@
 //! An agent gets [`SyncRules::restricted_by`] of the released rules and the current spec. An edit that permits less therefore
 //! applies at once, and one that permits more only with a release.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use windlass_formats::json::Json;
 use windlass_model::resource::IgnoreDifference;
 use windlass_protocol::message::{AssignmentPolicy, Automated};
@@ -43,22 +46,31 @@ pub struct ReleaseSpec {
     pub rules: SyncRules,
 }
 
-/// The `source` and `sources` fields of a spec or a history entry, as they are written.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Sources {
-    #[serde(skip_serializing_if = "Value::is_null")]
-    pub source: Value,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub sources: Vec<Value>,
-}
+/// The `source` or `sources` field of a spec or a history entry, as it is written. It is kept as JSON text, so that
+/// deeply nested Helm values cannot exceed the parser's limit inside a record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sources(Arc<str>);
 
 impl Sources {
     /// Returns the sources of a spec or a history entry. As in Argo CD, a list takes precedence.
     #[must_use]
     pub fn of(holder: &Value) -> Self {
-        let sources = holder.get("sources").and_then(Value::as_array).cloned().unwrap_or_default();
-        Self { source: holder.get("source").filter(|_| sources.is_empty()).cloned().unwrap_or_default(), sources }
+        let fields = match holder.get("sources").and_then(Value::as_array).filter(|listed| !listed.is_empty()) {
+            Some(listed) => json!({"sources": listed}),
+            None => json!({"source": holder.get("source")}),
+        };
+        Self(fields.to_string().into())
+    }
+
+    /// Returns an object with the field `source` or `sources`.
+    #[must_use]
+    pub fn to_value(&self) -> Value {
+        serde_json::from_str(&self.0).unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.0.len()
     }
 }
 
@@ -261,3 +273,6 @@ impl IgnoreRule {
         Json(serde_json::to_value(entry).unwrap_or_default())
     }
 }
+
+#[cfg(test)]
+mod tests;

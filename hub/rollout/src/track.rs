@@ -7,7 +7,7 @@ use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, Ordinal};
 use windlass_protocol::message::BundleRef;
 
-use crate::{Input, RolloutId, Version};
+use crate::{Input, RolloutId, SyncRules, Version};
 
 /// The number of versions that are kept for each Application, which limits how far `rollback --to` can go.
 pub const HISTORY_MAX: usize = 12;
@@ -107,6 +107,11 @@ impl Track {
     #[must_use]
     pub fn running(&self) -> Option<&Entry> {
         self.history.last()
+    }
+
+    #[must_use]
+    pub fn running_rules(&self) -> Option<&SyncRules> {
+        self.running()?.version.rules()
     }
 
     #[must_use]

@@ -157,6 +157,30 @@ impl Version {
         version
     }
 
+    /// Returns the version with other sync rules.
+    #[must_use]
+    pub fn with_rules(&self, rules: SyncRules) -> Self {
+        self.with_spec(Some(Arc::new(ReleaseSpec { sources: self.sources().cloned(), rules })))
+    }
+
+    /// Returns the version with rules that permit no more than those of `limit`.
+    #[must_use]
+    pub fn restricted_by(self: &Arc<Self>, limit: &Self) -> Arc<Self> {
+        self.restricted_rules(limit).map_or_else(|| Arc::clone(self), |rules| Arc::new(self.with_rules(rules)))
+    }
+
+    /// Returns the rules of [`Self::restricted_by`], or `None` if `limit` restricts nothing.
+    pub(crate) fn restricted_rules(&self, limit: &Self) -> Option<SyncRules> {
+        let (own, limit) = self.rules().zip(limit.rules()).filter(|_| !self.has_same_rules(limit))?;
+        Some(own.restricted_by(limit)).filter(|restricted| restricted != own)
+    }
+
+    /// Returns whether both versions put the same manifests in the same place, whatever their sync rules.
+    #[must_use]
+    pub fn has_same_manifests(&self, other: &Self) -> bool {
+        self.bundle.digest == other.bundle.digest && self.placement == other.placement
+    }
+
     /// Returns whether both versions have the same sync rules. Unknown rules match all others.
     #[must_use]
     pub fn has_same_rules(&self, other: &Self) -> bool {
@@ -178,9 +202,8 @@ impl Version {
         let count = labels.len().to_string();
         let metadata = labels.iter().chain(annotations).flat_map(|(key, value)| [key.as_str(), value.as_str()]);
         let parts: Vec<&str> = [cluster.as_str(), namespace, &count].into_iter().chain(metadata).collect();
-        let rules = self.rules().into_iter().flat_map(SyncRules::inputs);
-        let placement = Input(rules.fold(Input::of(&parts).0, |sum, Input(input)| sum ^ input));
-        VersionKey { bundle: self.bundle.digest, placement }
+        let key = VersionKey { bundle: self.bundle.digest, placement: Input::of(&parts) };
+        self.rules().map_or(key, |rules| key.with_rules(rules))
     }
 }
 
@@ -190,6 +213,14 @@ pub struct VersionKey {
     pub bundle: Digest,
     /// The fingerprint of the placement and the sync rules.
     pub placement: Input,
+}
+
+impl VersionKey {
+    /// Turns the key of a version without sync rules into that of the same version with these rules.
+    pub(crate) fn with_rules(self, rules: &SyncRules) -> Self {
+        let placement = rules.inputs().into_iter().fold(self.placement.0, |sum, Input(input)| sum ^ input);
+        Self { placement: Input(placement), ..self }
+    }
 }
 
 /// The data from which an Application of a newly added cluster is rendered as of an earlier rollout.

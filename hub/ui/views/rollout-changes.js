@@ -93,7 +93,7 @@ function groups(diff) {
 
 /** @param {Api.DiffGroup} group */
 function oneGroup(group) {
-  const { applications, example, destination, resources, omittedResources } = group;
+  const { applications, example, destination, spec, resources, omittedResources } = group;
   const size = sizeOf(group);
   const versions = [
     ...(destination
@@ -105,6 +105,7 @@ function oneGroup(group) {
           },
         ]
       : []),
+    ...(spec ? [{ title: "Sync settings", before: { spec: spec.before }, after: { spec: spec.after } }] : []),
     ...resources.map(({ kind, name, before, after }) => ({ title: `${kind} ${name}`, before, after })),
   ];
   const whose = size > 1 ? ` Resource names and unchanged lines are from ${nameOf(example).name}.` : "";

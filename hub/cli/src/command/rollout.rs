@@ -53,7 +53,7 @@ pub(crate) enum Rollout {
     History(history::History),
     /// Show the changes that an approval would deploy
     ///
-    /// Compares the manifests, destination and namespace metadata that each Application runs with those of the rollout,
+    /// Compares the manifests, destination and sync settings that each Application runs with those of the rollout,
     /// up to the next step that needs another approval. Equal diffs are shown once, and Secret values are masked. Exits
     /// with 0 if nothing would change, 1 if something would, and 20 on errors.
     Diff(diff::Diff),

@@ -10,3 +10,4 @@ pub(crate) mod reports;
 pub(crate) mod rerendering;
 pub(crate) mod sets;
 pub(crate) mod sources;
+pub(crate) mod specs;

@@ -92,6 +92,7 @@ impl Transaction {
                 keep_server_fields(&old, &mut new, key.kind.info().status);
                 is_taken_back = self.cancel_pending_operation(key, &old, &mut new);
                 if main_part(&old) != main_part(&new) {
+                    self.note_source_edit(key, &record.uid, &old, &new);
                     let generation = json::at(&old, &["metadata", "generation"]).and_then(Value::as_u64).unwrap_or(1);
                     json::set(&mut new, &["metadata", "generation"], json!(generation.saturating_add(1)));
                     if key.kind == Kind::ApplicationSet && self.state.has(Feature::FreshSetConditions) {

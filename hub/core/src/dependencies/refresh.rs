@@ -18,6 +18,7 @@ use super::{
     ClusterDependencies, DependencyRecord,
     graph::{self, ClusterApplication, DependencyProblem},
     parents::{self, ParentWaves},
+    released,
     source_reference::SourceReference,
 };
 use crate::{
@@ -105,7 +106,7 @@ where
         objects.extend(names.iter().filter_map(|name| unassigned.get(name)).flatten().copied());
     }
     let described: Vec<_> = objects.iter().map(|(name, object)| describe(name, object)).collect();
-    let resolved = graph::resolve(&described, |dependency, dependant| allows(state, dependency, dependant));
+    let resolved = released::resolve(state, &described, |dependency, dependant| allows(state, dependency, dependant));
     let required: BTreeSet<NamespacedName> = resolved.values().flat_map(|it| it.requires.clone()).collect();
     let now = LogPosition(state.meta().applied.saturating_add(1));
     let mut records = ClusterDependencies::new();

@@ -108,9 +108,12 @@ pub(crate) fn record_report(
     let revision = revision.or(reported.revision.as_deref());
     let revision = revision.or_else(|| standing.revision_of(&report.bundle)).unwrap_or_default();
     let source = json::at(&operation, &["sync", "source"]).filter(|source| source.is_object());
-    let own = || sources::listed(value.get("spec"), standing.version).filter(|_| source.is_none());
+    // The spec may have been edited since the bundle was rendered.
+    let rendered = standing.sources_of(report.bundle, revision);
+    let spec = rendered.as_ref().or_else(|| value.get("spec"));
+    let own = || sources::listed(spec, standing.version).filter(|_| source.is_none());
     let listed = sources::listed(operation.get("sync"), standing.version).or_else(own);
-    let mut result = json!({"revision": revision, "source": source.or_else(|| value.pointer("/spec/source"))});
+    let mut result = json!({"revision": revision, "source": source.or_else(|| spec?.get("source"))});
     sources::list(&mut result, listed);
     if report.phase == OperationPhase::Succeeded && !revision.is_empty() && is_full_sync(&operation, reported) {
         let mut entry = result.clone();

@@ -488,8 +488,12 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
     if let Some(cluster) = &change.cluster {
         let Some(assignment) = state.assignment(&change.application) else { return true };
         let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
+        let policy = match state.is_tracked(&change.application) {
+            true => state.requested_policy(&change.application, assignment),
+            false => assignment.policy.clone(),
+        };
         // The planner neither grants nor revokes prune approvals, so ignore them here.
-        let policy = AssignmentPolicy { prune_approval: None, ..assignment.policy.clone() };
+        let policy = AssignmentPolicy { prune_approval: None, ..policy };
         if assignment.cluster != *cluster
             || assignment.uid != change.uid
             || policy != change.policy

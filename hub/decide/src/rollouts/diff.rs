@@ -9,7 +9,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use windlass_hub_core::state::State;
 use windlass_model::{ids::Digest, live_object::LiveObject, manifest::ResourceKey, secrets};
-use windlass_rollout::Placement;
+use windlass_protocol::dependencies::DEPENDS_ON_ANNOTATION;
+use windlass_rollout::{IgnoreRule, Placement, SyncRules};
 
 use super::PendingChange;
 
@@ -42,6 +43,9 @@ pub struct DiffGroup {
     /// The cluster, namespace and namespace metadata, if they change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destination: Option<States>,
+    /// The sync policy, ignore rules and dependencies, if they change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spec: Option<States>,
     pub resources: Vec<ResourceDiff>,
     /// The number of changed resources that are not shown, because of the size limit.
     pub omitted_resources: usize,
@@ -168,6 +172,7 @@ impl DiffBuilder {
                 more: 0,
                 example: change.application.to_string(),
                 destination: Some(states).filter(|states| states.before != states.after),
+                spec: rule_states(change),
                 omitted_resources: resources.len() - shown.len(),
                 resources: shown,
             }
@@ -220,7 +225,34 @@ fn group_key(change: &PendingChange, destination: &States, resources: &[Resource
     };
     let mut resources: Vec<String> = resources.iter().map(describe).collect();
     resources.sort();
-    Digest::of(json!([moved, resources]).to_string().as_bytes())
+    let rules = rule_states(change).map(|states| edits(&states.before, &states.after));
+    Digest::of(json!([moved, rules, resources]).to_string().as_bytes())
+}
+
+/// Returns an Application's sync rules before and after a change, if they differ.
+#[must_use]
+pub fn rule_states(change: &PendingChange) -> Option<States> {
+    let (before, after) = change.from.as_ref()?.rules().zip(change.to.rules())?;
+    (before != after).then(|| States { before: rules_as_spec(before), after: rules_as_spec(after) })
+}
+
+/// Returns sync rules with the field names of an Application.
+fn rules_as_spec(rules: &SyncRules) -> Value {
+    let automated =
+        rules.automated.map(|it| json!({"prune": it.prune, "selfHeal": it.self_heal, "allowEmpty": it.allow_empty}));
+    let ignored: Vec<_> = rules.ignored.iter().map(IgnoreRule::to_entry).collect();
+    let fields: [(&[&str], Value); 4] = [
+        (&["syncPolicy", "automated"], json!(automated)),
+        (&["syncPolicy", "syncOptions"], json!(rules.option_entries())),
+        (&["ignoreDifferences"], json!(ignored)),
+        (&[DEPENDS_ON_ANNOTATION], json!(rules.depends_on)),
+    ];
+    let mut value = json!({});
+    for (path, field) in fields.into_iter().filter(|(_, it)| !it.is_null() && !it.as_array().is_some_and(Vec::is_empty))
+    {
+        windlass_formats::json::set(&mut value, path, field);
+    }
+    value
 }
 
 /// Returns a destination with the field names of an Application.

@@ -12,6 +12,7 @@ use windlass_hub_core::{
     app_of_apps,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     dependencies::{self, Dependant},
+    feature::Feature,
     gating::{Opening, PolicyIndex},
     state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, State, TriedOutcome, awaits_consent, has_sync_failed},
 };
@@ -24,7 +25,7 @@ use windlass_model::{
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::{
     CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, JoinRender, Link, Order,
-    Plan, Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, Track, Version,
+    Plan, Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, SyncRules, Track, Version,
 };
 
 use super::{
@@ -135,7 +136,10 @@ impl Surroundings<'_> {
         let assignment = state.assignment(name).map(|record| &**record);
         let record = assignment.filter(|record| record.uid == object.uid);
 
-        let mut render = with_migrated_inputs(self.renders.render(name, object), track);
+        let mut render = match self.renders.render(name, object) {
+            Render::Done(version) => with_migrated_inputs(Render::Done(self.storable(version)), track),
+            other => other,
+        };
         // After a pause has ended, the assignment is outdated until the planner has stored a result again.
         let is_unstored = self.renders.is_unstored(name);
         if object.deleting {
@@ -202,6 +206,11 @@ impl Surroundings<'_> {
             site: record.and_then(|record| site_facts(state, name, record)),
             render,
         }
+    }
+
+    /// Returns a rendered version without the parts that the current state version cannot store.
+    fn storable(&self, version: Arc<Version>) -> Arc<Version> {
+        if self.state.has(Feature::ReleaseSpecs) { version } else { Arc::new(version.with_spec(None)) }
     }
 
     fn link(&self, cluster: &str) -> Link {
@@ -326,6 +335,13 @@ impl Fleet for HubFleet<'_> {
         self.version(application, |record| &record.released)
     }
 
+    fn assigned_rules(&self, application: &NamespacedName) -> Option<SyncRules> {
+        let state = Some(self.hub.state).filter(|state| state.has(Feature::ReleaseSpecs))?;
+        let object = state.object(&ObjectKey::application(application))?;
+        let record = state.assignment(application).filter(|record| record.uid == object.uid)?;
+        Some(SyncRules::of(&record.policy, object.depends_on()))
+    }
+
     fn last_good(&self, application: &NamespacedName) -> Option<Version> {
         self.version(application, |record| &record.last_good)
     }
@@ -413,7 +429,10 @@ impl Fleet for HubFleet<'_> {
 
     fn joined(&self, rollout: RolloutId, application: &NamespacedName) -> Option<JoinRender> {
         let uid = self.applications.get(application)?.uid.clone();
-        self.hub.memory.joins.get(&(uid, rollout)).cloned()
+        Some(match self.hub.memory.joins.get(&(uid, rollout))?.clone() {
+            JoinRender::Done(version) => JoinRender::Done(self.hub.storable(version)),
+            other => other,
+        })
     }
 
     fn dependencies(&self, application: &NamespacedName) -> &[NamespacedName] {

@@ -12,6 +12,7 @@ mod placement;
 mod rollbacks;
 mod scopes;
 mod site;
+mod specs;
 mod status;
 mod transitions;
 mod undeletion;

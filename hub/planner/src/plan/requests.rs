@@ -211,7 +211,10 @@ impl Planner {
             bundle.as_ref(),
         ) {
             Some(message) => Err(message),
-            None => Ok(ResolvedOperation::Begin(Box::new(operation(asked, bundle)), commit)),
+            None => {
+                let begun = requests::restore_release(&state, (application, record), asked, operation(asked, bundle));
+                Ok(ResolvedOperation::Begin(Box::new(begun), commit))
+            }
         };
         match requested.source(&status, &revision, named == own) {
             SyncSource::Released(bundle) => begin(bundle, None),

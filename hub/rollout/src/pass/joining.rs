@@ -85,6 +85,9 @@ impl Pass<'_> {
                     return None;
                 }
             };
+            // The recipe may predate an edit that permits less.
+            let target = scope.track(application).and_then(|track| track.target.as_ref());
+            let version = target.map_or_else(|| Arc::clone(&version), |target| version.restricted_by(target));
             if is_aborted {
                 found.extend(self.aborted_member(id, version, step).map(|member| (id, member)));
                 continue;

@@ -9,8 +9,8 @@ use windlass_model::ids::NamespacedName;
 
 use super::Pass;
 use crate::{
-    Block, BlockCause, Comparison, FailureReason, Hold, Inputs, Member, MemberState, Render, Repetition, Rollout,
-    RolloutId, Version,
+    Block, BlockCause, Comparison, FailureReason, Hold, Inputs, Member, MemberState, Relaxation, Render, Repetition,
+    Rollout, RolloutId, Version,
 };
 
 /// The state of each quarantined rollout's failure as of a later rollout, or as of the targets.
@@ -134,17 +134,20 @@ impl Pass<'_> {
         if failed.is_same(candidate) {
             return Repetition::All;
         }
-        let is_placed_alike = failed.placement == candidate.placement && failed.has_same_rules(candidate);
+        let is_placed_alike = failed.placement == candidate.placement;
         let good = good.map(|good| good.bundle);
         if good == Some(failed.bundle.digest) {
             // Only the placement or the rules changed. New manifests may fix a failure there, but not a user's objection.
             let kept = if member.failure.is_some() { Repetition::Part } else { Repetition::All };
-            return if is_placed_alike { kept } else { Repetition::Nothing };
+            return if is_placed_alike && failed.has_same_rules(candidate) { kept } else { Repetition::Nothing };
         }
         let has_sync_failed = member.failure.as_ref().is_some_and(|it| it.reason == FailureReason::SyncFailed);
+        // A sync option such as `CreateNamespace=true` may fix a failed sync. No other rule fixes failed manifests.
+        let relaxed = candidate.rules().zip(failed.rules()).map(|(new, old)| new.relaxations(old)).unwrap_or_default();
+        let may_fix_sync = has_sync_failed && relaxed.iter().any(|it| matches!(it, Relaxation::SyncOption { .. }));
         let (failed, candidate) = (failed.bundle.digest, candidate.bundle.digest);
         let objects = self.compare(Comparison { good, failed, candidate, has_sync_failed, is_by_field: false });
-        if is_placed_alike { objects } else { objects.min(Repetition::Part) }
+        if is_placed_alike && !may_fix_sync { objects } else { objects.min(Repetition::Part) }
     }
 
     /// Returns the result of a comparison. If it is not known yet, it is requested and the pass is discarded.

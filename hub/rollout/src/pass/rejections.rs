@@ -39,6 +39,10 @@ impl Pass<'_> {
             let Some((old, new)) = before.track(&name).zip(self.scope.track(&name)) else { continue };
             let synced = new.running().filter(|it| it.is_manual && old.uid == new.uid && !old.runs(&it.version));
             let Some((synced, replaced)) = synced.cloned().zip(old.running()) else { continue };
+            // An edit that permits less also changes the running version, without a sync.
+            if replaced.version.restricted_by(&synced.version).is_same(&synced.version) {
+                continue;
+            }
             let has_manifests = |version: &Arc<Version>| version.bundle.digest == synced.version.bundle.digest;
             if old.target.iter().chain(&new.target).any(has_manifests) {
                 for id in self.rollouts(|rollout| rollout.quarantine.is_some()) {

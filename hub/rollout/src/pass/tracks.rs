@@ -4,8 +4,11 @@ use std::sync::Arc;
 
 use windlass_model::ids::NamespacedName;
 
-use super::{EventKind, Pass};
-use crate::{Cursor, Entry, Facts, MemberState, Outcome, Render, Rollout, RolloutId, Track, Version, Write};
+use super::{EventKind, Pass, restriction::has_unknown_rules};
+use crate::{
+    Cursor, Entry, Facts, MemberState, Outcome, ReleaseSpec, Render, Rollout, RolloutId, SyncRules, Track, Version,
+    Write,
+};
 
 impl Pass<'_> {
     pub(super) fn update_tracks(&mut self) {
@@ -21,6 +24,9 @@ impl Pass<'_> {
         let mut known = known.into_iter().peekable();
         for (name, facts) in self.fleet.applications() {
             let track = known.next_if(|(_, own)| std::ptr::eq(*own, facts)).map(|(track, _)| track);
+            if track.is_some_and(|track| has_unknown_rules(track)) {
+                self.adopt_rules(name);
+            }
             match track {
                 None if facts.is_governed => self.adopt(name, facts, has_recipe),
                 None => continue,
@@ -34,7 +40,12 @@ impl Pass<'_> {
             let is_known = |target: &Arc<Version>| {
                 Arc::ptr_eq(target, version) || (target.is_same(version) && target.inputs == version.inputs)
             };
-            if !track.and_then(|track| track.target.as_ref()).is_some_and(is_known) {
+            let is_known = track.and_then(|track| track.target.as_ref()).is_some_and(is_known);
+            let running = track.and_then(|track| track.running());
+            if !is_known || running.is_some_and(|entry| !entry.version.has_same_rules(version)) {
+                self.restrict_versions(name, version);
+            }
+            if !is_known {
                 self.set_target(name, version);
             }
         }
@@ -80,16 +91,16 @@ impl Pass<'_> {
         self.edit_track(application, |track| {
             *track = Track { uid, ordinal: facts.ordinal, history, is_joining, ..Track::default() };
         });
+        self.adopt_rules(application);
     }
 
     fn set_target(&mut self, application: &NamespacedName, version: &Arc<Version>) {
         self.edit_track(application, |track| {
-            let revision = track.target.as_ref().filter(|target| target.is_same(version)).map(|it| it.bundle.clone());
-            let with = |bundle| Arc::new(Version { bundle, ..(**version).clone() });
-            track.target = Some(revision.map_or_else(|| Arc::clone(version), with));
+            let known = track.target.as_ref().filter(|target| target.is_same(version));
+            track.target = Some(known.map_or_else(|| Arc::clone(version), |known| with_new_inputs(known, version)));
             // An input that changed without changing the manifests is not part of the next change.
             for entry in track.history.iter_mut().filter(|entry| entry.version.is_same(version)) {
-                entry.version = with(entry.version.bundle.clone());
+                entry.version = with_new_inputs(&entry.version, version);
             }
         });
     }
@@ -100,11 +111,10 @@ impl Pass<'_> {
         let released = self.fleet.released(application);
         self.edit_track(application, |track| track.ordinal = facts.ordinal);
         let Some(released) = released else { return self.edit_track(application, |track| track.history.clear()) };
+        let released = self.synced_version(application, &track, released);
         if track.runs(&released) {
             return;
         }
-        let known = track.target.iter().chain(track.history.iter().map(|entry| &entry.version));
-        let version = known.into_iter().find(|version| version.is_same(&released)).cloned();
         let is_waiting = |(id, rollout): &(RolloutId, &Arc<Rollout>)| {
             let member = self.scope.member(*id, application).filter(|member| member.deploys(&released));
             member.is_some_and(|member| match member.state {
@@ -119,7 +129,7 @@ impl Pass<'_> {
         let rollout = waiting.unwrap_or(RolloutId(newest.0 + 1));
         // An override does not extend to a newer rollout that has yet to fail.
         let overridden = track.block.filter(|_| track.target.as_ref().is_some_and(|it| it.is_same(&released)));
-        let version = version.unwrap_or_else(|| Arc::new(released));
+        let version = Arc::clone(&released);
         self.edit_track(application, |track| {
             track.push(Entry { version, rollout, is_healthy: false, is_settled: false, is_manual: true });
             (track.reached, track.is_joining) = (track.reached.max(rollout), false);
@@ -128,6 +138,27 @@ impl Pass<'_> {
         if let Some(id) = waiting {
             self.event(id, EventKind::Synced(application.clone()));
         }
+    }
+
+    /// Returns the record of what a user has synced. `released` has the manifests of the assignment, without rules.
+    fn synced_version(&self, application: &NamespacedName, track: &Track, released: Version) -> Arc<Version> {
+        let assigned = self.fleet.assigned_rules(application);
+        // A sync that names a revision does not release the rules of the target, even if it has the target's manifests.
+        // Assignments do not contain dependencies, so those cannot show which kind of sync it was.
+        let is_assigned = |version: &&Arc<Version>| {
+            version.rules().zip(assigned.as_ref()).is_none_or(|(own, assigned)| {
+                own.relaxations(&SyncRules { depends_on: own.depends_on.clone(), ..assigned.clone() }).is_empty()
+            })
+        };
+        let target = track.target.as_ref().filter(|target| target.is_same(&released));
+        let earlier = || track.history.iter().map(|entry| &entry.version).rfind(|it| it.is_same(&released));
+        if let Some(known) = target.filter(is_assigned).or_else(earlier) {
+            return Arc::clone(known);
+        }
+        let version = target.map_or(released, |target| (**target).clone());
+        let Some(mut rules) = assigned else { return Arc::new(version) };
+        rules.depends_on.extend(track.running_rules().into_iter().flat_map(|it| it.depends_on.iter().cloned()));
+        Arc::new(version.with_rules(rules))
     }
 
     /// Hands Applications whose policy was removed back to ordinary syncing, once no rollout is updating them.
@@ -162,4 +193,15 @@ impl Pass<'_> {
             }
         }
     }
+}
+
+/// Returns a known version with the inputs of a newer render of it. It keeps its revision, and so the sources that
+/// render it at that revision.
+fn with_new_inputs(known: &Version, render: &Version) -> Arc<Version> {
+    let mut version = Version { bundle: known.bundle.clone(), ..render.clone() };
+    if known.bundle.revision != render.bundle.revision && known.sources() != render.sources() {
+        let spec = |rules: &SyncRules| ReleaseSpec { sources: known.sources().cloned(), rules: rules.clone() };
+        version.extension.spec = render.rules().map(spec).map(Arc::new);
+    }
+    Arc::new(version)
 }

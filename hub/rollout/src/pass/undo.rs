@@ -1,5 +1,7 @@
 //! Rolls Applications back. This is the only way in which an Application returns to an older rollout.
 
+use std::sync::Arc;
+
 use windlass_model::ids::NamespacedName;
 
 use super::Pass;
@@ -129,11 +131,14 @@ impl Pass<'_> {
             for (name, member) in self.members(id, |_| true) {
                 let Some(track) = self.scope.track(&name).cloned() else { continue };
                 let Some((target, running)) = track.target.as_ref().zip(track.running()) else { continue };
+                let target = &member.version.as_ref().map_or_else(|| Arc::clone(target), |it| target.restricted_by(it));
                 if member.deploys(target) || running.is_settled {
                     continue;
                 }
                 let is_target = |entry: &Entry| entry.version.is_same(target) && precedes(&track, entry, id);
-                if !(member.deploys(&running.version) && self.restore(id, &name, is_target)) {
+                let is_restored = member.deploys(&running.version) && self.restore(id, &name, is_target);
+                // The revert of an edit of the sync rules leaves the manifests as they are.
+                if !is_restored && !running.version.has_same_manifests(target) {
                     self.undo_member(id, &name, &member, |_| true);
                 }
             }
@@ -149,12 +154,16 @@ impl Pass<'_> {
             if member.origin != id || member.state == MemberState::Gone || member.previous == Some(version.key()) {
                 continue;
             }
-            let target = track.target.as_ref().filter(|target| !version.is_same(target))?;
+            // A commit that also permitted less is reverted too. The permission that it took away is a new change.
+            let target = &track.target.as_ref()?.restricted_by(version);
+            if version.is_same(target) {
+                return None;
+            }
             let has_run = track.history.iter().any(|entry| entry.version.is_same(target) && precedes(track, entry, id));
             if !has_run && member.previous != Some(target.key()) {
                 return None;
             }
-            revision = Some(&target.bundle.revision);
+            revision = track.target.as_ref().map(|target| &target.bundle.revision);
         }
         revision.cloned()
     }

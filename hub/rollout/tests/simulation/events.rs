@@ -104,6 +104,7 @@ impl Hub {
         self.log(|_| format!("user: sync {name} {target:?}, override {is_override}"));
         self.world.application(name).0.held = None;
         self.oracle.note_manual(&self.world, name, target, is_override);
+        self.world.sync_rules(name);
         self.world.release(name, target);
     }
 

@@ -6,6 +6,8 @@ use windlass_model::ids::Digest;
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::{Comparison, Input, Placement, Repetition, Version};
 
+use crate::specs::{self, Permissions};
+
 /// A kind of input. The first [`OBJECTS`] kinds render an object, and the next two the placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
@@ -146,11 +148,14 @@ pub(crate) struct Git {
     pub(crate) values: Vec<Value>,
     /// The number of matrix elements in the first commit.
     pub(crate) elements: usize,
+    /// The permissions in the spec from each commit on. Without any, versions have no sync rules.
+    pub(crate) permissions: BTreeMap<usize, Permissions>,
 }
 
 impl Git {
     pub(crate) fn new(elements: usize) -> Self {
-        Self { commits: vec![Tree::new()], values: vec![Value { slot: (Base, 0), commit: 0, fault: None }], elements }
+        let values = vec![Value { slot: (Base, 0), commit: 0, fault: None }];
+        Self { commits: vec![Tree::new()], values, elements, permissions: BTreeMap::new() }
     }
 
     pub(crate) const fn head(&self) -> usize {
@@ -202,7 +207,15 @@ impl Git {
             Input(u64::try_from(number).expect("the number is small"))
         };
         let inputs = KINDS.into_iter().enumerate().map(input).collect();
-        Some(Arc::new(Version { inputs, ..content.version(place, commit) }))
+        let version = Version { inputs, ..content.version(place, commit) };
+        Some(Arc::new(match self.permissions_at(commit) {
+            Some(permissions) => version.with_rules(specs::rules(permissions)),
+            None => version,
+        }))
+    }
+
+    pub(crate) fn permissions_at(&self, commit: usize) -> Option<Permissions> {
+        self.permissions.range(..=commit).next_back().map(|(_, permissions)| *permissions)
     }
 }
 

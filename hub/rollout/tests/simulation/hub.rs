@@ -122,6 +122,7 @@ impl Hub {
         self.world.bug.inspect(|bug| bug.tamper_with_transition(&mut transition));
         let before = self.scope().clone();
         self.ledger.store(&self.id, &transition.writes);
+        self.store_rules(&transition);
         let mut deploys = Vec::new();
         for write in &transition.writes {
             let Write::Track(name, track, Some(deploy)) = write else { continue };

@@ -14,6 +14,7 @@ mod progress;
 mod random;
 mod scenarios;
 mod sites;
+mod specs;
 mod world;
 
 use std::collections::BTreeMap;

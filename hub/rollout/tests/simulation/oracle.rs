@@ -32,6 +32,7 @@ pub(crate) enum Rule {
     Success,
     Site,
     Blame,
+    Permissions,
     FixedPoint,
     Records,
     Independence,

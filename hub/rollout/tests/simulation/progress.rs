@@ -52,6 +52,7 @@ impl Hub {
         let is_current = |(name, it): (_, &crate::world::Application)| {
             let is_settled = self.scope().track(name).is_none_or(|track| !track.guard.keeps_data);
             it.released == self.world.target(name)
+                && self.world.has_requested_rules(name)
                 && self.world.facts[name].report.is_healthy()
                 && (is_settled || self.oracle.needs_help || self.counters.contains_key("manual sync"))
         };
@@ -71,7 +72,7 @@ impl Hub {
             let is_late = home.rules.is_manual() || self.world.policy.steps.iter().any(|it| it.rules.is_manual());
             let is_late = is_late && self.scope().rollouts().all(|(_, rollout)| rollout.is_finished());
             if (is_due || is_late || self.world.facts[&name].is_held)
-                && application.released != self.world.target(&name)
+                && (application.released != self.world.target(&name) || !self.world.has_requested_rules(&name))
             {
                 self.sync(&name);
             }

@@ -94,6 +94,7 @@ pub(crate) struct World {
     /// The comparisons that the rules have read since the last check.
     pub(crate) compared: RefCell<BTreeSet<Comparison>>,
     pub(crate) bug: Option<Bug>,
+    pub(crate) specs: crate::specs::Specs,
     /// The number of Applications that were ever created.
     pub(crate) created: usize,
     /// The clusters below this index have existed since the first commit.
@@ -124,6 +125,7 @@ impl World {
             joins: BTreeMap::new(),
             compared: RefCell::default(),
             bug,
+            specs: crate::specs::Specs::default(),
             created: 0,
             first_clusters: environments.len(),
             site_draws: (0, Choices::new(0)),
@@ -319,6 +321,10 @@ impl Fleet for World {
     fn released(&self, application: &NamespacedName) -> Option<Version> {
         let application = self.applications.get(application)?;
         Some(application.released?.version(application.place, 0))
+    }
+
+    fn assigned_rules(&self, application: &NamespacedName) -> Option<windlass_rollout::SyncRules> {
+        self.effective(application).map(crate::specs::rules)
     }
 
     fn last_good(&self, _: &NamespacedName) -> Option<Version> {

@@ -30,6 +30,8 @@ view! {
         example: &'a str = "example",
         /// Returns the cluster, namespace and namespace metadata, if they change.
         destination: Option<ChangeRef<'a>> = "destination",
+        /// Returns the sync policy, ignore rules and dependencies, if they change.
+        spec: Option<ChangeRef<'a>> = "spec",
         resources: Vec<ChangeRef<'a>> = "resources",
         omitted_resources: usize = "omittedResources",
     }

@@ -84,10 +84,11 @@ fn print_group(group: DiffGroupRef<'_>, most: usize, output: &mut Output) -> Res
     }
     let states =
         |change: ChangeRef<'_>| [change.before(), change.after()].map(|side| side.cloned().unwrap_or_default());
-    if let Some(destination) = group.destination() {
+    for (title, change) in [("destination", group.destination()), ("spec", group.spec())] {
+        let Some(change) = change else { continue };
         let text = |state: Value| if state.is_null() { String::new() } else { yaml::to_yaml(&state) };
-        let [before, after] = states(destination).map(text);
-        output.line("\n===== destination ======")?;
+        let [before, after] = states(change).map(text);
+        output.line(format!("\n===== {title} ======"))?;
         unified::diff(&before, &after).iter().try_for_each(|line| output.diff_line(line))?;
     }
     let changes = group.resources().into_iter().map(|resource| {

@@ -224,6 +224,7 @@ impl Transaction {
         self.state.replaced.remove_mut(application);
         self.state.renderings.remove_mut(application);
         self.state.plugin_runs.remove_mut(application);
+        self.state.specs.remove_mut(application);
         self.state.deletions.remove_mut(uid);
         self.forget_quarantine(&ObjectKey::application(application));
         if self.state.assignment(application).is_some_and(|record| record.uid == uid) {

@@ -43,6 +43,7 @@ impl Transaction {
         if let Some(why) = self.legacy_sync_rejection(application, &record, operation) {
             return self.refuse_operation(application, uid, &why);
         }
+        self.note_requested_sources(application, uid, operation);
         let mut operation = operation.clone();
         operation.id = self.next_operation(application, Some(&record));
         record.last_operation = operation.id;

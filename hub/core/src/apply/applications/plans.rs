@@ -231,6 +231,7 @@ impl Transaction {
             rollouts::keep_placement(&self.state, change.to_mut());
         }
         let change = &*change;
+        let released = is_gated.then(|| self.released_rules(change)).flatten();
         let Some(mut draft) = self.draft(change)? else { return Ok(Some(MemberState::Superseded)) };
         let mut state = None;
         let is_held =
@@ -257,7 +258,9 @@ impl Transaction {
                 state = record.policy.automated.is_none().then_some(MemberState::Manual);
             }
         }
+        self.restrict_policy(&change.application, &mut draft.record, released.as_ref());
         self.keep_draft(&change.application, draft);
+        self.note_rendered_sources(change);
         Ok(state)
     }
 }

@@ -66,7 +66,10 @@ impl Transaction {
         let version = track.and_then(|track| track.target).filter(|it| !is_back && it.bundle.digest == chosen.digest);
         let moved = version.filter(|version| version.placement != rollouts::placement(record));
         let is_moved = moved.is_some_and(|version| self.place(application, record, &version.placement));
-        let is_other = is_moved || record.released.as_ref().is_none_or(|released| released.digest != chosen.digest);
+        let has_new_rules = self.release_rules_manually(application, record, operation);
+        let is_other = is_moved
+            || has_new_rules
+            || record.released.as_ref().is_none_or(|released| released.digest != chosen.digest);
         let rolled_back_by = is_back.then_some(operation.initiated_by.as_str());
         if is_other && !self.legacy_manual_sync(application, record, &chosen, rolled_back_by) {
             self.release_bundle(application, record, chosen, None);

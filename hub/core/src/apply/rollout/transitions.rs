@@ -185,21 +185,34 @@ impl Transaction {
         let Some(known) = self.state.assignment(name).filter(|it| it.uid == track.uid).cloned() else {
             return deploy.is_none();
         };
-        let shown =
-            |track: &Track| (track.block, track.pending().is_some(), track.last, track.extension.removal.clone());
+        let shown = |track: &Track| {
+            let dependencies = track.running_rules().map(|rules| rules.depends_on.clone()).unwrap_or_default();
+            (track.block, track.pending().is_some(), track.last, track.extension.removal.clone(), dependencies)
+        };
         if self.state.ledger().track(name).map(|(_, _, known)| shown(known)).unwrap_or_default() != shown(track) {
             self.touch_application(name);
         }
         let mut record = AssignmentRecord { last_good: track.guard.last_good.clone(), ..(*known).clone() };
         let Some((deploy, running)) = deploy.zip(track.running()) else {
+            // The rules of a manual sync that the leader has not seen yet stay.
+            if let Some(rules) = track.running_rules().filter(|_| track.ordinal == known.ordinal) {
+                self.release_rules(name, &mut record, rules);
+            }
             if record.last_good != known.last_good {
                 self.state.replaced.remove_mut(name);
+            }
+            if record.policy != known.policy {
+                self.put_assignment(name, record);
+            } else if record.last_good != known.last_good {
                 self.state.insert_assignment(name.clone(), record);
             }
             return true;
         };
         if known.ordinal != deploy.replaces || !self.place(name, &mut record, &running.version.placement) {
             return false;
+        }
+        if let Some(rules) = running.version.rules() {
+            self.release_rules(name, &mut record, rules);
         }
         self.release_bundle(name, &mut record, running.version.bundle.clone(), None);
         record.rollout = None;

@@ -11,16 +11,21 @@ use windlass_hub_core::{
     state::{ObjectKey, ObjectRecord},
 };
 use windlass_model::{ids::StateRevision, resource::ApplicationSource};
-use windlass_rollout::{Input, Inputs, PinnedRevision, Placement, Version};
+use windlass_rollout::{Input, Inputs, PinnedRevision, Placement, ReleaseSpec, Sources, SyncRules, Version};
 
 use super::RECIPE_BYTES_MAX;
 use crate::planner::inputs;
+
+/// The maximum size of the sources in a version. A track has up to 13 versions, and must fit into one Raft log entry.
+const SOURCES_BYTES_MAX: usize = 8 * 1024;
 
 /// The result of planning one generation of an Application.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApplicationRender {
     uid: String,
     generation: u64,
+    /// The annotation `windlass.io/depends-on`, which is part of the version and does not change the generation.
+    depends_on: Box<str>,
     /// `None` if the Application is blocked or cannot be rendered.
     pub(in crate::planner) version: Option<Arc<Version>>,
     /// The inputs of `version` that the spec comes from: the ApplicationSet's, or the spec's own fields.
@@ -45,6 +50,7 @@ impl ApplicationRender {
         Self {
             uid: record.uid.clone(),
             generation: record.generation,
+            depends_on: record.depends_on().into(),
             version: None,
             spec_inputs: Inputs::default(),
             revisions: Arc::default(),
@@ -71,7 +77,12 @@ impl ApplicationRender {
         let spec_inputs = if is_generated { Inputs::default() } else { inputs::spec_fields(sources, &placement) };
         let private = inputs::private(&change.application, sources, &placement);
         let inputs = Inputs::bounded(files.to_vec(), spec_inputs.iter().chain([private]));
-        let version = Some(Arc::new(Version { inputs, ..Version::new(bundle.clone(), placement) }));
+        let spec = ReleaseSpec {
+            sources: record.spec().as_ref().map(Sources::of).filter(|sources| sources.bytes() <= SOURCES_BYTES_MAX),
+            rules: SyncRules::of(&change.policy, record.depends_on()),
+        };
+        let version = Version { inputs, ..Version::new(bundle.clone(), placement) };
+        let version = Some(Arc::new(version.with_spec(Some(Arc::new(spec)))));
         Self { version, spec_inputs, ..Self::failed(record) }
     }
 
@@ -94,7 +105,7 @@ impl ApplicationRender {
     }
 
     pub(super) fn is_of(&self, record: &ObjectRecord) -> bool {
-        self.generation == record.generation && self.uid == record.uid
+        self.generation == record.generation && self.uid == record.uid && *self.depends_on == *record.depends_on()
     }
 
     pub(in crate::planner) fn set_spec_inputs(&mut self, new: &Inputs) {

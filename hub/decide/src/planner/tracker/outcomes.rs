@@ -39,6 +39,8 @@ pub(super) struct PlannedInputs<S: SourceTypes> {
     generation: u64,
     /// Stored separately because it comes from an annotation, which does not change the generation.
     allows_unresolved_secrets: bool,
+    /// The annotation `windlass.io/depends-on`, which is part of the rendered version.
+    depends_on: Box<str>,
     /// It is empty if an invalid project or destination blocked the Application.
     pub(super) sources: Vec<PlannedSource<S>>,
     /// The hashes of the paths that the render read, or `None` if the result depends on more than those paths. A hash
@@ -55,7 +57,8 @@ impl<S: SourceTypes> PlannedInputs<S> {
             paths.iter().copied().chain(inside).map(hash_path).collect()
         });
         let allows_unresolved_secrets = allows_unresolved_secrets(record);
-        Self { uid: record.uid.clone(), generation: record.generation, allows_unresolved_secrets, sources, read }
+        let (uid, depends_on) = (record.uid.clone(), record.depends_on().into());
+        Self { uid, generation: record.generation, allows_unresolved_secrets, depends_on, sources, read }
     }
 
     /// Returns whether the Application is unchanged since it was planned.
@@ -63,6 +66,7 @@ impl<S: SourceTypes> PlannedInputs<S> {
         self.uid == record.uid
             && self.generation == record.generation
             && self.allows_unresolved_secrets == allows_unresolved_secrets(record)
+            && *self.depends_on == *record.depends_on()
     }
 
     /// Returns the URLs of the Application's Git repositories. Charts and artifacts are omitted, because resources do

@@ -146,7 +146,7 @@ fn the_hub_writes_every_field_of_a_diff() {
     let map = |value: &str| vec![json!({"kind": "ConfigMap", "metadata": {"name": "a"}, "data": {"a": value}})];
     let (resources, mut builder) = (changed_resources(map("1"), map("2"), &[]), DiffBuilder::default());
     for change in RolloutView::find(site.state(), &site.newest()).unwrap().pending_changes() {
-        let mut from = (*change.to).clone();
+        let mut from = change.to.with_rules(windlass_rollout::SyncRules::default());
         from.placement.namespace = "earlier".to_owned();
         builder.add(site.state(), &PendingChange { from: Some(from.into()), ..change }, &resources);
     }

@@ -40,7 +40,8 @@ impl Oracle {
                 let was_troubled =
                     is_rejected || self.histories.values().any(|history| history.troubled.contains(&theirs));
                 // An input that changes no manifest is shared too, and the rules cannot tell that it is harmless.
-                let has_comment = world.git.values.iter().any(|value| value.slot.0 == crate::git::Kind::Comment);
+                let has_comment = world.git.values.iter().any(|value| value.slot.0 == crate::git::Kind::Comment)
+                    || world.git.permissions.len() > 1;
                 was_troubled && !member.is_late && (has_comment || (0..failed.0.len()).any(is_shared))
             });
         let is_justified = is_commanded || is_revert || (history.troubled.contains(&failed) && has_failed(after, name));

@@ -1,0 +1,143 @@
+//! Keeps an assignment within the sync rules that were released to it, and remembers which sources rendered its bundles.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+use windlass_model::{ids::NamespacedName, resource::Kind};
+use windlass_protocol::message::{BundleRef, Operation};
+use windlass_rollout::{Sources, SyncRules, Track, Version};
+
+use crate::{
+    apply::Transaction,
+    changes::sync_request::non_empty_field,
+    command::TargetChange,
+    feature::Feature,
+    state::{AssignmentRecord, ObjectKey, RequestedSettings, SpecRecord, TriedOutcome},
+};
+
+impl Transaction {
+    /// Returns the rules that limit a planned change of a gated Application, or `None` before its first release.
+    pub(in crate::apply) fn released_rules(&self, change: &TargetChange) -> Option<SyncRules> {
+        let record = self.state.assignment(&change.application).filter(|_| self.state.has(Feature::ReleaseSpecs))?;
+        if record.uid != change.uid || record.released.is_none() {
+            return None;
+        }
+        // The assignment is newer than the ledger after a manual sync, and when a policy has just been attached.
+        let track = self.state.ledger().track(&change.application).map(|(.., track)| track);
+        let recorded = track.filter(|track| track.uid == record.uid && track.ordinal == record.ordinal);
+        Some(recorded.and_then(Track::running_rules).cloned().unwrap_or_else(|| SyncRules::of(&record.policy, "")))
+    }
+
+    /// Restricts an assignment whose policy is the one that the spec requests. This is the only place that decides which
+    /// sync policy, options and ignore rules the agent of a gated Application gets.
+    pub(in crate::apply) fn restrict_policy(
+        &mut self,
+        application: &NamespacedName,
+        record: &mut AssignmentRecord,
+        released: Option<&SyncRules>,
+    ) {
+        let requested = released.and_then(|released| {
+            let requested = RequestedSettings::of(&record.policy);
+            released.restrict(&mut record.policy);
+            (requested != RequestedSettings::of(&record.policy)).then_some(requested)
+        });
+        self.edit_spec_record(application, &record.uid, |known| known.requested = requested);
+    }
+
+    /// Gives an assignment the rules of a release, as far as the current spec permits them.
+    pub(in crate::apply) fn release_rules(
+        &mut self,
+        application: &NamespacedName,
+        record: &mut AssignmentRecord,
+        rules: &SyncRules,
+    ) {
+        record.policy = self.state.requested_policy(application, record);
+        self.restrict_policy(application, record, Some(rules));
+    }
+
+    /// Releases the rules that belong to a manual sync: those of the target, or those with which a named bundle ran
+    /// last. Returns whether they differ from the running ones.
+    pub(in crate::apply) fn release_rules_manually(
+        &mut self,
+        application: &NamespacedName,
+        record: &mut AssignmentRecord,
+        operation: &Operation,
+    ) -> bool {
+        let track = self.state.ledger().track(application).map(|(.., track)| track);
+        let Some(track) = track.filter(|track| track.uid == record.uid) else { return false };
+        let Some(chosen) = operation.bundle.as_ref().or(record.target.as_ref()) else { return false };
+        let is_chosen = |version: &&Version| version.bundle.digest == chosen.digest;
+        let rules = if operation.bundle.is_some() {
+            let ran = track.history.iter().map(|entry| &*entry.version).rfind(is_chosen);
+            ran.and_then(Version::rules).zip(track.running_rules()).map(|(ran, running)| ran.restricted_by(running))
+        } else {
+            track.target.as_deref().filter(is_chosen).and_then(Version::rules).cloned()
+        };
+        let Some(rules) = rules else { return false };
+        let is_new = track.running_rules().is_some_and(|running| *running != rules);
+        self.release_rules(application, record, &rules);
+        is_new
+    }
+
+    /// Remembers the sources that an edit replaces. The agent may still deploy bundles that were rendered from them.
+    pub(in crate::apply) fn note_source_edit(&mut self, key: &ObjectKey, uid: &str, old: &Value, new: &Value) {
+        if key.kind != Kind::Application || !self.state.has(Feature::ReleaseSpecs) {
+            return;
+        }
+        let [old, new] = [old, new].map(|value| Sources::of(value.get("spec").unwrap_or(&Value::Null)));
+        if old != new {
+            let bundles = self.deployable_bundles(&key.name, uid);
+            self.edit_spec_record(&key.name, uid, |known| known.attribute(old, bundles));
+        }
+    }
+
+    /// Remembers the sources of a requested sync that names its own, as a rollback does.
+    pub(in crate::apply) fn note_requested_sources(
+        &mut self,
+        application: &NamespacedName,
+        uid: &str,
+        operation: &Operation,
+    ) {
+        let Some(bundle) = operation.bundle.clone().filter(|_| self.state.has(Feature::ReleaseSpecs)) else { return };
+        let object = self.state.object(&ObjectKey::application(application)).filter(|object| object.has_operation());
+        let value = object.map(|object| object.value_without_status()).unwrap_or_default();
+        let has_sources = |sync: &&Value| ["source", "sources"].iter().any(|it| non_empty_field(sync, it).is_some());
+        if let Some(sources) = value.pointer("/operation/sync").filter(has_sources).map(Sources::of) {
+            self.edit_spec_record(application, uid, |known| known.attribute(sources, vec![bundle]));
+        }
+    }
+
+    /// Forgets the earlier sources of the bundle that the current spec has just rendered, and of unused bundles.
+    pub(in crate::apply) fn note_rendered_sources(&mut self, change: &TargetChange) {
+        let (application, uid) = (&change.application, &change.uid);
+        if self.state.spec_record(application, uid).is_some() {
+            let used = self.deployable_bundles(application, uid);
+            let is_kept = |bundle: &BundleRef| used.contains(bundle) && change.target.as_ref() != Some(bundle);
+            self.edit_spec_record(application, uid, |known| known.retain_bundles(is_kept));
+        }
+    }
+
+    /// Returns the bundles that an agent may yet report as deployed, without those whose sources are in the ledger.
+    fn deployable_bundles(&self, application: &NamespacedName, uid: &str) -> Vec<BundleRef> {
+        let state = &self.state;
+        let Some(record) = state.assignment(application).filter(|record| record.uid == uid) else { return Vec::new() };
+        let replaced = state.replaced.get(application).filter(|known| known.uid == uid);
+        let versions = state.recorded_versions(application, uid).into_iter().filter(|it| it.sources().is_none());
+        let tried = state.tried(application).filter(|it| it.uid == uid && it.outcome == TriedOutcome::Same);
+        let followed = record.target.as_ref().zip(tried);
+        let followed = followed.map(|(target, it)| BundleRef { digest: target.digest, revision: it.revision.clone() });
+        let own = record.bundles().chain(replaced.into_iter().flat_map(|known| &known.bundles));
+        own.chain(versions.map(|version| &version.bundle)).cloned().chain(followed).collect()
+    }
+
+    fn edit_spec_record(&mut self, application: &NamespacedName, uid: &str, edit: impl FnOnce(&mut SpecRecord)) {
+        let mut record = self.state.spec_record(application, uid).cloned().unwrap_or_default();
+        edit(&mut record);
+        if record.requested.is_some() || !record.earlier.is_empty() {
+            uid.clone_into(&mut record.uid);
+            self.state.specs.insert_mut(application.clone(), Arc::new(record));
+        } else if self.state.specs.contains_key(application) {
+            self.state.specs.remove_mut(application);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! The differences between an Application's spec and its assignment: the sync rules that no rollout has released yet,
+//! and the sources that rendered its bundles before an edit. Most Applications have no such record.
+
+use serde::{Deserialize, Serialize};
+use windlass_formats::json::Json;
+use windlass_model::ids::{Digest, NamespacedName};
+use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef};
+use windlass_rollout::{Sources, Version};
+
+use super::{AssignmentRecord, State};
+
+/// The maximum number of earlier sources of one Application. An assignment refers to at most nine bundles.
+const EARLIER_MAX: usize = 10;
+/// The maximum size of those sources, which keeps the record far below the limit of a snapshot record.
+const EARLIER_BYTES_MAX: usize = 1024 * 1024;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct SpecRecord {
+    pub(crate) uid: String,
+    /// The settings that the spec requests, if the assignment has more restrictive ones.
+    pub(crate) requested: Option<RequestedSettings>,
+    /// The sources of the bundles that the current spec has not rendered, oldest first.
+    pub(crate) earlier: Vec<EarlierSources>,
+}
+
+/// The fields of an [`AssignmentPolicy`] that a release restricts, as the spec writes them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct RequestedSettings {
+    automated: Option<Automated>,
+    sync_options: Vec<String>,
+    ignore_differences: Vec<Json>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EarlierSources {
+    sources: Sources,
+    bundles: Vec<BundleRef>,
+}
+
+impl RequestedSettings {
+    pub(crate) fn of(policy: &AssignmentPolicy) -> Self {
+        Self {
+            automated: policy.automated,
+            sync_options: policy.sync_options.clone(),
+            ignore_differences: policy.ignore_differences.clone(),
+        }
+    }
+}
+
+impl SpecRecord {
+    /// Records that `sources` rendered those of `bundles` whose sources are not known yet.
+    pub(crate) fn attribute(&mut self, sources: Sources, mut bundles: Vec<BundleRef>) {
+        bundles.sort();
+        bundles.dedup();
+        bundles.retain(|bundle| self.earlier.iter().all(|known| !known.bundles.contains(bundle)));
+        if !bundles.is_empty() {
+            self.earlier.push(EarlierSources { sources, bundles });
+        }
+        let bytes = |all: &[EarlierSources]| all.iter().map(|it| it.sources.bytes()).sum::<usize>();
+        while self.earlier.len() > EARLIER_MAX || bytes(&self.earlier) > EARLIER_BYTES_MAX {
+            self.earlier.remove(0);
+        }
+    }
+
+    pub(crate) fn retain_bundles(&mut self, is_kept: impl Fn(&BundleRef) -> bool) {
+        self.earlier.iter_mut().for_each(|known| known.bundles.retain(&is_kept));
+        self.earlier.retain(|known| !known.bundles.is_empty());
+    }
+}
+
+impl State {
+    pub(crate) fn spec_record(&self, application: &NamespacedName, uid: &str) -> Option<&SpecRecord> {
+        self.specs.get(application).map(|record| &**record).filter(|record| record.uid == uid)
+    }
+
+    /// Returns the policy that an assignment will have once all edits of its spec are released.
+    #[must_use]
+    pub fn requested_policy(&self, application: &NamespacedName, record: &AssignmentRecord) -> AssignmentPolicy {
+        match self.spec_record(application, &record.uid).and_then(|known| known.requested.clone()) {
+            Some(RequestedSettings { automated, sync_options, ignore_differences }) => {
+                AssignmentPolicy { automated, sync_options, ignore_differences, ..record.policy.clone() }
+            }
+            None => record.policy.clone(),
+        }
+    }
+
+    /// Returns the sources that rendered a bundle at a revision. `None` means those of the current spec.
+    pub(crate) fn sources_of(
+        &self,
+        (application, uid): (&NamespacedName, &str),
+        digest: Digest,
+        revision: &str,
+    ) -> Option<&Sources> {
+        let is_it = |bundle: &BundleRef| bundle.digest == digest && bundle.revision == revision;
+        let versions = self.recorded_versions(application, uid);
+        versions.into_iter().filter(|version| is_it(&version.bundle)).find_map(Version::sources).or_else(|| {
+            let earlier = &self.spec_record(application, uid)?.earlier;
+            earlier.iter().find(|known| known.bundles.iter().any(is_it)).map(|known| &known.sources)
+        })
+    }
+
+    /// Returns the versions that an Application has run, newest first, and those that rollouts have for it.
+    pub(crate) fn recorded_versions(&self, application: &NamespacedName, uid: &str) -> Vec<&Version> {
+        let Some((_, scope, track)) = self.ledger().track(application).filter(|(.., track)| track.uid == uid) else {
+            return Vec::new();
+        };
+        let open = scope.rollouts().filter(|(id, rollout)| !rollout.is_finished() || *id >= track.reached);
+        let members = open.filter_map(|(id, _)| scope.member(id, application)?.version.as_deref());
+        track.history.iter().rev().map(|entry| &*entry.version).chain(members).collect()
+    }
+}

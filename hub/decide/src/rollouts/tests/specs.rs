@@ -1,0 +1,254 @@
+//! Tests of spec edits under a policy, and of the sources in `status.history`.
+
+use serde_json::{Value, json};
+use windlass_formats::json::Json;
+use windlass_hub_core::{Command, ObjectKey, STATE_VERSION, dependencies::agent_rules};
+use windlass_model::{
+    resource::{ApplicationOperation, HISTORY_ID_INFO, Kind},
+    status::{HealthStatus, OperationPhase},
+};
+use windlass_protocol::{
+    dependencies::DEPENDS_ON_ANNOTATION,
+    message::{AssignmentPolicy, Automated, BundleRef, Operation, Receipt},
+};
+
+use super::{APPROVAL, Site, app, site};
+use crate::{
+    planner::requests::restore_release,
+    rollouts::{RolloutView, rule_states},
+    tests::apply::{bundle, change},
+};
+
+impl Site {
+    /// Edits the sync policy of every Application, as an edit of the template does.
+    fn edit_policy(&mut self, edit: impl Fn(&mut AssignmentPolicy)) {
+        self.git.values_mut().for_each(|change| edit(&mut change.policy));
+        self.plan();
+        self.run();
+    }
+
+    fn set_prune(&mut self, prune: bool) {
+        self.edit_policy(|policy| policy.automated = Some(Automated { prune, self_heal: true, allow_empty: false }));
+    }
+
+    /// Returns the Applications whose agent has a policy that satisfies `has`.
+    fn agents_with(&self, has: impl Fn(&AssignmentPolicy) -> bool) -> String {
+        let found = self.state().assignments().filter(|(_, record)| has(&record.policy));
+        found.map(|(name, _)| name.name.as_str()).collect()
+    }
+
+    fn pruning(&self) -> String {
+        self.agents_with(|policy| policy.automated.is_some_and(|it| it.prune))
+    }
+
+    fn rollout_count(&self) -> usize {
+        RolloutView::all(self.state()).filter(|view| view.is_listed()).count()
+    }
+
+    fn approve_and_finish(&mut self) {
+        self.work(100);
+        self.decide("approve");
+        self.work(300);
+    }
+
+    fn set_values(&mut self, name: &str, values: &str) {
+        self.edit(Kind::Application, name, |value| value["spec"]["source"] = json!({"helm": {"values": values}}));
+    }
+
+    fn last_deployment(&self, name: &str) -> Value {
+        self.hub.object(name).unwrap()["status"]["history"].as_array().unwrap().last().unwrap().clone()
+    }
+}
+
+#[test]
+fn prune_is_switched_off_at_once_and_on_only_through_the_gates() {
+    let mut site = site(APPROVAL);
+    site.set_prune(false);
+    assert_eq!((site.pruning().as_str(), site.rollout_count()), ("", 0));
+    site.set_prune(true);
+    site.work(100);
+    site.restart_from_snapshot();
+    assert_eq!((site.pruning().as_str(), site.rollout_count()), ("a", 1));
+    let changes = RolloutView::find(site.state(), &site.newest()).unwrap().pending_changes();
+    let states = rule_states(&changes[0]).unwrap();
+    assert_eq!([states.before, states.after].map(|it| it["syncPolicy"]["automated"]["prune"].clone()), [false, true]);
+    site.approve_and_finish();
+    assert_eq!((site.pruning().as_str(), site.phase().as_str()), ("abcd", "Succeeded"));
+}
+
+#[test]
+fn a_pause_blocks_an_edit_that_permits_more_but_not_one_that_permits_less() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    site.decide("pause");
+    let ignored = Json(json!({"kind": "Deployment", "jsonPointers": ["/spec/replicas"]}));
+    site.edit_policy(|policy| policy.ignore_differences = vec![ignored.clone()]);
+    assert_eq!(site.agents_with(|policy| policy.ignore_differences.contains(&ignored)), "abcd");
+    site.edit_policy(|policy| (policy.ignore_differences, policy.sync_options) = (vec![], vec!["Replace=true".into()]));
+    site.work(100);
+    assert_eq!(site.agents_with(|it| it.ignore_differences.contains(&ignored) && it.sync_options.is_empty()), "abcd");
+}
+
+#[test]
+fn a_restriction_neither_restarts_a_rollout_nor_ends_with_its_rollback() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    site.work(100);
+    site.set_prune(false);
+    site.decide("rollback");
+    site.work(100);
+    assert_eq!((site.runs().as_str(), site.pruning().as_str(), site.rollout_count()), ("v1 v1 v1 v1", "", 1));
+}
+
+#[test]
+fn withdrawing_an_edit_reverts_its_rollout() {
+    let mut site = site(APPROVAL);
+    site.set_prune(false);
+    site.set_prune(true);
+    site.work(100);
+    site.set_prune(false);
+    site.work(100);
+    assert_eq!((site.pruning().as_str(), site.phase().as_str(), site.rollout_count()), ("", "RolledBack", 1));
+}
+
+#[test]
+fn the_revert_of_a_commit_that_also_permitted_less_restores_only_its_manifests_at_once() {
+    let mut site = site(APPROVAL);
+    site.push(&[], "v2");
+    site.set_prune(false);
+    site.work(100);
+    let first = site.newest();
+    site.push(&[], "v1");
+    site.set_prune(true);
+    site.work(100);
+    assert_eq!(site.object(&first)["status"]["phase"], "RolledBack");
+    assert_eq!((site.runs().as_str(), site.pruning().as_str()), ("v1 v1 v1 v1", "a"));
+}
+
+#[test]
+fn an_edit_does_not_end_the_quarantine_of_unhealthy_manifests() {
+    let mut site = super::after_a_failure();
+    site.edit_policy(|policy| policy.sync_options = vec!["Replace=true".to_owned()]);
+    assert_eq!((site.runs().as_str(), site.rollout_count()), ("v1 v1 v1 v1", 1));
+}
+
+#[test]
+fn a_new_sync_option_gives_a_failed_sync_another_attempt() {
+    let mut site = site(APPROVAL);
+    site.commit("v2");
+    let mut receipt = site.receipt("a", HealthStatus::Healthy);
+    receipt.applied = Some(bundle("v1").digest);
+    receipt.operation.iter_mut().for_each(|operation| operation.phase = OperationPhase::Failed);
+    site.send("a", Receipt::V1(receipt));
+    site.run();
+    site.work(100);
+    assert_eq!(site.runs(), "v1 v1 v1 v1");
+    site.edit_policy(|policy| policy.sync_options = vec!["CreateNamespace=true".to_owned()]);
+    assert_eq!(site.runs(), "v2 v1 v1 v1");
+}
+
+#[test]
+fn only_a_manual_sync_of_the_target_releases_a_waiting_edit() {
+    let mut site = site(APPROVAL);
+    site.set_prune(false);
+    site.set_prune(true);
+    assert_eq!(site.operate("c", Site::operation(Some("v1"), false)), None);
+    assert_eq!(site.sync("b"), None);
+    site.work(100);
+    assert_eq!(site.pruning(), "ab");
+}
+
+#[test]
+fn a_removed_dependency_applies_until_the_edit_is_released() {
+    let mut site = site(APPROVAL);
+    site.hub.application("db", "db", &[]);
+    site.git.insert(
+        "db".to_owned(),
+        windlass_hub_core::command::TargetChange { cluster: Some("b".to_owned()), ..change("db", "db", "v1", true) },
+    );
+    site.commit("v1");
+    let depend = |site: &mut Site, on: &str| {
+        site.edit(Kind::Application, "b", |value| {
+            value["metadata"]["annotations"] = json!({DEPENDS_ON_ANNOTATION: on})
+        });
+        site.work(100);
+    };
+    let requires = |site: &Site| agent_rules(site.state(), "b", &app("b")).map_or(0, |rules| rules.requires.len());
+    depend(&mut site, "db");
+    assert_eq!((requires(&site), site.rollout_count()), (1, 0));
+    depend(&mut site, "");
+    assert_eq!((requires(&site), site.rollout_count()), (1, 1));
+    site.approve_and_finish();
+    assert_eq!(requires(&site), 0);
+    depend(&mut site, "misspelt");
+    depend(&mut site, "");
+    assert!(agent_rules(site.state(), "b", &app("b")).is_none(), "a corrected typo must not block syncs");
+}
+
+#[test]
+fn the_upgrade_changes_no_assignment_and_rollouts_continue() {
+    let mut old = Site::new(7, APPROVAL);
+    old.commit("v2");
+    old.work(100);
+    old.set_prune(false);
+    old.edit_policy(|policy| policy.sync_options = vec!["Replace=true".to_owned()]);
+    assert_eq!(old.agents_with(|policy| !policy.sync_options.is_empty()), "abcd");
+    let assignments =
+        |site: &Site| site.state().assignments().map(|(name, it)| it.assignment(name)).collect::<Vec<_>>();
+    let mut site = old.copy();
+    site.hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+    site.plan();
+    site.wait(100);
+    assert_eq!((assignments(&site), site.rollout_count()), (assignments(&old), 1));
+    let mut reverted = site.copy();
+    reverted.commit("v1");
+    reverted.work(100);
+    assert_eq!((reverted.runs().as_str(), reverted.phase().as_str()), ("v1 v1 v1 v1", "RolledBack"));
+    site.approve_and_finish();
+    assert_eq!((site.runs().as_str(), site.rollout_count()), ("v2 v2 v2 v2", 1));
+    site.set_prune(true);
+    assert_eq!(site.pruning(), "a");
+}
+
+#[test]
+fn history_and_rollback_have_the_release_and_not_the_edit_that_waits_behind_it() {
+    let mut site = site(APPROVAL);
+    site.set_values("b", "side: 1");
+    site.commit("v2");
+    site.work(100);
+    let approved = site.newest();
+    site.set_values("b", "side: 2");
+    site.edit(Kind::Application, "b", |value| value["spec"]["syncPolicy"]["syncOptions"] = json!(["Force=true"]));
+    site.commit("v2+side");
+    site.decide_about(&approved, "approve");
+    site.work(300);
+    let entry = site.last_deployment("b");
+    assert_eq!((site.content("b"), &entry["source"]["helm"]["values"]), ("v2", &json!("side: 1")));
+
+    let sync = json!({"revision": entry["revision"], "source": entry["source"]});
+    let asked = json!({"sync": sync, "info": [{"name": HISTORY_ID_INFO, "value": entry["id"].to_string()}]});
+    let asked: ApplicationOperation = serde_json::from_value(asked).unwrap();
+    let rendered = BundleRef { revision: bundle("v2").revision, ..bundle("v2 for a waiting namespace") };
+    let operation = Operation {
+        bundle: Some(rendered),
+        sync_options: vec!["Force=true".to_owned()],
+        ..Site::operation(None, false)
+    };
+    let record = site.state().object(&ObjectKey::application(&app("b"))).unwrap();
+    let restored = restore_release(site.state(), (&app("b"), record), &asked, operation);
+    assert_eq!((restored.bundle, restored.sync_options), (Some(bundle("v2")), Vec::new()));
+}
+
+#[test]
+fn history_has_the_deployed_source_without_a_policy() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    site.set_values("b", "side: 1");
+    site.commit("v2");
+    site.set_values("b", "not rendered yet");
+    site.restart_from_snapshot();
+    site.agents_report();
+    assert_eq!(site.last_deployment("b")["source"]["helm"]["values"], "side: 1");
+    site.commit("v3");
+    site.agents_report();
+    assert_eq!(site.last_deployment("b")["source"]["helm"]["values"], "not rendered yet");
+}
