@@ -3,6 +3,7 @@
 mod caveats;
 mod confinement;
 mod equivalence;
+mod gates;
 mod reports;
 
 use std::process::Stdio;

@@ -22,5 +22,6 @@ pub use self::{
         ApplicationAction, ChangePlan, ChangedApplication, ChangedResource, Finding, PlanDiff, PlanGroup,
         PlanOmissions, PlanProblem, PlanRequest, PlanRollout, PlanStep, PlanSummary, ProblemType, ResourceAction,
     },
+    rollouts::PlannedChange,
     usage::{SourceUse, UsedSource, git_generators},
 };

@@ -29,6 +29,7 @@
 //! | which inputs an Application has, and whether a scope is rendered | `planner/renders.rs` |
 //! | which facts the rollout rules read | `rollouts/fleet.rs` |
 //! | why a Rollout is waiting, and how to continue it | `rollouts/messages.rs`; `rollouts/explain.rs` for each member |
+//! | which steps of a policy select no Application, and which sets nothing orders | `step_coverage.rs` |
 //! | whether a manual sync is refused | `rollouts/applications.rs` |
 
 pub mod access;
@@ -50,6 +51,7 @@ pub mod secret_mirror;
 mod set_projects;
 pub mod settings;
 pub mod status;
+pub mod step_coverage;
 pub mod validate;
 pub mod windows;
 pub mod wording;

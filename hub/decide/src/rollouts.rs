@@ -26,8 +26,10 @@ mod view;
 pub(crate) use self::{
     agents::{add_agent_rules, has_no_attributed_failure, site_rules},
     applications::condition,
+    controller::Preview,
     diff::diff_identity,
     explain::explain,
+    peers::scope_title,
 };
 pub use self::{
     applications::{is_tracked_at, sync_rejection},

@@ -99,6 +99,9 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
     {
         rolling::add_obstacle(value, &Wait::new(slip), rolling::written_at(state, set, None));
     }
+    if let Some(warning) = crate::step_coverage::unordered_set_warning(state, key, set) {
+        rolling::add_order_warning(value, &warning, rolling::written_at(state, set, None));
+    }
 }
 
 /// Updates a Rollout's `status.message` on read. An idle Rollout gets its current reason and next steps, and `held`

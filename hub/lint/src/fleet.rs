@@ -46,6 +46,7 @@ pub(crate) struct Fleet<'r> {
     /// The ApplicationSets that failed to generate, each with its error message.
     pub(crate) failed_sets: Vec<(Document<'r>, String)>,
     pub(crate) policies: Vec<PolicyReach>,
+    pub(crate) clusters: Vec<ClusterView>,
     /// The Applications that ApplicationSets would generate for assumed clusters, if the repository defines no Cluster.
     /// Only their dependencies are checked.
     pub(crate) assumed: Vec<Application<'r>>,
@@ -139,7 +140,16 @@ impl<'r> Fleet<'r> {
             let sops = windlass_render::SopsOptions { project, helm: windlass_render::HelmSecrets::Placeholders };
             application.render(repository.tree, control_namespace, build_options, jsonnet, &sops);
         }
-        Self { control_namespace, projects, applications, failed_sets, policies, assumed, has_unknown_applications }
+        Self {
+            control_namespace,
+            projects,
+            applications,
+            failed_sets,
+            policies,
+            clusters,
+            assumed,
+            has_unknown_applications,
+        }
     }
 }
 

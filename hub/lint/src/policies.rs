@@ -22,7 +22,7 @@ use crate::{
 
 type Labels = BTreeMap<String, String>;
 /// Cluster labels, indexed by both cluster name and server URL.
-type Clusters<'r> = BTreeMap<&'r str, &'r Labels>;
+pub(crate) type Clusters<'r> = BTreeMap<&'r str, &'r Labels>;
 
 /// The owner of a rollout: a display name and, for an AppProject, the repository URL. The URL is kept out of the
 /// display name because it may contain a password.
@@ -69,8 +69,7 @@ pub(crate) fn policy_impacts(
             followers.entry(policy).or_default().entry(owner).or_default().push(application);
         }
     }
-    let labels = clusters.iter().flat_map(|view| [&view.name, &view.server].map(|name| (name.as_str(), &view.labels)));
-    let labels: Clusters<'_> = labels.filter(|(name, _)| !name.is_empty()).collect();
+    let labels = cluster_labels(clusters);
     let reach = |document: Document<'_>| {
         let spec = document.value.get("spec").unwrap_or(&Value::Null);
         let (name, policy) = (name(document), Policy::read(spec).ok()?);
@@ -91,7 +90,7 @@ pub(crate) fn policy_impacts(
 }
 
 /// Returns the Application's RolloutPolicy and the owner of its rollouts. This mirrors `PolicyIndex` in the hub's core.
-fn policy_and_owner<'r>(
+pub(crate) fn policy_and_owner<'r>(
     application: &'r Application<'_>,
     projects: &BTreeMap<&str, Project<'_>>,
 ) -> Option<(NamespacedName, RolloutOwner<'r>)> {
@@ -112,7 +111,12 @@ fn policy_and_owner<'r>(
     }
 }
 
-fn name(document: Document<'_>) -> NamespacedName {
+pub(crate) fn cluster_labels(clusters: &[ClusterView]) -> Clusters<'_> {
+    let labels = clusters.iter().flat_map(|view| [&view.name, &view.server].map(|name| (name.as_str(), &view.labels)));
+    labels.filter(|(name, _)| !name.is_empty()).collect()
+}
+
+pub(crate) fn name(document: Document<'_>) -> NamespacedName {
     let namespace = document.text(&["metadata", "namespace"]);
     NamespacedName::new(if namespace.is_empty() { CONTROL_NAMESPACE } else { namespace }, document.name())
 }

@@ -15,6 +15,7 @@ mod secrets;
 mod sets;
 mod settings;
 mod sops;
+mod steps;
 mod sync;
 mod workloads;
 mod yaml;
@@ -79,6 +80,10 @@ pub(crate) fn check(
     notifications::check(repository, fleet, findings);
     monitoring::check(repository, findings);
     policy::check(repository, moment, findings);
+    // A step may select one of the Applications that were not checked.
+    if fleet.applications.len() < limits.applications {
+        steps::check(repository, fleet, findings);
+    }
     secrets::check(repository, fleet, findings);
     sops::check(repository, fleet, findings);
 }

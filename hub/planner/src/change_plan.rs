@@ -10,7 +10,9 @@ mod impact;
 mod overlay;
 mod resources;
 mod revisions;
+mod running;
 mod sets;
+mod sops;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,18 +21,24 @@ use std::{
 };
 
 use futures::{StreamExt as _, stream};
+use serde_json::Value;
 use tokio::sync::Semaphore;
 use windlass_decide::{
     access::PlanAccess,
-    change_plan::{ChangePlan, Draft, PlanBuilder, PlanRequest, dependency_findings},
-    planner::Applications,
+    change_plan::{ChangePlan, Draft, PlanBuilder, PlanRequest, PlannedChange, dependency_findings},
+    planner::{Applications, Renders},
     projects::{PermittedPlugins, SourceRules},
+    rollouts::Controller,
     rules::access::masked_annotations,
 };
 use windlass_generate::GenerateLimits;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::{calendar::CronCalendar, repositories::Repositories, sealing::Sealer};
-use windlass_model::resource::Kind;
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    resource::Kind,
+};
+use windlass_rollout::{Comparison, Repetition};
 use windlass_source::Sources;
 
 use self::{hierarchy::Followed, revisions::ProposedChange};
@@ -46,6 +54,10 @@ const RUNNING_MAX: usize = 2;
 const PLAN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum number of Applications that one plan renders or compares at the same time.
 const IN_FLIGHT: usize = 32;
+/// The maximum number of different manifests that a plan compares with quarantined ones.
+const CANDIDATES_MAX: usize = 200;
+/// The maximum number of rounds of such comparisons. The result of one can make the rules request another.
+const COMPARISON_ROUNDS_MAX: usize = 3;
 
 /// The reason why no plan could be made. Problems of single objects are part of the plan instead.
 #[derive(Debug, thiserror::Error)]
@@ -96,6 +108,14 @@ struct PlanState {
     applications: Arc<Applications>,
     /// Whether the projects or settings may differ from the live ones.
     has_new_settings: bool,
+}
+
+/// The results from which the rollouts of a plan are computed.
+struct RolloutInputs {
+    stage: PlanState,
+    renders: Renders,
+    changed: BTreeSet<NamespacedName>,
+    repetitions: BTreeMap<Comparison, Repetition>,
 }
 
 /// The files that an evaluation reads.
@@ -184,7 +204,7 @@ impl PlanRun {
         for (key, findings) in findings.into_iter().filter(|(key, _)| living(draft.state(), key).is_some()) {
             builder.add_findings(&key, findings);
         }
-        let mut changed = BTreeSet::new();
+        let (mut changed, mut candidates) = (BTreeSet::new(), BTreeMap::new());
         let reports = affected.into_iter().map(|name| Box::pin(Arc::clone(&self).report(stage.clone(), name)));
         let mut reports = stream::iter(reports.collect::<Vec<_>>()).buffered(IN_FLIGHT);
         while let Some(report) = reports.next().await {
@@ -195,8 +215,22 @@ impl PlanRun {
                 changed.extend(render.version().map(|_| report.name.clone()));
                 renders.record(&report.name, record, render);
             }
+            let has_room = candidates.len() < CANDIDATES_MAX;
+            candidates.extend(report.candidate.filter(|_| has_room));
             if let Some(change) = report.change {
                 builder.add_application(&stage.state, change);
+            }
+        }
+        let mut inputs = RolloutInputs { stage: stage.clone(), renders, changed, repetitions: BTreeMap::new() };
+        for _ in 0..COMPARISON_ROUNDS_MAX {
+            let run = Arc::clone(&self);
+            let open;
+            (open, inputs) = off_thread(move || (run.planned(&inputs, |it| it.open_comparisons()), inputs)).await?;
+            if open.is_empty() {
+                break;
+            }
+            for comparison in open.into_iter().take(CANDIDATES_MAX) {
+                inputs.repetitions.extend(self.answer(comparison, &candidates).await?.map(|it| (comparison, it)));
             }
         }
         off_thread(move || {
@@ -205,10 +239,35 @@ impl PlanRun {
                     builder.add_findings(&ObjectKey::application(&name), findings);
                 }
             }
-            builder.add_rollouts(&stage.state, &renders, &changed, &CronCalendar);
+            self.planned(&inputs, |change| builder.add_rollouts(change));
             builder.finish()
         })
         .await
+    }
+
+    fn planned<T>(&self, inputs: &RolloutInputs, evaluate: impl FnOnce(&PlannedChange<'_>) -> T) -> T {
+        let RolloutInputs { stage, renders, changed, repetitions } = inputs;
+        let (live, draft) = (self.live.state.as_ref(), stage.state.as_ref());
+        let may_read = &|name: &NamespacedName| self.access.may_read(&[live, draft], name);
+        evaluate(&PlannedChange { live, draft, renders, changed, repetitions, calendar: &CronCalendar, may_read })
+    }
+
+    /// Compares manifests with quarantined ones. Returns `None` if a bundle is neither stored nor among `candidates`.
+    async fn answer(
+        &self,
+        comparison: Comparison,
+        candidates: &BTreeMap<Digest, Vec<Value>>,
+    ) -> Result<Option<Repetition>, PlanError> {
+        let mut manifests = Vec::new();
+        for bundle in Controller::bundles(&comparison) {
+            let found = match candidates.get(&bundle) {
+                Some(known) => Some(known.clone()),
+                None => self.services.renderer.manifests(&bundle).await.ok(),
+            };
+            let Some(found) = found else { return Ok(None) };
+            manifests.push(found);
+        }
+        off_thread(move || Some(Controller::compare_manifests(&comparison, &manifests))).await
     }
 }
 

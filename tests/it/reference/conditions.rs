@@ -76,6 +76,11 @@ const SET_CONDITIONS: &[CatalogueEntry] = &[
         "If it is `False`, see the condition `ErrorOccurred`. If Applications are missing, read the message.",
     ),
     entry(
+        "RolloutOrderWarning",
+        "Present if the rollouts skip a step in which another ApplicationSet with the same policy has Applications.",
+        "Name the policy on a [project that contains both](rollouts.md#one-applicationset-per-environment).",
+    ),
+    entry(
         "ResourcesUpToDate",
         "`True` if the Applications match the output of the generators.",
         "If it is `False`, see the condition `ErrorOccurred`.",

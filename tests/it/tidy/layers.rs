@@ -81,6 +81,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "windlass-hub-planner",
         &[
+            "windlass-sops",
             "windlass-encryption",
             "windlass-engine",
             "windlass-plugin",

@@ -180,7 +180,7 @@ fn generation(record: &Value) -> usize {
 
 impl GroupName {
     fn record_name(&self) -> String {
-        format!("windlass-key-group-{}", self.name)
+        format!("{}{}", windlass_model::sops::GROUP_RECORD_PREFIX, self.name)
     }
 
     async fn path(&self, client: &Client) -> Result<String> {

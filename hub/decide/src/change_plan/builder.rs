@@ -13,7 +13,7 @@ use super::{
     ApplicationAction, ChangePlan, ChangedApplication, Finding, PlanDiff, PlanGroup, PlanProblem, ProblemType,
     ResourceAction,
 };
-use crate::rollouts::{PendingChange, ResourceDiff, diff_identity};
+use crate::rollouts::{PendingChange, ResourceDiff, diff_identity, rule_states};
 
 /// The maximum number of Applications that a plan lists.
 pub(super) const APPLICATIONS_MAX: usize = 20_000;
@@ -127,7 +127,10 @@ impl PlanBuilder {
     ) -> Option<usize> {
         let (identity, destination) = diff_identity(state, change, &resources);
         let is_moved = change.from.is_some() && destination.before != destination.after;
-        if resources.is_empty() && !is_moved {
+        // The diff of a generated Application already shows its spec.
+        let is_own = |it: &ResourceDiff| it.key.kind == "Application" && it.key.name == change.application.name;
+        let rules = rule_states(change).filter(|_| !resources.iter().any(is_own));
+        if resources.is_empty() && !is_moved && rules.is_none() {
             return None;
         }
         if !self.groups.contains_key(&identity) {
@@ -136,13 +139,19 @@ impl PlanBuilder {
                 return None;
             }
             let mut group = PlanGroup { example: change.application.to_string(), ..PlanGroup::default() };
+            let key = |kind: &str| ResourceKey {
+                group: String::new(),
+                kind: kind.to_owned(),
+                namespace: change.application.namespace.clone(),
+                name: change.application.name.clone(),
+            };
+            group.diffs.extend(rules.map(|it| PlanDiff {
+                key: key("SyncSettings"),
+                before: it.before,
+                after: it.after,
+            }));
             group.diffs.extend(is_moved.then(|| PlanDiff {
-                key: ResourceKey {
-                    group: String::new(),
-                    kind: "Destination".to_owned(),
-                    namespace: change.application.namespace.clone(),
-                    name: change.application.name.clone(),
-                },
+                key: key("Destination"),
                 before: json!({"destination": destination.before}),
                 after: json!({"destination": destination.after}),
             }));

@@ -98,7 +98,7 @@ pub struct ChangedApplication {
     pub manual_sync: bool,
     /// The index of the Application's diff in [`ChangePlan::groups`].
     pub group: Option<usize>,
-    /// The rollout step that updates the Application.
+    /// The rollout step that updates or deletes the Application.
     pub step: Option<String>,
     pub resources: Vec<ChangedResource>,
 }
@@ -198,14 +198,19 @@ pub struct PlanDiff {
 
 /// A gated rollout that the change would start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct PlanRollout {
     /// The kind and name of the rollout's owner.
     pub owner: String,
     pub steps: Vec<PlanStep>,
+    /// The steps that pass at once, because the change affects none of their Applications.
+    #[serde(default)]
+    pub unaffected_steps: Vec<String>,
 }
 
-/// A step of a [`PlanRollout`] that updates at least one Application.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A step of a [`PlanRollout`] that updates or deletes at least one Application.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct PlanStep {
     pub name: String,
     pub applications: usize,
@@ -213,6 +218,10 @@ pub struct PlanStep {
     pub canaries: Vec<String>,
     /// Descriptions of the conditions for starting and passing the step.
     pub gates: Vec<String>,
+    /// The number of Applications that the step deletes.
+    pub deletions: usize,
+    /// Descriptions of what the step waits for in addition to its gates.
+    pub waits: Vec<String>,
 }
 
 /// A message, with the objects that it applies to.

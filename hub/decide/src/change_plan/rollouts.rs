@@ -1,95 +1,243 @@
-//! Adds the steps and canaries of gated rollouts to a plan.
+//! Adds the steps, canaries and quarantines of gated rollouts to a plan. The rollout rules themselves compute them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectKey, State, gating::PolicyIndex, rollouts::ScopeId, state::Owner};
 use windlass_model::{ids::NamespacedName, windows::Calendar};
-use windlass_rollout::{RolloutId, Scope, Step};
+use windlass_rollout::{Comparison, IdleReason, MemberState, PeerState, Repetition, Rollout, RolloutId, Scope, Step};
 
-use super::{Finding, PlanBuilder, PlanRollout, PlanStep, ProblemType};
-use crate::{planner::Renders, rollouts::Controller, wording};
+use super::{ApplicationAction, Finding, PlanBuilder, PlanRollout, PlanStep, ProblemType};
+use crate::{
+    planner::Renders,
+    removal_gate::RemovalGate,
+    rollouts::{Controller, Preview, scope_title},
+    step_coverage::unordered_set_warning,
+    wording,
+};
 
 /// The maximum number of canaries that are named for one step.
 const CANARIES_MAX: usize = 100;
 
+/// A change whose rollouts are to be shown.
+#[derive(Clone, Copy)]
+pub struct PlannedChange<'a> {
+    pub live: &'a State,
+    pub draft: &'a State,
+    /// The results for the Applications in `changed`.
+    pub renders: &'a Renders,
+    /// The Applications that get another version. Only these are counted and named in steps.
+    pub changed: &'a BTreeSet<NamespacedName>,
+    /// The results of [`Self::open_comparisons`].
+    pub repetitions: &'a BTreeMap<Comparison, Repetition>,
+    pub calendar: &'a dyn Calendar,
+    /// Returns whether the caller may read an Application.
+    pub may_read: &'a dyn Fn(&NamespacedName) -> bool,
+}
+
+impl std::fmt::Debug for PlannedChange<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PlannedChange").field("changed", self.changed).finish_non_exhaustive()
+    }
+}
+
+/// The scopes that a change affects, each with one of the affected Applications.
+type AffectedScopes<'a> = BTreeMap<ScopeId, &'a NamespacedName>;
+
+impl PlannedChange<'_> {
+    /// Returns the comparisons that decide whether the change is quarantined. Without a result, it is assumed not to be.
+    #[must_use]
+    pub fn open_comparisons(&self) -> BTreeSet<Comparison> {
+        let mut scopes = affected_scopes(self.draft, self.changed);
+        let has_quarantine = |scope: &Scope| scope.rollouts().any(|(_, rollout)| rollout.quarantine.is_some());
+        scopes.retain(|id, _| self.draft.ledger().scope(id).is_some_and(has_quarantine));
+        self.preview(&scopes).comparisons
+    }
+
+    fn preview(&self, scopes: &AffectedScopes<'_>) -> Preview {
+        let mut controller = Controller::new(self.draft);
+        self.repetitions.iter().for_each(|(comparison, result)| controller.remember(*comparison, *result));
+        controller.preview(self.draft, self.renders, self.calendar, scopes.keys().collect())
+    }
+}
+
+fn affected_scopes<'a>(state: &State, names: &'a BTreeSet<NamespacedName>) -> AffectedScopes<'a> {
+    let policies = PolicyIndex::of(state);
+    names.iter().filter_map(|name| Some((ScopeId::from(&policies.of_application(state, name)?.0), name))).collect()
+}
+
+/// Returns the rollouts that a preview has started in a scope.
+fn new_rollouts<'a>(state: &State, id: &ScopeId, scope: &'a Scope) -> Vec<(RolloutId, &'a Rollout)> {
+    let newest = state.ledger().scope(id).map(|scope| scope.header().newest).unwrap_or_default();
+    scope.rollouts().filter(|(number, _)| *number > newest).map(|(number, rollout)| (number, &**rollout)).collect()
+}
+
 impl PlanBuilder {
-    /// Runs the rollout rules on the draft. `renders` has the results for the Applications in `changed`, and only those
-    /// are counted and named.
-    pub fn add_rollouts(
-        &mut self,
-        draft: &State,
-        renders: &Renders,
-        changed: &BTreeSet<NamespacedName>,
-        calendar: &dyn Calendar,
-    ) {
-        let policies = PolicyIndex::of(draft);
-        let mut scopes: BTreeMap<ScopeId, &NamespacedName> = BTreeMap::new();
-        for name in changed {
-            scopes.extend(policies.of_application(draft, name).map(|(owner, _)| (ScopeId::from(&owner), name)));
-        }
-        let (mut controller, mut steps) = (Controller::new(draft), BTreeMap::new());
-        for (id, member) in scopes {
-            let (owner, key) = (Owner::from(&id).key, ObjectKey::application(member));
-            let live = draft.ledger().scope(&id);
-            let obstacle = match policies.policy_for(draft, member) {
-                Err(wait) => Some(wording::translate(&wait.why).into_owned()),
-                Ok(_) if draft.has_legacy_rollouts() => {
-                    Some("its steps are shown once all hubs are upgraded".to_owned())
-                }
-                Ok(_) => live.and_then(Scope::pause).map(|_| "a user has paused its rollouts".to_owned()),
-            };
-            if let Some(obstacle) = obstacle {
-                let message = format!("the rollout of {owner} cannot be shown: {obstacle}");
-                self.add_findings(&key, vec![Finding::new(ProblemType::Warning, message)]);
+    /// Runs the rollout rules on the draft.
+    pub fn add_rollouts(&mut self, change: &PlannedChange<'_>) {
+        let (draft, mut assigned) = (change.draft, BTreeMap::new());
+        let scopes = affected_scopes(draft, change.changed);
+        let (preview, policies) = (change.preview(&scopes), PolicyIndex::of(draft));
+        for (id, member) in &scopes {
+            let owner = Owner::from(id).key;
+            let unordered = draft.object(&owner).and_then(|set| unordered_set_warning(draft, &owner, set));
+            unordered.into_iter().for_each(|message| self.warn(&owner, message));
+            let Some(scope) = preview.scopes.get(id) else { continue };
+            if preview.comparisons.is_empty() {
+                self.add_quarantines(change, id, scope);
+            }
+            if self.warn_if_hidden(draft, &policies, id, member) {
                 continue;
             }
-            let newest = live.map(|scope| scope.header().newest).unwrap_or_default();
-            let Some(scope) = controller.preview(draft, renders, calendar, &id) else { continue };
-            for (number, rollout) in scope.rollouts().filter(|(number, _)| *number > newest) {
-                let shown = describe_steps(&scope, number, &rollout.steps, changed, &mut steps);
-                if !shown.is_empty() {
-                    self.plan.rollouts.push(PlanRollout { owner: owner.to_string(), steps: shown });
-                }
+            for (number, rollout) in new_rollouts(draft, id, scope) {
+                let steps = describe_steps(change, &preview, (id, number), &mut assigned);
+                self.add_rollout(id, rollout, steps);
             }
         }
+        self.add_deletions(change, &mut assigned);
         for application in &mut self.plan.applications {
-            application.step = steps.remove(&application.name);
+            application.step = assigned.remove(&application.name);
             // A step syncs its Applications, or has the gate `manual sync`.
             application.manual_sync &= application.step.is_none();
+        }
+        for rollout in &mut self.plan.rollouts {
+            rollout.steps.retain(|step| step.applications + step.deletions > 0);
+            rollout.unaffected_steps.retain(|name| rollout.steps.iter().all(|step| step.name != *name));
+        }
+        self.plan.rollouts.retain(|rollout| !rollout.steps.is_empty());
+    }
+
+    fn warn(&mut self, object: &ObjectKey, message: String) {
+        self.add_findings(object, vec![Finding::new(ProblemType::Warning, message)]);
+    }
+
+    /// Adds a warning if no rollout can start in a scope now. Returns whether that is the case.
+    fn warn_if_hidden(&mut self, state: &State, policies: &PolicyIndex, id: &ScopeId, member: &NamespacedName) -> bool {
+        let obstacle = match policies.policy_for(state, member) {
+            Err(wait) => wording::translate(&wait.why).into_owned(),
+            Ok(_) if state.has_legacy_rollouts() => "its steps are shown once all hubs are upgraded".to_owned(),
+            Ok(_) if state.ledger().scope(id).and_then(Scope::pause).is_some() => {
+                "a user has paused its rollouts".to_owned()
+            }
+            Ok(_) => return false,
+        };
+        let message = format!("the rollout of {} cannot be shown: {obstacle}", Owner::from(id).key);
+        self.warn(&ObjectKey::application(member), message);
+        true
+    }
+
+    /// Warns about Applications whose new version is quarantined, and about others whose quarantine ends.
+    fn add_quarantines(&mut self, change: &PlannedChange<'_>, id: &ScopeId, scope: &Scope) {
+        let title = |number: RolloutId| scope.rollout(number).and_then(|it| Some(it.name.as_ref()?.to_string()));
+        for (name, track) in scope.tracks().filter(|(_, track)| track.pending().is_some()) {
+            let earlier = change.draft.ledger().scope(id).and_then(|scope| scope.track(name)?.block);
+            let message = match (change.changed.contains(name), earlier, track.block) {
+                (true, _, Some(block)) => format!(
+                    "the change is not deployed, because it keeps a change that failed, or was rolled back or aborted, in \
+                     rollout {}",
+                    title(block.rollout).unwrap_or_default()
+                ),
+                (false, Some(block), None) if (change.may_read)(name) => format!(
+                    "the change ends the quarantine of rollout {}, so this Application gets the base branch's manifests",
+                    title(block.rollout).unwrap_or_default()
+                ),
+                _ => continue,
+            };
+            self.warn(&ObjectKey::application(name), message);
+        }
+    }
+
+    fn add_rollout(&mut self, id: &ScopeId, rollout: &Rollout, steps: Vec<PlanStep>) {
+        let owner = Owner::from(id).key;
+        let idle = |reason: IdleReason| {
+            let idle = rollout.extension.idle_steps.iter().filter(|step| step.reason == reason);
+            idle.map(|step| step.name.clone()).collect::<Vec<_>>()
+        };
+        for step in idle(IdleReason::Empty) {
+            self.warn(&owner, format!("step {step} selects none of its Applications, so it tests nothing"));
+        }
+        let unaffected_steps = idle(IdleReason::Unaffected);
+        self.plan.rollouts.push(PlanRollout { owner: owner.to_string(), steps, unaffected_steps });
+    }
+
+    /// Adds the deletions that wait for a step. The draft has already carried them out, so the live state is evaluated.
+    fn add_deletions(&mut self, change: &PlannedChange<'_>, assigned: &mut BTreeMap<String, String>) {
+        let (live, gate) = (change.live, RemovalGate::new(change.live));
+        let deleted = self.plan.applications.iter().filter(|it| it.action == ApplicationAction::Delete);
+        let deleted =
+            deleted.filter_map(|it| it.name.split_once('/').map(|(left, name)| NamespacedName::new(left, name)));
+        let deleted: BTreeSet<NamespacedName> = deleted.filter(|name| gate.is_gated(name)).collect();
+        let (scopes, policies, mut controller) =
+            (affected_scopes(live, &deleted), PolicyIndex::of(live), Controller::new(live));
+        controller.assume_removed(deleted.iter().cloned());
+        let preview = controller.preview(live, &Renders::default(), change.calendar, scopes.keys().collect());
+        for (id, member) in &scopes {
+            let Some(scope) = preview.scopes.get(id) else { continue };
+            if self.warn_if_hidden(live, &policies, id, member) {
+                continue;
+            }
+            let owner = Owner::from(id).key.to_string();
+            for (number, rollout) in new_rollouts(live, id, scope) {
+                if self.plan.rollouts.iter().all(|known| known.owner != owner) {
+                    // A deletion waits only for the approval and the window of its step.
+                    let steps = rollout.steps.iter().map(|step| empty_step(step, false)).collect();
+                    self.plan.rollouts.push(PlanRollout { owner: owner.clone(), steps, unaffected_steps: Vec::new() });
+                }
+                let Some(shown) = self.plan.rollouts.iter_mut().rfind(|known| known.owner == owner) else { continue };
+                for (name, member) in scope.removals(number).filter(|(name, _)| deleted.contains(*name)) {
+                    let Some(step) = rollout.steps.get(member.step) else { continue };
+                    if shown.steps.iter().all(|known| known.name != step.name) {
+                        shown.steps.push(empty_step(step, false));
+                    }
+                    shown.steps.iter_mut().filter(|it| it.name == step.name).take(1).for_each(|it| it.deletions += 1);
+                    assigned.insert(name.to_string(), step.name.clone());
+                }
+            }
         }
     }
 }
 
-/// Returns the steps that update one of `changed`, and records the step of each such Application in `assigned`.
+/// Returns all steps of a rollout, and records the step of each changed Application in `assigned`.
 fn describe_steps(
-    scope: &Scope,
-    rollout: RolloutId,
-    steps: &[Step],
-    changed: &BTreeSet<NamespacedName>,
+    change: &PlannedChange<'_>,
+    preview: &Preview,
+    (id, number): (&ScopeId, RolloutId),
     assigned: &mut BTreeMap<String, String>,
 ) -> Vec<PlanStep> {
-    let empty =
-        |step: &Step| PlanStep { name: step.name.clone(), applications: 0, canaries: Vec::new(), gates: gates(step) };
-    let mut shown: Vec<PlanStep> = steps.iter().map(empty).collect();
-    for (name, member) in scope.members(rollout).filter(|(name, _)| changed.contains(*name)) {
-        let Some(step) = shown.get_mut(member.step) else { continue };
+    let Some((scope, rollout)) = preview.scopes.get(id).and_then(|it| Some((it, it.rollout(number)?))) else {
+        return Vec::new();
+    };
+    let mut shown: Vec<PlanStep> = rollout.steps.iter().map(|step| empty_step(step, true)).collect();
+    let mut testable = BTreeSet::new();
+    for (name, member) in scope.members(number).filter(|(_, member)| member.state != MemberState::Quarantined) {
+        testable.extend((!preview.unavailable.contains(name)).then_some(member.step));
+        let Some(step) = shown.get_mut(member.step).filter(|_| change.changed.contains(name)) else { continue };
         step.applications += 1;
         if member.is_canary() && step.canaries.len() < CANARIES_MAX {
             step.canaries.push(name.to_string());
         }
         assigned.insert(name.to_string(), step.name.clone());
     }
-    shown.retain(|step| step.applications > 0);
+    for (index, step) in shown.iter_mut().enumerate().filter(|(_, step)| step.applications > 0) {
+        if let Some(awaited) = preview.awaited.get(&(id.clone(), number, index)) {
+            let blocked = if awaited.state > PeerState::Progressing { ", which is blocked" } else { "" };
+            step.waits.push(format!("step {} of {}{blocked}", awaited.step, scope_title(&awaited.scope)));
+        }
+        if !testable.contains(&index) {
+            step.waits.push("its Applications, which are all paused or unreachable".to_owned());
+        }
+    }
     shown
 }
 
-fn gates(Step { rules, .. }: &Step) -> Vec<String> {
+fn empty_step(Step { name, rules, .. }: &Step, deploys: bool) -> PlanStep {
     let mut gates = Vec::new();
     gates.extend(rules.approval.then(|| "approval".to_owned()));
-    gates.extend(rules.is_manual().then(|| "manual sync".to_owned()));
+    gates.extend((deploys && rules.is_manual()).then(|| "manual sync".to_owned()));
     gates.extend(rules.window.is_some().then(|| "window".to_owned()));
-    gates.extend((rules.soak > Millis(0)).then(|| format!("soak {} s", rules.soak.0.div_ceil(1_000))));
-    gates.extend(rules.checks.iter().map(|check| format!("check {}", check.question.name)));
-    gates
+    if deploys {
+        gates.extend((rules.soak > Millis(0)).then(|| format!("soak {} s", rules.soak.0.div_ceil(1_000))));
+        gates.extend(rules.checks.iter().map(|check| format!("check {}", check.question.name)));
+    }
+    PlanStep { name: name.clone(), gates, ..PlanStep::default() }
 }

@@ -24,6 +24,7 @@ use windlass_model::{
 use windlass_protocol::message::ResourceRef;
 use windlass_rollout::{Comparison, Cursor, Decided, JoinRender, Recipe, Repetition, RolloutId, ScopeId, decide};
 
+pub(crate) use self::preview::Preview;
 use super::{
     fleet::{HubFleet, Surroundings},
     objects,

@@ -21,6 +21,7 @@ use windlass_protocol::message::BundleRef;
 /// The type of the ApplicationSet condition that reports rollout progress. It is computed on read.
 const PROGRESSING: &str = "RolloutProgressing";
 const INVALID: &str = "InvalidRolloutConfig";
+const UNORDERED: &str = "RolloutOrderWarning";
 
 /// The rollout state of an ApplicationSet with RollingSync steps, looked up once for all its Applications.
 #[derive(Debug)]
@@ -220,6 +221,15 @@ impl<'a> RollingView<'a> {
 /// Adds an `InvalidRolloutConfig` condition to an ApplicationSet that has no RollingSync steps.
 pub(super) fn add_obstacle(value: &mut Value, obstacle: &Wait, since: String) {
     add(value, std::iter::once(invalid(&obstacle.to_string(), since)));
+}
+
+/// Adds the condition of an ApplicationSet that skips a step which another ApplicationSet fills.
+pub(super) fn add_order_warning(value: &mut Value, warning: &str, since: String) {
+    let condition = ApplicationSetCondition::new(UNORDERED, true, UNORDERED, warning);
+    let condition = json!(ApplicationSetCondition { last_transition_time: Some(since), ..condition });
+    let known = json::at(value, &["status", "conditions"]).and_then(Value::as_array).cloned().unwrap_or_default();
+    let known = known.into_iter().filter(|known| json::text(known, &["type"]) != UNORDERED);
+    json::set(value, &["status", "conditions"], known.chain([condition]).collect());
 }
 
 fn invalid(why: &str, since: String) -> ApplicationSetCondition {

@@ -4,6 +4,7 @@ use serde_json::Value;
 use windlass_hub_core::gating::{Policy, Topic};
 use windlass_model::windows::Moment;
 
+use super::steps::{UNORDERED_SETS, UNSELECTED_STEP};
 use crate::{
     finding::{Finding, Findings, Rule, Severity},
     repository::Repository,
@@ -44,8 +45,16 @@ static SHORT_WINDOW: Rule = Rule::new(
     "A RolloutPolicy window restricts only when a step starts. If the step must stay healthy (`soak`) for \
          longer than the window is open, the rest of the step and any rollback run after the window has closed.",
 );
-pub(super) static RULES: &[&Rule] =
-    &[&CLOSED_WINDOW, &EMPTY_STEP, &LAST_TAKE, &SAME_NAME, &SHORT_DEADLINE, &SHORT_WINDOW];
+pub(super) static RULES: &[&Rule] = &[
+    &CLOSED_WINDOW,
+    &EMPTY_STEP,
+    &LAST_TAKE,
+    &SAME_NAME,
+    &SHORT_DEADLINE,
+    &SHORT_WINDOW,
+    &UNORDERED_SETS,
+    &UNSELECTED_STEP,
+];
 
 pub(super) fn check(repository: &Repository<'_>, moment: Moment<'_>, findings: &mut Findings) {
     for document in repository.of_kind("windlass.io", "RolloutPolicy") {

@@ -13,15 +13,15 @@ use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped, command::TargetChange};
 use windlass_model::{
     application_status::ApplicationStatus,
-    ids::NamespacedName,
-    resource::{ApplicationSource, ApplicationSpec, IN_CLUSTER_NAME},
+    ids::{Digest, NamespacedName},
+    resource::IN_CLUSTER_NAME,
     sources,
     status::conditions,
 };
 use windlass_protocol::message::AssignmentPolicy;
-use windlass_rollout::Version;
+use windlass_rollout::{Sources, Version};
 
-use super::{PlanError, PlanRun, PlanState, Side, impact::ReadCheck, living, off_thread, resources};
+use super::{PlanError, PlanRun, PlanState, Side, impact::ReadCheck, living, off_thread, resources, running, sops};
 use crate::{
     plan::damaged,
     rendering::{Captured, OpenedSource, Rendering, SourceRef},
@@ -29,12 +29,14 @@ use crate::{
 
 /// The manifests of an Application before and after a change.
 pub(super) struct Comparison {
-    /// `None` if the Application has no manifests yet.
+    /// The version that the Application runs, or `None` if it has no manifests yet.
     pub(super) from: Option<Arc<Version>>,
     /// `None` if the Application is deleted.
     pub(super) to: Option<Arc<Version>>,
     pub(super) before: Vec<Value>,
     pub(super) after: Vec<Value>,
+    /// The resources that an earlier commit has removed, and that only this change lets the agent delete.
+    pub(super) unpruned: Vec<Value>,
     pub(super) policy: AssignmentPolicy,
     /// Whether the deletion of the Application includes its resources.
     pub(super) cascades: bool,
@@ -64,6 +66,8 @@ pub(super) struct ApplicationReport {
     pub(super) findings: Vec<Finding>,
     pub(super) render: Option<ApplicationRender>,
     pub(super) change: Option<ApplicationChange>,
+    /// The new manifests, if a quarantine may have to compare them.
+    pub(super) candidate: Option<(Digest, Vec<Value>)>,
 }
 
 /// The result of rendering an Application on one side.
@@ -104,12 +108,17 @@ impl PlanRun {
         let Evaluation { mut findings, comparison, render } = Box::pin(self.evaluate(&stage, &name)).await;
         findings.extend(comparison.iter().flat_map(resources::new_duplicates));
         let key = ObjectKey::application(&name);
+        if let Some((comparison, record)) = comparison.as_ref().zip(living(&stage.state, &key)) {
+            findings.extend(sops::undecryptable_files(&stage.state, record.project(), comparison));
+        }
+        let candidate = comparison.as_ref().filter(|_| running::has_own_quarantine(&self.live.state, &name));
+        let candidate = candidate.and_then(|it| Some((it.to.as_ref()?.bundle.digest, it.after.clone())));
         let is_same_object = is_same_record(&self.live.state, &stage.state, &key);
         let change = match comparison {
             None if is_same_object => None,
             comparison => off_thread(move || self.describe(&stage.state, &key, comparison, is_same_object)).await?,
         };
-        Ok(Some(ApplicationReport { name, findings, render, change }))
+        Ok(Some(ApplicationReport { name, findings, render, change, candidate }))
     }
 
     pub(super) async fn evaluate(self: &Arc<Self>, stage: &PlanState, name: &NamespacedName) -> Evaluation {
@@ -120,7 +129,9 @@ impl PlanRun {
         if !self.access.may_plan(&[live, &stage.state], name) {
             return Finding::not_planned("it requires the RBAC permission `applications, plan`").into();
         }
-        if is_skipped(record) || stage.applications.stays_paused(&stage.state, name, record) {
+        // Under a policy, a paused Application takes part in rollouts.
+        if !live.is_tracked(name) && (is_skipped(record) || stage.applications.stays_paused(&stage.state, name, record))
+        {
             return Finding::not_planned("its reconciliation is skipped, or its cluster is paused").into();
         }
         let Attempt { mut findings, output } = Box::pin(self.attempt(stage, name, record, Side::Proposed)).await;
@@ -162,14 +173,14 @@ impl PlanRun {
                 render: has_failed.then(|| ApplicationRender::failed(record)),
             };
         };
-        if stored.is_some_and(|stored| has_encrypted_values(stored)) {
+        if stored.is_some_and(|stored| has_encrypted_values(stored, running::running_version(live, name).as_deref())) {
             return Finding::not_planned(
                 "its current manifests contain decrypted Helm values, which a plan does not show",
             )
             .into();
         }
-        match Box::pin(self.compare(from, base, *output)).await {
-            Ok(evaluation) => Evaluation { findings, ..evaluation },
+        match Box::pin(self.compare(name, base, *output)).await {
+            Ok(evaluation) => Evaluation { findings: [findings, evaluation.findings].concat(), ..evaluation },
             Err(finding) => finding.into(),
         }
     }
@@ -194,8 +205,10 @@ impl PlanRun {
         let Some((stored, assignment)) = living(live, key).zip(live.assignment(&key.name)) else {
             return Ok(Evaluation::default());
         };
-        let from = live.newest_version(&key.name);
+        let (from, unpruned) = (running::running_version(live, &key.name), self.unpruned_resources(&key.name).await);
+        let findings = unpruned.as_ref().err().into_iter().cloned().collect();
         let comparison = Comparison {
+            unpruned: unpruned.unwrap_or_default(),
             before: self.stored_manifests(from.as_deref()).await?,
             after: Vec::new(),
             from,
@@ -204,7 +217,7 @@ impl PlanRun {
             cascades: resources::cascades(&draft.object(key).unwrap_or(stored).value()),
             is_denied: false,
         };
-        Ok(Evaluation { comparison: Some(comparison), ..Evaluation::default() })
+        Ok(Evaluation { findings, comparison: Some(comparison), render: None })
     }
 
     async fn stored_manifests(&self, version: Option<&Version>) -> Result<Vec<Value>, Finding> {
@@ -215,20 +228,32 @@ impl PlanRun {
 
     async fn compare(
         &self,
-        from: Option<Arc<Version>>,
+        name: &NamespacedName,
         base: Option<Box<Output>>,
         output: Output,
     ) -> Result<Evaluation, Finding> {
         let Output { rendering, captured, change, render } = output;
         let Some(to) = render.version().cloned() else { return Ok(Evaluation::default()) };
-        let base = base.filter(|_| captured.has_charts && from.is_some());
-        let is_same = |from: &Arc<Version>| {
-            let digest = base.as_ref().map_or(from.bundle.digest, |base| base.rendering.observed.bundle.digest);
-            digest == rendering.observed.bundle.digest && from.placement == to.placement
+        let live = self.live.state.as_ref();
+        let (newest, from) = (live.newest_version(name), running::running_version(live, name));
+        let base = base.filter(|_| captured.has_charts && newest.is_some());
+        let prunes_more = running::prunes_more(live, name, &change.policy);
+        let unpruned = if prunes_more { self.unpruned_resources(name).await } else { Ok(Vec::new()) };
+        let is_same = |newest: &Arc<Version>| {
+            let digest = base.as_ref().map_or(newest.bundle.digest, |base| base.rendering.observed.bundle.digest);
+            // An edit that only restricts the agent needs no release.
+            let is_released = match to.rules().zip(newest.rules()) {
+                Some((new, old)) => !new.relaxations(old).is_empty(),
+                None => !unpruned.as_ref().is_ok_and(Vec::is_empty),
+            };
+            digest == rendering.observed.bundle.digest && newest.placement == to.placement && !is_released
         };
-        if from.as_ref().is_some_and(is_same) {
+        if newest.as_ref().is_some_and(is_same) {
             return Ok(Evaluation::default());
         }
+        let findings = running::behind_base(live, name).into_iter().chain(unpruned.as_ref().err().cloned()).collect();
+        let digest = |version: &Option<Arc<Version>>| version.as_ref().map(|version| version.bundle.digest);
+        let base = base.filter(|_| digest(&from) == digest(&newest));
         let before = match base.and_then(|base| base.captured.manifests) {
             Some(manifests) => manifests,
             None => self.stored_manifests(from.as_deref()).await?,
@@ -238,9 +263,17 @@ impl PlanRun {
             None => self.stored_manifests(Some(&to)).await?,
         };
         let is_denied = change.conditions.iter().any(|condition| condition.kind == conditions::SYNC_ERROR);
-        let comparison =
-            Comparison { from, to: Some(to), before, after, policy: change.policy, cascades: false, is_denied };
-        Ok(Evaluation { findings: Vec::new(), comparison: Some(comparison), render: Some(render) })
+        let comparison = Comparison {
+            from,
+            to: Some(to),
+            before,
+            after,
+            unpruned: unpruned.unwrap_or_default(),
+            policy: change.policy,
+            cascades: false,
+            is_denied,
+        };
+        Ok(Evaluation { findings, comparison: Some(comparison), render: Some(render) })
     }
 
     /// Checks and renders an Application as the planner does.
@@ -356,7 +389,8 @@ impl PlanRun {
             _ if comparison.is_none() && objects.is_none() => return None,
             _ => ApplicationAction::Update,
         };
-        let current = self.live.state.newest_version(&key.name);
+        let current =
+            comparison.as_ref().map_or_else(|| self.live.state.newest_version(&key.name), |it| it.from.clone());
         let version = comparison.as_ref().and_then(|it| it.to.clone()).or_else(|| current.clone());
         let written = |field| json::text(&value, &["spec", "destination", field]);
         let previous = current.as_deref().map(|version| cluster_name(draft, version));
@@ -398,15 +432,16 @@ fn cluster_name<'a>(state: &'a State, version: &'a Version) -> &'a str {
     }
 }
 
-/// Returns whether an Application's spec has a Helm value file that the hub decrypts.
-fn has_encrypted_values(application: &ObjectRecord) -> bool {
-    let spec =
-        || serde_json::from_value::<ApplicationSpec>(application.value_without_status().get_mut("spec")?.take()).ok();
-    let is_encrypted = |source: &ApplicationSource| {
-        let files = source.helm.as_ref().and_then(|helm| helm.0.get("valueFiles")).map(Value::to_string);
+/// Returns whether an Application's spec, or the version that it runs, has a Helm value file that the hub decrypts.
+fn has_encrypted_values(application: &ObjectRecord, running: Option<&Version>) -> bool {
+    let is_encrypted = |source: &Value| {
+        let files = json::at(source, &["helm", "valueFiles"]).map(Value::to_string);
         files.is_some_and(|files| files.contains("secrets") && files.contains("://"))
     };
-    spec().is_some_and(|spec| spec.all_sources().iter().any(is_encrypted))
+    let mut specs = application.spec().into_iter().chain(running.and_then(Version::sources).map(Sources::to_value));
+    specs.any(|spec| {
+        spec.get("sources").and_then(Value::as_array).into_iter().flatten().chain(spec.get("source")).any(is_encrypted)
+    })
 }
 
 fn is_same_record(live: &State, draft: &State, key: &ObjectKey) -> bool {

@@ -24,8 +24,9 @@ type Resources<'a> = BTreeMap<ResourceKey, &'a Value>;
 
 /// Returns the resources before and after a change, without hooks, and with the destination namespace filled in.
 pub(super) fn by_key(comparison: &Comparison) -> (Resources<'_>, Resources<'_>) {
-    let before = with_keys(&comparison.before, comparison.from.as_deref());
-    (before.into_iter().collect(), with_keys(&comparison.after, comparison.to.as_deref()).into_iter().collect())
+    let after: Resources<'_> = with_keys(&comparison.after, comparison.to.as_deref()).into_iter().collect();
+    let unpruned = with_keys(&comparison.unpruned, None).into_iter().filter(|(key, _)| !after.contains_key(key));
+    (unpruned.chain(with_keys(&comparison.before, comparison.from.as_deref())).collect(), after)
 }
 
 /// Returns a warning for each resource that only the new manifests contain more than once.

@@ -97,6 +97,12 @@ impl PlanRenderer {
         self.real.bundles.manifests(bundle).await
     }
 
+    /// Returns an agent's detailed status report, if this hub has it.
+    pub(crate) async fn detail(&self, digest: Digest) -> Option<Value> {
+        let bundles = self.real.bundles.clone();
+        tokio::task::spawn_blocking(move || bundles.detail(&digest)).await.ok()?
+    }
+
     pub(crate) fn note_reads(&self, record: &ObjectRecord, rendering: &Rendering) {
         self.real.note_reads(record, rendering);
     }

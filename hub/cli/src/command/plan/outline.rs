@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_decide::change_plan::{
-    ApplicationAction, ChangePlan, ChangedApplication, ChangedResource, PlanOmissions, PlanProblem, PlanStep,
-    PlanSummary, ProblemType, ResourceAction,
+    ApplicationAction, ChangePlan, ChangedApplication, ChangedResource, PlanOmissions, PlanProblem, PlanRollout,
+    PlanStep, PlanSummary, ProblemType, ResourceAction,
 };
 
 /// The maximum number of names in one line.
@@ -87,8 +87,7 @@ impl Outline {
         let applications =
             |action| plan.applications.iter().filter(|it| it.action == action).map(application).collect();
         let is_updated = |application: &ChangedApplication| application.action == ApplicationAction::Update;
-        let steps =
-            plan.rollouts.iter().flat_map(|it| (1..).zip(&it.steps).map(|(number, one)| step(&it.owner, number, one)));
+        let steps = plan.rollouts.iter().flat_map(steps);
         let sections: [(&'static str, Vec<Line>); 13] = [
             ("Errors", problems(ProblemType::Error)),
             ("Denied", problems(ProblemType::Denied)),
@@ -205,9 +204,22 @@ fn application(application: &ChangedApplication) -> Line {
     line.text(format!(" ({})", count(application.resources.len(), "resource")))
 }
 
-fn step(owner: &str, number: usize, PlanStep { name, applications, canaries, gates }: &PlanStep) -> Line {
+fn steps(PlanRollout { owner, steps, unaffected_steps }: &PlanRollout) -> impl Iterator<Item = Line> {
+    let unaffected = unaffected_steps.iter().map(move |name| {
+        Line::default().quote(owner).text(", step ").quote(name).text(": passes, because the change does not affect it")
+    });
+    unaffected.chain((1..).zip(steps).map(move |(number, one)| step(owner, number, one)))
+}
+
+fn step(owner: &str, number: usize, step: &PlanStep) -> Line {
+    let PlanStep { name, applications, canaries, gates, deletions, waits } = step;
     let mut line = Line::default().quote(owner).text(format!(", step {number}, ")).quote(name);
-    line = line.text(format!(": {}", count(*applications, "Application")));
+    let updated = (*applications > 0).then(|| count(*applications, "Application"));
+    let deleted = (*deletions > 0).then(|| format!("deletes {}", count(*deletions, "Application")));
+    line = line.text(format!(": {}", updated.into_iter().chain(deleted).collect::<Vec<_>>().join(", ")));
+    if !waits.is_empty() {
+        line = line.text("; waits for: ").names(waits.iter(), waits.len());
+    }
     if !gates.is_empty() {
         line = line.text("; gates: ").names(gates.iter(), gates.len());
     }

@@ -1,15 +1,18 @@
 //! Tests of a project's policy that orders several ApplicationSets, and of a policy that is edited during a rollout.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_model::ids::NamespacedName;
+use windlass_protocol::message::BundleRef;
 use windlass_rollout::Input;
 use windlass_test_support::{Random, short_or_long};
 
 use super::*;
 use crate::{
+    change_plan::{ChangePlan, PlanBuilder, PlannedChange},
     planner::{ApplicationRender, inputs},
     rollouts::RolloutView,
+    windows::tests::Hours,
 };
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -22,8 +25,8 @@ type Layout = [(&'static str, usize); 4];
 const SET_PER_ENVIRONMENT: Layout = [("test", 0), ("live", 2), ("live", 2), ("", 2)];
 
 /// A site whose Applications all follow the policy of one project.
-pub(super) struct Project {
-    pub(super) site: Site,
+struct Project {
+    site: Site,
     commit: usize,
     /// The content that Git specifies for each Application, and the commit at which the planner has rendered it.
     git: [String; 4],
@@ -31,7 +34,7 @@ pub(super) struct Project {
 }
 
 impl Project {
-    pub(super) fn per_environment() -> Self {
+    fn per_environment() -> Self {
         Self::new(STATE_VERSION, SET_PER_ENVIRONMENT, POLICY)
     }
 
@@ -50,6 +53,7 @@ impl Project {
                 value["metadata"]["ownerReferences"] = json!(owners.as_slice());
                 value["metadata"]["labels"] = json!({"ring": RINGS[ring]});
                 value["spec"]["project"] = json!("shop");
+                value["spec"]["source"] = json!({"repoURL": "https://git.example/shop"});
             });
         }
         site.create_policy("careful", policy);
@@ -89,7 +93,7 @@ impl Project {
         self.site.run();
     }
 
-    pub(super) fn commit(&mut self, contents: [&str; 4]) {
+    fn commit(&mut self, contents: [&str; 4]) {
         self.push(contents);
         self.render(&[0, 1, 2, 3]);
     }
@@ -265,6 +269,75 @@ fn a_waiting_step_gains_the_gates_of_an_edited_policy_and_loses_none() {
     project.decide("live", "approve");
     assert_eq!(project.runs_after(200), "v2 v2 v2 v1");
     assert!(project.message("live").contains("soaks"), "{}", project.message("live"));
+}
+
+#[test]
+fn a_set_that_skips_the_step_of_another_has_a_warning_unless_their_project_orders_them() {
+    let mut project = Project::per_environment();
+    let warnings = |site: &Site| {
+        ["test", "live"].map(|name| {
+            let key = ObjectKey::new(Kind::ApplicationSet, "argocd", name);
+            let record = site.state().object(&key).unwrap();
+            let mut value = record.value();
+            crate::status::application_set(&mut value, site.state(), &key, record);
+            let mut conditions = value["status"]["conditions"].as_array().into_iter().flatten();
+            conditions.find(|it| it["type"] == "RolloutOrderWarning").map(|it| it["message"].to_string())
+        })
+    };
+    for set in ["test", "live"] {
+        project.site.follow(Kind::ApplicationSet, set, Some("careful"));
+    }
+    assert_eq!(warnings(&project.site), [None, None]);
+    project.site.follow(Kind::AppProject, "shop", None);
+    let [test, live] = warnings(&project.site);
+    assert!(test.is_none() && live.unwrap().contains("step staging of ApplicationSet argocd/test"));
+}
+
+/// Returns the plan for giving the Applications these contents. An empty content stays as it is.
+fn plan(project: &Project, contents: [&str; 4]) -> ChangePlan {
+    let (state, mut renders, mut changed) = (project.site.state(), project.site.renders.clone(), BTreeSet::new());
+    for (name, content) in NAMES.into_iter().zip(contents).filter(|(_, content)| !content.is_empty()) {
+        let record = state.object(&ObjectKey::application(&app(name))).unwrap();
+        let mut change = project.site.git[name].clone();
+        change.target = Some(BundleRef { revision: "proposed".to_owned(), ..bundle(content) });
+        renders.record(&app(name), record, ApplicationRender::of(record, &change, &[], &[Input::of(&[content])]));
+        changed.insert(app(name));
+    }
+    let mut builder = PlanBuilder::new(ChangePlan::default());
+    builder.add_rollouts(&PlannedChange {
+        live: state,
+        draft: state,
+        renders: &renders,
+        changed: &changed,
+        repetitions: &BTreeMap::new(),
+        calendar: &Hours,
+        may_read: &|_| true,
+    });
+    builder.finish()
+}
+
+#[test]
+fn a_plan_names_what_each_step_will_wait_for() {
+    let waits = |plan: ChangePlan| {
+        let steps = plan.rollouts.iter().flat_map(|rollout| &rollout.steps);
+        steps.map(|step| format!("{}: {}", step.name, step.waits.concat())).collect::<Vec<_>>()
+    };
+    let mut project = Project::per_environment();
+    let after_staging = "production: step staging of ApplicationSet argocd/test";
+    assert_eq!(waits(plan(&project, ["s2", "p2", "p2", ""])), [after_staging, "staging: "]);
+    assert_eq!(waits(plan(&project, ["", "p2", "p2", ""])), ["production: "]);
+    project.site.set_reachable("a", false);
+    let unreachable = "staging: its Applications, which are all paused or unreachable";
+    assert_eq!(waits(plan(&project, ["s2", "", "", ""])), [unreachable]);
+}
+
+#[test]
+fn a_plan_names_the_steps_that_test_nothing() {
+    let project = Project::new(STATE_VERSION, [("live", 0), ("live", 2), ("live", 2), ("live", 2)], POLICY);
+    let plan = plan(&project, ["", "p2", "", ""]);
+    assert_eq!(plan.rollouts[0].unaffected_steps, ["staging"]);
+    let warnings: Vec<&str> = plan.problems.iter().map(|problem| problem.message.as_str()).collect();
+    assert_eq!(warnings, ["step early selects none of its Applications, so it tests nothing"]);
 }
 
 /// A project with its own record of what each commit changed, and of what each Application ran healthy.

@@ -46,6 +46,7 @@ fn comparison(before: &[Value], after: &[Value]) -> Comparison {
         before: before.to_vec(),
         after: after.to_vec(),
         policy: AssignmentPolicy { automated, ..AssignmentPolicy::default() },
+        unpruned: Vec::new(),
         cascades: true,
         is_denied: false,
     }

@@ -1,0 +1,121 @@
+//! Finds the steps of a RolloutPolicy that select none of a scope's Applications, and the ApplicationSets that skip a
+//! step which another one fills. The status, `windlass plan` and `windlass lint` all use it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_hub_core::{
+    gating::{Policy, named_by},
+    state::{ObjectKey, ObjectRecord, State},
+};
+use windlass_model::{
+    ids::NamespacedName,
+    repository_url::RepositoryUrl,
+    resource::{Kind, ROLLOUT_POLICY_ANNOTATION},
+};
+
+/// The maximum number of ApplicationSets that one is compared with. It bounds the cost of listing all of them.
+const COMPARED_MAX: usize = 32;
+
+type Labels = BTreeMap<String, String>;
+
+/// The steps of a policy that select at least one of some Applications.
+#[derive(Clone, Debug, Default)]
+pub struct StepCoverage {
+    /// The name of each step in the policy's spec.
+    names: BTreeMap<usize, String>,
+    filled: BTreeSet<usize>,
+}
+
+impl StepCoverage {
+    /// Returns the coverage of `members`: the labels of each Application's Cluster, and its own.
+    #[must_use]
+    pub fn of(policy: &Policy, members: &[(&Labels, &Labels)]) -> Self {
+        let plan = policy.plan(members, &|_| true);
+        let selected = plan.selections.iter().flatten().filter_map(|step| plan.steps.get(*step));
+        let filled = selected.map(|step| step.origin).collect();
+        // Of the groups of one step, the last has the step's own name.
+        let mut names: BTreeMap<usize, String> = plan.steps.into_iter().map(|step| (step.origin, step.name)).collect();
+        // The implicit last step is usually empty.
+        names.pop_last();
+        Self { names, filled }
+    }
+
+    /// Returns the index and name of each step that selects no Application.
+    pub fn empty_steps(&self) -> impl Iterator<Item = (usize, &str)> {
+        let empty = self.names.iter().filter(|(index, _)| !self.filled.contains(*index));
+        empty.map(|(index, name)| (*index, name.as_str()))
+    }
+
+    /// Returns the empty steps that come before a step with Applications.
+    fn skipped_steps(&self) -> impl Iterator<Item = (usize, &str)> {
+        self.empty_steps().filter(|(index, _)| Some(index) < self.filled.last())
+    }
+
+    /// Returns the warning for these Applications if they skip a step that `other` fills, and nothing orders the two.
+    #[must_use]
+    pub fn unordered_warning(&self, other: &Self, other_name: &str) -> Option<String> {
+        let (_, step) = self.skipped_steps().find(|(index, _)| other.filled.contains(index))?;
+        Some(format!(
+            "the rollouts do not wait for step {step} of {other_name}, although both follow the same RolloutPolicy: put \
+             both into one AppProject, and move the annotation {ROLLOUT_POLICY_ANNOTATION} there"
+        ))
+    }
+}
+
+/// The policy that the Applications of an ApplicationSet follow, judging by the first one.
+struct SetPolicy {
+    name: NamespacedName,
+    project: String,
+    repositories: BTreeSet<String>,
+    is_of_project: bool,
+}
+
+impl SetPolicy {
+    fn of(state: &State, key: &ObjectKey, set: &ObjectRecord) -> Option<Self> {
+        let (first, record) = state.applications_owned_by(&set.uid, &key.name.namespace).next()?;
+        let project = state.control_key(Kind::AppProject, record.project());
+        let of_project = state.object(&project).and_then(|record| named_by(&project, record));
+        let is_of_project = of_project.is_some();
+        let name = of_project.or_else(|| named_by(key, set)).or_else(|| named_by(first, record))?;
+        let spec = record.spec()?;
+        let urls = spec.get("sources").and_then(Value::as_array).into_iter().flatten().chain(spec.get("source"));
+        let repositories =
+            urls.map(|source| RepositoryUrl::new(json::text(source, &["repoURL"])).normalized()).collect();
+        Some(Self { name, project: record.project().to_owned(), repositories, is_of_project })
+    }
+}
+
+/// Returns a warning if an ApplicationSet skips a step in which another one deploys from the same repository.
+#[must_use]
+pub fn unordered_set_warning(state: &State, key: &ObjectKey, set: &ObjectRecord) -> Option<String> {
+    let own = SetPolicy::of(state, key, set)?;
+    let record = state.object(&ObjectKey { kind: Kind::RolloutPolicy, name: own.name.clone() })?;
+    let policy = Policy::read(record.value().get("spec").unwrap_or(&Value::Null)).ok()?;
+    let coverage = coverage_of(state, &policy, key, set);
+    coverage.skipped_steps().next()?;
+    let others = state.objects(Kind::ApplicationSet, None).filter(|(other, record)| *other != key && !record.deleting);
+    let others = others.filter_map(|(key, set)| Some((key, set, SetPolicy::of(state, key, set)?)));
+    let unordered = others.filter(|(.., other)| {
+        let is_ordered = own.is_of_project && own.project == other.project;
+        other.name == own.name && !other.repositories.is_disjoint(&own.repositories) && !is_ordered
+    });
+    unordered.take(COMPARED_MAX).find_map(|(key, set, other)| {
+        // The reader may have no access to another project.
+        let is_visible = other.project == own.project;
+        let name = if is_visible { key.to_string() } else { "an ApplicationSet of another project".to_owned() };
+        coverage.unordered_warning(&coverage_of(state, &policy, key, set), &name)
+    })
+}
+
+fn coverage_of(state: &State, policy: &Policy, key: &ObjectKey, set: &ObjectRecord) -> StepCoverage {
+    let none = Labels::new();
+    let cluster = |name: &NamespacedName| {
+        let cluster = state.cluster(&state.assignment(name)?.cluster)?;
+        state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str())).map(|record| &record.labels)
+    };
+    let members = state.applications_owned_by(&set.uid, &key.name.namespace);
+    let members: Vec<_> = members.map(|(key, record)| (cluster(&key.name).unwrap_or(&none), &record.labels)).collect();
+    StepCoverage::of(policy, &members)
+}
