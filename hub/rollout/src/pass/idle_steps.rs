@@ -30,7 +30,10 @@ impl Pass<'_> {
             };
             IdleStep { name: step.name.clone(), reason }
         };
-        let idle = idle.into_iter().map(describe).collect();
+        // A policy ends with an implicit step for the remaining Applications, which is usually empty.
+        let is_implicit = |step: &Step| plan.steps.last().is_some_and(|last| last.origin == step.origin);
+        let is_named = |step: &&Step| filled.contains(&step.origin) || !is_implicit(step);
+        let idle = idle.into_iter().filter(is_named).map(describe).collect();
         self.edit_rollout(id, |rollout| rollout.extension.idle_steps = idle);
     }
 }
