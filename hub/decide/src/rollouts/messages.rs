@@ -79,6 +79,10 @@ impl RolloutView<'_> {
                     );
                     self.offer(Wait::new(why), Decision::Rollback, "retries the rollback")
                 }
+                None if self.has_suspended_rollback() => {
+                    let wait = Wait::new(format!("{}; the rollback is delayed", self.cause(cause)));
+                    self.offer(wait, Decision::Rollback, "repeats the rollback as a manual sync")
+                }
                 None => Wait::new(format!("{}; rolling back{}", self.cause(cause), alone(cause))),
             },
             Stage::Ended(Outcome::RolledBack(cause)) => {
