@@ -18,6 +18,8 @@ use super::{
 /// The reason why the agent of an Application does not deploy the version that a rollout has for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Inaction<'a> {
+    /// The Application is deleted, but the deletion can still be cancelled.
+    Terminating,
     PausedApplication,
     PausedCluster(&'a str),
     ObservedCluster(&'a str),
@@ -28,6 +30,7 @@ pub(super) enum Inaction<'a> {
 impl fmt::Display for Inaction<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Terminating => f.write_str("the Application is being deleted"),
             Self::PausedApplication => write!(f, "the Application has the annotation {SKIP_RECONCILE_ANNOTATION}"),
             Self::PausedCluster(name) => write!(f, "cluster {name} is paused"),
             Self::ObservedCluster(name) => {
@@ -39,9 +42,12 @@ impl fmt::Display for Inaction<'_> {
 }
 
 impl<'a> RolloutView<'a> {
-    /// Returns the pause or the observe mode that a user has set for an Application.
+    /// Returns the deletion, pause or observe mode that keeps an Application from being updated.
     pub(super) fn mode(&self, name: &NamespacedName) -> Option<Inaction<'a>> {
         let state = self.state;
+        if state.is_cancellable(name) {
+            return Some(Inaction::Terminating);
+        }
         let has_annotation = state.object(&ObjectKey::application(name)).is_some_and(|object| is_skipped(object));
         let observed = || ObservedCluster::with_uid(state, &state.assignment(name)?.cluster);
         PausedCluster::of_application(state, name)
@@ -51,7 +57,10 @@ impl<'a> RolloutView<'a> {
     }
 
     pub(super) fn is_paused(&self, name: &NamespacedName) -> bool {
-        matches!(self.mode(name), Some(Inaction::PausedApplication | Inaction::PausedCluster(_)))
+        matches!(
+            self.mode(name),
+            Some(Inaction::Terminating | Inaction::PausedApplication | Inaction::PausedCluster(_))
+        )
     }
 
     /// Returns why the rollout has left out a member whose cluster may be reachable.
@@ -74,9 +83,10 @@ impl<'a> RolloutView<'a> {
     pub(super) fn inaction_message(&self, name: &NamespacedName, inaction: Inaction<'_>) -> String {
         match inaction {
             Inaction::Unstarted => format!("{inaction} ({})", reported(self.state, name)),
-            Inaction::PausedApplication | Inaction::PausedCluster(_) | Inaction::ObservedCluster(_) => {
-                inaction.to_string()
-            }
+            Inaction::Terminating
+            | Inaction::PausedApplication
+            | Inaction::PausedCluster(_)
+            | Inaction::ObservedCluster(_) => inaction.to_string(),
         }
     }
 
@@ -124,6 +134,11 @@ impl<'a> RolloutView<'a> {
             return Some(format!("fix the earlier failure of {name}"));
         };
         Some(match inaction {
+            Inaction::Terminating => {
+                format!(
+                    "let the deletion of {name} reach its cluster, or cancel it with `windlass app undelete {name}`"
+                )
+            }
             Inaction::PausedApplication => format!("remove the annotation {SKIP_RECONCILE_ANNOTATION} from {name}"),
             Inaction::PausedCluster(cluster) => format!(
                 "resume the cluster with `windlass cluster set {cluster} --remove-annotation {SKIP_RECONCILE_ANNOTATION}`"
