@@ -205,6 +205,54 @@ fn a_removed_child_and_claim_are_kept_while_a_rollback_is_possible() -> Result<(
     })
 }
 
+#[test]
+fn a_pruned_child_waits_for_the_approval_of_its_step() -> Result<()> {
+    scenario(async {
+        let mut setting = Fixture::start().await?;
+        setting.copy(&workspace_root().join("tests/data/app-of-apps"), URL)?;
+        let mut platform = parent(&setting.url());
+        // Without self-heal, no later sync repeats the prune.
+        json::set(&mut platform, &["spec", "syncPolicy", "automated"], json!({"prune": true}));
+        setting.group.request_until_accepted(Method::POST, APPLICATIONS, Some(&platform)).await?;
+        setting.settled("platform").await?;
+        let policy = json!({"metadata": {"name": "careful"}, "spec": {"steps": [{"name": "all", "approval": true}]}});
+        setting.group.request_until_accepted(Method::POST, &format!("{OWN}/rolloutpolicies"), Some(&policy)).await?;
+        let annotate = |name: &'static str, value: &'static str| {
+            move |object: &mut Value| json::set(object, &["metadata", "annotations", name], json!(value))
+        };
+        setting.edit(&format!("{APPLICATIONS}/web"), annotate("windlass.io/rollout-policy", "careful")).await?;
+        std::fs::remove_file(setting.repository.path().join("apps/web.yaml"))?;
+        let commit = setting.repository.commit("without web")?;
+        let waits = |application: &Value| {
+            let mut conditions = application["status"]["conditions"].as_array().into_iter().flatten();
+            ensure!(conditions.any(|it| it["type"] == "DeletionPending"), "no deletion is pending");
+            is(application, "/status/sync/status", "OutOfSync")?;
+            is(application, "/status/operationState/phase", "Succeeded")?;
+            is(application, "/metadata/deletionTimestamp", "")
+        };
+        setting.until("platform", waits).await?;
+        let path = wait_until(WAIT_DEADLINE, "the rollout of the deletion", async || {
+            let rollouts = setting.group.request_until_accepted(Method::GET, &format!("{OWN}/rollouts"), None).await?;
+            let mut all = rollouts["items"].as_array().into_iter().flatten();
+            let found =
+                all.find(|it| text(it, "/status/waitingFor") == "Approval" && text(it, "/spec/revision") == commit);
+            Ok(found.map(|rollout| format!("{OWN}/rollouts/{}", text(rollout, "/metadata/name"))))
+        })
+        .await?;
+
+        let leader = setting.group.leader().await.context("a leader")?;
+        setting.group.kill(leader)?;
+        setting.group.leader_other_than(Some(leader), Duration::from_secs(20)).await?;
+        setting.until("web", waits).await?;
+        setting.edit(&path, annotate("windlass.io/decision", "approve")).await?;
+        wait_until(WAIT_DEADLINE, "the child to be pruned", async || {
+            Ok(setting.application("web").await?.is_none().then_some(()))
+        })
+        .await?;
+        setting.settled("platform").await.map(drop)
+    })
+}
+
 /// Checks that the parent's resource tree includes the resources of its child Applications.
 async fn tree(setting: &Fixture) -> Result<()> {
     wait_until(WAIT_DEADLINE, "the tree", async || {

@@ -83,7 +83,7 @@ const SET_CONDITIONS: &[CatalogueEntry] = &[
     entry(
         "ResourcesUpToDate",
         "`True` if the Applications match the output of the generators.",
-        "If it is `False`, see the condition `ErrorOccurred`.",
+        "If it is `False`, see its reason and the condition `ErrorOccurred`.",
     ),
     entry(
         "RolloutProgressing",
@@ -116,6 +116,11 @@ const GENERATION_REASONS: &[CatalogueEntry] = &[
         "A change that deletes Applications needs an approval. This word appears in the message of \
          `ApplicationGenerationError`, not in the `reason` field.",
         "[Approve or revert the change](../how-to/deletion-safeguard.md).",
+    ),
+    entry(
+        "DeletionPending",
+        "The deletion of an Application that is no longer generated waits for its rollout.",
+        "[Approve the rollout, or revert the change](rollouts.md#deleted-applications).",
     ),
     entry(
         "ErrorOccurred",

@@ -206,7 +206,8 @@ impl DiffBuilder {
 /// Returns the digest by which a diff is grouped, and the Application's destination before and after the change.
 pub(crate) fn diff_identity(state: &State, change: &PendingChange, resources: &[ResourceDiff]) -> (Digest, States) {
     let before = change.from.as_ref().map(|from| destination(state, &from.placement)).unwrap_or_default();
-    let states = States { before, after: destination(state, &change.to.placement) };
+    let after = if change.to.extension.is_absent { Value::Null } else { destination(state, &change.to.placement) };
+    let states = States { before, after };
     (group_key(change, &states, resources), states)
 }
 
@@ -215,6 +216,7 @@ fn group_key(change: &PendingChange, destination: &States, resources: &[Resource
     let to = &change.to.placement;
     // Each new Application has a destination of its own, which the list of Applications shows.
     let moved = match change.from {
+        _ if change.to.extension.is_absent => Value::Null,
         Some(_) => json!(edits(&destination.before, &destination.after)),
         None => json!([to.labels, to.annotations]),
     };

@@ -10,6 +10,7 @@ mod evidence;
 mod order;
 mod placement;
 mod rollbacks;
+mod removals;
 mod scopes;
 mod site;
 mod specs;

@@ -96,7 +96,7 @@ impl Pass<'_> {
                 None => {
                     let is_same =
                         |id: &&RolloutId| self.scope.rollout(**id).is_some_and(|it| it.revision == removal.revision);
-                    started.iter().find(is_same).or(started.first()).copied()
+                    started.iter().find(is_same).or_else(|| started.first()).copied()
                 }
             };
             added.entry(target).or_default().push(name);

@@ -75,7 +75,11 @@ impl Hub {
                 return;
             }
             let Some(transition) = self.decide() else {
+                if self.delete_released() {
+                    return self.settle();
+                }
                 let result = self.oracle.check_rest(&self.world, self.scope());
+                let result = result.and_then(|()| self.oracle.check_waiting_removals(&self.world, self.scope()));
                 return self.report(result);
             };
             self.store(transition);

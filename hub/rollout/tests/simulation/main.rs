@@ -12,6 +12,7 @@ mod planted;
 mod policy;
 mod progress;
 mod random;
+mod removals;
 mod scenarios;
 mod sites;
 mod specs;
@@ -39,6 +40,7 @@ const EXPECTED: &str = "abort, approve, awaits approval, blocked, cluster: deny 
     commit: private file, commit: revert, \
     commit: shared file, commit: tag, commit: template, emergency, halted: failed, halted: nothing to restore, \
     commit: broken tenant, mode: observed, mode: paused, mode: stuck, \
+    removal: deleted, removal: dropped, removal: restored, removal: retried, \
     leader change, manual rollback, manual sync, outage, override, pause, policy removed, promote, release, resume, \
     retry, rollback, rollback-step, \
     rollback-to, rolled back, rolled back alone, site: automatic rollback, site: export lost, \
@@ -56,9 +58,14 @@ fn run(seed: u64, bug: Option<Bug>, is_traced: bool) -> Hub {
     world.site_draws = (sites.pick(&[0, 0, 0, 30, 70]), sites);
     (0..environments.len()).for_each(|cluster| world.draw_site(cluster));
     let (mut hub, mix) = (Hub::new(world, is_traced), Mix::random(&mut random));
+    let mut removals = Choices::new(seed.rotate_left(32) ^ 0x9e37_79b9);
+    let removal_chance = removals.pick(&[0, 0, 0, 15]);
     for _ in 0..random.pick(&[10, 15, 20, 30, 50]) {
         if hub.violation.is_none() {
             hub.count("events");
+            if removals.chance(removal_chance) {
+                hub.random_removal(&mut removals);
+            }
             hub.random_event(&mut random, mix);
         }
     }

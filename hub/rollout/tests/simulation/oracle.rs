@@ -6,6 +6,7 @@
 mod blame;
 mod rejections;
 mod releases;
+mod removals;
 mod rollbacks;
 mod sites;
 mod status;
@@ -33,6 +34,7 @@ pub(crate) enum Rule {
     Site,
     Blame,
     Permissions,
+    Removal,
     FixedPoint,
     Records,
     Independence,
@@ -134,6 +136,7 @@ pub(crate) struct Oracle {
     paused_by: Option<RolloutId>,
     undone: Vec<Undone>,
     rejected: Vec<rejections::Rejected>,
+    removals: removals::Removals,
     /// The newest commit and the number of Applications that were ever created, when each rollout started.
     started: BTreeMap<RolloutId, (usize, usize)>,
     /// The commit of the last rollout that started with all renders complete.
@@ -265,6 +268,7 @@ impl Oracle {
             }
         }
         self.check_sites(world, (before, after))?;
+        self.check_removals(world, (before, after), events)?;
         self.check_blame(world, (before, after), deploys)?;
         self.undone.retain(|undone| after.rollout(undone.rollout).is_some());
         self.check_rejections(world, (before, after), events, deploys)?;

@@ -24,6 +24,7 @@ pub(crate) enum Bug {
     NeverRendersJoiners,
     DropsMinReady,
     CountsHubTime,
+    DeletesDuringPause,
     HidesObserveMode,
     ForgetsEarlierFailures,
 }
@@ -76,6 +77,8 @@ fn each_planted_bug_breaks_its_invariant() {
         (Bug::NeverRendersJoiners, Rule::Convergence),
         (Bug::DropsMinReady, Rule::Success),
         (Bug::CountsHubTime, Rule::Site),
+        (Bug::DropsApprovals, Rule::Removal),
+        (Bug::DeletesDuringPause, Rule::Removal),
         (Bug::HidesObserveMode, Rule::Blame),
         (Bug::ForgetsEarlierFailures, Rule::Blame),
     ] {

@@ -26,6 +26,7 @@ impl Hub {
             cluster.site.iter_mut().for_each(Site::calm);
         }
         (self.world.is_window_open, self.world.has_metrics) = (true, true);
+        self.world.dropped.is_over_budget = false;
         self.request_newest(Decision::Resume);
         let fixes: Vec<_> = self.broken_slots().into_iter().map(|slot| (slot, None)).collect();
         if !fixes.is_empty() {
@@ -56,7 +57,9 @@ impl Hub {
                 && self.world.facts[name].report.is_healthy()
                 && (is_settled || self.oracle.needs_help || self.counters.contains_key("manual sync"))
         };
-        self.world.applications.iter().all(is_current) && self.scope().rollouts().all(|(_, it)| it.is_finished())
+        self.world.dropped.waiting.is_empty()
+            && self.world.applications.iter().all(is_current)
+            && self.scope().rollouts().all(|(_, it)| it.is_finished())
     }
 
     /// Gives the approvals and makes the manual syncs that the policy asks for.
@@ -81,6 +84,7 @@ impl Hub {
 
     /// Retries what a user or an outage has stopped. Such a change is healthy, so no commit fixes it.
     fn help(&mut self) {
+        self.retry_removals();
         if self.oracle.needs_help {
             // The record of what a scope ran before its first rollout has no name, so users cannot retry it.
             for name in self.world.names() {

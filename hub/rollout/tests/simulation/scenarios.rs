@@ -5,6 +5,7 @@ mod evidence;
 mod failures;
 mod pipeline;
 mod rollbacks;
+mod removals;
 mod sites;
 
 use windlass_model::resource::Decision;

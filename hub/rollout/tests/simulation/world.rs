@@ -101,6 +101,7 @@ pub(crate) struct World {
     pub(crate) first_clusters: usize,
     /// The chance in percent that a new cluster is air-gapped, and the generator that decides it.
     pub(crate) site_draws: (usize, Choices),
+    pub(crate) dropped: crate::removals::Dropped,
 }
 
 pub(crate) fn name(cluster: usize, element: usize) -> NamespacedName {
@@ -129,6 +130,7 @@ impl World {
             created: 0,
             first_clusters: environments.len(),
             site_draws: (0, Choices::new(0)),
+            dropped: crate::removals::Dropped::default(),
         };
         world.generate();
         for name in world.names() {
@@ -152,9 +154,14 @@ impl World {
     /// Creates and deletes Applications, as the ApplicationSet controller does.
     pub(crate) fn generate(&mut self) {
         let head = self.git.head();
-        let exists = |cluster: usize, element| !self.clusters[cluster].has_left && self.git.generates(head, element);
+        let exists = |cluster: usize, element| {
+            !self.clusters[cluster].has_left
+                && self.git.generates(head, element)
+                && !self.dropped.deleted.contains(&name(cluster, element))
+        };
         self.applications.retain(|_, it| exists(it.place.cluster, it.place.element));
         self.facts.retain(|name, _| self.applications.contains_key(name));
+        self.dropped.waiting.retain(|name, _| self.applications.contains_key(name));
         for (cluster, Cluster { environment, .. }) in self.clusters.iter().enumerate() {
             for element in (0..ELEMENTS_MAX).filter(|element| exists(cluster, *element)) {
                 let place = Place { cluster, environment: *environment, element };
@@ -349,7 +356,7 @@ impl Fleet for World {
     }
 
     fn removals(&self) -> BTreeMap<NamespacedName, String> {
-        BTreeMap::new()
+        self.gated_removals()
     }
 
     fn rollout_name(&self, id: RolloutId) -> NamespacedName {

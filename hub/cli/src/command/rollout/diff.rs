@@ -88,6 +88,9 @@ fn print_group(group: DiffGroupRef<'_>, most: usize, output: &mut Output) -> Res
         let Some(change) = change else { continue };
         let text = |state: Value| if state.is_null() { String::new() } else { yaml::to_yaml(&state) };
         let [before, after] = states(change).map(text);
+        if after.is_empty() && title == "destination" {
+            output.line("The rollout deletes these Applications.")?;
+        }
         output.line(format!("\n===== {title} ======"))?;
         unified::diff(&before, &after).iter().try_for_each(|line| output.diff_line(line))?;
     }

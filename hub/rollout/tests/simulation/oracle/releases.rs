@@ -117,14 +117,19 @@ impl Oracle {
                 let is_verified = self.histories.values().any(|history| {
                     selects(history.environment) && history.healthy.keys().any(|content| content.has(value))
                 });
-                let is_rendered = |name| {
+                let is_rendered = |name: &NamespacedName| {
+                    if world.dropped.ever.contains(name) {
+                        return false;
+                    }
                     let member = after.member(claim.id, name);
                     member.map_or_else(|| self.history(world, name).unrendered_in.is_none(), |it| it.version.is_some())
                 };
                 let lacks_it = |name| !self.history(world, name).succeeded.iter().any(|content| content.has(value));
                 let is_shared =
                     readers(world, value).filter(|(name, _)| is_rendered(name) && lacks_it(name)).count() > 1;
-                let mut readers = readers(world, value).map(|(_, it)| it.place.environment);
+                // A rollout leaves out an Application that Git has dropped.
+                let readers = readers(world, value).filter(|(name, _)| !world.dropped.ever.contains(*name));
+                let mut readers = readers.map(|(_, it)| it.place.environment);
                 if policy.steps[earlier].take.is_none() {
                     let is_affected = readers.any(|environment| policy.home(environment) == earlier);
                     ensure!(

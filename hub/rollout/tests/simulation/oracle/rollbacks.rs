@@ -136,7 +136,9 @@ impl Oracle {
                 new != **old || !before.members(id).eq(after.members(id))
             })
         };
-        let has_effect = !deploys.is_empty() || before.rollouts().any(is_changed);
+        let stop = |scope: &Scope, name| scope.track(name).and_then(|it| it.extension.removal.as_ref()?.stopped_by);
+        let frees_removal = before.removals(id).any(|(name, _)| stop(before, name) != stop(after, name));
+        let has_effect = !deploys.is_empty() || frees_removal || before.rollouts().any(is_changed);
         // An emergency removes gates, of which there may be none left.
         ensure!(
             has_effect || action == Action::Decide(Decision::Emergency),

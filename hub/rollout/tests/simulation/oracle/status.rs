@@ -59,7 +59,8 @@ impl Oracle {
         for value in own {
             for (name, application) in world.applications.iter().filter(|(name, _)| after.member(id, name).is_none()) {
                 // An earlier rollout names an Application that has long had no render, so its inputs are unknown.
-                let is_unknown = self.history(world, name).unrendered_in.is_some_and(|first| first < id);
+                let is_unknown = self.history(world, name).unrendered_in.is_some_and(|first| first < id)
+                    || world.dropped.ever.contains(name);
                 let is_quarantined = after.track(name).is_some_and(|track| track.block.is_some());
                 // The rollout that first had the value names an Application that has yet to catch up with it.
                 let is_deferred =

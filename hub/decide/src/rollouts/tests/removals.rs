@@ -1,0 +1,205 @@
+//! Tests of the gate for Applications that an ApplicationSet or a parent deletes.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use windlass_generate::{GeneratedApplication, GeneratorRun};
+use windlass_hub_core::{Command, ObjectKey, STATE_VERSION, app_of_apps, command::TargetChange};
+use windlass_model::{
+    ids::{Digest, Incarnation},
+    manifest::TRACKING_ANNOTATION,
+    resource::{ApplicationSetSpec, ApplicationsSync, GATE_DELETIONS_ANNOTATION, Kind, RESOURCES_FINALIZER},
+    status::{SyncStatus, conditions::DELETION_PENDING},
+};
+
+use super::{APPROVAL, Site, app, site};
+use crate::{
+    explain::MemberProgress,
+    planner::{SetOutcome, SetRender, sets},
+    removal_gate::{Dependents, RemovalGate},
+    rollouts::RolloutView,
+    tests::apply::{at, change},
+};
+
+fn fleet() -> ObjectKey {
+    ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet")
+}
+
+impl Site {
+    /// Runs the ApplicationSet, whose generators return these Applications, and then the controller.
+    fn generate(&mut self, names: &[&str]) {
+        let generated = |name: &&str| GeneratedApplication {
+            name: (*name).to_owned(),
+            namespace: "argocd".to_owned(),
+            labels: BTreeMap::new(),
+            annotations: BTreeMap::new(),
+            finalizers: Vec::new(),
+            spec: json!({}),
+            project: "default".to_owned(),
+            warnings: Vec::new(),
+            made_of: Digest::of(name.as_bytes()),
+        };
+        let run = GeneratorRun::from(Ok(names.iter().map(generated).collect::<Vec<_>>()));
+        // The stored Applications are left as they are.
+        let mut spec = ApplicationSetSpec::default();
+        spec.sync_policy.get_or_insert_default().applications_sync = Some(ApplicationsSync::CreateDelete);
+        let set = self.state().object(&fleet()).unwrap().clone();
+        let plan = sets::plan(self.state(), &fleet(), &set, &spec, &run, self.hub.clock, String::new);
+        for command in plan.first.into_iter().chain([Command::Write { writes: plan.report }]) {
+            self.hub.apply(command).unwrap();
+        }
+        let render = SetRender::of(&fleet(), &set, &run, Vec::new()).dropping(plan.dropped);
+        self.renders.record_set(&self.hub.state, render, SetOutcome::Applied);
+        self.run();
+    }
+
+    fn is_living(&self, name: &str) -> bool {
+        self.state().object(&ObjectKey::application(&app(name))).is_some_and(|record| !record.deleting)
+    }
+
+    /// Returns the status and reason of the ApplicationSet's `ResourcesUpToDate` condition.
+    fn up_to_date(&self) -> String {
+        let set = self.state().object(&fleet()).unwrap().value();
+        let mut conditions = set["status"]["conditions"].as_array().unwrap().iter();
+        let found = conditions.find(|it| it["type"] == "ResourcesUpToDate").unwrap();
+        format!("{} {}", at(found, "/status"), at(found, "/reason"))
+    }
+
+    /// Adds an app-of-apps parent that manages the ApplicationSet.
+    fn add_parent(&mut self, finalizers: &[&str]) {
+        self.hub.application("root", "root", finalizers);
+        let change =
+            TargetChange { cluster: Some(app_of_apps::CLUSTER.to_owned()), ..change("root", "root", "r", true) };
+        self.hub.activate(app("r"), ObjectKey::application(&app("root")), change).unwrap();
+        self.edit(Kind::ApplicationSet, "fleet", |set| {
+            set["metadata"]["annotations"][TRACKING_ANNOTATION] = json!("root:argoproj.io/ApplicationSet:argocd/fleet");
+        });
+    }
+
+    fn save_parent(&mut self, resume: &Value) {
+        let (application, uid, resume) = (app("root"), "root".to_owned(), resume.to_string());
+        self.hub.apply(Command::KeepParent { application, uid, incarnation: Incarnation(1), resume }).unwrap();
+        self.run();
+    }
+
+    fn obstacle(&self, key: &ObjectKey) -> Option<String> {
+        RemovalGate::new(self.state()).obstacle(key, Dependents::Deleted).map(|it| it.name)
+    }
+}
+
+/// Returns a site whose deletion budget is no obstacle.
+fn unlimited(version: u32) -> Site {
+    let mut site = Site::new(version, APPROVAL);
+    site.edit(Kind::ApplicationSet, "fleet", |set| {
+        set["metadata"]["annotations"]["windlass.io/deletion-budget"] = json!("unlimited");
+    });
+    site
+}
+
+const WITHOUT_D: [&str; 3] = ["a", "b", "c"];
+
+#[test]
+fn a_tenant_that_is_removed_during_a_pause_stays_until_its_step_is_approved() {
+    let mut site = unlimited(STATE_VERSION);
+    site.commit("v2");
+    site.work(20);
+    site.decide("approve");
+    site.work(60);
+    site.decide("pause");
+    site.generate(&WITHOUT_D);
+    site.generate(&WITHOUT_D);
+    assert!(site.is_living("d") && site.condition("d", DELETION_PENDING).contains("windlass rollout resume"));
+    assert_eq!(site.state().status_inputs(&app("d"), "d").sync(), SyncStatus::OutOfSync);
+    assert_eq!(site.up_to_date(), "False DeletionPending");
+
+    site.decide("resume");
+    site.restart_from_snapshot();
+    site.generate(&WITHOUT_D);
+    assert!(site.is_living("d") && site.condition("d", DELETION_PENDING).contains("windlass rollout approve"));
+    assert!(site.message().contains("the rollout deletes argocd/d"), "{}", site.message());
+    let changes = RolloutView::find(site.state(), &site.newest()).unwrap().pending_changes();
+    let changes: Vec<_> =
+        changes.iter().map(|it| (it.application.name.as_str(), it.step.as_str(), it.bundles().1)).collect();
+    assert_eq!(changes, [("d", "fleet", None)]);
+
+    site.decide("approve");
+    assert!(site.message().contains("has not begun"), "{}", site.message());
+    site.generate(&WITHOUT_D);
+    assert!(!site.is_living("d") && site.up_to_date().starts_with("True"));
+    let members = site.explain(&site.newest()).members;
+    assert_eq!(members.iter().map(|it| it.state).collect::<Vec<_>>(), [MemberProgress::Deleted]);
+}
+
+#[test]
+fn an_application_that_git_brings_back_is_left_as_it_was() {
+    let mut site = unlimited(STATE_VERSION);
+    let before = site.state().assignment(&app("d")).cloned();
+    site.generate(&WITHOUT_D);
+    site.generate(&["a", "b", "c", "d"]);
+    assert_eq!((site.phase().as_str(), site.condition("d", DELETION_PENDING).as_str()), ("Superseded", ""));
+    assert_eq!(site.state().assignment(&app("d")).cloned(), before);
+}
+
+#[test]
+fn a_new_leader_keeps_a_deletion_until_it_has_run_the_generators() {
+    let mut site = unlimited(STATE_VERSION);
+    site.generate(&WITHOUT_D);
+    let (mut site, rollout) = (site.copy(), site.newest());
+    site.renders = crate::planner::Renders::default();
+    site.wait(200);
+    assert_eq!((site.newest(), site.phase().as_str()), (rollout, "Paused"));
+}
+
+#[test]
+fn a_released_deletion_still_needs_the_budget() {
+    let mut site = site(APPROVAL);
+    site.generate(&["a", "b"]);
+    site.decide("approve");
+    site.generate(&["a", "b"]);
+    assert!(site.is_living("d") && site.up_to_date() == "False ErrorOccurred");
+}
+
+#[test]
+fn some_deletions_need_no_rollout() {
+    let mut annotated = unlimited(STATE_VERSION);
+    annotated.edit(Kind::RolloutPolicy, "careful", |policy| {
+        policy["metadata"]["annotations"] = json!({GATE_DELETIONS_ANNOTATION: "false"});
+    });
+    let mut without_cluster = unlimited(STATE_VERSION);
+    let key = ObjectKey::new(Kind::Cluster, "", "d");
+    without_cluster
+        .hub
+        .apply(Command::Write { writes: vec![windlass_hub_core::command::Write::Delete { key }] })
+        .unwrap();
+    let mut rolling = unlimited(STATE_VERSION);
+    rolling.edit(Kind::ApplicationSet, "fleet", |set| {
+        set["metadata"]["annotations"] = json!({"windlass.io/deletion-budget": "unlimited"});
+        set["spec"]["strategy"] = json!({"type": "RollingSync", "rollingSync": {"steps": [{"matchExpressions": []}]}});
+    });
+    for (index, mut site) in [annotated, without_cluster, rolling, unlimited(7)].into_iter().enumerate() {
+        site.generate(&WITHOUT_D);
+        assert!(!site.is_living("d"), "case {index}");
+    }
+}
+
+#[test]
+fn a_pruned_application_set_waits_for_all_its_applications() {
+    let mut site = site(APPROVAL);
+    site.add_parent(&[RESOURCES_FINALIZER]);
+    let key = json!({"group": "argoproj.io", "kind": "ApplicationSet", "namespace": "argocd", "name": "fleet"});
+    site.save_parent(&json!({"postponedPrunes": [{"key": key, "uid": "set", "revision": "r2"}]}));
+    site.wait(130);
+    assert_eq!(site.obstacle(&fleet()).as_deref().map(|name| name != "a"), Some(true), "only the canary is released");
+    assert!(site.condition("b", DELETION_PENDING).starts_with("Commit r2"));
+    site.decide("approve");
+    assert_eq!(site.obstacle(&fleet()), None);
+}
+
+#[test]
+fn a_parent_is_gated_by_the_descendants_that_it_deletes() {
+    for (finalizers, is_gated) in [(&[RESOURCES_FINALIZER][..], true), (&[], false)] {
+        let mut site = site(APPROVAL);
+        site.add_parent(finalizers);
+        assert_eq!(site.obstacle(&ObjectKey::application(&app("root"))).is_some(), is_gated);
+    }
+}
