@@ -47,6 +47,11 @@ pub trait Fleet {
     /// Returns the Applications whose deletion must pass the gates, each with the commit that dropped it.
     fn removals(&self) -> BTreeMap<NamespacedName, String>;
 
+    /// Returns whether an Application is gone, or its deletion has begun.
+    fn is_deleted(&self, application: &NamespacedName) -> bool {
+        !self.applications().contains_key(application)
+    }
+
     /// Returns the name for a new rollout.
     fn rollout_name(&self, id: RolloutId) -> NamespacedName;
 

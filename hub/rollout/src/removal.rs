@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `Waiting` | The step has not started. |
 //! | `Updating` | The deletion is released. |
-//! | `Gone` | The Application was deleted after the release. |
+//! | `Gone` | The deletion has begun after the release. |
 //! | `Quarantined` | A rollout with the deletion was aborted or rolled back. |
 //! | `Superseded` | The deletion is no longer needed, or another rollout has it. |
 

@@ -388,6 +388,10 @@ impl Fleet for HubFleet<'_> {
         own.chain(kept).map(|(name, revision)| (name.clone(), revision.clone())).collect()
     }
 
+    fn is_deleted(&self, application: &NamespacedName) -> bool {
+        self.hub.state.object(&ObjectKey::application(application)).is_none_or(|record| record.deleting)
+    }
+
     fn rollout_name(&self, id: RolloutId) -> NamespacedName {
         let suffix: String = Digest::of(format!("{} {}", (self.hub.new_uid)(), id.0).as_bytes()).to_string();
         let suffix: String = suffix.chars().rev().take(10).collect();

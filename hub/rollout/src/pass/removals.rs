@@ -25,9 +25,11 @@ impl Pass<'_> {
             self.edit_track(&name, |track| track.extension.removal = None);
         }
         for (id, name, state) in self.live_removals() {
-            if self.scope.track(&name).is_none_or(|track| !track.is_leaving()) {
-                let is_deleted = state == MemberState::Updating && self.facts(&name).is_none();
-                self.set_removal_state(id, &name, if is_deleted { MemberState::Gone } else { MemberState::Superseded });
+            let is_deleted = self.fleet.is_deleted(&name);
+            if is_deleted && state == MemberState::Updating {
+                self.set_removal_state(id, &name, MemberState::Gone);
+            } else if is_deleted || self.scope.track(&name).is_none_or(|track| !track.is_leaving()) {
+                self.set_removal_state(id, &name, MemberState::Superseded);
             }
         }
         for (name, revision) in wanted {
@@ -84,7 +86,9 @@ impl Pass<'_> {
         started.retain(|id| *id > self.before.header().newest);
         let mut related = BTreeMap::new();
         let mut added: BTreeMap<Option<RolloutId>, Names> = BTreeMap::new();
-        for (name, removal) in self.pending_removals().into_iter().filter(|(_, it)| it.release.is_none()) {
+        let mut unreleased = self.pending_removals();
+        unreleased.retain(|(name, removal)| removal.release.is_none() && !self.fleet.is_deleted(name));
+        for (name, removal) in unreleased {
             let target = match removal.stopped_by.or_else(|| self.scope.rollouts_removing(&name).next_back()) {
                 Some(old) => {
                     let Some(new) = *related.entry(old).or_insert_with(|| self.successor(old, &started)) else {

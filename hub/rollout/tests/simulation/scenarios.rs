@@ -4,8 +4,8 @@ mod commands;
 mod evidence;
 mod failures;
 mod pipeline;
-mod rollbacks;
 mod removals;
+mod rollbacks;
 mod sites;
 
 use windlass_model::resource::Decision;
