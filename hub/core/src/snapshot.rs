@@ -86,7 +86,7 @@ enum Record {
     PluginRuns(NamespacedName, crate::state::PluginRuns),
     Dependencies(String, crate::dependencies::ClusterDependencies),
     Deletion(String, Named<DeletionRecord>),
-    Spec(NamespacedName, windlass_rollout::Named<crate::state::SpecRecord>),
+    Spec(NamespacedName, Named<crate::state::SpecRecord>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -210,7 +210,7 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
         put(&Record::PluginRuns(name.clone(), (**record).clone()))?;
     }
     for (name, record) in &state.specs {
-        put(&Record::Spec(name.clone(), windlass_rollout::Named((**record).clone())))?;
+        put(&Record::Spec(name.clone(), Named((**record).clone())))?;
     }
     for (version, end) in &state.version_ends {
         put(&Record::VersionEnd(*version, **end))?;
@@ -308,16 +308,13 @@ impl Reader {
         let record = codec::from_bytes::<Record>(bytes, RECORD_BYTES_MAX).map_err(|error| bad(error.to_string()))?;
         let state = &mut self.state;
         match record {
-            Record::Meta(meta) => {
-                let (found, known) = (meta.version, crate::STATE_VERSION);
-                if found > known {
-                    return Err(SnapshotError::TooNew { found, known });
-                }
-                if found < crate::STATE_VERSION_MIN {
-                    return Err(SnapshotError::TooOld(found));
-                }
-                state.meta = meta;
+            Record::Meta(Meta { version: found, .. }) if found > crate::STATE_VERSION => {
+                return Err(SnapshotError::TooNew { found, known: crate::STATE_VERSION });
             }
+            Record::Meta(meta) if meta.version < crate::STATE_VERSION_MIN => {
+                return Err(SnapshotError::TooOld(meta.version));
+            }
+            Record::Meta(meta) => state.meta = meta,
             Record::Object(key, record) => state.insert_object(key, Arc::new(record)),
             Record::Cluster(uid, record) => state.insert_cluster(uid, record),
             Record::Token(hash, record) => state.insert_token(hash, record),

@@ -38,7 +38,7 @@ fn policy(random: &mut Random) -> AssignmentPolicy {
 }
 
 fn rules(random: &mut Random) -> SyncRules {
-    SyncRules::of(&policy(random), *random.pick(&["", "db", "db, crds", "tier in (a, b); db"]))
+    SyncRules::of(&policy(random), random.pick::<&str>(&["", "db", "db, crds", "tier in (a, b); db"]))
 }
 
 /// Returns, for each of a fixed list of actions, whether an agent with this policy may perform it.
