@@ -64,6 +64,10 @@ impl<'a> RolloutView<'a> {
             Stage::Halted(Halt::ChecksStalled) => {
                 manual("repair the check or its endpoint, and then retry the rollout")
             }
+            Stage::Undoing(_) if let Some(wait) = self.window_wait() => match wait.ways.is_empty() {
+                true => manual("wait for the sync window to end, or set manualSync: true on it"),
+                false => Advice::Command,
+            },
             Stage::Undoing(_) if self.count(&[MemberState::RollbackFailed]) == 0 => Advice::Nothing,
             Stage::Halted(Halt::Failed | Halt::NothingToRestore) | Stage::Undoing(_) | Stage::Ended(_) => {
                 Advice::Command

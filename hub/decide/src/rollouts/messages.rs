@@ -83,7 +83,8 @@ impl RolloutView<'_> {
                     let wait = Wait::new(format!("{}; the rollback is delayed", self.cause(cause)));
                     self.offer(wait, Decision::Rollback, "repeats the rollback as a manual sync")
                 }
-                None => Wait::new(format!("{}; rolling back{}", self.cause(cause), alone(cause))),
+                None => Wait::new(format!("{}; rolling back{}", self.cause(cause), alone(cause)))
+                    .and(&self.window_wait().unwrap_or_default()),
             },
             Stage::Ended(Outcome::RolledBack(cause)) => {
                 let kept = self

@@ -53,7 +53,7 @@ impl RolloutView<'_> {
         // A rollback that has failed is more urgent than the commit.
         let is_undone = self.rollout.rollback_cause().is_some() && self.count(&[MemberState::RollbackFailed]) == 0;
         (self.rollout.stage == Stage::Halted(Halt::NothingToRestore) && !self.has_recovered())
-            || (is_undone && is_blocking())
+            || (is_undone && is_blocking() && self.window_wait().is_none())
             || self.has_broken_step()
     }
 

@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
-use windlass_hub_core::{dependencies::Dependant, state::ObjectKey};
+use windlass_hub_core::{
+    dependencies::Dependant,
+    state::{ObjectKey, Wait, awaits_consent},
+};
 use windlass_model::{ids::NamespacedName, resource::Decision, windows::Moment};
 use windlass_rollout::{Action, Member, MemberState, Scope, Track};
 
-use super::RolloutView;
+use super::{RolloutView, messages::some};
 use crate::windows;
 
 /// The maximum number of Applications that are named in one list.
@@ -101,6 +104,20 @@ impl<'a> RolloutView<'a> {
             })
         };
         self.members().filter(is_queued).map(|(name, _)| name).collect()
+    }
+
+    /// Returns the message of a rollback that the leader has found suspended for Applications with sync windows.
+    pub(super) fn window_wait(&self) -> Option<Wait> {
+        let is_suspended = |(name, member): &(&NamespacedName, &Member)| {
+            let object = self.state.object(&ObjectKey::application(name));
+            member.state == MemberState::RollingBack
+                && member.since.is_none()
+                && !self.state.assignment(name).is_some_and(|record| awaits_consent(record))
+                && object.is_some_and(|object| !windows::of_application(self.state, object, &name.name).is_empty())
+        };
+        let names = some(self.members().filter(is_suspended).map(|(name, _)| name))?;
+        let wait = Wait::new(format!("a sync window blocks the rollback of {names}"));
+        Some(self.offer(wait, Decision::Rollback, "applies the rollback now, if the window allows manual syncs"))
     }
 
     /// Returns whether a member's cluster has the version that a rollback has restored.

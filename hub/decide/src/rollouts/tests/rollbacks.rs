@@ -143,6 +143,8 @@ fn an_automatic_rollback_waits_for_a_window_until_a_user_requests_it() {
     let rollout = site.newest();
     assert_eq!((site.content("a"), site.rules("a").user_rollback), ("v1", None));
     assert_eq!(site.rollback_status(&rollout, None)["queued"]["names"], json!(["argocd/a"]));
+    assert!(!RolloutView::find(site.state(), &rollout).unwrap().outlook().needs_fix);
+    assert_eq!(site.explain(&rollout).rollout.ways[0].command, format!("windlass rollout rollback {rollout}"));
     assert_eq!(site.recommendation("a"), "windlass rollout rollback NAME");
     site.decide("rollback");
     assert_eq!(site.rules("a").user_rollback, Some(bundle("v1").digest));
