@@ -54,6 +54,14 @@ enum Command {
         ("Measure the bytes for a new image tag", "links image-tag"),
     ]))]
     Links(LinksArguments),
+    /// Play random user actions and failures against real processes, and check what reaches the clusters
+    ///
+    /// The seed determines the actions, but process timing still varies between runs.
+    #[command(after_help = examples(&[
+        ("Play seed 7 for 45 minutes, and report every broken promise", "story --seed 7 --seconds 2700 --keep-going"),
+        ("Repeat one episode and print its history", "story --seed 7 --episode 3 -v"),
+    ]))]
+    Story(windlass_story::Arguments),
 }
 
 #[derive(Args, Debug)]
@@ -89,6 +97,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Command::Cluster(arguments) => cli::run(arguments),
         Command::Load(arguments) => load::cli::run(arguments),
         Command::Links(arguments) => slow_links::cli::run(arguments),
+        Command::Story(arguments) => windlass_story::run(arguments),
     }
 }
 

@@ -27,7 +27,6 @@ pub mod kill;
 pub mod latency;
 pub mod linearizable;
 pub mod links;
-pub mod programs;
 pub mod register;
 pub mod scenarios;
 pub mod workload;

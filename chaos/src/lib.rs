@@ -17,10 +17,11 @@
 //! [`cluster`] kills, pauses, isolates and restarts hub binaries on loopback while clients record the responses.
 //! [`load`] measures hubs with thousands of agents. [`slow_links`] measures one agent on a slow link. [`shim`]
 //! injects disk faults. [`host`] provides processes, ports and directories for these and for the end-to-end tests.
+//!
+//! The subcommand `story` is a crate of its own, [`windlass_story`], so that it cannot use the product's code.
 
 pub mod cli;
 pub mod cluster;
-pub mod host;
 mod invariants;
 pub mod load;
 pub mod plant;
@@ -28,6 +29,8 @@ pub mod shim;
 pub mod sim;
 pub mod slow_links;
 pub mod trouble;
+
+pub use windlass_test_host as host;
 
 pub use self::{
     plant::Plant,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use windlass_chaos::cluster::programs::Programs;
+use windlass_chaos::host::Programs;
 
 use crate::tools::workspace_root;
 

@@ -5,11 +5,8 @@ use std::{fs, path::Path, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use windlass_chaos::{
-    cluster::{
-        fleet::{APPLICATIONS, CLUSTERS},
-        programs::Programs,
-    },
-    host::{START_DEADLINE, wait_until},
+    cluster::fleet::{APPLICATIONS, CLUSTERS},
+    host::{Programs, START_DEADLINE, wait_until},
     slow_links::{
         measure::traffic_of_change,
         relay::Shape,

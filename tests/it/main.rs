@@ -68,6 +68,7 @@ mod sign_in;
 mod size;
 mod sops;
 mod sources;
+mod story;
 mod tcp_fallback;
 mod tidy;
 mod traffic;

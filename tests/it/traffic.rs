@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use serde_json::json;
 use windlass_chaos::{
-    cluster::programs::Programs,
-    host::{WAIT_DEADLINE, wait_until},
+    host::{Programs, WAIT_DEADLINE, wait_until},
     slow_links::{
         measure::traffic_of_change,
         site::{RemoteSite, SiteOptions, price_list, workload},

@@ -12,8 +12,8 @@ use serde_json::json;
 use windlass_chaos::cluster::{
     fixture::ScenarioFixture,
     group::{GroupOptions, Network},
-    programs::Programs,
 };
+use windlass_chaos::host::Programs;
 use windlass_tests::{Binaries, scenario, skip};
 
 use crate::fleet::{AgentOptions, Fleet, automated};

@@ -9,10 +9,12 @@ use super::{
     bench,
     group::{GroupOptions, Network},
     kill::{KillOptions, kill},
-    programs::Programs,
     scenarios::Scenario,
 };
-use crate::{cli::examples, host::scenario};
+use crate::{
+    cli::examples,
+    host::{Programs, scenario},
+};
 
 #[derive(Args, Debug)]
 pub struct ClusterArguments {

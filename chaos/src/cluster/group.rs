@@ -18,9 +18,8 @@ use serde_json::Value;
 use super::{
     api::{Api, ApiResponse, HubAccess},
     links::Links,
-    programs::Programs,
 };
-use crate::host::{Process, START_DEADLINE, Signal, WAIT_DEADLINE, Workdir, free_port, wait_until};
+use crate::host::{Process, Programs, START_DEADLINE, Signal, WAIT_DEADLINE, Workdir, free_port, wait_until};
 
 /// The hubs' `RUST_LOG` filter: detailed enough to diagnose a failure, yet small enough for a thousand rounds.
 const LOG_FILTER: &str = "warn,windlass=info";

@@ -14,11 +14,8 @@ use super::{
 };
 use crate::{
     cli::examples,
-    cluster::{
-        group::{GroupOptions, Network},
-        programs::Programs,
-    },
-    host::scenario,
+    cluster::group::{GroupOptions, Network},
+    host::{Programs, scenario},
 };
 
 #[derive(Args, Debug)]

@@ -10,7 +10,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum as _};
 
 use super::{measure::Row, site::SiteOptions};
-use crate::{cluster::programs::Programs, host::scenario};
+use crate::host::{Programs, scenario};
 
 #[derive(Args, Debug)]
 pub struct LinksArguments {

@@ -22,9 +22,8 @@ use crate::{
         api::ApiResponse,
         fleet::{APPLICATIONS, CLUSTERS, git},
         group::{Group, GroupOptions, Network},
-        programs::Programs,
     },
-    host::{Process, START_DEADLINE, WAIT_DEADLINE, free_port, wait_until},
+    host::{Process, Programs, START_DEADLINE, WAIT_DEADLINE, free_port, wait_until},
 };
 
 const CLUSTER: &str = "site";

@@ -8,10 +8,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use windlass_chaos::cluster::{
-    group::{FAST_GIT_POLLING, Group, GroupOptions},
-    programs::Programs,
-};
+use windlass_chaos::cluster::group::{FAST_GIT_POLLING, Group, GroupOptions};
+use windlass_chaos::host::Programs;
 use windlass_tests::Binaries;
 
 use super::{AgentOptions, Fleet, Hub};

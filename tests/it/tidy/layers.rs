@@ -184,6 +184,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("windlass-test-support", &[]),
+    ("windlass-test-host", &["windlass-test-support"]),
+    ("windlass-story", &["windlass-test-host", "windlass-test-support"]),
     ("windlass-chaos", ANYTHING),
     ("windlass-tests", ANYTHING),
 ];
@@ -196,6 +198,9 @@ const ALLOWED_OPTIONAL: [(&str, &[&str]); 1] =
 
 /// The lowest crates, from the bottom up. Each may use those before it, and every other crate may use all of them.
 const FOUNDATION: [&str; 2] = ["windlass-formats", "windlass-model"];
+
+/// The crates that may not use the foundation either, because the story's oracle must share no code with the product.
+const INDEPENDENT: [&str; 3] = ["windlass-story", "windlass-test-host", "windlass-test-support"];
 
 const ANYTHING: &[&str] = &["*"];
 
@@ -286,7 +291,7 @@ pub(super) fn check(members: &[Member]) -> Vec<String> {
             let fine = if names.contains(&name) {
                 allowed == ANYTHING
                     || allowed.contains(&name)
-                    || foundation.contains(&name)
+                    || (foundation.contains(&name) && !INDEPENDENT.contains(&member.name.as_str()))
                     || (*presence == Presence::BehindFeature && optional.contains(&name))
             } else {
                 !(PURE.contains(&member.name.as_str()) && IMPURE_CRATES.contains(&name))

@@ -5,6 +5,7 @@
 
 mod ports;
 mod process;
+mod programs;
 mod scenario;
 mod workdir;
 
@@ -13,6 +14,7 @@ pub use windlass_test_support::{START_DEADLINE, WAIT_DEADLINE, wait_until};
 pub use self::{
     ports::free_port,
     process::{Process, Signal},
+    programs::Programs,
     scenario::scenario,
     workdir::Workdir,
 };

@@ -333,7 +333,7 @@ mod tests {
     use std::{thread, time::Instant};
 
     use super::*;
-    use crate::host::Workdir;
+    use crate::Workdir;
 
     const DEADLINE: Duration = Duration::from_secs(20);
 

@@ -4,7 +4,7 @@ use std::{env, path::PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-/// A directory that contains the `windlass-hub` and `windlass-agent` binaries.
+/// A directory that contains the binaries `windlass-hub`, `windlass-agent` and `windlass`.
 #[derive(Clone, Debug)]
 pub struct Programs {
     folder: PathBuf,

@@ -1,0 +1,86 @@
+//! The kinds of things that users and failures do. Each file lists its own kinds.
+
+mod applications;
+mod clusters;
+mod commits;
+mod policies;
+mod repair;
+mod rollouts;
+mod specs;
+
+use anyhow::Result;
+use windlass_test_support::Random;
+
+pub(crate) use self::{
+    policies::set_policy,
+    repair::{continue_repair, repair},
+    rollouts::explain_newest,
+};
+use crate::{blueprint::Layout, world::World};
+
+/// The name of the last action of every episode.
+pub(crate) const REPAIR: &str = "repair";
+
+/// The ordinary work of every episode, without which no rollout would start or finish.
+pub(crate) static ORDINARY: [&Kind; 3] = [&commits::GOOD_IMAGE, &rollouts::APPROVE, RELEASE];
+/// The kind that takes a change all the way to production.
+pub(crate) const RELEASE: &Kind = &rollouts::RELEASE;
+
+/// A kind of action.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Kind {
+    pub(crate) name: &'static str,
+    pub(crate) role: Role,
+    /// Returns whether the action is possible in a layout.
+    pub(crate) fits: fn(Layout) -> bool,
+    /// Performs the action. Returns `false` if there is nothing to do, such as an approval that no rollout waits for.
+    pub(crate) play: Play,
+}
+
+/// The part that a kind has in a fault. Most faults need a change that meets an obstacle or an intervention.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// The kind changes what the clusters must run.
+    Change,
+    /// The kind starts or ends a condition that stops deployments.
+    Obstacle,
+    /// The kind deploys, undoes or deletes at a user's request.
+    Intervention,
+    Other,
+}
+
+type Play = fn(&mut World, &mut Random) -> Result<bool>;
+
+impl Kind {
+    const fn new(name: &'static str, play: Play) -> Self {
+        Self { name, role: Role::Other, fits: |_| true, play }
+    }
+
+    const fn change(name: &'static str, play: Play) -> Self {
+        Self { role: Role::Change, ..Self::new(name, play) }
+    }
+
+    const fn obstacle(name: &'static str, play: Play) -> Self {
+        Self { role: Role::Obstacle, ..Self::new(name, play) }
+    }
+
+    const fn intervention(name: &'static str, play: Play) -> Self {
+        Self { role: Role::Intervention, ..Self::new(name, play) }
+    }
+
+    const fn only_if(self, fits: fn(Layout) -> bool) -> Self {
+        Self { fits, ..self }
+    }
+}
+
+pub(crate) fn kinds() -> impl Iterator<Item = &'static Kind> {
+    [commits::KINDS, specs::KINDS, rollouts::KINDS, applications::KINDS, policies::KINDS, clusters::KINDS]
+        .into_iter()
+        .flatten()
+}
+
+/// Returns a random tenant that has an Application.
+fn pick_tenant(world: &World, random: &mut Random) -> Option<String> {
+    let tenants: Vec<&String> = world.blueprint.tenants.keys().filter(|_| world.blueprint.has_sets).collect();
+    random.try_pick(&tenants).map(|name| (*name).clone())
+}

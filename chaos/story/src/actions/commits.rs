@@ -1,0 +1,149 @@
+//! Commits to the chart and to the list of tenants.
+
+use anyhow::Result;
+use windlass_test_support::Random;
+
+use super::{Kind, pick_tenant};
+use crate::{
+    blueprint::{BROKEN, BROKEN_IN_PRODUCTION, Blueprint, EAST, Layout, STAGING, Tenant},
+    world::World,
+};
+
+/// The number of tenants beyond which none is added.
+const TENANTS_MAX: usize = 5;
+
+pub(super) const GOOD_IMAGE: Kind = Kind::new("good-image", |world, _| set_image(world, ""));
+
+pub(super) const KINDS: &[Kind] = &[
+    GOOD_IMAGE,
+    Kind::change("broken-image", |world, random| {
+        set_image(world, random.pick::<&str>(&[BROKEN, BROKEN_IN_PRODUCTION]))
+    }),
+    Kind::change("other-edit", edit_other_part),
+    Kind::change("remove-file", remove_file),
+    Kind::change("revert", |world, _| restore(world, 1)),
+    Kind::change("old-version", |world, random| restore(world, 2 + random.below(8))),
+    Kind::new("harmless-commit", commit_nothing_deployable),
+    Kind::change("tenant-image", set_tenant_image).only_if(Layout::lists_tenants),
+    Kind::change("add-tenant", add_tenant).only_if(Layout::lists_tenants),
+    Kind::change("remove-tenant", remove_tenant),
+    Kind::change("prune-sets", prune_sets).only_if(|layout| layout.has_parent),
+    Kind::change("database-image", set_database_image).only_if(|layout| layout.has_database),
+];
+
+fn set_image(world: &mut World, suffix: &str) -> Result<bool> {
+    world.edit(|next, number| {
+        next.web = format!("web:{number}{suffix}");
+        next.web.clone()
+    })
+}
+
+/// Changes the chart without changing an image.
+fn edit_other_part(world: &mut World, random: &mut Random) -> Result<bool> {
+    world.edit(|next, number| {
+        if random.chance(70) {
+            next.replicas = number + 1;
+            return format!("{} replicas", next.replicas);
+        }
+        next.settings.insert(format!("settings:{number}")).clone()
+    })
+}
+
+/// Removes the claim or the ConfigMap from the chart, or adds it again.
+fn remove_file(world: &mut World, random: &mut Random) -> Result<bool> {
+    world.edit(|next, number| {
+        if random.chance(60) {
+            next.has_claim = !next.has_claim;
+            return format!("the chart has the claim: {}", next.has_claim);
+        }
+        next.settings = next.settings.is_none().then(|| format!("settings:{number}"));
+        format!("the chart has the settings {:?}", next.settings)
+    })
+}
+
+/// Puts the files back as they were `distance` commits ago.
+fn restore(world: &mut World, distance: usize) -> Result<bool> {
+    let mut commits: Vec<_> = world.history.versions.iter().map(|(_, version)| version).collect();
+    commits.dedup_by_key(|version| version.commit.clone());
+    let Some(old) = commits.get(commits.len().saturating_sub(distance + 1)).map(|old| (*old).clone()) else {
+        return Ok(false);
+    };
+    let layout = world.layout();
+    world.edit(|next, _| {
+        let Blueprint { spec, tenants, has_sets, .. } = std::mem::replace(next, old.blueprint);
+        if !layout.has_parent {
+            (next.spec, next.has_sets) = (spec, has_sets);
+        }
+        if !layout.lists_tenants() {
+            next.tenants = tenants;
+        }
+        format!("the files of {:.7}", old.commit)
+    })
+}
+
+/// Commits a file that no Application reads, or a chart that cannot be rendered.
+fn commit_nothing_deployable(world: &mut World, random: &mut Random) -> Result<bool> {
+    world.edit(|next, number| {
+        (next.notes, next.is_renderable) = (number, random.chance(40));
+        format!("notes; the chart can be rendered: {}", next.is_renderable)
+    })
+}
+
+fn own_image(random: &mut Random, number: u64) -> String {
+    format!("own:{number}{}", if random.chance(50) { BROKEN } else { "" })
+}
+
+fn set_tenant_image(world: &mut World, random: &mut Random) -> Result<bool> {
+    let Some(name) = pick_tenant(world, random) else { return Ok(false) };
+    world.edit(|next, number| {
+        let own = own_image(random, number);
+        next.tenants.entry(name.clone()).and_modify(|tenant| tenant.own.clone_from(&own));
+        format!("{own} for {name}")
+    })
+}
+
+fn add_tenant(world: &mut World, random: &mut Random) -> Result<bool> {
+    if world.blueprint.tenants.len() >= TENANTS_MAX {
+        return Ok(false);
+    }
+    let cluster = (*random.pick(&Vec::from_iter(world.sites.keys()))).clone();
+    world.edit(|next, number| {
+        let own = own_image(random, number);
+        let summary = format!("the new tenant t{number} in {cluster}, with {own}");
+        next.tenants.insert(format!("t{number}"), Tenant { cluster, own });
+        summary
+    })
+}
+
+/// Removes a tenant's file or its cluster's label, or brings a removed tenant back.
+fn remove_tenant(world: &mut World, random: &mut Random) -> Result<bool> {
+    let mut known = std::collections::BTreeMap::new();
+    known.extend(world.history.versions.iter().flat_map(|(_, version)| version.blueprint.tenants.clone()));
+    known.retain(|name, _| name != STAGING && name != EAST);
+    let Some((name, tenant)) = random.try_pick(&Vec::from_iter(known)).cloned() else { return Ok(false) };
+    world.edit(|next, _| {
+        if next.tenants.remove(&name).is_some() {
+            return format!("remove the tenant {name}");
+        }
+        next.tenants.insert(name.clone(), tenant);
+        format!("add the tenant {name} again")
+    })
+}
+
+/// Removes all ApplicationSets or children from the parent. The next edit adds them again.
+fn prune_sets(world: &mut World, _: &mut Random) -> Result<bool> {
+    let had_sets = world.blueprint.has_sets;
+    world.edit(|next, _| {
+        next.has_sets = !had_sets;
+        format!("the parent has the shop: {}", next.has_sets)
+    })
+}
+
+/// Changes the database together with its dependants.
+fn set_database_image(world: &mut World, random: &mut Random) -> Result<bool> {
+    world.edit(|next, number| {
+        next.database = format!("database:{number}{}", if random.chance(25) { BROKEN } else { "" });
+        next.web = format!("web:{number}");
+        format!("{} and {}", next.database, next.web)
+    })
+}

@@ -1,0 +1,154 @@
+//! The promises that the product makes to its users, one in each file, as functions of the history.
+//!
+//! A promise must never fail on a correct product, however slow the machine is. It therefore compares the order of
+//! events, and stays silent where the history leaves any doubt.
+
+mod advice;
+mod app_rollback;
+mod approval;
+mod blame;
+mod canary;
+mod cancelled_deletion;
+mod commands;
+mod convergence;
+mod data;
+mod dependency;
+mod direction;
+mod dry_run;
+mod evidence;
+#[cfg(test)]
+mod example;
+mod freeze;
+mod gated_healing;
+mod healing;
+mod moves;
+mod observed_deletion;
+mod operations;
+mod plan;
+mod quarantine;
+mod rollback;
+mod rollback_preview;
+mod rollout_diff;
+mod status;
+mod succeeded;
+
+use self::moves::Move;
+pub(crate) use self::{advice::recommended_command, convergence::is_converged};
+use crate::history::{History, Request};
+
+pub(crate) const PROMISES: &[Promise] = &[
+    direction::PROMISE,
+    approval::PROMISE,
+    evidence::PROMISE,
+    canary::PROMISE,
+    freeze::PROMISE,
+    dependency::PROMISE,
+    data::PROMISE,
+    cancelled_deletion::PROMISE,
+    observed_deletion::PROMISE,
+    quarantine::PROMISE,
+    blame::PROMISE,
+    rollback::PROMISE,
+    app_rollback::PROMISE,
+    healing::PROMISE,
+    gated_healing::PROMISE,
+    status::PROMISE,
+    succeeded::PROMISE,
+    plan::PROMISE,
+    dry_run::PROMISE,
+    operations::PROMISE,
+    rollback_preview::PROMISE,
+    rollout_diff::PROMISE,
+    advice::PROMISE,
+    commands::PROMISE,
+    convergence::PROMISE,
+];
+
+#[derive(Debug)]
+pub(crate) struct Promise {
+    pub(crate) name: &'static str,
+    pub(crate) rule: &'static str,
+    pub(crate) timing: Timing,
+    /// Returns the first violation.
+    pub(crate) check: fn(&Record<'_>) -> Option<Violation>,
+    /// Continues an example that has converged. With `true`, a planted bug breaks the promise.
+    #[cfg(test)]
+    example: fn(&mut example::Example, bool),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Timing {
+    /// A violation is final.
+    Always,
+    /// A violation must end by a deadline, if no further action is played.
+    Eventually,
+}
+
+#[derive(Debug)]
+pub(crate) struct Violation {
+    /// The affected tenants. An empty list stands for all.
+    pub(crate) tenants: Vec<String>,
+    pub(crate) message: String,
+}
+
+impl Violation {
+    fn of_tenant(tenant: &str, message: String) -> Self {
+        Self { tenants: vec![tenant.to_owned()], message }
+    }
+
+    const fn of_all(message: String) -> Self {
+        Self { tenants: Vec::new(), message }
+    }
+}
+
+/// A history, and the changes that agents have made in it since the first version was installed.
+#[derive(Debug)]
+pub(crate) struct Record<'a> {
+    history: &'a History,
+    moves: Vec<Move>,
+}
+
+impl<'a> Record<'a> {
+    pub(crate) fn new(history: &'a History) -> Self {
+        Self { history, moves: moves::find(history) }
+    }
+
+    /// Returns the moves that only a rollout can have caused, each with the oldest version that explains it.
+    fn gated_moves(&self) -> impl Iterator<Item = (&Move, usize)> {
+        self.moves.iter().filter(|it| !it.is_return && !it.is_manual).filter_map(|it| Some((it, it.version?)))
+    }
+}
+
+/// Returns whether a tenant's Application may have been missing or in deletion at some time from `start` to `end`.
+/// Without a tenant, returns the same for the ApplicationSets.
+pub(crate) fn was_removed(history: &History, tenant: Option<&str>, start: usize, end: usize) -> bool {
+    let start = history.last_converged(start).unwrap_or_default();
+    let is_deletion =
+        |request: &Request| matches!(request, Request::Delete(it) if it.is_none() || it.as_deref() == tenant);
+    let mut blueprints = history.blueprints(history.version_at(start), end);
+    history.commands_between(start, end).any(|command| is_deletion(&command.request))
+        || blueprints.any(|(_, it)| !tenant.map_or(it.has_sets, |tenant| it.has_application(tenant)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{example::Example, *};
+
+    fn violation(promise: &Promise, is_planted: bool) -> Option<Violation> {
+        let mut example = Example::converged();
+        (promise.example)(&mut example, is_planted);
+        (promise.check)(&Record::new(&example.history))
+    }
+
+    #[test]
+    fn every_promise_detects_its_planted_bug() {
+        let silent = PROMISES.iter().filter(|promise| violation(promise, true).is_none());
+        assert_eq!(Vec::from_iter(silent.map(|promise| promise.name)), [""; 0]);
+    }
+
+    #[test]
+    fn no_promise_fails_without_its_planted_bug() {
+        let failures = PROMISES.iter().filter_map(|promise| Some((promise.name, violation(promise, false)?.message)));
+        assert_eq!(Vec::from_iter(failures), []);
+    }
+}
