@@ -8,7 +8,7 @@ use windlass_hub_core::{
     state::{Wait, awaits_consent},
 };
 use windlass_model::{ids::NamespacedName, resource::Decision};
-use windlass_rollout::{Action, Halt, MemberState, RolloutId, ScopeId, Stage, Wait as Reason};
+use windlass_rollout::{Halt, MemberState, RolloutId, ScopeId, Stage, Wait as Reason};
 
 use super::RolloutView;
 
@@ -47,13 +47,6 @@ impl<'a> RolloutView<'a> {
     fn advice_within(&self, examined: &mut Examined<'a>) -> Advice {
         let manual = |text: &str| Advice::Manual(text.to_owned());
         examined.push((self.scope_id, self.id));
-        // Until a rollback has finished, the bad version still runs. That is more urgent than the commit.
-        if self.has_suspended_rollback() {
-            return match self.refusal(Action::Decide(Decision::Rollback)) {
-                None => Advice::Command,
-                Some(_) => manual("end what delays the rollback, such as a sync window"),
-            };
-        }
         if self.needs_fix() {
             return Advice::Manual(self.fix());
         }
@@ -73,17 +66,6 @@ impl<'a> RolloutView<'a> {
                 Advice::Command
             }
         }
-    }
-
-    /// Returns whether something outside the rollout keeps an agent from starting its rollback.
-    pub(super) fn has_suspended_rollback(&self) -> bool {
-        matches!(self.rollout.stage, Stage::Undoing(_))
-            && self.pause().is_none()
-            && self.members().any(|(name, member)| {
-                let is_connected =
-                    self.state.assignment(name).is_some_and(|it| !self.state.has_no_session(&it.cluster));
-                member.state == MemberState::RollingBack && member.since.is_none() && is_connected
-            })
     }
 
     fn advice_for_step(&self, examined: &mut Examined<'a>) -> Advice {
@@ -150,7 +132,7 @@ impl<'a> RolloutView<'a> {
     /// Returns what a user must do before another Application can get its newest version.
     fn obstacle_of(&self, application: &NamespacedName, examined: &mut Examined<'a>) -> Option<Wait> {
         let (id, scope, track) = self.state.ledger().track(application)?;
-        let rollout = track.block.map(|block| block.rollout).or(scope.pause().map(|(rollout, _)| rollout));
+        let rollout = track.block.map(|block| block.rollout).or_else(|| scope.pause().map(|(rollout, _)| rollout));
         Self::new(self.state, id, scope, rollout.unwrap_or(track.last))?.as_obstacle(examined)
     }
 

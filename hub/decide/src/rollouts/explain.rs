@@ -161,22 +161,22 @@ fn member_wait(
             "not updated, because no earlier step could test this Application's change; a new rollout \
                  deploys the change when the cluster reconnects",
         ),
-        MemberState::Quarantined => {
-            let block = view.scope.track(name).and_then(|track| track.block);
-            let failed = block.and_then(|block| {
-                Some((RolloutView::new(view.state, view.scope_id, view.scope, block.rollout)?, block.cause))
-            });
-            look(failed.map_or_else(
-                || {
-                    "not updated, because the Application's change failed or was rolled back in another rollout"
-                        .to_owned()
-                },
-                |(failed, cause)| quarantine_reason(&failed, &view.rollout.revision, cause),
-            ))
-        }
+        MemberState::Quarantined => look(quarantine(view, name)),
         MemberState::Waiting => unreleased(view, name, member, own),
         MemberState::Unchanged | MemberState::Superseded | MemberState::Gone => Wait::default(),
     }
+}
+
+/// Returns why a member is quarantined.
+fn quarantine(view: &RolloutView<'_>, name: &NamespacedName) -> String {
+    let block = view.scope.track(name).and_then(|track| track.block);
+    let reason = block.and_then(|block| {
+        let failed = RolloutView::new(view.state, view.scope_id, view.scope, block.rollout)?;
+        Some(quarantine_reason(&failed, &view.rollout.revision, block.cause))
+    });
+    reason.unwrap_or_else(|| {
+        "not updated, because the Application's change failed or was rolled back in another rollout".to_owned()
+    })
 }
 
 /// Returns no commands, for a member that succeeds or fails on its own.

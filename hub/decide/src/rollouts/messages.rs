@@ -79,10 +79,6 @@ impl RolloutView<'_> {
                     );
                     self.offer(Wait::new(why), Decision::Rollback, "retries the rollback")
                 }
-                None if self.has_suspended_rollback() => {
-                    let wait = Wait::new(format!("{}; the rollback is delayed", self.cause(cause)));
-                    self.offer(wait, Decision::Rollback, "repeats the rollback as a manual sync")
-                }
                 None => Wait::new(format!("{}; rolling back{}", self.cause(cause), alone(cause)))
                     .and(&self.window_wait().unwrap_or_default()),
             },
@@ -164,17 +160,7 @@ impl RolloutView<'_> {
                     "starts the step now",
                 )
             }
-            Reason::Busy(other) => match Self::new(self.state, self.scope_id, self.scope, *other) {
-                Some(other) => other.offer(
-                    Wait::new(format!(
-                        "{step} is busy with the earlier rollout {}, which must finish the step first",
-                        other.name
-                    )),
-                    Decision::Abort,
-                    "frees the step now",
-                ),
-                None => Wait::new(format!("{step} is busy with another rollout, which must finish the step first")),
-            },
+            Reason::Busy(other) => self.busy(&step, *other),
             Reason::Peer | Reason::PeerStopped => self.peer_wait(&step),
             Reason::Dependency => self.stopped_by_dependency(&step),
             Reason::Updating if let Some(wait) = self.awaiting_dependencies(&step) => wait,
@@ -226,6 +212,14 @@ impl RolloutView<'_> {
                 or_skip(format!("{}{}", unverified_reason(&step, unverified), self.unverified_hint()))
             }
         }
+    }
+
+    fn busy(&self, step: &str, other: windlass_rollout::RolloutId) -> Wait {
+        let Some(other) = Self::new(self.state, self.scope_id, self.scope, other) else {
+            return Wait::new(format!("{step} is busy with another rollout, which must finish the step first"));
+        };
+        let why = format!("{step} is busy with the earlier rollout {}, which must finish the step first", other.name);
+        other.offer(Wait::new(why), Decision::Abort, "frees the step now")
     }
 
     fn manual_sync(&self, step: &str) -> Wait {
