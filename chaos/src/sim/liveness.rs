@@ -143,7 +143,8 @@ impl World {
             return false;
         }
         let gives_up = |uid: &str| {
-            let ends = state.endings_of(uid).any(|(name, _)| *name == key.name);
+            let ends = state.endings_of(uid).any(|(name, _)| *name == key.name)
+                || state.due_deletions(uid).any(|name| *name == key.name);
             ends || state
                 .cluster(uid)
                 .is_some_and(|cluster| cluster.tombstones.values().any(|tombstone| tombstone.application == key.name))
