@@ -119,7 +119,7 @@ async fn carry_out(client: &Client, request: Request<'_>, is_dry_run: bool, outp
         let preview = preview_in(&planned).ok_or_else(|| unsupported("--dry-run", rollout))?;
         print_steps(preview, output)?;
         output.print_message("Dry run: nothing was changed");
-        return fail_if_queued(&[preview.queued()]);
+        return fail_if_queued(&[preview.queued()], is_dry_run);
     }
     let decided = send(client, rollout, &decision).await?;
     output.line(clean(&match is_return {
@@ -137,7 +137,7 @@ async fn carry_out(client: &Client, request: Request<'_>, is_dry_run: bool, outp
     }
     print_count(before.as_deref(), after.as_deref(), output)?;
     let statuses = after.iter().flatten().filter_map(RollbackRef::of);
-    fail_if_queued(&statuses.map(|status| status.queued()).collect::<Vec<_>>())
+    fail_if_queued(&statuses.map(|status| status.queued()).collect::<Vec<_>>(), is_dry_run)
 }
 
 fn preview_in(explanation: &Value) -> Option<RollbackPreviewRef<'_>> {
@@ -202,11 +202,12 @@ fn print_count(before: Option<&[Value]>, after: Option<&[Value]>, output: &mut O
     }
 }
 
-fn fail_if_queued(queued: &[ApplicationNamesRef<'_>]) -> Result<()> {
+fn fail_if_queued(queued: &[ApplicationNamesRef<'_>], is_dry_run: bool) -> Result<()> {
     let Some(names) = list(queued) else { return Ok(()) };
+    let verb = if is_dry_run { "would be" } else { "is" };
     Err(Failure::new(format!(
-        "a sync window blocks the rollback of {names}. The rollback is queued there until the window allows it: see \
-         `windlass proj windows list PROJECT`"
+        "a sync window blocks the rollback of {names}. The rollback {verb} queued there until the window allows it: \
+         see `windlass proj windows list PROJECT`"
     ))
     .into())
 }
