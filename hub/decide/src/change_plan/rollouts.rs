@@ -85,6 +85,8 @@ impl PlanBuilder {
             let Some(scope) = preview.scopes.get(id) else { continue };
             if preview.comparisons.is_empty() {
                 self.add_quarantines(change, id, scope);
+            } else if scope.rollouts().any(|(_, rollout)| rollout.quarantine.is_some()) {
+                self.warn(&owner, "the plan cannot determine whether a quarantine blocks the change".to_owned());
             }
             if self.warn_if_hidden(draft, &policies, id, member) {
                 continue;

@@ -82,13 +82,18 @@ impl<'a> HubFleet<'a> {
 
     /// Returns the fleet as it will be once the planner has committed its results, and rendered nothing else.
     pub(super) fn assume_committed(mut self) -> Self {
+        let hub = self.hub;
         for (name, facts) in &mut self.applications {
-            match &facts.render {
-                Render::Pending => {
-                    facts.render = self.hub.state.newest_version(name).map_or(Render::Failed, Render::Done)
-                }
-                Render::Done(_) if self.hub.state.assignment(name).is_none() => facts.is_held = false,
-                Render::Done(_) | Render::Failed => {}
+            let (state, key) = (hub.state, ObjectKey::application(name));
+            let stored = state.assignment(name).and_then(|record| record.target.as_ref()).map(|bundle| bundle.digest);
+            if let Some(Render::Done(version)) = state.object(&key).map(|object| hub.renders.render(name, object))
+                && Some(version.bundle.digest) != stored
+            {
+                // The facts are about the stored target, which this render replaces together with its hold.
+                facts.is_held = state.quarantine(&key, &version.bundle.digest).is_some();
+                facts.render = Render::Done(hub.storable(version));
+            } else if facts.render == Render::Pending {
+                facts.render = state.newest_version(name).map_or(Render::Failed, Render::Done);
             }
         }
         Self { is_consistent: OnceCell::from(true), ..self }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use windlass_decide::change_plan::{Finding, ProblemType};
-use windlass_hub_core::State;
+use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey, status::ResourceStatus};
 use windlass_protocol::message::{AssignmentPolicy, Detail};
 use windlass_rollout::{Hold, Relaxation, SyncRules, Track, Version};
@@ -27,8 +27,13 @@ pub(super) fn running_version(live: &State, name: &NamespacedName) -> Option<Arc
 
 /// Returns the warning that a diff also contains changes of the base branch which the Application does not run.
 pub(super) fn behind_base(live: &State, name: &NamespacedName) -> Option<Finding> {
-    let track = track(live, name).filter(|track| track.pending().is_some())?;
-    let why = if track.block.is_some() { "failed, or were rolled back or aborted" } else { "wait for their rollout" };
+    let track = track(live, name)?;
+    let is_rolled_back = live.quarantine(&ObjectKey::application(name), &track.pending()?.bundle.digest).is_some();
+    let why = if is_rolled_back || track.block.is_some() {
+        "failed, or were rolled back or aborted"
+    } else {
+        "wait for their rollout"
+    };
     let message = format!(
         "the diff starts from revision {}, which the cluster runs. The base branch has later changes that {why}",
         track.running()?.version.bundle.revision
@@ -40,7 +45,7 @@ pub(super) fn behind_base(live: &State, name: &NamespacedName) -> Option<Finding
 pub(super) fn has_own_quarantine(live: &State, name: &NamespacedName) -> bool {
     live.ledger().track(name).is_some_and(|(_, scope, _)| {
         let mut members = scope.rollouts().filter_map(|(id, _)| scope.member(id, name));
-        members.any(|member| matches!(member.hold, Some(Hold::Own { .. })))
+        members.any(|member| matches!(member.hold, Some(Hold::Own { .. })) || member.extension.rejection.is_some())
     })
 }
 

@@ -332,6 +332,22 @@ fn a_plan_names_what_each_step_will_wait_for() {
 }
 
 #[test]
+fn a_plan_includes_an_application_that_a_user_has_synced_or_rolled_back() {
+    let updated = |project: &Project| {
+        let plan = plan(project, ["", "p3", "p3", ""]);
+        plan.rollouts.iter().flat_map(|rollout| &rollout.steps).map(|step| step.applications).collect::<Vec<_>>()
+    };
+    let mut project = Project::per_environment();
+    project.commit(["v2"; 4]);
+    assert_eq!(project.site.sync("b"), None);
+    project.site.work(100);
+    assert_eq!(updated(&project), [2]);
+    assert_eq!(project.site.operate("b", Site::operation(Some("v1"), false)), None);
+    project.site.work(30);
+    assert_eq!(updated(&project), [2]);
+}
+
+#[test]
 fn a_plan_names_the_steps_that_test_nothing() {
     let project = Project::new(STATE_VERSION, [("live", 0), ("live", 2), ("live", 2), ("live", 2)], POLICY);
     let plan = plan(&project, ["", "p2", "", ""]);
