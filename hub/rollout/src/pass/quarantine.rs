@@ -3,14 +3,18 @@
 //! A quarantine is not a list of versions. Each question is answered from the failed members, by comparing what they
 //! would get now with what failed, so a fix lifts the quarantine for everyone at once.
 
-use std::{cell::LazyCell, collections::BTreeMap, sync::Arc};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use windlass_model::ids::NamespacedName;
 
 use super::Pass;
 use crate::{
-    Block, BlockCause, Comparison, FailureReason, Hold, Inputs, Member, MemberState, Relaxation, Render, Repetition,
-    Rollout, RolloutId, Version,
+    Block, BlockCause, Cause, Comparison, FailureReason, Hold, Input, Inputs, Member, MemberState, Relaxation, Render,
+    Repetition, Rollout, RolloutId, Track, Version,
 };
 
 /// The state of each quarantined rollout's failure as of a later rollout, or as of the targets.
@@ -27,6 +31,8 @@ pub(super) struct Fix {
     is_by_user: bool,
     /// The changed inputs of those that would get the failed objects again, if the failed change was shared.
     inputs: Inputs,
+    /// The inputs that those Applications run, and that the change replaces.
+    replaced: BTreeSet<Input>,
 }
 
 impl Pass<'_> {
@@ -75,6 +81,9 @@ impl Pass<'_> {
         if !is_dependent && culprits.is_empty() {
             return None;
         }
+        if is_later && member.is_none() && self.shares_rejection(id, track, version, as_of) {
+            return Some(BlockCause::Dependent);
+        }
         let settled = track.settled().map(|entry| &entry.version.inputs);
         let is_new = |input| settled.is_none_or(|settled| !settled.contains(input));
         let reads_culprit = culprits.iter().any(|input| version.inputs.contains(input) && is_new(input));
@@ -89,6 +98,16 @@ impl Pass<'_> {
         }
         let is_unfixed = fix.is_repeated && (is_dependent || reads_culprit || fix.inputs.overlaps(&version.inputs));
         (is_unfixed || (fix.is_unknown && reads_culprit)).then_some(BlockCause::Dependent)
+    }
+
+    /// Returns whether a version replaces the same input as a change that a user has rolled back, and that still blocks
+    /// the members. An Application that joined after the rollback has no record to compare with, so it follows them.
+    fn shares_rejection(&self, id: RolloutId, track: &Track, version: &Version, as_of: Option<RolloutId>) -> bool {
+        let is_by_user = matches!(self.scope.rollout(id).and_then(|it| it.rollback_cause()), Some(Cause::User(_)));
+        track.running().filter(|_| is_by_user).is_some_and(|running| {
+            let fix = self.fix(id, as_of);
+            running.version.inputs.iter().any(|input| fix.replaced.contains(&input) && !version.inputs.contains(input))
+        })
     }
 
     fn fix(&self, id: RolloutId, as_of: Option<RolloutId>) -> Arc<Fix> {
@@ -114,6 +133,9 @@ impl Pass<'_> {
                 fix.is_repeated = true;
                 let settled = track.settled().map(|entry| &entry.version.inputs);
                 inputs.extend(version.inputs.iter().filter(|input| settled.is_none_or(|it| !it.contains(*input))));
+                if let Some((running, bad)) = track.running().zip(failed.version.as_ref()) {
+                    fix.replaced.extend(running.version.inputs.iter().filter(|input| !bad.inputs.contains(*input)));
+                }
             }
         }
         let culprits = self.scope.rollout(id).and_then(|rollout| rollout.quarantine.as_ref());

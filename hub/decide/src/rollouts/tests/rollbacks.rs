@@ -97,6 +97,25 @@ fn an_edit_of_another_field_does_not_bring_back_what_a_user_rolled_back() {
 }
 
 #[test]
+fn an_application_that_is_added_after_a_rollback_does_not_get_the_change_with_another_edit() {
+    let mut site = site(CANARY);
+    site.roll_out("v1,one");
+    let rollout = site.roll_out("v2,one");
+    site.decide_about(&rollout, "rollback-step=fleet");
+    site.work(100);
+    site.add("e");
+    site.push(&["e"], "v1,one");
+    site.work(200);
+    assert_eq!(site.content("e"), "v1,one");
+    site.commit("v2,three");
+    site.work(200);
+    assert_eq!([site.content("d"), site.content("e")], ["v1,one"; 2]);
+    site.commit("v3,three");
+    site.work(200);
+    assert_eq!(site.runs(), ["v3,three"; 5].join(" "));
+}
+
+#[test]
 fn a_rollback_of_one_application_outlasts_an_unrelated_commit_but_not_a_sync() {
     let mut site = site(CANARY);
     site.roll_out("v1,one");
