@@ -90,7 +90,8 @@ impl Progress {
         }
         history.reverse();
         self.histories.insert(history);
-        let newest = newest.or_else(|| track.settled().map(|entry| &*entry.version));
+        let settled = track.settled().map(|entry| &*entry.version);
+        let newest = newest.or_else(|| settled.filter(|settled| passed.iter().any(|(_, it)| it.is_same(settled))));
         let Some(target) = &track.target else { return newest };
         if newest.is_none_or(|newest| !newest.is_same(target)) {
             self.untested.extend(target.inputs.iter().map(|input| (input, obstacle)));
@@ -159,6 +160,12 @@ fn passed_versions<'a>(
     for (id, rollout) in scope.rollouts() {
         let member = scope.member(id, application.name).filter(|it| rollout.offers(it.step) && !is_left(it.state));
         passed.extend(member.and_then(|member| member.version.as_deref()).map(|version| (id, version)));
+    }
+    // A user's rollback of one Application leaves its history and its rollout as they are.
+    for (id, _) in scope.rollouts().filter(|(_, rollout)| rollout.quarantine.is_some()) {
+        if let Some(member) = scope.member(id, application.name).filter(|it| it.extension.rejection.is_some()) {
+            passed.retain(|(rollout, version)| *rollout > id || !member.deploys(version));
+        }
     }
     passed
 }

@@ -213,6 +213,20 @@ fn a_rollback_of_staging_blocks_a_step_that_was_waiting_for_its_approval() {
 }
 
 #[test]
+fn a_rollback_of_one_staging_application_blocks_production_until_it_is_synced_again() {
+    let mut project = Project::per_environment();
+    project.edit_policy(|step| step["approval"] = json!(true));
+    project.commit(["v2"; 4]);
+    project.site.work(60);
+    assert_eq!(project.site.operate("a", Site::operation(Some("v1"), false)), None);
+    project.site.work(30);
+    assert!(project.message("live").contains("was rolled back"), "{}", project.message("live"));
+    assert_eq!(project.site.sync("a"), None);
+    project.site.work(60);
+    assert_eq!(project.message("live"), "step production waits for an approval");
+}
+
+#[test]
 fn a_commit_that_staging_left_out_cannot_be_approved_for_production() {
     let mut project = Project::per_environment();
     project.edit_policy(|step| step["approval"] = json!(true));
