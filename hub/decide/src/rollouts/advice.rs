@@ -81,7 +81,10 @@ impl<'a> RolloutView<'a> {
             Reason::Busy(other) => or_nothing(
                 Self::new(self.state, self.scope_id, self.scope, *other).and_then(|it| it.as_obstacle(examined)),
             ),
-            Reason::Peer => or_nothing(self.awaited_peer().and_then(|peer| peer.as_obstacle(examined))),
+            Reason::Peer => match self.awaited_peer() {
+                Some(peer) => or_nothing(peer.as_obstacle(examined)),
+                None => self.advice_for_unstarted_peer().map_or(Advice::Nothing, Advice::Manual),
+            },
             Reason::PeerStopped => self.awaited_peer().and_then(|peer| peer.as_obstacle(examined)).map_or_else(
                 || {
                     manual(

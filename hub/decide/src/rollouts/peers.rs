@@ -1,10 +1,16 @@
 //! The message of a rollout that waits for another ApplicationSet of its project.
 
-use windlass_hub_core::state::Wait;
+use windlass_hub_core::{
+    gating::PolicyIndex,
+    state::{ObjectKey, Wait},
+};
 use windlass_model::resource::{Decision, Kind};
 use windlass_rollout::{AwaitedStep, PeerState, ScopeId};
 
 use super::RolloutView;
+
+/// The maximum number of an awaited scope's Applications whose policy is read. Most of them have the same one.
+const POLICIES_READ_MAX: usize = 200;
 
 impl RolloutView<'_> {
     /// Returns the rollout of another scope that must pass an earlier step, or that has paused its scope.
@@ -12,6 +18,22 @@ impl RolloutView<'_> {
         let awaited = self.rollout.extension.awaited.as_ref()?;
         let (id, scope) = self.state.ledger().scopes().find(|(id, _)| **id == awaited.scope)?;
         Self::new(self.state, id, scope, scope.pause().map(|(rollout, _)| rollout).or(awaited.rollout)?)
+    }
+
+    /// Returns the action that lets the awaited scope start a rollout, if it cannot do so without a user.
+    pub(super) fn advice_for_unstarted_peer(&self) -> Option<String> {
+        let awaited = self.rollout.extension.awaited.as_ref().filter(|awaited| awaited.rollout.is_none())?;
+        let (scope, policies) = (self.state.ledger().scope(&awaited.scope)?, PolicyIndex::of(self.state));
+        let title = scope_title(&awaited.scope);
+        let pending = scope.tracks().filter(|(_, track)| track.pending().is_some() && !track.is_leaving());
+        pending.take(POLICIES_READ_MAX).find_map(|(name, _)| {
+            let Ok(policy) = policies.policy_for(self.state, name) else {
+                return Some(format!("correct the missing or invalid policy of {title}"));
+            };
+            let object = self.state.object(&ObjectKey::application(name))?;
+            (!policy.has_step_for(&object.labels))
+                .then(|| format!("sync each Application of {title} that none of its steps selects"))
+        })
     }
 
     pub(super) fn peer_wait(&self, step: &str) -> Wait {

@@ -255,6 +255,16 @@ fn an_earlier_commit_that_staging_passed_is_no_evidence_for_a_quarantined_one() 
 }
 
 #[test]
+fn production_names_the_policy_that_keeps_staging_from_starting() {
+    let mut project = Project::per_environment();
+    project.site.follow(Kind::ApplicationSet, "test", Some("missing"));
+    project.commit(["v2"; 4]);
+    assert_eq!(project.runs_after(200), "v1 v1 v1 v1");
+    let expected = "correct the missing or invalid policy of ApplicationSet argocd/test";
+    assert_eq!(project.site.recommendation("b"), expected);
+}
+
+#[test]
 fn promote_and_emergency_bypass_the_order() {
     for decision in ["promote", "emergency"] {
         let mut project = Project::per_environment();
