@@ -57,6 +57,7 @@ impl<'a> RolloutView<'a> {
             Stage::Halted(Halt::ChecksStalled) => {
                 manual("repair the check or its endpoint, and then retry the rollout")
             }
+            Stage::Undoing(_) if let Some(wait) = self.unconfirmed_prune_of_rollback() => Advice::Elsewhere(wait),
             Stage::Undoing(_) if let Some(wait) = self.window_wait() => match wait.ways.is_empty() {
                 true => manual("wait for the sync window to end, or set manualSync: true on it"),
                 false => Advice::Command,
@@ -106,6 +107,14 @@ impl<'a> RolloutView<'a> {
         }
     }
 
+    /// Returns the wait of the first member whose rollback needs a user's confirmation to prune.
+    pub(super) fn unconfirmed_prune_of_rollback(&self) -> Option<Wait> {
+        let is_undoing = matches!(self.rollout.stage, Stage::Undoing(_));
+        let mut returning = self.members().filter(|(_, member)| is_undoing && member.state == MemberState::RollingBack);
+        let (name, _) = returning.find(|(name, _)| self.state.assignment(name).is_some_and(|it| awaits_consent(it)))?;
+        Some(unconfirmed_prune(name))
+    }
+
     /// Returns the first thing that an updated Application waits for and that needs a user.
     fn obstacle_of_members(&self, examined: &mut Examined<'a>) -> Option<Wait> {
         let mut updated = self.members().filter(|(_, member)| member.may_block_by_dependency());
@@ -113,8 +122,7 @@ impl<'a> RolloutView<'a> {
             self.obstacle_of_dependencies(name, examined).or_else(|| {
                 let record = self.state.assignment(name).filter(|_| member.state == MemberState::Updating)?;
                 if awaits_consent(record) {
-                    let wait = Wait::new(format!("{name} waits for a confirmation to prune"));
-                    return Some(wait.or(format!("windlass app confirm-deletion {name}"), "confirms the pruning"));
+                    return Some(unconfirmed_prune(name));
                 }
                 let is_parent = record.cluster == app_of_apps::CLUSTER;
                 let mut children = is_parent.then(|| app_of_apps::awaited_children(self.state, name))?;
@@ -159,4 +167,9 @@ impl<'a> RolloutView<'a> {
             Advice::Command | Advice::Manual(_) => Some(explained("needs a user's attention")),
         }
     }
+}
+
+fn unconfirmed_prune(application: &NamespacedName) -> Wait {
+    let wait = Wait::new(format!("{application} waits for a confirmation to prune"));
+    wait.or(format!("windlass app confirm-deletion {application}"), "confirms the pruning")
 }

@@ -52,8 +52,9 @@ impl RolloutView<'_> {
         let is_blocking = || self.scope.tracks().any(|(_, track)| track.block.is_some_and(|it| it.rollout == self.id));
         // A rollback that has failed is more urgent than the commit.
         let is_undone = self.rollout.rollback_cause().is_some() && self.count(&[MemberState::RollbackFailed]) == 0;
+        let is_delayed = || self.window_wait().is_some() || self.unconfirmed_prune_of_rollback().is_some();
         (self.rollout.stage == Stage::Halted(Halt::NothingToRestore) && !self.has_recovered())
-            || (is_undone && is_blocking() && self.window_wait().is_none())
+            || (is_undone && is_blocking() && !is_delayed())
             || self.has_broken_step()
     }
 

@@ -1,9 +1,13 @@
 //! Tests of the one action that a rollout recommends.
 
-use windlass_model::resource::MemberProgress;
+use windlass_model::{
+    resource::MemberProgress,
+    status::{CONSENT_AWAITED, HealthStatus, OperationPhase},
+};
+use windlass_protocol::message::Receipt;
 
 use super::{APPROVAL, CANARY, Site, after_a_failure, site};
-use crate::rollouts::RolloutView;
+use crate::{rollouts::RolloutView, tests::apply::bundle};
 
 impl Site {
     /// Returns the action that clients recommend for the newest rollout of an Application.
@@ -49,4 +53,26 @@ fn a_finished_rollout_has_no_waiting_member_and_advises_once() {
     let count = |state| explanation.members.iter().filter(|member| member.state == state).count();
     assert_eq!((count(MemberProgress::Waiting), count(MemberProgress::NotUpdated)), (0, 3));
     assert!(!explanation.rollout.why.contains(&site.recommendation("a")), "{}", explanation.rollout.why);
+}
+
+#[test]
+fn a_rollback_that_may_not_prune_yet_recommends_the_confirmation() {
+    for is_revert in [true, false] {
+        let mut site = site(APPROVAL);
+        site.commit("v2");
+        site.work(20);
+        if is_revert {
+            site.commit("v1");
+        } else {
+            site.decide("rollback");
+        }
+        let mut receipt = site.receipt("a", HealthStatus::Healthy);
+        receipt.applied = Some(bundle("v2").digest);
+        let operation = receipt.operation.as_mut().unwrap();
+        (operation.phase, operation.finished_at) = (OperationPhase::Running, None);
+        operation.message = format!("{CONSENT_AWAITED} v1/ConfigMap/extra");
+        site.send("a", Receipt::V1(receipt));
+        site.wait(30);
+        assert_eq!(site.recommendation("a"), "windlass app confirm-deletion argocd/a");
+    }
 }
