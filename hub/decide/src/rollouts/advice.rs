@@ -5,7 +5,7 @@
 use windlass_hub_core::{
     app_of_apps,
     dependencies::Dependant,
-    state::{Wait, awaits_consent},
+    state::{ObjectKey, Wait, awaits_consent},
 };
 use windlass_model::{ids::NamespacedName, resource::Decision};
 use windlass_rollout::{Halt, MemberState, RolloutId, ScopeId, Stage, Wait as Reason};
@@ -134,7 +134,17 @@ impl<'a> RolloutView<'a> {
     fn obstacle_of_dependencies(&self, name: &NamespacedName, examined: &mut Examined<'a>) -> Option<Wait> {
         let dependant = Dependant::of(self.state, name)?;
         let reason = dependant.blocking_reason().or_else(|| dependant.wait_reason())?;
-        dependant.unready().find_map(|dependency| self.obstacle_of(dependency, examined)).or_else(|| {
+        let project = |of: &NamespacedName| self.state.object(&ObjectKey::application(of)).map(|it| it.project());
+        let obstacle = dependant.unready().find_map(|dependency| {
+            let obstacle = self.obstacle_of(dependency, examined)?;
+            if project(dependency) == project(name) {
+                return Some(obstacle);
+            }
+            // Another project shares only the name and state of a dependency, not its rollouts and ApplicationSets.
+            let wait = Wait::new(format!("the rollout of {dependency} needs a user of its project"));
+            Some(wait.or(format!("windlass rollout explain {dependency}"), "shows what it needs"))
+        });
+        obstacle.or_else(|| {
             let wait = Wait::new(format!("{name} cannot sync without a user: {reason}"));
             dependant.needs_user().then(|| wait.or(format!("windlass app get {name}"), "lists the dependencies"))
         })

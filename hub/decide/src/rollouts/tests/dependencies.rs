@@ -420,6 +420,12 @@ fn a_dependant_recommends_the_approval_that_its_dependency_waits_for() {
     site.wait(200);
     assert_eq!((site.runs().as_str(), site.progress_of("0b").as_str()), ("v2 v2 v2 v1 v1 v1", "Progressing Health"));
     assert!(site.recommendation("0b").starts_with("windlass rollout approve argocd/fleet-"));
+
+    site.edit(Kind::AppProject, "default", |it| {
+        it["metadata"]["annotations"] = json!({ALLOW_DEPENDANTS_ANNOTATION: "team"});
+    });
+    site.edit(Kind::Application, "0b", |value| value["spec"]["project"] = json!("team"));
+    assert_eq!(site.recommendation("0b"), "windlass rollout explain argocd/b");
 }
 
 #[test]
