@@ -179,7 +179,9 @@ impl PlanBuilder {
                 continue;
             }
             let owner = Owner::from(id).key.to_string();
-            for (number, rollout) in new_rollouts(live, id, scope) {
+            // The base branch may already delete an Application, which then waits in an earlier rollout.
+            let newest = live.ledger().scope(id).map(|scope| scope.header().newest).unwrap_or_default();
+            for (number, rollout) in scope.rollouts().rev().filter(|(number, it)| *number > newest || it.is_open()) {
                 if self.plan.rollouts.iter().all(|known| known.owner != owner) {
                     // A deletion waits only for the approval and the window of its step.
                     let steps = rollout.steps.iter().map(|step| empty_step(step, false)).collect();
@@ -187,7 +189,8 @@ impl PlanBuilder {
                 }
                 let Some(shown) = self.plan.rollouts.iter_mut().rfind(|known| known.owner == owner) else { continue };
                 for (name, member) in scope.removals(number).filter(|(name, _)| deleted.contains(*name)) {
-                    let Some(step) = rollout.steps.get(member.step) else { continue };
+                    let is_listed = assigned.contains_key(&name.to_string());
+                    let Some(step) = rollout.steps.get(member.step).filter(|_| !is_listed) else { continue };
                     if shown.steps.iter().all(|known| known.name != step.name) {
                         shown.steps.push(empty_step(step, false));
                     }

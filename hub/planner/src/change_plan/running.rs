@@ -25,9 +25,13 @@ pub(super) fn running_version(live: &State, name: &NamespacedName) -> Option<Arc
     }
 }
 
-/// Returns the warning that a diff also contains changes of the base branch which the Application does not run.
+/// Returns the warning that the base branch has changes, or a deletion, that have not reached the Application.
 pub(super) fn behind_base(live: &State, name: &NamespacedName) -> Option<Finding> {
     let track = track(live, name)?;
+    if track.is_leaving() {
+        let message = "its deletion waits for a rollout, so it gets the change only if Git contains it again";
+        return Some(Finding::new(ProblemType::Warning, message));
+    }
     let is_rolled_back = live.quarantine(&ObjectKey::application(name), &track.pending()?.bundle.digest).is_some();
     let why = if is_rolled_back || track.block.is_some() {
         "failed, or were rolled back or aborted"
