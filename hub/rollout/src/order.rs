@@ -160,6 +160,13 @@ impl Order {
         ranks.filter_map(|rank| self.steps.get(*rank)).map(|step| step.origin).collect()
     }
 
+    /// Returns whether an awaited step still selects an Application of its scope.
+    pub(crate) fn has_step(&self, awaited: &AwaitedStep) -> bool {
+        let places = self.places.values().filter(|place| self.scopes.get(place.scope) == Some(&awaited.scope));
+        let mut steps = places.flat_map(|place| &place.selection).filter_map(|rank| self.steps.get(*rank));
+        steps.any(|step| step.name == awaited.step)
+    }
+
     /// Returns an Application's rank: that of the step that a rollout has put it in, or else that of its own step.
     fn rank(&self, selection: &[usize], step: Option<(&Rollout, usize)>) -> Option<usize> {
         let name = step.and_then(|(rollout, step)| rollout.steps.get(step)).map(|step| &step.name);

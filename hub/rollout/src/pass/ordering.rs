@@ -62,10 +62,28 @@ impl Pass<'_> {
             return Precedence::Free;
         }
         let fleet = self.fleet;
-        if !self.scope.members(id).any(|(name, _)| fleet.is_ordered(name)) {
-            return Precedence::Free;
+        if self.scope.members(id).any(|(name, _)| fleet.is_ordered(name)) {
+            let found = Order::precedence(&self.scope, (id, rollout.step), &|name| fleet.order(name));
+            if found != Precedence::Free {
+                return found;
+            }
         }
-        Order::precedence(&self.scope, (id, rollout.step), &|name| fleet.order(name))
+        self.emptied_step(id, rollout).map_or(Precedence::Free, Precedence::Awaits)
+    }
+
+    /// Returns the step that a rollout was waiting for, if its Applications are gone. Deleting them is no evidence for
+    /// the change.
+    fn emptied_step(&self, id: RolloutId, rollout: &Rollout) -> Option<AwaitedStep> {
+        let known = rollout.extension.awaited.as_ref().filter(|known| known.state >= PeerState::Progressing)?;
+        let names = || self.scope.members(id).map(|(name, _)| name);
+        let is_governed = names().any(|name| self.facts(name).is_some_and(|facts| facts.is_governed));
+        let mut orders: Vec<&Order> = names().filter_map(|name| self.fleet.order(name)).collect();
+        orders.dedup_by(|left, right| std::ptr::eq(*left, *right));
+        (is_governed && !orders.iter().any(|order| order.has_step(known))).then(|| AwaitedStep {
+            rollout: None,
+            state: PeerState::Untested,
+            ..known.clone()
+        })
     }
 
     /// Returns whether the current step could not start now, because another scope has not passed an earlier one.

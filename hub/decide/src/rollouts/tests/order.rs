@@ -265,6 +265,18 @@ fn production_names_the_policy_that_keeps_staging_from_starting() {
 }
 
 #[test]
+fn deleting_the_application_that_failed_in_staging_releases_nothing() {
+    let mut project = Project::per_environment();
+    project.commit(["bad"; 4]);
+    project.site.work(100);
+    project.site.delete(Kind::Application, "a");
+    project.site.wait(200);
+    assert_eq!(project.site.content("b"), "v1");
+    project.decide("live", "skip");
+    assert_eq!(project.site.content("b"), "bad");
+}
+
+#[test]
 fn promote_and_emergency_bypass_the_order() {
     for decision in ["promote", "emergency"] {
         let mut project = Project::per_environment();
