@@ -91,6 +91,8 @@ pub enum Precedence {
     Awaits(AwaitedStep),
     /// An earlier step has left out the rollout's commit in favour of a newer one, which also replaces this rollout.
     Overtaken,
+    /// The project's policy is missing or invalid, so nothing shows that the earlier steps have passed.
+    Unknown,
 }
 
 /// The progress of all scopes of one project through the project's steps. It is computed once for all of them.

@@ -86,6 +86,9 @@ impl<'a> RolloutView<'a> {
                 Some(peer) => or_nothing(peer.as_obstacle(examined)),
                 None => self.advice_for_unstarted_peer().map_or(Advice::Nothing, Advice::Manual),
             },
+            Reason::PeerStopped if self.rollout.extension.awaited.is_none() => {
+                manual("correct the project's RolloutPolicy")
+            }
             Reason::PeerStopped => self.awaited_peer().and_then(|peer| peer.as_obstacle(examined)).map_or_else(
                 || {
                     manual(

@@ -38,7 +38,11 @@ impl RolloutView<'_> {
 
     pub(super) fn peer_wait(&self, step: &str) -> Wait {
         let Some(AwaitedStep { scope, step: earlier, state, .. }) = &self.rollout.extension.awaited else {
-            return Wait::new(format!("{step} waits for another ApplicationSet of the project"));
+            let why = format!(
+                "{step} cannot be ordered after the project's other ApplicationSets, because the project's \
+                 RolloutPolicy is missing or invalid"
+            );
+            return self.offer(Wait::new(why), Decision::Skip, "continues although the change may be untested");
         };
         let detail = match state {
             PeerState::Gathering | PeerState::Rendering => ", whose Applications are still being rendered",

@@ -1,11 +1,13 @@
 //! Keeps a step from starting before the other scopes of its project have passed the earlier steps. See [`Order`].
 
+use std::sync::Arc;
+
 use windlass_model::ids::NamespacedName;
 
 use super::{Pass, RENDER_WAIT_MAX};
 use crate::{
-    AwaitedStep, CommitLog, Cursor, Facts, Order, Outcome, PeerState, Precedence, Render, Rollout, RolloutId, Track,
-    Version, Wait,
+    AwaitedStep, CommitLog, Cursor, Facts, Member, MemberState, Order, Outcome, PeerState, Precedence, Render, Rollout,
+    RolloutId, Track, Version, Wait,
 };
 
 impl Pass<'_> {
@@ -62,6 +64,14 @@ impl Pass<'_> {
             return Precedence::Free;
         }
         let fleet = self.fleet;
+        let is_unknown = |(name, member): (&NamespacedName, &Arc<Member>)| {
+            let is_due =
+                member.step == rollout.step && matches!(member.state, MemberState::Waiting | MemberState::Deferred);
+            is_due && fleet.is_ordered(name) && fleet.order(name).is_none()
+        };
+        if rollout.step > 0 && self.scope.members(id).any(is_unknown) {
+            return Precedence::Unknown;
+        }
         if self.scope.members(id).any(|(name, _)| fleet.is_ordered(name)) {
             let found = Order::precedence(&self.scope, (id, rollout.step), &|name| fleet.order(name));
             if found != Precedence::Free {
@@ -91,7 +101,7 @@ impl Pass<'_> {
         match self.precedence(id, rollout) {
             Precedence::Free => false,
             Precedence::Awaits(awaited) => awaited.state > PeerState::Gathering,
-            Precedence::Overtaken => true,
+            Precedence::Overtaken | Precedence::Unknown => true,
         }
     }
 
@@ -100,6 +110,12 @@ impl Pass<'_> {
     pub(super) fn keep_order(&mut self, id: RolloutId, rollout: &Rollout, gate: Option<Wait>) -> Option<Wait> {
         let awaited = match self.precedence(id, rollout) {
             Precedence::Free => None,
+            Precedence::Unknown => {
+                if rollout.extension.awaited.is_some() {
+                    self.edit_rollout(id, |rollout| rollout.extension.awaited = None);
+                }
+                return Some(Wait::PeerStopped);
+            }
             Precedence::Overtaken => {
                 self.end(id, Outcome::Superseded);
                 return Some(rollout.wait.clone());

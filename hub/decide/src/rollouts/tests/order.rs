@@ -277,6 +277,17 @@ fn deleting_the_application_that_failed_in_staging_releases_nothing() {
 }
 
 #[test]
+fn a_missing_project_policy_does_not_end_the_order() {
+    let mut project = Project::per_environment();
+    project.commit(["v2"; 4]);
+    project.site.follow(Kind::AppProject, "shop", Some("missing"));
+    assert_eq!(project.runs_after(100), "v2 v1 v1 v1");
+    assert_eq!(project.site.recommendation("b"), "correct the project's RolloutPolicy");
+    project.site.follow(Kind::AppProject, "shop", Some("careful"));
+    assert_eq!(project.runs_after(100), "v2 v2 v2 v2");
+}
+
+#[test]
 fn promote_and_emergency_bypass_the_order() {
     for decision in ["promote", "emergency"] {
         let mut project = Project::per_environment();
