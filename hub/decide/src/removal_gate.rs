@@ -91,18 +91,19 @@ impl<'a> RemovalGate<'a> {
         if !is_deployed || ObservedCluster::of_application(state, application).is_some() {
             return false;
         }
+        let scope = state.ledger().track(application).map(|(_, scope, _)| scope);
         match self.policies.get_or_init(|| PolicyIndex::of(state)).of_application(state, application) {
             Some((owner, Some(policy))) => {
                 // An ApplicationSet or Application can add a policy to that of its project.
                 let added = [&owner.key, &key].into_iter().filter_map(|key| named_by(key, state.object(key)?));
                 std::iter::once(policy).chain(added).any(|policy| self.gates_deletions(policy))
             }
-            Some((_, None)) => false,
-            // A commit that also deletes the project must not take the project's gates away.
-            None => {
-                state.is_tracked(application)
-                    && state.object(&state.control_key(Kind::AppProject, record.project())).is_none()
-            }
+            Some((_, None)) => scope.is_some_and(|scope| scope.controls_removal(application)),
+            None => scope.is_some_and(|scope| {
+                // A commit that also deletes the project must not take the project's gates away.
+                let lacks_project = state.object(&state.control_key(Kind::AppProject, record.project())).is_none();
+                lacks_project || scope.pause().is_some() || scope.controls_removal(application)
+            }),
         }
     }
 

@@ -69,6 +69,18 @@ impl Scope {
         removal.is_some_and(|removal| removal.release.is_some()) && self.pause().is_none()
     }
 
+    /// Returns whether a rollout has released the deletion of an Application, has it waiting for a step, or blocks it.
+    /// The deletion then stays with that rollout, even if the policy is removed.
+    #[must_use]
+    pub fn controls_removal(&self, application: &NamespacedName) -> bool {
+        let removal = self.track(application).and_then(|track| track.extension.removal.as_ref());
+        removal.is_some_and(|removal| {
+            removal.release.is_some()
+                || removal.stopped_by.is_some()
+                || self.rollouts_removing(application).next().is_some()
+        })
+    }
+
     /// Returns the rollouts in which the deletion of an Application waits for its step, oldest first.
     pub fn rollouts_removing<'a>(
         &'a self,

@@ -151,6 +151,26 @@ fn a_new_leader_keeps_a_deletion_until_it_has_run_the_generators() {
 }
 
 #[test]
+fn a_deletion_stays_with_its_rollout_when_the_policy_is_removed() {
+    for (stop, release) in [(None, "approve"), (Some("abort"), "retry")] {
+        let mut site = unlimited(STATE_VERSION);
+        site.generate(&WITHOUT_D);
+        if let Some(decision) = stop {
+            site.decide(decision);
+        }
+        site.edit(Kind::ApplicationSet, "fleet", |set| {
+            set["metadata"]["annotations"] = json!({"windlass.io/deletion-budget": "unlimited"});
+        });
+        site.generate(&WITHOUT_D);
+        site.generate(&WITHOUT_D);
+        assert!(site.is_living("d"), "before {release}");
+        site.decide(release);
+        site.generate(&WITHOUT_D);
+        assert!(!site.is_living("d"), "after {release}");
+    }
+}
+
+#[test]
 fn a_released_deletion_still_needs_the_budget() {
     let mut site = site(APPROVAL);
     site.generate(&["a", "b"]);
