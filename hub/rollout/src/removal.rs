@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::ids::NamespacedName;
 
-use crate::{Member, MemberState, RolloutId, Scope, Track};
+use crate::{Member, MemberState, RolloutId, Scope, Step, Track};
 
 /// The deletion that an Application's ApplicationSet or parent is waiting to carry out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +42,27 @@ pub struct RemovalRelease {
     /// The user who approved or promoted the step, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub approved_by: Option<String>,
+}
+
+/// The identity of a step, by which it is found again in a later plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StepRef {
+    pub name: String,
+    /// The index of the policy step that the step comes from.
+    pub origin: usize,
+}
+
+impl StepRef {
+    pub(crate) fn of(step: &Step) -> Self {
+        Self { name: step.name.clone(), origin: step.origin }
+    }
+
+    /// Returns the index of the step with this name, or else of the last one from the same policy step.
+    pub(crate) fn find_in(&self, steps: &[Step]) -> Option<usize> {
+        let named = steps.iter().rposition(|step| step.name == self.name);
+        named.or_else(|| steps.iter().rposition(|step| step.origin == self.origin))
+    }
 }
 
 impl Member {

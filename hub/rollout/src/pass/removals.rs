@@ -11,7 +11,7 @@ use windlass_protocol::message::BundleRef;
 use super::{EventKind, Pass, RENDER_WAIT_MAX};
 use crate::{
     Action, Cause, Member, MemberState, Outcome, Removal, RemovalRelease, Rollout, RolloutId, Rules, Stage, Step,
-    Version, Wait, Write,
+    StepRef, Version, Wait, Write,
 };
 
 /// The Applications that one rollout is going to delete.
@@ -156,8 +156,30 @@ impl Pass<'_> {
         id
     }
 
+    /// Records the step of each deployed Application that no stored rollout shows in its step. A later change of labels
+    /// does not replace the record, because the same change may be about to drop the Application.
+    pub(super) fn record_steps(&mut self) {
+        let (mut unknown, mut shown) = (Names::new(), Names::new());
+        for (name, track) in self.scope.tracks().filter(|(_, track)| track.running().is_some() && !track.is_leaving()) {
+            let is_shown = self.scope.rollout(track.last).is_some_and(|rollout| !rollout.is_emergency());
+            match (is_shown, track.extension.step.is_some()) {
+                (true, true) => shown.push(name.clone()),
+                (false, false) if self.facts(name).is_some_and(|facts| facts.is_governed) => unknown.push(name.clone()),
+                _ => {}
+            }
+        }
+        for name in &shown {
+            self.edit_track(name, |track| track.extension.step = None);
+        }
+        let Some(plan) = (!unknown.is_empty()).then(|| self.fleet.plan(&unknown)).flatten() else { return };
+        for (name, selection) in unknown.iter().zip(&plan.selections) {
+            let step = own_step(&plan.steps, selection).and_then(|index| plan.steps.get(index));
+            self.edit_track(name, |track| track.extension.step = step.map(StepRef::of));
+        }
+    }
+
     /// Returns the step of a deletion. A change of labels can both drop an Application and move it to another step, so
-    /// the step of its last rollout applies unless the current one has stricter gates.
+    /// its earlier step applies unless the current one has stricter gates.
     fn removal_step<'s>(
         &self,
         application: &NamespacedName,
@@ -170,12 +192,10 @@ impl Pass<'_> {
                 let member = self.scope.removal(id, application).or_else(|| self.scope.member(id, application))?;
                 rollout.steps.get(*member.selection.last()?)
             });
-        let earlier = earlier.and_then(|earlier| {
-            let named = steps.iter().rposition(|step| step.name == earlier.name);
-            named.or_else(|| steps.iter().rposition(|step| step.origin == earlier.origin))
-        });
-        let current = selection.last().copied().or_else(|| steps.len().checked_sub(1));
-        let candidates = current.into_iter().chain(earlier).filter_map(|index| Some((index, steps.get(index)?)));
+        let recorded = self.scope.track(application).and_then(|track| track.extension.step.clone());
+        let earlier = recorded.into_iter().chain(earlier.map(StepRef::of)).filter_map(|step| step.find_in(steps));
+        let candidates = own_step(steps, selection).into_iter().chain(earlier);
+        let candidates = candidates.filter_map(|index| Some((index, steps.get(index)?)));
         candidates.max_by_key(|(_, step)| (needs_approval(&step.rules), step.rules.window.is_some()))
     }
 
@@ -280,6 +300,11 @@ impl Pass<'_> {
             changed.map(move |(name, member)| Write::Member(id, name.clone(), Arc::clone(member)))
         })
     }
+}
+
+/// Returns the step that updates an Application with this selection, or the last step if none does.
+fn own_step(steps: &[Step], selection: &[usize]) -> Option<usize> {
+    selection.last().copied().or_else(|| steps.len().checked_sub(1))
 }
 
 /// Returns whether a rollout was aborted, failed or was rolled back by a user. A revert of its other changes says nothing

@@ -171,6 +171,17 @@ fn a_deletion_stays_with_its_rollout_when_the_policy_is_removed() {
 }
 
 #[test]
+fn an_application_without_a_rollout_keeps_its_gates_when_new_labels_drop_it() {
+    let mut site = unlimited(STATE_VERSION);
+    site.edit(Kind::Application, "d", |it| it["metadata"]["labels"]["ring"] = json!("canary"));
+    site.run();
+    site.restart_from_snapshot();
+    site.generate(&WITHOUT_D);
+    site.generate(&WITHOUT_D);
+    assert!(site.is_living("d") && site.condition("d", DELETION_PENDING).contains("windlass rollout approve"));
+}
+
+#[test]
 fn a_released_deletion_still_needs_the_budget() {
     let mut site = site(APPROVAL);
     site.generate(&["a", "b"]);
