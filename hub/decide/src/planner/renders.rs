@@ -74,12 +74,14 @@ impl Renders {
     }
 
     /// Returns the Applications that ApplicationSets no longer generate, each with its UID and the generators' commit.
-    pub(crate) fn dropped(&self) -> impl Iterator<Item = (ObjectKey, &str, &str)> {
-        self.sets.values().flat_map(|set| {
+    /// An Application that another ApplicationSet has adopted since the run is left out.
+    pub(crate) fn dropped<'a>(&'a self, state: &'a State) -> impl Iterator<Item = (ObjectKey, &'a str, &'a str)> {
+        self.sets.values().flat_map(move |set| {
             let revision = set.revisions.first().map_or("", |pin| pin.resolved.as_str());
-            set.dropped.as_deref().unwrap_or_default().iter().map(move |it| {
+            set.dropped.as_deref().unwrap_or_default().iter().filter_map(move |it| {
                 let key = ObjectKey::new(Kind::Application, set.key.name.namespace.as_str(), it.name.as_str());
-                (key, it.uid.as_str(), revision)
+                let is_owned = state.object(&key)?.owners.contains(&set.uid);
+                is_owned.then_some((key, it.uid.as_str(), revision))
             })
         })
     }

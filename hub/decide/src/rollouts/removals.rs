@@ -52,7 +52,7 @@ impl WantedRemovals {
             let key = ObjectKey::new(kind, prune.key.namespace.as_str(), prune.key.name.as_str());
             Some((key, prune.uid.as_str(), prune.revision.as_str(), Dependents::from(prune)))
         });
-        let dropped = renders.dropped().map(|(key, uid, revision)| (key, uid, revision, Dependents::Deleted));
+        let dropped = renders.dropped(state).map(|(key, uid, revision)| (key, uid, revision, Dependents::Deleted));
         let gate = RemovalGate::new(state);
         self.applications.clear();
         for (key, uid, revision, dependents) in dropped.chain(pruned) {

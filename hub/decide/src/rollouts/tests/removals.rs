@@ -182,6 +182,23 @@ fn an_application_without_a_rollout_keeps_its_gates_when_new_labels_drop_it() {
 }
 
 #[test]
+fn an_adopted_application_does_not_bring_its_deletion_to_the_new_owner() {
+    let mut site = unlimited(STATE_VERSION);
+    site.generate(&WITHOUT_D);
+    let other = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
+        "metadata": {"name": "other"}, "spec": {"generators": [], "template": {}},
+    });
+    site.hub.create(Kind::ApplicationSet, "argocd", "other", "other", other).unwrap();
+    site.follow(Kind::ApplicationSet, "other", Some("careful"));
+    site.edit(Kind::Application, "d", |it| {
+        it["metadata"]["ownerReferences"] = json!([{"kind": "ApplicationSet", "name": "other", "uid": "other"}]);
+    });
+    site.wait(130);
+    assert_eq!(site.condition("d", DELETION_PENDING), "");
+}
+
+#[test]
 fn a_released_deletion_still_needs_the_budget() {
     let mut site = site(APPROVAL);
     site.generate(&["a", "b"]);
