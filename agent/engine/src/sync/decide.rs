@@ -278,6 +278,8 @@ impl Decider<'_> {
                 {
                     // A manual sync reads the namespace again, so that it sees a change made a moment ago.
                     self.cache.invalidate(&namespace::key(&self.inputs.assignment.namespace));
+                    // This poll has already scanned for unread objects, so another one must request the namespace.
+                    self.schedule.wake(now);
                 }
             }
             Cause::Heal(keys) => self.decisions.heals.note(keys, &self.inputs.environment.settings, now),

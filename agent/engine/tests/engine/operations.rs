@@ -1,7 +1,7 @@
 //! Tests of sync operations: waves, hooks, failures, retries and operation parameters.
 
 use serde_json::{Value, json};
-use windlass_engine::Propagation;
+use windlass_engine::{Propagation, Work};
 use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
@@ -316,6 +316,25 @@ fn namespaces_are_created_with_their_metadata() {
     driver.sync(|_| {});
     driver.run(SECOND);
     driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
+}
+
+#[test]
+fn a_manual_sync_reads_the_managed_namespace_without_another_event() {
+    for dry_run in [false, true] {
+        let mut driver = Driver::new(None);
+        driver.assignment.policy.sync_options = vec!["CreateNamespace=true".to_owned()];
+        driver.assignment.policy.namespace_labels = vec![("team".to_owned(), "a".to_owned())];
+        driver.release(&[config("a", "1")]);
+        driver.run(SECOND);
+        driver.sync(|operation| operation.dry_run = dry_run);
+        // `Driver::run` polls more often than the agent, which would hide a missing timeout.
+        let now = driver.now;
+        let action = driver.reconciler.poll_action(now).unwrap_or_else(|| {
+            assert_eq!(driver.reconciler.poll_timeout(), Some(now), "the reconciler is not polled again");
+            driver.reconciler.poll_action(now).unwrap()
+        });
+        assert!(matches!(&action.work, Work::Observe { kind, .. } if kind.kind == "Namespace"));
+    }
 }
 
 #[test]
