@@ -47,6 +47,44 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
     same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
 }
 
+/// Checks that a parent keeps a removed Application until the Application that receives its claim is evaluated.
+pub(super) async fn check_removed_child(fleet: &Fleet) -> Result<()> {
+    let (repository, alias) = (fleet.repository("nested")?, fleet.repository("NESTED")?);
+    let push_alias = || repository.git(&["push", "--quiet", alias.remote(), "main"]);
+    let claim = CLAIM.replace("giver", "old-child");
+    for (name, source) in [("old-child", &repository), ("new-child", &alias)] {
+        let mut child = fleet.application(name, source, name, automated(true, true))?;
+        child["metadata"]["finalizers"] = json!(["resources-finalizer.argocd.argoproj.io"]);
+        repository.write(&format!("apps/{name}.json"), &child.to_string())?;
+        repository.write(&format!("{name}/map.yaml"), "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: map}\n")?;
+    }
+    repository.write("old-child/claim.yaml", &claim)?;
+    let first = repository.commit_and_push("first")?;
+    push_alias()?;
+    let mut parent = fleet.application("nested", &repository, "apps", automated(true, true))?;
+    parent["spec"]["destination"] = json!({"server": "https://kubernetes.default.svc", "namespace": "argocd"});
+    fleet.hub.apply(&parent).await?;
+    for name in ["old-child", "new-child"] {
+        fleet.hub.settled(name, &first).await?;
+    }
+    let look = &fleet.first()?.look;
+    let before = look.get("persistentvolumeclaims", "old-child", "data").await?;
+
+    let damaged = fleet.git.root().join("NESTED.git/packed-refs");
+    std::fs::write(&damaged, "damaged\n")?;
+    repository.remove("apps/old-child.json")?;
+    repository.write("new-child/claim.yaml", &claim)?;
+    repository.commit_and_push("move the claim and remove its Application")?;
+    fleet.hub.until("nested", |application| is_pending(application, true)).await?;
+
+    std::fs::remove_file(damaged)?;
+    push_alias()?;
+    fleet.hub.look.until_gone("applications", "argocd", "old-child").await?;
+    let after = look.get("persistentvolumeclaims", "old-child", "data").await?;
+    ensure!(after.pointer("/metadata/deletionTimestamp").is_none(), "the claim was deleted");
+    same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
+}
+
 fn is_pending(application: &Value, expected: bool) -> Result<()> {
     let found = ApplicationStatus::of(application).conditions().any(|it| it.kind() == conditions::PRUNE_PENDING);
     ensure!(found == expected, "PrunePending is {found}");

@@ -3,7 +3,8 @@
 //! Invariant: a target that removes a resource with data is committed together with the condition `PrunePending`. The
 //! condition stays until every other Application of that cluster and repository has a committed result from a successful
 //! poll that started after the removal was found. It does not matter why an Application is late: its URL may have
-//! another poller, its poll may fail, or its plugin may still run.
+//! another poller, its poll may fail, or its plugin may still run. If a parent removes Applications, the same applies
+//! to the clusters and repositories of those Applications.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,6 +64,63 @@ pub(super) async fn removes_data(renderer: &Renderer, old: Option<Digest>, new: 
     old.iter().any(|resource| may_hold_data(&resource.key) && !kept.contains(&resource.key))
 }
 
+/// Returns each cluster of an Application, paired with each of its repositories.
+fn places_of(state: &State, name: &NamespacedName, record: &ObjectRecord) -> BTreeSet<(String, String)> {
+    // A parent can have objects in the hub and resources in a cluster.
+    let assigned = state.assignment(name).map(|known| &known.cluster);
+    let mut places = BTreeSet::new();
+    for cluster in assigned.into_iter().chain(state.on_agent(name).map(|known| &known.cluster)) {
+        places.extend(record.repository_identities().iter().map(|repository| (cluster.clone(), repository.clone())));
+    }
+    places
+}
+
+/// Returns the Applications that a parent deletes by syncing `bundle`, including those of removed ApplicationSets and
+/// parents. Uses the parent's target if `bundle` is `None`.
+async fn removed_applications(
+    renderer: &Renderer,
+    state: &State,
+    parent: &NamespacedName,
+    bundle: Option<Digest>,
+) -> BTreeSet<NamespacedName> {
+    let mut open = children_of(state, parent);
+    if open.is_empty() {
+        return BTreeSet::new();
+    }
+    let bundle = bundle.or_else(|| Some(state.assignment(parent)?.target.as_ref()?.digest));
+    let indexes = renderer.indexes(bundle.into_iter().collect()).await.unwrap_or_default();
+    let Some(index) = indexes.first() else { return BTreeSet::new() };
+    let kept: BTreeSet<_> =
+        index.iter().map(|it| (it.key.kind.as_str(), it.key.namespace.as_str(), it.key.name.as_str())).collect();
+    let destination = state.assignment(parent).map_or("", |known| known.namespace.as_str());
+    open.retain(|key| {
+        let (kind, namespace, name) = (key.kind.info().name, key.name.namespace.as_str(), key.name.name.as_str());
+        let is_kept =
+            kept.contains(&(kind, namespace, name)) || (namespace == destination && kept.contains(&(kind, "", name)));
+        !is_kept
+    });
+    let mut removed = BTreeSet::new();
+    while let Some(key) = open.pop() {
+        let Some(record) = state.object(&key) else { continue };
+        if key.kind == Kind::ApplicationSet {
+            open.extend(state.applications_owned_by(&record.uid, &key.name.namespace).map(|(owned, _)| owned.clone()));
+        } else if removed.insert(key.name.clone()) {
+            open.extend(children_of(state, &key.name));
+        }
+    }
+    removed
+}
+
+/// Returns the Applications and ApplicationSets that an Application manages.
+fn children_of(state: &State, parent: &NamespacedName) -> Vec<ObjectKey> {
+    if state.assignment(parent).is_none_or(|known| known.cluster != app_of_apps::CLUSTER) {
+        return Vec::new();
+    }
+    let objects = state.objects(Kind::Application, None).chain(state.objects(Kind::ApplicationSet, None));
+    let children = objects.filter(|(_, child)| child.parent(state.control_namespace()) == Some(parent));
+    children.map(|(key, _)| key.clone()).collect()
+}
+
 impl Planner {
     /// Adds the condition `PrunePending` to a change while the Application must wait. Every change needs this call,
     /// because a change replaces all conditions.
@@ -81,7 +139,7 @@ impl Planner {
         };
         if is_new {
             let since = search.started_at;
-            let awaited = self.awaited_application(search, name, record, since).await;
+            let awaited = self.awaited_application(search, (name, record), bundle, since).await;
             self.pending_prunes.insert(name.clone(), PendingPrune { uid: record.uid.clone(), since, bundle, awaited });
         }
         let Some(pending) = self.pending_prunes.get_mut(name).filter(|known| known.uid == record.uid) else { return };
@@ -109,7 +167,8 @@ impl Planner {
             let record = state.object(&ObjectKey::application(&name));
             let Some(record) = record.filter(|record| record.uid == pending.uid && !record.deleting) else { continue };
             if pending.awaited.is_some() {
-                let awaited = self.awaited_application(&mut search, &name, record, pending.since).await;
+                let awaited =
+                    self.awaited_application(&mut search, (&name, record), pending.bundle, pending.since).await;
                 if awaited != pending.awaited {
                     pending.awaited = awaited;
                     outdated.push(name.clone());
@@ -126,29 +185,33 @@ impl Planner {
         }
     }
 
-    /// Returns another Application of the same cluster and repository that has not been evaluated after `since`.
+    /// Returns another Application of the same cluster and repository that has not been evaluated after `since`. `bundle`
+    /// is the Application's newest rendered bundle.
     async fn awaited_application(
         &mut self,
         search: &mut MoveSearch<'_>,
-        name: &NamespacedName,
-        record: &ObjectRecord,
+        (name, record): (&NamespacedName, &ObjectRecord),
+        bundle: Option<Digest>,
         since: Instant,
     ) -> Option<NamespacedName> {
         let state = search.state;
-        // A parent can have objects in the hub and resources in a cluster.
-        let assigned = state.assignment(name).map(|known| known.cluster.clone());
-        let clusters: BTreeSet<String> =
-            assigned.into_iter().chain(state.on_agent(name).map(|known| known.cluster.clone())).collect();
-        let mut awaited = None;
-        for cluster in clusters {
-            for repository in record.repository_identities() {
-                let key = (cluster.clone(), repository.clone(), since);
-                if !search.late.contains_key(&key) {
-                    let late = self.late_applications(search, &cluster, repository, since).await;
-                    search.late.insert(key.clone(), late);
-                }
-                awaited = awaited.or_else(|| search.late.get(&key)?.iter().find(|other| *other != name).cloned());
+        let removed = removed_applications(&self.renderer, state, name, bundle).await;
+        let mut places = places_of(state, name, record);
+        for child in &removed {
+            if let Some(record) = state.object(&ObjectKey::application(child)) {
+                places.extend(places_of(state, child, record));
             }
+        }
+        // Applications that are deleted together cannot receive resources from each other.
+        let may_receive = |other: &&NamespacedName| *other != name && !removed.contains(*other);
+        let mut awaited = None;
+        for (cluster, repository) in places {
+            let key = (cluster, repository, since);
+            if !search.late.contains_key(&key) {
+                let late = self.late_applications(search, &key.0, &key.1, since).await;
+                search.late.insert(key.clone(), late);
+            }
+            awaited = awaited.or_else(|| search.late.get(&key)?.iter().find(may_receive).cloned());
         }
         awaited
     }
