@@ -85,6 +85,55 @@ pub(super) async fn check_removed_child(fleet: &Fleet) -> Result<()> {
     same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
 }
 
+/// Checks that an ApplicationSet keeps a dropped Application until the Application that receives its claim is evaluated.
+pub(super) async fn check_dropped_application(fleet: &Fleet) -> Result<()> {
+    let (repository, alias) = (fleet.repository("listed")?, fleet.repository("LISTED")?);
+    let push_alias = || repository.git(&["push", "--quiet", alias.remote(), "main"]);
+    let claim = CLAIM.replace("giver", "dropped");
+    for path in ["generated/dropped", "generated/remaining", "heir"] {
+        repository.write(&format!("{path}/map.yaml"), "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: map}\n")?;
+    }
+    repository.write("generated/dropped/claim.yaml", &claim)?;
+    let first = repository.commit_and_push("first")?;
+    push_alias()?;
+    fleet.hub.apply(&fleet.application("heir", &alias, "heir", automated(true, true))?).await?;
+    let mut spec = fleet.application("dropped", &repository, "{{path}}", automated(true, true))?["spec"].take();
+    spec["destination"]["namespace"] = json!("{{path.basename}}");
+    let git =
+        json!({"repoURL": spec["source"]["repoURL"], "revision": "main", "directories": [{"path": "generated/*"}]});
+    let set = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
+        "metadata": {"name": "listed", "namespace": "argocd", "annotations": {"windlass.io/undelete-hold": "0"}},
+        "spec": {"generators": [{"git": git}], "template": {"metadata": {"name": "{{path.basename}}"}, "spec": spec}},
+    });
+    fleet.hub.apply(&set).await?;
+    for name in ["dropped", "remaining", "heir"] {
+        fleet.hub.settled(name, &first).await?;
+    }
+    let look = &fleet.first()?.look;
+    let before = look.get("persistentvolumeclaims", "dropped", "data").await?;
+
+    let damaged = fleet.git.root().join("LISTED.git/packed-refs");
+    std::fs::write(&damaged, "damaged\n")?;
+    repository.remove("generated/dropped/claim.yaml")?;
+    repository.remove("generated/dropped/map.yaml")?;
+    repository.write("heir/claim.yaml", &claim)?;
+    repository.commit_and_push("move the claim and drop its Application")?;
+    let is_waiting = |set: &Value| {
+        let mut conditions = set["status"]["conditions"].as_array().into_iter().flatten();
+        ensure!(conditions.any(|it| it["reason"] == conditions::DELETION_PENDING), "the deletion does not wait");
+        Ok(())
+    };
+    fleet.hub.look.until("applicationsets", "argocd", "listed", is_waiting).await?;
+
+    std::fs::remove_file(damaged)?;
+    push_alias()?;
+    fleet.hub.look.until_gone("applications", "argocd", "dropped").await?;
+    let after = look.get("persistentvolumeclaims", "dropped", "data").await?;
+    ensure!(after.pointer("/metadata/deletionTimestamp").is_none(), "the claim was deleted");
+    same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
+}
+
 fn is_pending(application: &Value, expected: bool) -> Result<()> {
     let found = ApplicationStatus::of(application).conditions().any(|it| it.kind() == conditions::PRUNE_PENDING);
     ensure!(found == expected, "PrunePending is {found}");

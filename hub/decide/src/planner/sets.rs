@@ -24,7 +24,7 @@ use windlass_hub_core::{
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
-    ids::Digest,
+    ids::{Digest, NamespacedName},
     resource::{ApplicationSetSpec, ApplicationsSync, Kind},
 };
 
@@ -77,6 +77,23 @@ pub fn plan(
     new_uid: impl FnMut() -> String,
 ) -> SetPlan {
     plan_behind(Some(&RemovalGate::new(state)), state, (key, set), spec, run, wall, new_uid)
+}
+
+/// Returns the report of a run whose deletions wait until the hub has evaluated another Application. It accepts nothing,
+/// so an approval stays valid.
+#[must_use]
+pub fn report_awaited_application(
+    (key, set): (&ObjectKey, &Arc<ObjectRecord>),
+    run: &GeneratorRun,
+    wall: Millis,
+    awaited: &NamespacedName,
+) -> Vec<Write> {
+    let mut report = SetReport::new(key, set, wall);
+    report.waiting = Some(format!(
+        "no Application is deleted until the hub has evaluated the newest commit for Application {awaited}, to which \
+         their resources may have moved"
+    ));
+    report.writes(run)
 }
 
 /// Does the same as [`plan`], as if the rollouts had released every deletion.

@@ -3,8 +3,8 @@
 //! Invariant: a target that removes a resource with data is committed together with the condition `PrunePending`. The
 //! condition stays until every other Application of that cluster and repository has a committed result from a successful
 //! poll that started after the removal was found. It does not matter why an Application is late: its URL may have
-//! another poller, its poll may fail, or its plugin may still run. If a parent removes Applications, the same applies
-//! to the clusters and repositories of those Applications.
+//! another poller, its poll may fail, or its plugin may still run. If a parent or an ApplicationSet removes
+//! Applications, their deletion waits in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -195,15 +195,48 @@ impl Planner {
         since: Instant,
     ) -> Option<NamespacedName> {
         let state = search.state;
-        let removed = removed_applications(&self.renderer, state, name, bundle).await;
+        let mut removed = removed_applications(&self.renderer, state, name, bundle).await;
         let mut places = places_of(state, name, record);
         for child in &removed {
             if let Some(record) = state.object(&ObjectKey::application(child)) {
                 places.extend(places_of(state, child, record));
             }
         }
-        // Applications that are deleted together cannot receive resources from each other.
-        let may_receive = |other: &&NamespacedName| *other != name && !removed.contains(*other);
+        removed.insert(name.clone());
+        self.late_receiver(search, places, &removed, since).await
+    }
+
+    /// Returns an Application that the deletion of `removed` by their ApplicationSet must wait for. Only another poller
+    /// can be late, because a pass plans generators and Applications at the same commit.
+    pub(super) async fn awaited_by_deletion(
+        &mut self,
+        state: &State,
+        repositories: &Repositories,
+        removed: &BTreeSet<NamespacedName>,
+        since: Instant,
+    ) -> Option<NamespacedName> {
+        let records = removed.iter().filter_map(|name| Some((name, state.object(&ObjectKey::application(name))?)));
+        let mut places: BTreeSet<_> = records.flat_map(|(name, record)| places_of(state, name, record)).collect();
+        let mut shared: BTreeSet<String> = places.iter().map(|(_, repository)| repository.clone()).collect();
+        shared.retain(|repository| self.watches.has_several_origins(repository));
+        places.retain(|(_, repository)| shared.contains(repository));
+        if places.is_empty() {
+            return None;
+        }
+        let read = |state: &State| repositories.applications(state);
+        let (applications, _) = self.cluster_cache.applications(state, repositories.version, read);
+        self.late_receiver(&mut MoveSearch::new(state, &applications, repositories), places, removed, since).await
+    }
+
+    /// Returns a late Application in one of these clusters and repositories that may receive resources from `givers`.
+    async fn late_receiver(
+        &mut self,
+        search: &mut MoveSearch<'_>,
+        places: BTreeSet<(String, String)>,
+        givers: &BTreeSet<NamespacedName>,
+        since: Instant,
+    ) -> Option<NamespacedName> {
+        let may_receive = |other: &&NamespacedName| !givers.contains(*other);
         let mut awaited = None;
         for (cluster, repository) in places {
             let key = (cluster, repository, since);

@@ -36,6 +36,8 @@ use windlass_rollout::PinnedRevision;
 use super::{Planner, tracked_refs::Polled, watch::RefKey};
 use crate::generator_trees::{self, ROUNDS_MAX, Reference, RequestedInputs, Trees};
 
+/// The time for which a deletion that waits for a poll causes passes of its own. A healthy poll ends much sooner.
+const EAGER_WAIT_MAX: Duration = Duration::from_secs(5);
 const REFRESH_POINTER: &str = "/metadata/annotations/argocd.argoproj.io~1application-set-refresh";
 
 /// The planner's cached state for one ApplicationSet, kept between passes.
@@ -60,6 +62,8 @@ pub(super) struct SetCache {
     taken: Vec<ObjectKey>,
     /// The Applications that the last run no longer generated, until they are recorded with its result.
     dropped: Option<Vec<Withdrawal>>,
+    /// The Applications that the last run wanted to delete, and the time at which a run first found them.
+    deleting: Option<(BTreeSet<NamespacedName>, Instant)>,
     /// The bytes that the last run would have added, if it failed on the hub-wide size limit.
     awaited_bytes: Option<usize>,
     /// The commits that the generators read in the last run.
@@ -153,7 +157,7 @@ impl Planner {
             if missing.is_empty() {
                 seen.awaited_bytes = self.reserve_room(key, &mut run);
                 let result = SetRender::of(key, record, &run, self.note_revisions(record, seen, &reader));
-                let (taken, outcome) = self.propose_set(state, (key, record), &spec, run, seen).await;
+                let (taken, outcome) = self.propose_set((state, repositories), (key, record), &spec, run, seen).await;
                 let result = result.dropping(seen.dropped.take());
                 let outcome = if reader.is_incomplete() { SetOutcome::Incomplete } else { outcome };
                 self.tracker.renders.record_set(&self.replica.state(), result, outcome);
@@ -213,21 +217,22 @@ impl Planner {
     ///
     /// [`ApplicationIndex::owned`]: windlass_decide::planner::ApplicationIndex::owned
     async fn propose_set(
-        &self,
-        state: &Arc<State>,
+        &mut self,
+        (state, repositories): (&Arc<State>, &Repositories),
         (key, record): (&ObjectKey, &Arc<ObjectRecord>),
         spec: &Arc<ApplicationSetSpec>,
         run: GeneratorRun,
         cache: &mut SetCache,
     ) -> (Option<(GeneratedApplications, u64)>, SetOutcome) {
+        let wall = state.time_by(wall_clock());
         let (state, spec, set) = (Arc::clone(state), Arc::clone(spec), Arc::clone(record));
         let (name, replica) = (key.clone(), self.replica.clone());
         // Comparing thousands of Applications is slow, so keep it off the threads that serve the API.
         let planning = tokio::task::spawn_blocking(move || {
             let new_uid = || replica.new_uid().unwrap_or_default();
-            sets::plan(&state, &name, &set, &spec, &run, state.time_by(wall_clock()), new_uid)
+            (sets::plan(&state, &name, &set, &spec, &run, wall, new_uid), run)
         });
-        let Ok(mut plan) = planning.await else { return (None, SetOutcome::Incomplete) };
+        let Ok((mut plan, run)) = planning.await else { return (None, SetOutcome::Incomplete) };
         (cache.taken, cache.dropped) = (std::mem::take(&mut plan.taken), plan.dropped.take());
         let mut made = GeneratedApplications::of(&self.application_index, key, record, &mut plan);
         // The precondition prevents deletions that are based on an outdated spec. A changed ApplicationSet is generated
@@ -239,6 +244,10 @@ impl Planner {
         let (new, changed): (Vec<Write>, Vec<Write>) = std::mem::take(&mut plan.writes).into_iter().partition(is_new);
         let (mut taken, mut more) = (true, 0_u64);
         self.write_applications(key, new, &plan.written, &mut made, (&mut taken, &mut more)).await;
+        if let Some(awaited) = self.awaited_by_withdrawals(repositories, key, &plan.first, cache).await {
+            plan.first.retain(|command| !matches!(command, Command::Withdraw { .. }));
+            (plan.report, taken) = (sets::report_awaited_application((key, record), &run, wall, &awaited), false);
+        }
         for command in std::mem::take(&mut plan.first) {
             if !self.propose_for(&seen, command).await {
                 return (None, SetOutcome::Incomplete);
@@ -254,6 +263,31 @@ impl Planner {
             (false, true) => SetOutcome::Incomplete,
         };
         (taken.then_some((made, more)), outcome)
+    }
+
+    /// Returns an Application that must be evaluated before the deletions among `commands` may be proposed.
+    async fn awaited_by_withdrawals(
+        &mut self,
+        repositories: &Repositories,
+        set: &ObjectKey,
+        commands: &[Command],
+        cache: &mut SetCache,
+    ) -> Option<NamespacedName> {
+        let mut removed = BTreeSet::new();
+        for command in commands {
+            if let Command::Withdraw { changes, .. } = command {
+                let deleted = changes.iter().filter(|change| change.body.is_none());
+                removed.extend(deleted.map(|it| NamespacedName::new(set.name.namespace.as_str(), it.name.as_str())));
+            }
+        }
+        let since = cache.deleting.take().filter(|(known, _)| *known == removed).map_or_else(Instant::now, |it| it.1);
+        let state = self.replica.state();
+        let awaited = self.awaited_by_deletion(&state, repositories, &removed, since).await?;
+        if since.elapsed() < EAGER_WAIT_MAX {
+            self.watches.schedule_pass();
+        }
+        cache.deleting = Some((removed, since));
+        Some(awaited)
     }
 
     /// Proposes Application writes in batches, each of which can fail separately. Clears `taken` on a failure, and adds
