@@ -258,14 +258,15 @@ fn a_parent_and_a_user_cancel_deletions_that_were_not_sent() -> Result<()> {
         };
         let folder = setting.repository().join("children");
         std::fs::create_dir_all(&folder)?;
-        let add = |name: &str| {
+        let add = |name: &str, cluster: &str| {
             std::fs::write(
                 folder.join(format!("{name}.yaml")),
-                application(name, "tenants/t0", "far", name).to_string(),
+                application(name, "tenants/t0", cluster, name).to_string(),
             )
         };
-        add("child")?;
-        add("sibling")?;
+        add("child", "far")?;
+        // A parent prunes a child only when the remaining ones are healthy.
+        add("sibling", "east")?;
         setting.commit_tenants(1)?;
         let parent = application("parent", "children", "in-cluster", "argocd");
         setting.group.request_until_accepted(Method::POST, APPLICATIONS, Some(&parent)).await?;
@@ -279,7 +280,7 @@ fn a_parent_and_a_user_cancel_deletions_that_were_not_sent() -> Result<()> {
         std::fs::remove_file(folder.join("child.yaml"))?;
         setting.delivery.commit("remove the child")?;
         setting.wait_for_condition(&path, "DeletionNotSent").await?;
-        add("child")?;
+        add("child", "far")?;
         setting.delivery.commit("add the child again")?;
         setting.group.wait_for_object(WAIT_DEADLINE, &path, is_restored).await?;
 

@@ -71,9 +71,9 @@ async fn an_explanation_includes_the_command_that_unblocks_the_rollout() {
     let start = "argocd/r2 of ApplicationSet/argocd/shop (commit 0123456789ab) is Paused\nstep fleet waits for an approval\n\
                  Recommended: windlass rollout approve argocd/r2\n";
     assert!(ended.stdout.starts_with(start), "{}", ended.stdout);
-    let failed =
-        "\nFailed, step fleet: argocd/z on east\n    Degraded: no image\n        windlass rollout approve argocd/r2\n";
+    let failed = "\nFailed, step fleet: argocd/z on east\n    Degraded: no image\n";
     assert!(ended.stdout.contains(failed), "{}", ended.stdout);
+    assert_eq!(ended.stdout.matches("windlass rollout approve").count(), 1, "{}", ended.stdout);
     // A reason that applies to the whole rollout is printed only once.
     assert!(ended.stdout.ends_with("argocd/b4 on east and 3 more (--all)\n"), "{}", ended.stdout);
     let all = run(&hub, "rollout explain argocd/r2 --all").await;
