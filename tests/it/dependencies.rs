@@ -155,7 +155,10 @@ fn a_rollback_of_the_dependency_stops_the_rollout_of_the_dependant() -> Result<(
         )?;
         same(&fleet.first()?.look.get("configmaps", "shop", "shop").await?, "/data/version", "one")?;
 
-        // A fix of the operator alone lets the stopped rollout finish.
+        // A fix of the operator alone lets the stopped rollout finish. It must undo all that the user rolled back, which
+        // includes the removal of the first Service.
+        write_operator(&repository, "one")?;
+        repository.git(&["mv", "operator/service.json", "operator/first.json"])?;
         write_operator(&repository, "three")?;
         repository.commit_and_push("fix")?;
         make_operator_healthy(&fleet, "three").await?;
