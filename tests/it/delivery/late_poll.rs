@@ -6,7 +6,9 @@ use windlass_model::{application_status::ApplicationStatus, status::conditions};
 
 use crate::fleet::{Fleet, automated, same};
 
-const CLAIM: &str = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data, namespace: giver}\n\
+/// The test clusters provision no volumes, so the claim stays Pending.
+const CLAIM: &str = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data, namespace: giver, \
+                     annotations: {argocd.argoproj.io/ignore-healthcheck: 'true'}}\n\
                      spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}\n";
 
 pub(super) async fn check(fleet: &Fleet) -> Result<()> {

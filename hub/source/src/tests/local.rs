@@ -199,13 +199,13 @@ async fn authorship_returns_the_author_date_and_message() {
 async fn a_new_commit_wakes_the_pollers_of_other_spellings() {
     let work = Work::new();
     // Another path with the same identity.
-    symlink(work.path(), work.dir.path().join("repo.git")).unwrap();
+    symlink(work.path().join(".git"), work.dir.path().join("repo.git")).unwrap();
     let other = Repository::new(format!("{}.git", work.local().url));
     let (_dir, sources) = start();
     let mut head = sources.subscribe(&work.local(), "HEAD").await;
     let mut branch = sources.subscribe(&other, "main").await;
     checked(&mut head).await;
-    checked(&mut branch).await;
+    assert_eq!(checked(&mut branch).await.error, None);
     let second = work.commit("app.yaml", "two");
     // Any branch may be HEAD, so this wakes only the first poller.
     assert_eq!(sources.refresh(&work.local().url, Some("refs/heads/other")).await, 1);
