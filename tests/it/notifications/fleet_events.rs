@@ -77,7 +77,10 @@ fn each_fleet_event_is_one_message() -> Result<()> {
         commit("one")?;
         // The policy comes first, because without one each Application may get its own Rollout.
         let spec = json!({"approval": true, "minReady": "0s"});
-        let policy = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "asked"}, "spec": spec});
+        // The deletion below must reach the deletion budget, and not wait for a rollout first.
+        let metadata = json!({"name": "asked", "annotations": {"windlass.io/gate-deletions": "false"}});
+        let policy =
+            json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": metadata, "spec": spec});
         fleet.create(Kind::RolloutPolicy, &policy).await?;
         let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "shop");
         fleet.create(Kind::ApplicationSet, &application_set(repository.url())).await?;
