@@ -36,12 +36,13 @@ fn a_plan_starts_from_what_the_clusters_run() -> Result<()> {
         let mut web = fixture.application("web");
         web["spec"]["syncPolicy"]["automated"]["prune"] = json!(false);
         fixture.write("apps/web.yaml", &web)?;
-        fixture.write("apps/other.yaml", &json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "other"}, "spec": {}}))?;
+        fixture.write("apps/other.yaml", &fixture.application("other"))?;
+        fixture.write("other/map.yaml", &map("other", "other"))?;
         fixture.write("web/claim.yaml", &claim)?;
         fixture.write("web/map.yaml", &map("old", "old"))?;
         let commit = fixture.push("main")?;
         fixture.create_root().await?;
-        fixture.settle(&commit, 2).await?;
+        fixture.settle(&commit, 3).await?;
 
         // Without pruning, the claim outlives its manifest until an edit of the spec deletes it.
         fixture.repository.git(&["rm", "--quiet", "web/claim.yaml"])?;
