@@ -15,9 +15,6 @@ use crate::{
 /// The key in `status.facts` of a Cluster that lists the features that its agent lacks. The hub sets it, not the agent.
 pub const MISSING_FEATURES_FACT: &str = "missingFeatures";
 
-/// The capability of an agent that obeys [`crate::rules::ApplicationRules::user_rollback`].
-pub const USER_ROLLBACK_CAPABILITY: &str = "user-rollbacks";
-
 /// A feature that agents of an earlier Windlass version lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AgentFeature {
@@ -89,7 +86,7 @@ impl AgentFeature {
             Self::SecretMirror => offers(MIRROR_CAPABILITY),
             Self::Dependencies => offers(DEPENDENCIES_CAPABILITY),
             Self::Sops => offers(windlass_model::sops::CAPABILITY),
-            Self::UserRollbacks => offers(USER_ROLLBACK_CAPABILITY),
+            Self::UserRollbacks => offers(crate::rules::USER_ROLLBACK_CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }

@@ -30,7 +30,7 @@ pub const CAPABILITIES: &[&str] = &[
     crate::terminal::TERMINAL_CAPABILITY,
     crate::dependencies::DEPENDENCIES_CAPABILITY,
     windlass_model::sops::CAPABILITY,
-    crate::agent_feature::USER_ROLLBACK_CAPABILITY,
+    crate::rules::USER_ROLLBACK_CAPABILITY,
 ];
 
 /// Returns the hello message of this build, with its protocol versions and capabilities.

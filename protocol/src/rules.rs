@@ -29,6 +29,9 @@ pub const RULES_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// An Application has only one of the two, so that 1,000 Applications fit into a document.
 pub const ORIGIN_TEXT_BYTES_MAX: usize = 100;
 
+/// The capability of an agent that obeys [`ApplicationRules::user_rollback`].
+pub const USER_ROLLBACK_CAPABILITY: &str = "user-rollbacks";
+
 /// The settings and per-Application rules that the agent of one cluster must follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -18,9 +18,6 @@ pub(crate) use self::{
 };
 use crate::{blueprint::Layout, world::World};
 
-/// The name of the last action of every episode.
-pub(crate) const REPAIR: &str = "repair";
-
 /// The ordinary work of every episode, without which no rollout would start or finish.
 pub(crate) static ORDINARY: [&Kind; 3] = [&commits::GOOD_IMAGE, &rollouts::APPROVE, RELEASE];
 /// The kind that takes a change all the way to production.

@@ -6,10 +6,9 @@ use anyhow::{Result, ensure};
 use windlass_test_support::Random;
 
 use crate::{
-    Options,
-    actions::{self, REPAIR},
+    Options, actions,
     blueprint::Blueprint,
-    history::{Condition, Event},
+    history::{Condition, Event, REPAIR},
     manifests::Policy,
     promises::{PROMISES, Record, Timing, is_converged},
     script::Script,

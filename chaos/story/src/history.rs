@@ -16,6 +16,9 @@ use crate::{
     views::{ApplicationView, RolloutView},
 };
 
+/// The name of the last action of every episode.
+pub(crate) const REPAIR: &str = "repair";
+
 /// One observation.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {

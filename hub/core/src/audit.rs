@@ -16,7 +16,7 @@ use crate::{
     Command, Envelope, ObjectKey, State,
     changes::{self, FieldChange, sync_request::is_rollback},
     command::{Part, Write},
-    deletions::DeletionCommand,
+    state::deletions::DeletionCommand,
 };
 
 /// The `argocd-cm` key that sets how many audit records are kept.

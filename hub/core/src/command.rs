@@ -13,12 +13,11 @@ use windlass_protocol::message::{AssignmentPolicy, BundleRef, Operation, Receipt
 use crate::{
     air_gap::AirGapCommand,
     audit::AuditEvent,
-    deletions::DeletionCommand,
     fleet_tokens::FleetCommand,
     gating::Opening,
     notifications::NotificationWrite,
     rollouts::{ScopeId, TransitionPart},
-    state::{GroupKey, HeldKeys, HubRecord, ObjectKey, Owner, TriedRecord, TrustRecord},
+    state::{GroupKey, HeldKeys, HubRecord, ObjectKey, Owner, TriedRecord, TrustRecord, deletions::DeletionCommand},
 };
 
 /// The maximum encoded size of an envelope. Raft replicates each log entry in one piece, so a large entry delays

@@ -16,7 +16,7 @@
 //! | which namespace contains the settings | `state/control_namespace.rs`; the constant `CONTROL_NAMESPACE` is only its default |
 //! | what the audit log records | `audit.rs`, `apply/audit.rs` |
 //! | whether an ApplicationSet's deletions need approval | `deletion_safeguard.rs` |
-//! | when a deletion is sent, and whether it can be cancelled or keeps the resources | `deletions.rs`, whose module states the invariants |
+//! | when a deletion is sent, and whether it can be cancelled or keeps the resources | `state/deletions.rs`, whose module states the invariants |
 //! | whether an Application's status is Unknown | `status_inputs.rs` |
 //! | which operation times a status shows | `status/operation/times.rs` |
 //! | whether a cluster is paused | `cluster_modes/pause.rs` |
@@ -55,7 +55,6 @@ pub mod changes;
 pub mod cluster_modes;
 pub mod command;
 pub mod deletion_safeguard;
-pub mod deletions;
 pub mod dependencies;
 pub mod effect;
 pub mod feature;
@@ -78,7 +77,7 @@ pub mod testing;
 pub use self::{
     command::{Command, Envelope, Precondition, Rejection, Reply},
     effect::{Change, ChangeType, Effect},
-    state::{ObjectKey, ObjectRecord, State},
+    state::{ObjectKey, ObjectRecord, State, deletions},
 };
 
 /// The newest state version that this build supports. The state version selects how `apply` behaves, and a command

@@ -18,7 +18,6 @@ use crate::{
     air_gap::AirGapRecord,
     app_of_apps::ParentRecord,
     command::PlannedChange,
-    deletions::DeletionRecord,
     fleet_tokens::FleetRecord,
     legacy::{CheckedRecord, GatesRecord},
     notifications::NotificationWrite,
@@ -27,7 +26,7 @@ use crate::{
         AssignmentRecord, ClusterRecord, DisconnectionRecord, GroupKey, Hashes, HeldKeys, HubRecord, HubTokenRecord,
         Meta, ObjectKey, ObjectRecord, Owner, PhaseCounts, PlanRecord, QuarantineRecord, RenderingRecord,
         ReplacedRecord, RequestRecord, RolloutRecord, SetRecord, State, SyncCounts, TokenRecord, TriedRecord,
-        TrustRecord, WithdrawnRecord,
+        TrustRecord, WithdrawnRecord, deletions::DeletionRecord,
     },
 };
 

@@ -6,6 +6,7 @@ mod assigned;
 mod body;
 mod clocks;
 mod control_namespace;
+pub mod deletions;
 mod disconnection;
 mod failures;
 mod hubs;
@@ -75,7 +76,6 @@ use crate::{
     air_gap::AirGapRecord,
     app_of_apps::{self, ParentRecord},
     command::PlannedChange,
-    deletions::DeletionRecord,
     feature::Feature,
     fleet_tokens::FleetRecords,
     legacy::LegacyState,
@@ -366,7 +366,7 @@ pub struct State {
     /// Applications that their ApplicationSets deleted in the last 24 hours.
     pub(crate) withdrawn: Map<NamespacedName, WithdrawnRecord>,
     /// The deletions of Applications and ApplicationSets, by UID, from state version 8.
-    pub(crate) deletions: Map<String, DeletionRecord>,
+    pub(crate) deletions: Map<String, deletions::DeletionRecord>,
     /// Plans that are staged or in progress, by the UID of their Rollout.
     pub(crate) plans: Map<String, PlanRecord>,
     /// Parts of plans that have not been carried out yet, by plan and part number.

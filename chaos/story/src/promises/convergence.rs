@@ -3,7 +3,7 @@
 use super::{Promise, Record, Timing, Violation};
 use crate::{
     blueprint::{Field, Slot},
-    history::{Event, History},
+    history::{Event, History, REPAIR},
 };
 
 pub(super) const PROMISE: Promise = Promise {
@@ -18,7 +18,7 @@ pub(super) const PROMISE: Promise = Promise {
 fn check(record: &Record<'_>) -> Option<Violation> {
     let history = record.history;
     let now = history.now();
-    let is_repaired = history.between(0, now).any(|event| matches!(event, Event::Action(crate::actions::REPAIR)));
+    let is_repaired = history.between(0, now).any(|event| matches!(event, Event::Action(REPAIR)));
     difference(history, now).filter(|_| is_repaired).map(Violation::of_all)
 }
 
@@ -63,7 +63,7 @@ fn difference(history: &History, moment: usize) -> Option<String> {
 
 #[cfg(test)]
 fn example(story: &mut super::example::Example, is_planted: bool) {
-    story.push(Event::Action(crate::actions::REPAIR));
+    story.push(Event::Action(REPAIR));
     if is_planted {
         story.commit(|next| next.web = "web:1".to_owned());
     } else {

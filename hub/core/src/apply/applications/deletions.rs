@@ -1,4 +1,4 @@
-//! Records, sends and cancels deletions. [`crate::deletions`] states the invariants.
+//! Records, sends and cancels deletions. [`crate::state::deletions`] states the invariants.
 
 use std::sync::Arc;
 
@@ -15,10 +15,12 @@ use crate::{
     app_of_apps,
     apply::{Transaction, not_found, within_limit},
     command::Rejection,
-    deletions::{DeletionCommand, DeletionRecord, WantedDeletion},
     effect::Effect,
     feature::Feature,
-    state::{ObjectKey, ObjectRecord},
+    state::{
+        ObjectKey, ObjectRecord,
+        deletions::{DeletionCommand, DeletionRecord, WantedDeletion},
+    },
 };
 
 /// The interval at which all records are reviewed. A review parses the objects that are marked but not deleted yet.
