@@ -332,8 +332,10 @@ impl PollerSupervisor {
         for (other_key, other) in self.pollers.iter().filter(|(_, other)| other.target.name == moved.target.name) {
             let shares_listing = (&other_key.0, &other_key.2) == (&key.0, &key.2);
             let state = other.state.borrow();
-            if !shares_listing && state.error.is_none() && state.resolved == new.resolved && state.commit != new.commit
-            {
+            // Only the server knows which branch HEAD points to.
+            let names = state.resolved.as_deref().zip(new.resolved.as_deref());
+            let may_be_same = names.is_some_and(|(own, moved)| own == moved || own == "HEAD" || moved == "HEAD");
+            if !shares_listing && state.error.is_none() && may_be_same && state.commit != new.commit {
                 other.wake.notify_one();
             }
         }
