@@ -13,7 +13,6 @@ use windlass_model::{
     ids::NamespacedName,
     repository_url::RepositoryUrl,
     resource::{Kind, ROLLOUT_POLICY_ANNOTATION},
-    sources,
 };
 
 /// The maximum number of ApplicationSets that one is compared with. It bounds the cost of listing all of them.
