@@ -248,6 +248,9 @@ sequentialTest("the Skip dialog names the Applications to skip", async () => {
 });
 
 sequentialTest("the deletion safeguard requires approval, and deleted Applications can be undeleted", async () => {
+  // The deletions must reach the safeguard, and not wait for a rollout first.
+  const annotations = { "windlass.io/gate-deletions": "false" };
+  await fleet.api("PATCH", `${WINDLASS_API}/namespaces/argocd/rolloutpolicies/careful`, { metadata: { annotations } });
   const generators = [{ clusters: { selector: { matchLabels: { ring: "canary" } } } }];
   await admin.open("/applicationsets/shop?tab=generators");
   await admin.press("Edit");
