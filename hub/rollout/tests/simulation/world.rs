@@ -28,7 +28,7 @@ use crate::{
 /// The time after which the hub considers a disconnected agent lost.
 const HEARTBEAT_TIMEOUT: Millis = Millis::from_secs(90);
 
-/// What a connected agent does with a release.
+/// The response of a connected agent to a release.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mode {
     #[default]
