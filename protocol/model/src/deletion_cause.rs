@@ -91,7 +91,8 @@ impl fmt::Display for DeletionCause {
             DeletionReason::Unknown => "unknown reason",
         })?;
         let DeletionOrigin { user, owner, revision, approval } = &self.origin;
-        for (label, value) in [("revision", revision), ("requested by", user), ("requested by", owner)] {
+        let owner_label = if user.is_empty() { "requested by" } else { "through" };
+        for (label, value) in [("revision", revision), ("requested by", user), (owner_label, owner)] {
             if !value.is_empty() {
                 write!(f, ", {label} {value}")?;
             }
@@ -128,6 +129,17 @@ mod tests {
              approved with --approve-prune"
         );
         assert_eq!(serde_json::to_value(&cause).unwrap(), stored);
+    }
+
+    #[test]
+    fn an_inherited_cause_has_one_requester() {
+        let text = |user: &str| {
+            let owner = "ApplicationSet argocd/shop".to_owned();
+            let origin = DeletionOrigin { user: user.to_owned(), owner, ..DeletionOrigin::default() };
+            DeletionCause::new(DeletionReason::ApplicationDeletion, origin).to_string()
+        };
+        assert_eq!(text(""), "deletion of the Application, requested by ApplicationSet argocd/shop");
+        assert_eq!(text("bob"), "deletion of the Application, requested by bob, through ApplicationSet argocd/shop");
     }
 
     #[test]
