@@ -27,11 +27,9 @@ use windlass_hub_core::{
     command::Write,
     state::{ClusterRecord, TrustRecord},
 };
-use windlass_hub_state::{
-    replica::wall_clock,
-    trust::{self, operator_key},
-};
+use windlass_hub_state::trust::{self, operator_key};
 use windlass_model::{ids::Digest, resource::Kind};
+use windlass_transport::clock::system_time;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -86,7 +84,7 @@ impl Hub {
         self.propose(Command::Write { writes: vec![create] }).await;
         let secret = format!("wlj_{name}");
         let hash = Digest::of(secret.as_bytes());
-        let expires_at = wall_clock().plus(Millis::from_secs(600));
+        let expires_at = system_time().plus(Millis::from_secs(600));
         self.propose(Command::AddToken { hash, cluster: name.to_owned(), expires_at }).await;
         let (data, hubs) = (self.folder.path().join(name), vec![self.node.agents_address.to_string()]);
         let config = AgentConfig::embedded(data, hubs, Some(Token::new(&secret)), Some(self.node.pin.to_string()));
@@ -122,7 +120,7 @@ impl Hub {
             serial += 1;
             serial
         };
-        self.rotate(|record| trust::begin(record, &sealer, wall_clock(), serials).unwrap()).await
+        self.rotate(|record| trust::begin(record, &sealer, system_time(), serials).unwrap()).await
     }
 
     async fn finish_rotation(&self) -> String {

@@ -38,7 +38,7 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::{Command, Effect, State, app_of_apps, command::ENVELOPE_OBJECTS_MAX};
 use windlass_hub_state::{
     calendar,
-    replica::{CommandError, millis, wall_clock},
+    replica::{CommandError, millis},
 };
 use windlass_interpreter::Scripts;
 use windlass_model::ids::{Digest, Incarnation, NamespacedName, Ordinal, ReceiptSeq};
@@ -131,7 +131,7 @@ impl Syncer {
     /// committed.
     async fn begin(port: &HubApiAdapter) -> Option<Self> {
         let known = port.replica.state().cluster(app_of_apps::CLUSTER)?.incarnation;
-        let clock = Clock { wall: wall_clock(), start: Instant::now() };
+        let clock = Clock { wall: port.replica.time_of_day(), start: Instant::now() };
         let mut syncer = Self {
             port: port.clone(),
             clock,

@@ -10,13 +10,13 @@ use windlass_hub_api::accounts::{ADMIN_ACCOUNT, AdminPassword, AdminToken, new_a
 use windlass_hub_core::Command;
 use windlass_hub_state::{
     live::LiveState,
-    replica::{Replica, wall_clock},
+    replica::Replica,
     sealing::Sealer,
     trust::{ADMIN_KUBECONFIG, Trust, TrustError, kubeconfig, operator_key, write_private},
 };
 use windlass_raft::{NoPeers, Peer, RaftConfig, RaftNode};
 use windlass_store::{Identity, Store, StoreId, StoreOptions, disk};
-use windlass_transport::{identity::RootPin, secret_files};
+use windlass_transport::{clock::system_time, identity::RootPin, secret_files};
 
 use crate::{
     admin_access::{initial_password, request_own_certificate},
@@ -77,7 +77,7 @@ pub async fn init(config: &Config) -> anyhow::Result<InitSummary> {
     let trust_domain = config.trust_domain.clone().unwrap_or_else(|| format!("windlass-{short}"));
     let serial_random = random.clone();
     let serial = move || u128::from_be_bytes(random_bytes(&serial_random).unwrap_or([1; 16])) >> 1;
-    let trust = Trust::create(&config.trust(), &sealer, &trust_domain, FIRST_NODE, wall_clock(), serial)?;
+    let trust = Trust::create(&config.trust(), &sealer, &trust_domain, FIRST_NODE, system_time(), serial)?;
     let identity = Identity { cluster, node: FIRST_NODE, store: StoreId::random()? };
     let store = tokio::task::spawn_blocking(move || Store::create(&store_folder, identity, &StoreOptions::default()))
         .await

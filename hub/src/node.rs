@@ -19,7 +19,7 @@ use windlass_hub_state::{
     blobs::{BundleLimits, Bundles, Hubs},
     live::LiveState,
     membership::{self, SOFTWARE},
-    replica::{Replica, wall_clock},
+    replica::Replica,
     sealing::Sealer,
     trust::{Listeners, Trust, follow_trust_bundle, operator_key},
 };
@@ -34,7 +34,7 @@ use windlass_store::{
     blobs::{BlobOptions, BlobStore},
     disk,
 };
-use windlass_transport::{https::ApiListener, identity::RootPin, secret_files};
+use windlass_transport::{clock::system_time, https::ApiListener, identity::RootPin, secret_files};
 
 use self::sockets::Sockets;
 use crate::{
@@ -347,7 +347,7 @@ impl Components {
             tasks.spawn(windlass_hub_api::serve(listener, router.clone(), proxies.clone(), shutdown.clone()));
         }
         if let Some(certificate) = sockets.certificate {
-            tasks.spawn(certificate.run(shutdown.clone()));
+            tasks.spawn(certificate.run(self.replica.clone(), shutdown.clone()));
         }
         let port = HubApiAdapter {
             replica: self.replica.clone(),
@@ -396,7 +396,7 @@ async fn start_replica(config: &Config, trust: &Trust, sealer: &Sealer) -> anyho
 
 fn start_peers(config: &Config, trust: &Trust, identity: Identity, live: &Arc<LiveState>) -> anyhow::Result<Peers> {
     let serial = u128::from_be_bytes(*StoreId::random()?.as_bytes()) >> 1;
-    let certificate = trust.hub_identity(identity.node, &[], wall_clock(), serial)?;
+    let certificate = trust.hub_identity(identity.node, &[], system_time(), serial)?;
     let (known, addresses) = (Arc::clone(live), Arc::clone(live));
     let peers = PeersConfig {
         listen: config.listen_peers,

@@ -21,7 +21,6 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::{Envelope, State, command::ENVELOPE_BYTES_MAX};
 use windlass_hub_state::{
     live::{LiveState, snapshot_source},
-    replica::wall_clock,
     sealing::Sealer,
     trust::{Trust, operator_key},
 };
@@ -29,6 +28,7 @@ use windlass_model::ids::Epoch;
 use windlass_protocol::codec;
 use windlass_raft::{NodeId, Peer, StoredLog, peers::is_hub_running, write_initial_snapshot};
 use windlass_store::{Identity, Store, StoreError, StoreId, StoreOptions, StoreView};
+use windlass_transport::clock::system_time;
 
 use self::swap::Swap;
 use crate::{
@@ -258,7 +258,7 @@ impl Survivor {
         // The command may be run without the hub's addresses. A starting hub announces any change.
         let mut hub = announcement(&self.config, Some(node), known.agents.clone());
         (hub.name, hub.address) = (known.name.clone(), known.address.clone());
-        let first = FirstHub { identity, key: self.trust.issuer_digest(), hub: &hub, now: wall_clock() };
+        let first = FirstHub { identity, key: self.trust.issuer_digest(), hub: &hub, now: system_time() };
         let token = take_over(&self.sealer, &mut state, first, access)?;
         let epoch = state.meta().epoch;
 

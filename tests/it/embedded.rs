@@ -104,7 +104,7 @@ impl InProcessFleet {
         self.create(Kind::Cluster, &cluster).await?;
         let token = format!("wlj_{}", URL_SAFE_NO_PAD.encode(self.node.replica.random_bytes::<32>()?));
         let hash = Digest::of(token.as_bytes());
-        let expires_at = windlass_hub_state::replica::wall_clock().plus(Millis::from_secs(600));
+        let expires_at = windlass_transport::clock::system_time().plus(Millis::from_secs(600));
         let command = Command::AddToken { hash, cluster: name.to_owned(), expires_at };
         self.node.replica.propose("test", "test", Vec::new(), command).await?;
         let join = Join { token, pin: self.node.pin.to_string(), hubs: vec![self.node.agents_address.to_string()] };

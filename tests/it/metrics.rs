@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, ensure};
 use reqwest::Method;
 use serde_json::{Value, json};
 use windlass_chaos::cluster::{fleet::Delivery, group::Group};
-use windlass_hub_state::replica::wall_clock;
 use windlass_tests::{Process, WAIT_DEADLINE, free_port, scenario, wait_until};
+use windlass_transport::clock::system_time;
 
 use self::scrape::{Client, Scrape};
 use crate::{
@@ -106,7 +106,7 @@ async fn until(ports: &[u16], expected: &[(&str, u32)]) -> Result<Scrape> {
 }
 
 fn is_in_future(scrape: &Scrape, selector: &str) -> Result<bool> {
-    let now = std::time::Duration::from_millis(wall_clock().0).as_secs_f64();
+    let now = std::time::Duration::from_millis(system_time().0).as_secs_f64();
     Ok(scrape.sum(selector).with_context(|| format!("{selector} is missing"))? > now)
 }
 

@@ -24,6 +24,7 @@ use windlass_notify::services::{
 };
 pub use windlass_outgoing::Addresses;
 use windlass_outgoing::github_app;
+use windlass_transport::clock::system_time;
 
 /// The time limit of one call of [`Sender::send`], including all requests and immediate retries.
 pub const SEND_TIME_MAX: Duration = Duration::from_secs(60);
@@ -132,7 +133,7 @@ impl Transport for Attempt<'_> {
     }
 
     fn now(&self) -> Millis {
-        github_app::now()
+        system_time()
     }
 
     fn authorize_github_app(&self, app_id: &str, private_key: &str) -> Result<String, Failure> {

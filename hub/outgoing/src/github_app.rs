@@ -1,7 +1,5 @@
 //! Creates the short-lived JSON Web Token (RS256) that authenticates a GitHub App.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
@@ -45,12 +43,6 @@ fn key(pem: &str) -> Option<signature::RsaKeyPair> {
     let body: String = pem.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
     let der = STANDARD.decode(body).ok()?;
     signature::RsaKeyPair::from_der(&der).or_else(|_| signature::RsaKeyPair::from_pkcs8(&der)).ok()
-}
-
-/// Returns the current time in whole seconds, for the claims of a JWT.
-#[must_use]
-pub fn now() -> Millis {
-    Millis::from_secs(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
 }
 
 #[cfg(test)]

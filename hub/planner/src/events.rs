@@ -16,7 +16,7 @@ use windlass_hub_core::{
     Command, Effect, ObjectKey, State,
     command::{Part, Write},
 };
-use windlass_hub_state::replica::{Replica, wall_clock};
+use windlass_hub_state::replica::Replica;
 use windlass_model::{ids::StateRevision, resource::Kind};
 
 /// The maximum number of Events in one Raft command. One such command is written per second.
@@ -59,7 +59,10 @@ pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
         tokio::select! {
             () = shutdown.cancelled() => return,
             received = effects.recv() => match received {
-                Ok(effects) if replica.is_leader() => effects.iter().for_each(|effect| note(&mut pending, effect)),
+                Ok(effects) if replica.is_leader() => {
+                    let now = replica.time_of_day();
+                    effects.iter().for_each(|effect| note(&mut pending, effect, now));
+                }
                 // Events are best effort, so missed changes are not reconstructed from the state.
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
@@ -81,7 +84,7 @@ pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
     }
 }
 
-fn note(pending: &mut BTreeMap<String, PendingEvent>, effect: &Effect) {
+fn note(pending: &mut BTreeMap<String, PendingEvent>, effect: &Effect, now: Millis) {
     let Effect::Object(change) = effect else { return };
     // Drop further Events when the queue is full, as it is when a whole fleet changes at once.
     let is_full = pending.len() >= PENDING_MAX;
@@ -89,7 +92,6 @@ fn note(pending: &mut BTreeMap<String, PendingEvent>, effect: &Effect) {
     if is_full && change.key.kind != Kind::Rollout {
         return;
     }
-    let now = wall_clock();
     for note in event_messages::of_change(change) {
         log_event(&change.key, &note);
         if is_full {
@@ -123,7 +125,7 @@ fn log_event(key: &ObjectKey, event: &EventContent) {
 pub(super) async fn write_event(replica: &Replica, key: &ObjectKey, note: EventContent) {
     let state = replica.state();
     let Some(record) = state.object(key) else { return };
-    let one = PendingEvent::new(key, &record.uid, record.revision, note, wall_clock());
+    let one = PendingEvent::new(key, &record.uid, record.revision, note, replica.time_of_day());
     flush(replica, &mut BTreeMap::from([(one.name.clone(), one)])).await;
 }
 
@@ -206,8 +208,8 @@ fn write(state: &State, one: PendingEvent, uid: String) -> Write {
 
 /// Deletes expired Events, and the oldest ones if there are too many.
 async fn expire(replica: &Replica) {
-    let state = replica.state();
-    let found = tokio::task::spawn_blocking(move || expired(&state, wall_clock())).await.unwrap_or_default();
+    let (state, now) = (replica.state(), replica.time_of_day());
+    let found = tokio::task::spawn_blocking(move || expired(&state, now)).await.unwrap_or_default();
     for batch in found.chunks(BATCH_EVENTS * 4) {
         let writes = batch.iter().map(|key| Write::Delete { key: key.clone() }).collect();
         if let Err(error) = replica.propose("hub", "events", Vec::new(), Command::Write { writes }).await {

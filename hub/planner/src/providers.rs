@@ -163,9 +163,9 @@ impl Providers {
         keys.filter_map(|key| questions.get(key)).for_each(PolledQuery::wake);
     }
 
-    /// Returns whether a query has completed after `time` (wall-clock milliseconds), or is not polled at all.
-    pub(crate) fn has_completed_since(&self, key: &String, time: u64) -> bool {
-        self.lock().get(key).is_none_or(|question| question.answered_at() > time)
+    /// Returns whether a query has completed after `time`, or is not polled at all.
+    pub(crate) fn has_completed_since(&self, key: &String, time: tokio::time::Instant) -> bool {
+        self.lock().get(key).is_none_or(|question| question.answered_at() > Some(time))
     }
 
     /// Immediately repeats the queries that a pull request event in this repository affects. Returns their number.

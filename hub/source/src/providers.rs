@@ -25,7 +25,10 @@ use windlass_generate::provider::{
     Reads, Request, Response,
 };
 use windlass_outgoing::{Addresses, describe, github_app};
-use windlass_transport::servers::{self, ExtraRoots};
+use windlass_transport::{
+    clock::system_time,
+    servers::{self, ExtraRoots},
+};
 
 /// The maximum number of concurrent requests for one provider query. SCM providers ask clients to keep this low.
 const CALLS_PER_INQUIRY: usize = 4;
@@ -168,7 +171,7 @@ async fn exchange(client: &reqwest::Client, call: &Call, mut url: Url) -> Result
                 }
                 Authorization::App(app) => (
                     "authorization",
-                    github_app::bearer(&app.id, &app.private_key, github_app::now())
+                    github_app::bearer(&app.id, &app.private_key, system_time())
                         .map_err(|error| unreachable(call, format!("githubAppPrivateKey {error}")))?,
                 ),
             };

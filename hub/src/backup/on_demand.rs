@@ -6,7 +6,6 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tokio::sync::Semaphore;
 use windlass_hub_api::BackupStream;
-use windlass_hub_state::replica::wall_clock;
 
 use super::{Backup, BackupError, BackupSource, channel};
 
@@ -32,7 +31,7 @@ impl OnDemandBackups {
     pub(crate) async fn stream(&self) -> Result<BackupStream, BackupError> {
         let place = Arc::clone(&self.permits).try_acquire_owned();
         let place = place.map_err(|_| BackupError::Busy { limit: STREAMS_MAX })?;
-        let backup = Backup::take(&self.source, wall_clock()).await?;
+        let backup = Backup::take(&self.source, self.source.replica.time_of_day()).await?;
         // Check before streaming starts, while the client can still receive the error message.
         backup.sealer.require_in_file()?;
         let name = backup.header().file_name();

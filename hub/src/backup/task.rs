@@ -8,7 +8,6 @@ use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 use windlass_formats::{backoff::Backoff, time::Millis};
 use windlass_hub_core::State;
-use windlass_hub_state::replica::wall_clock;
 use windlass_model::backup::BackupError as Outside;
 
 use super::{
@@ -66,7 +65,7 @@ impl Backups {
                 () = shutdown.cancelled() => return,
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
-            if !self.is_due(wall_clock()).await {
+            if !self.is_due(self.source.replica.time_of_day()).await {
                 continue;
             }
             tokio::select! {
@@ -93,7 +92,7 @@ impl Backups {
     }
 
     async fn attempt(&self) {
-        let now = wall_clock();
+        let now = self.source.replica.time_of_day();
         let status = ScheduleStatus::of(&self.source.replica.state());
         let update = match Backup::take(&self.source, now).await.map(Arc::new) {
             Ok(backup) if backup.header().is_incomplete() => self.store_incomplete(&backup, status).await,

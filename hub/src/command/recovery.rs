@@ -3,10 +3,8 @@
 use std::{io::Write as _, path::PathBuf};
 
 use clap::Args;
-use windlass_hub_state::{
-    replica::wall_clock,
-    trust::{keys_in_file, operator_key},
-};
+use windlass_hub_state::trust::{keys_in_file, operator_key};
+use windlass_transport::clock::system_time;
 
 use crate::{
     admin_access::printable_token,
@@ -98,7 +96,7 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
         let sealer = operator_key(&config.trust(), None)?;
         let input = open_source(&source, &settings)?;
         let input = if flags.allow_incomplete { input } else { refuse_incomplete(input)? };
-        Ok(restore(&config, &sealer, input, access, wall_clock())?)
+        Ok(restore(&config, &sealer, input, access, system_time())?)
     });
     let made = restoring.await??;
     let mut out = std::io::stdout().lock();

@@ -8,7 +8,8 @@ use windlass_hub_core::{
     Command,
     state::{CLOCKS_DIFFER_MAX, apart},
 };
-use windlass_hub_state::replica::{Replica, wall_clock};
+use windlass_hub_state::replica::Replica;
+use windlass_transport::clock::system_time;
 
 /// The interval at which this hub's clock is compared with the hub cluster's time.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -24,7 +25,7 @@ pub async fn publish_clock(replica: Replica, shutdown: CancellationToken) {
             () = shutdown.cancelled() => return,
             _ = looks.tick() => {}
         }
-        let (state, now) = (replica.state(), wall_clock());
+        let (state, now) = (replica.state(), system_time());
         let command = Command::Clock { node };
         if command.since_version() > state.meta().version {
             continue;
@@ -42,7 +43,7 @@ pub async fn publish_clock(replica: Replica, shutdown: CancellationToken) {
         let others = differing(&replica, now);
         // A hub that is still replaying the log sees an old time, so catch up before reporting a difference.
         let others = if others.is_some() && replica.read_barrier().await.is_ok() {
-            differing(&replica, wall_clock())
+            differing(&replica, system_time())
         } else {
             None
         };

@@ -3,12 +3,10 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use windlass_hub_state::{
-    replica::{Replica, wall_clock},
-    trust::Trust,
-};
+use windlass_hub_state::{replica::Replica, trust::Trust};
 use windlass_store::Identity;
 use windlass_transport::{
+    clock::system_time,
     endpoint::{Listener, ListenerLimits, PeerAdmission, RestartKey, ServerTls},
     https::{ClientAuthority, HttpsLimits, HttpsListener, OWN_SERVER_NAME, PlainListener},
 };
@@ -32,7 +30,7 @@ pub(super) struct Sockets {
 impl Sockets {
     pub(super) fn bind(config: &Config, trust: &Trust, replica: &Replica) -> anyhow::Result<Self> {
         let (store, names) = (replica.raft().identity(), names(config));
-        let identity = trust.hub_identity(store.node, &names, wall_clock(), replica.new_serial()?)?;
+        let identity = trust.hub_identity(store.node, &names, system_time(), replica.new_serial()?)?;
         let tls = ServerTls::new(identity, trust.bundle(), PeerAdmission::Enrolment)?;
         let mut limits = ListenerLimits { connections: config.limits.sessions, ..ListenerLimits::default() };
         limits.unauthenticated.connections = config.limits.strangers;

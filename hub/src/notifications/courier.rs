@@ -4,8 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use windlass_delivery::Sender;
+use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectKey, State};
-use windlass_hub_state::replica::{millis, wall_clock};
+use windlass_hub_state::{clock::time_of_day, replica::millis};
 use windlass_model::{repository_settings::certificates::TLS_CERTS_CONFIG_MAP, resource::Kind};
 use windlass_notify::{Notification, PrepareError, Prepared, Repository, Settings, services::Outcome};
 
@@ -40,11 +41,12 @@ impl Courier {
         let (to, records) = (&attempt.destination, state.notifications().clone());
         let certificates = ObjectKey::new(Kind::ConfigMap, state.control_namespace(), TLS_CERTS_CONFIG_MAP);
         let certificates = data(state.object(&certificates).map(|record| &**record));
+        let now = time_of_day(&state);
         // A slow service must not keep the old versions of all objects in memory.
         drop(state);
         let contents =
             records.queue(to).take(attempt.messages).map(|(_, message)| Arc::clone(&message.content)).collect();
-        let prepared = match self.prepare(settings, contents).await {
+        let prepared = match self.prepare(settings, contents, now).await {
             Ok(prepared) => prepared,
             Err(result) => return result,
         };
@@ -65,6 +67,7 @@ impl Courier {
         &self,
         settings: Option<Arc<Settings>>,
         contents: Arc<[Arc<str>]>,
+        now: Millis,
     ) -> Result<Prepared, AttemptResult> {
         let rejected = |reason: String| AttemptResult::Rejected { reason };
         let settings =
@@ -77,7 +80,7 @@ impl Courier {
                 let mut all: Vec<Notification> =
                     contents.iter().filter_map(|text| serde_json::from_str(text).ok()).collect();
                 let notification = if all.len() > 1 { Notification::summarize(&all) } else { all.pop() }?;
-                Some(settings.prepare(&notification, wall_clock(), repository))
+                Some(settings.prepare(&notification, now, repository))
             });
             match rendering.await {
                 Ok(Some(Ok(prepared))) => return Ok(prepared),

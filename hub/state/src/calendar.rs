@@ -5,11 +5,11 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::State;
 use windlass_model::windows::Moment;
 
-use crate::replica::wall_clock;
+use crate::clock::time_of_day;
 
 /// Returns the current time together with the calendar, for evaluating sync windows.
 pub fn moment(state: &State) -> Moment<'static> {
-    at(state.time_by(wall_clock()))
+    at(time_of_day(state))
 }
 
 pub const fn at(now: Millis) -> Moment<'static> {

@@ -8,7 +8,7 @@
 //! | [`blobs`] | Rendered manifests by digest, replicated to a majority |
 //! | [`sealing`], [`trust`] | Encryption at rest; the root certificate and this hub's keys |
 //! | [`repositories`] | Repository credentials and signature rules, read from the state |
-//! | [`calendar`] | Schedules and time zones for sync windows |
+//! | [`clock`], [`calendar`] | The wall-clock time; schedules and time zones for sync windows |
 //!
 //! This crate never defines what a command does (`windlass-hub-core` does), never accepts connections from API clients
 //! or agents, and never generates or renders Applications.
@@ -38,6 +38,7 @@
 
 pub mod blobs;
 pub mod calendar;
+pub mod clock;
 pub mod events;
 pub mod live;
 pub mod membership;

@@ -3,10 +3,7 @@
 //!
 //! Wall-clock time, request IDs and UIDs are generated here, so that the state machine needs no clock or randomness.
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{sync::Arc, time::Duration};
 
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -19,6 +16,7 @@ use windlass_protocol::codec;
 use windlass_raft::{LinkError, ProposeError, RaftNode, ReadError, peers::Peers};
 
 use crate::{
+    clock,
     live::{LiveState, decode_reply},
     peer_requests::{PeerRequest, PeerResponse, send_request},
 };
@@ -191,7 +189,7 @@ impl Replica {
             request: RequestId(self.random_bytes()?),
             subject: subject.to_owned(),
             source: source.to_owned(),
-            proposed_at: wall_clock(),
+            proposed_at: clock::proposal_time(&self.state(), &command),
             preconditions,
             command,
         })
@@ -262,11 +260,10 @@ impl Replica {
         let _ = tokio::time::timeout(CATCH_UP_TIME_MAX, revisions.wait_for(|now| *now >= revision)).await;
     }
 
-    /// Returns the wall-clock time for expiry checks and certificates. This is the local clock, unless it differs too
-    /// much from the median of at least three hubs' clocks.
+    /// Returns the [wall-clock time](clock::time_of_day) for the current state.
     #[must_use]
     pub fn time_of_day(&self) -> Millis {
-        self.state().time_by(wall_clock())
+        clock::time_of_day(&self.state())
     }
 
     /// Generates a random `metadata.uid`.
@@ -299,10 +296,4 @@ impl Replica {
 /// Converts a duration to milliseconds, saturating on overflow.
 pub fn millis(duration: Duration) -> Millis {
     Millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
-}
-
-/// Returns this hub's system time. Use it only for timestamps.
-#[must_use]
-pub fn wall_clock() -> Millis {
-    millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }

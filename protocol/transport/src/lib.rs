@@ -8,6 +8,7 @@
 //! - [`servers`]: TLS client configuration for third-party servers.
 //! - [`sockets`]: binds the sockets of all listeners, for IPv4 and IPv6.
 //! - [`secret_files`]: the permissions of files with keys and of data directories.
+//! - [`clock`]: this machine's clock.
 //! - [`backoff`]: delays between reconnection attempts.
 //! - [`outgoing`]: the IP addresses that outgoing requests must never reach.
 //!
@@ -31,6 +32,7 @@
 //! | when a frame has stalled | `stream.rs` |
 
 pub mod backoff;
+pub mod clock;
 pub mod endpoint;
 pub mod https;
 pub mod identity;

@@ -8,14 +8,12 @@ use std::{net::UdpSocket, path::Path, process, sync::Arc};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{Command, STATE_VERSION, command::HubAnnouncement};
-use windlass_hub_state::{
-    live::LiveState,
-    replica::{Replica, wall_clock},
-};
+use windlass_hub_state::{live::LiveState, replica::Replica};
 use windlass_model::ids::Digest;
 use windlass_raft::{NoPeers, RaftConfig, RaftNode};
 use windlass_store::{Store, StoreOptions};
 use windlass_tests::{Binaries, WAIT_DEADLINE, wait_until};
+use windlass_transport::clock::system_time;
 
 use crate::fleet::Hub;
 
@@ -63,7 +61,7 @@ async fn admit(data: &Path, address: String) -> Result<()> {
     wait_until(WAIT_DEADLINE, "the election", async || Ok(replica.is_leader().then_some(()))).await?;
     let (name, software) = ("older".to_owned(), "0.0.0".to_owned());
     let hub = HubAnnouncement { name, address, agents: Vec::new(), software, state_version: 6 };
-    let (hash, expires_at) = (Digest::of(b"token"), wall_clock().plus(Millis::from_secs(3_600)));
+    let (hash, expires_at) = (Digest::of(b"token"), system_time().plus(Millis::from_secs(3_600)));
     let admission = Command::AdmitHub { hash, key: Digest::of(b"key"), store: [2; 16], hub };
     for command in [Command::AddHubToken { hash, expires_at }, admission] {
         replica.propose("hub", "test", Vec::new(), command).await?;

@@ -11,7 +11,6 @@ use futures::StreamExt as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use windlass_formats::json;
-use windlass_hub_state::replica::wall_clock;
 use windlass_model::repository_settings::RepositoryEntry;
 
 use super::request::ArgoRequest;
@@ -53,7 +52,8 @@ async fn with_state(gate: &ArgoRequest<'_>, repository: RepositoryEntry, until: 
             Ok(Ok(Some(problem))) => ("Failed", problem),
             Ok(Err(_)) | Err(_) => return shown,
         };
-        let state = json!({"status": status, "message": message, "attemptedAt": wall_clock().rfc3339()});
+        let now = gate.api.context.replica.time_of_day();
+        let state = json!({"status": status, "message": message, "attemptedAt": now.rfc3339()});
         json::set(&mut shown, &["connectionState"], state.clone());
         cache.lock().unwrap_or_else(PoisonError::into_inner).insert(name, (version, Instant::now(), state));
     }

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 use windlass_decide::projects;
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, State};
-use windlass_hub_state::replica::wall_clock;
 use windlass_model::{
     application,
     ids::NamespacedName,
@@ -69,7 +68,7 @@ pub(super) fn banner(state: &State) -> Value {
 }
 
 async fn respond(gate: &ArgoRequest<'_>, links: DeepLinks, variables: Value) -> ArgoResult {
-    let now = i64::try_from(wall_clock().0).unwrap_or_default();
+    let now = i64::try_from(gate.api.context.replica.time_of_day().0).unwrap_or_default();
     let (items, problems) = off_thread(move || Ok(links.evaluate(&variables, now))).await?;
     problems.into_iter().for_each(|problem| gate.warn(problem));
     Ok(request::json(&json!({"items": items})))

@@ -13,7 +13,7 @@ use windlass_decide::{
 };
 use windlass_formats::{json, suggest};
 use windlass_hub_core::{ObjectKey, State, feature::Feature, gating::Policy, state::schedule_error};
-use windlass_hub_state::{calendar, replica::wall_clock, sealing::Sealer};
+use windlass_hub_state::{calendar, clock::time_of_day, sealing::Sealer};
 use windlass_model::{
     ids::StateRevision,
     manifest,
@@ -136,7 +136,7 @@ pub(crate) fn check(
     errors.extend(unsupported_air_gap(state, key, value));
     errors.extend(unsupported_observe_mode(state, key, value));
     errors.extend(invalid_bandwidth(key, value, old));
-    errors.extend(invalid_connection_schedule(key, value, old));
+    errors.extend(invalid_connection_schedule(state, key, value, old));
     if !errors.is_empty() {
         errors.extend(other_policy_problems(key, value, &errors));
         errors.iter_mut().for_each(|error| error.message = wording::translate(&error.message).into_owned());
@@ -158,8 +158,8 @@ pub(crate) fn check(
             .into_iter()
             .chain(ineffective)
             .chain(request.rights.policy().problems_of(key, value))
-            .chain(unusable_windows(key, value, old))
-            .chain(unusable_schedules(key, value, old))
+            .chain(unusable_windows(state, key, value, old))
+            .chain(unusable_schedules(state, key, value, old))
             .collect());
     }
     let info = key.kind.info();
@@ -171,9 +171,9 @@ pub(crate) fn check(
 }
 
 /// Returns the error in the connection schedule of a Cluster or a cluster Secret, unless the stored object has it too.
-fn invalid_connection_schedule(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Option<FieldError> {
+fn invalid_connection_schedule(state: &State, key: &ObjectKey, new: &Value, old: Option<&Value>) -> Option<FieldError> {
     let is_secret = key.kind == Kind::Secret && manifest::label(new, SECRET_TYPE_LABEL) == Some("cluster");
-    let error = |object: &Value| schedule_error(object, &calendar::CronCalendar, wall_clock());
+    let error = |object: &Value| schedule_error(object, &calendar::CronCalendar, time_of_day(state));
     let found = (key.kind == Kind::Cluster || is_secret).then(|| error(new))?;
     found.filter(|found| old.and_then(error).as_ref() != Some(found))
 }
@@ -245,7 +245,7 @@ fn other_policy_problems(key: &ObjectKey, value: &Value, errors: &[FieldError]) 
 
 /// Returns warnings for the new sync windows of an AppProject that cannot be evaluated. Such a window blocks every sync
 /// that it applies to.
-fn unusable_windows(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<String> {
+fn unusable_windows(state: &State, key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<String> {
     if key.kind != Kind::AppProject {
         return Vec::new();
     }
@@ -254,7 +254,7 @@ fn unusable_windows(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<St
     };
     let before = old.map(of).unwrap_or_default();
     let added = of(new).into_iter().filter(|window| !before.contains(window));
-    let problems = added.filter_map(|window| is_open(&read(&window), calendar::at(wall_clock())).err());
+    let problems = added.filter_map(|window| is_open(&read(&window), calendar::moment(state)).err());
     problems
         .map(|problem| format!("{problem}; until this sync window is fixed, it blocks every sync that it applies to"))
         .collect()
@@ -262,12 +262,12 @@ fn unusable_windows(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<St
 
 /// Returns warnings for the new windows of a RolloutPolicy that never open, because steps with such a window would
 /// never start.
-fn unusable_schedules(key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<String> {
+fn unusable_schedules(state: &State, key: &ObjectKey, new: &Value, old: Option<&Value>) -> Vec<String> {
     if key.kind != Kind::RolloutPolicy {
         return Vec::new();
     }
     let of = |policy: &Value| {
-        let Moment { calendar, now } = calendar::at(wall_clock());
+        let Moment { calendar, now } = calendar::moment(state);
         policy.get("spec").map(|spec| Policy::unusable_windows(spec, calendar, now)).unwrap_or_default()
     };
     let before = old.map(of).unwrap_or_default();

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode, header};
 use serde_json::Value;
 use windlass_fields::{Conflict, FieldWriter, WriteScope};
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{ObjectKey, Rejection, State, apply::MODIFIED};
-use windlass_hub_state::replica::{CommandError, wall_clock};
+use windlass_hub_state::replica::CommandError;
 use windlass_model::{
     resource::{FieldError, Kind},
     schema,
@@ -73,7 +73,7 @@ impl ApiServer {
             }
             _ => {}
         }
-        let (api_version, time) = (key.kind.info().api_version(), wall_clock().rfc3339());
+        let (api_version, time) = (key.kind.info().api_version(), self.context.replica.time_of_day().rfc3339());
         let half = half(key.kind, part);
         let author =
             FieldWriter { manager: &configuration.manager, api_version: &api_version, scope: half, time: &time };
@@ -155,6 +155,7 @@ fn merge_string_data(secret: &mut Value) {
 /// object.
 pub(crate) fn record_field_manager(
     request: &ApiRequest,
+    now: Millis,
     key: &ObjectKey,
     part: TargetPart,
     old: Option<&Value>,
@@ -169,7 +170,7 @@ pub(crate) fn record_field_manager(
         merge_string_data(new);
     }
     let manager = validate_manager(key, &manager(&request.query, &request.headers))?;
-    let (api_version, time) = (key.kind.info().api_version(), wall_clock().rfc3339());
+    let (api_version, time) = (key.kind.info().api_version(), now.rfc3339());
     let author = FieldWriter { manager: &manager, api_version: &api_version, scope: half(key.kind, part), time: &time };
     windlass_fields::record_update(schema::of(key.kind), old, new, &author);
     Ok(())

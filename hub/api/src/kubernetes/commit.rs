@@ -9,7 +9,7 @@ use windlass_hub_core::{
     command::{Part, Write},
     state::ParsedFields,
 };
-use windlass_hub_state::replica::{CommandError, wall_clock};
+use windlass_hub_state::replica::CommandError;
 use windlass_model::{
     ids::RequestId,
     resource::{FieldError, Kind},
@@ -115,7 +115,7 @@ impl ApiServer {
             request: RequestId(replica.random_bytes()?),
             subject: request.subject.clone(),
             source: request.source.clone(),
-            proposed_at: wall_clock(),
+            proposed_at: replica.time_of_day(),
             preconditions,
             command,
         };
@@ -179,7 +179,7 @@ impl ApiServer {
         warnings: &[String],
     ) -> Result<Response<Body>, ApiError> {
         let form = media::form(&request.headers)?;
-        let presentation = Presentation::new(key.kind, form, &request.query, wall_clock())?;
+        let presentation = Presentation::new(key.kind, form, &request.query, self.context.replica.time_of_day())?;
         let (view, owned_key, record) =
             (self.view_of(request, self.context.replica.state()), key.clone(), record.clone());
         let text = blocking(key.kind, move || presentation.object(&view, &owned_key, &record, Header::Present));

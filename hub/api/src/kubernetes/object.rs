@@ -22,7 +22,7 @@ use windlass_hub_core::{
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     legacy::{BlockedCommit, GatesRecord},
 };
-use windlass_hub_state::{replica::wall_clock, sealing::Sealer};
+use windlass_hub_state::{clock::time_of_day, sealing::Sealer};
 use windlass_model::{
     application_status,
     ids::NamespacedName,
@@ -240,7 +240,7 @@ fn complete_status(
         corrections.apply(value);
     }
     detail.merge(value);
-    status::add_computed_conditions(value, &state.status_inputs(&key.name, &record.uid), wall_clock());
+    status::add_computed_conditions(value, &state.status_inputs(&key.name, &record.uid), time_of_day(state));
     status::derived::complete_application(value, state.control_namespace());
     windlass_hub_core::dependencies::add_to_status(value, state, &key.name);
     show_refusal_as_reconciled(value);

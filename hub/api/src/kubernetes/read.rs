@@ -10,7 +10,6 @@ use axum::body::Body;
 use http::{HeaderValue, Response, StatusCode};
 use windlass_decide::access::Rights;
 use windlass_hub_core::{ObjectKey, State};
-use windlass_hub_state::replica::wall_clock;
 use windlass_model::{ids::StateRevision, resource::Kind};
 use windlass_raft::{Majority, ReadError};
 
@@ -80,7 +79,7 @@ impl ApiServer {
 
     pub(crate) async fn get(&self, request: &ApiRequest, key: &ObjectKey) -> Result<Response<Body>, ApiError> {
         let form = media::form(&request.headers)?;
-        let presentation = Presentation::new(key.kind, form, &request.query, wall_clock())?;
+        let presentation = Presentation::new(key.kind, form, &request.query, self.context.replica.time_of_day())?;
         let (state, freshness) = self.read_state(request.query.revision()?).await?;
         let view = self.view_of(request, state).stale_if(freshness == Freshness::Stale);
         let key = key.clone();
@@ -101,7 +100,7 @@ impl ApiServer {
     /// Handles `list`: returns the objects of a kind that match the selectors, or one page of them.
     pub(crate) async fn list(&self, request: &ApiRequest, target: &ResourceTarget) -> Result<Response<Body>, ApiError> {
         let form = media::form(&request.headers)?;
-        let presentation = Presentation::new(target.kind, form, &request.query, wall_clock())?;
+        let presentation = Presentation::new(target.kind, form, &request.query, self.context.replica.time_of_day())?;
         let paging = Paging::of(&request.query)?;
         let (state, freshness) = self.listed_state(&paging).await?;
         let selector = self.selector(request, target.kind, &state)?;

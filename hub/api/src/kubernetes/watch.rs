@@ -23,8 +23,9 @@ use windlass_decide::{
     access::{Identity, Rights},
     wording,
 };
+use windlass_formats::time::Millis;
 use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord};
-use windlass_hub_state::{events::Gone, replica::wall_clock};
+use windlass_hub_state::events::Gone;
 use windlass_model::{ids::StateRevision, resource::FieldError};
 
 use super::{
@@ -67,7 +68,8 @@ const DEFAULT_SECONDS: std::ops::Range<u64> = 1_800..3_600;
 impl ApiServer {
     pub(crate) async fn watch(&self, request: ApiRequest, target: &ResourceTarget) -> Result<Response<Body>, ApiError> {
         let query = &request.query;
-        let presentation = Presentation::new(target.kind, media::form(&request.headers)?, query, wall_clock())?;
+        let now = self.context.replica.time_of_day();
+        let presentation = Presentation::new(target.kind, media::form(&request.headers)?, query, now)?;
         let revision = query.revision()?.filter(|revision| *revision != StateRevision::ZERO);
         let initial = initial(&request, revision)?;
         let pace = Pace::of(query)?;
@@ -75,7 +77,8 @@ impl ApiServer {
             self.wait_for(revision).await?;
         }
         let limits = &self.context.limits;
-        let seconds = DEFAULT_SECONDS.start + (DEFAULT_SECONDS.end - DEFAULT_SECONDS.start) * u64::from(spread()) / 256;
+        let seconds =
+            DEFAULT_SECONDS.start + (DEFAULT_SECONDS.end - DEFAULT_SECONDS.start) * u64::from(spread(now)) / 256;
         let time = query.seconds("timeoutSeconds")?.filter(|time| !time.is_zero());
         let time = time.unwrap_or_else(|| Duration::from_secs(seconds)).min(limits.watch_time_max);
         let changes = self.context.replica.live().changes_of(target.kind);
@@ -226,7 +229,7 @@ impl Watch {
             let Some(piece) = piece else { return };
             let Some(place) = watch.reserve_send(&pieces).await else { return };
             place.send(piece);
-            watch.pace.sent(wall_clock());
+            watch.pace.sent(watch.context.replica.time_of_day());
         }
     }
 
@@ -384,7 +387,7 @@ impl Watch {
     }
 
     async fn write(&mut self, events: Vec<Event>) -> Result<Bytes, ApiError> {
-        let presentation = self.presentation.at(wall_clock());
+        let presentation = self.presentation.at(self.context.replica.time_of_day());
         let mut header = std::mem::replace(&mut self.header, Header::Absent);
         let encoded = Arc::clone(&self.encoded_events);
         if is_stored_text(&presentation) {
@@ -480,6 +483,6 @@ fn line_bytes(out: &mut Vec<u8>, kind: &str, object: &[u8]) {
 }
 
 /// Returns a number that varies between watches, taken from the low bits of the clock.
-fn spread() -> u8 {
-    u8::try_from(wall_clock().0 % 256).unwrap_or_default()
+fn spread(now: Millis) -> u8 {
+    u8::try_from(now.0 % 256).unwrap_or_default()
 }

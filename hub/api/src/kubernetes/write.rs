@@ -69,7 +69,14 @@ impl ApiServer {
                 None,
                 &document.duplicates,
             )?;
-            record_field_manager(request, &key, TargetPart::Whole, None, &mut value)?;
+            record_field_manager(
+                request,
+                self.context.replica.time_of_day(),
+                &key,
+                TargetPart::Whole,
+                None,
+                &mut value,
+            )?;
             match self.create_at(request, &key, value.clone(), &warnings).await? {
                 Ok(response) => return Ok(response),
                 Err(CommandError::Rejected(Rejection::AlreadyExists { .. })) if generate && attempt < ATTEMPTS_MAX => {}
@@ -127,7 +134,7 @@ impl ApiServer {
             cluster_secrets::keep_link(&old, &mut value);
         }
         let warnings = check((request, &state, &self.context.sealer), key, part, &mut value, Some(&old), &duplicates)?;
-        record_field_manager(request, key, part, Some(&old), &mut value)?;
+        record_field_manager(request, self.context.replica.time_of_day(), key, part, Some(&old), &mut value)?;
         // Without a `resourceVersion`, a concurrent write may change a Secret's data, so always send the encrypted
         // data.
         let prepared = self.prepare(key, value.clone(), revision.map(|_| &old))?;
@@ -212,7 +219,7 @@ impl ApiServer {
         if new == old {
             return Ok(self.object_response(request, StatusCode::OK, key, record, &warnings).await?);
         }
-        record_field_manager(request, key, part, Some(&old), &mut new)?;
+        record_field_manager(request, self.context.replica.time_of_day(), key, part, Some(&old), &mut new)?;
         self.replace_at(request, key, part, record, (&old, new), &warnings).await
     }
 

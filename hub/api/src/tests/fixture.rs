@@ -18,17 +18,13 @@ use windlass_decide::{
 };
 use windlass_engine::sync::ManagedObject;
 use windlass_hub_core::{Command, ObjectKey};
-use windlass_hub_state::{
-    live::LiveState,
-    replica::{Replica, wall_clock},
-    sealing::Sealer,
-};
+use windlass_hub_state::{live::LiveState, replica::Replica, sealing::Sealer};
 use windlass_model::ids::{Digest, NamespacedName};
 use windlass_protocol::ask::{AskError, AskFailure};
 use windlass_raft::{NoPeers, Peer, RaftConfig, RaftNode, Role};
 use windlass_source::Addresses;
 use windlass_store::{Identity, Store, StoreId, StoreOptions};
-use windlass_transport::identity::RootPin;
+use windlass_transport::{clock::system_time, identity::RootPin};
 
 use crate::{
     authentication::accounts::{ADMIN_ACCOUNT, new_accounts},
@@ -298,7 +294,7 @@ impl Backend for Stub {
     ) -> BoxFuture<'a, Result<JoinToken, BackendError>> {
         let token = format!("{cluster} for {subject} in {} s", expires_in.as_secs());
         let (root_pin, hubs) = ("sha256:00".to_owned(), vec!["hub:7443".to_owned()]);
-        Box::pin(async { Ok(JoinToken { token, expires_at: wall_clock(), root_pin, hubs }) })
+        Box::pin(async { Ok(JoinToken { token, expires_at: system_time(), root_pin, hubs }) })
     }
 
     fn export_preview<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<Value, BackendError>> {

@@ -6,8 +6,8 @@ use axum::body::Body;
 use http::{Request, header};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
-use windlass_hub_state::replica::wall_clock;
 use windlass_transport::{
+    clock::system_time,
     endpoint::{PeerAdmission, ServerTls},
     https::{ApiListener, HttpsLimits, HttpsListener},
     identity::{
@@ -22,7 +22,7 @@ const DAY: u64 = 86_400;
 
 /// Returns the TLS configuration of a local hub, and the root certificate that clients must trust.
 fn tls() -> (ServerTls, TrustBundle) {
-    let now = wall_clock().as_secs();
+    let now = system_time().as_secs();
     let validity = || Validity::new(now - DAY, now + DAY).unwrap();
     let name = TrustDomainName::new("fleet.example").unwrap();
     let root = TrustDomain::create(&name, KeyMaterial::generate().unwrap(), 1, validity()).unwrap();

@@ -45,8 +45,7 @@ async fn run(case: &Value, mailpit: &Mailpit) -> (Vec<Value>, Vec<String>) {
     let data: StringMap = strings("settings").into_iter().map(|(key, text)| (key, local(&text))).collect();
     let secrets: Secrets = strings("secret").into_iter().map(|(key, text)| (key, secret(&text).into_bytes())).collect();
     let settings = Settings::parse(Scope::Central { self_service: false }, &data, &secrets);
-    let (sender, now, earlier_mails) =
-        (Sender::new(Addresses::default()), github_app::now(), mailpit.mails().await.len());
+    let (sender, now, earlier_mails) = (Sender::new(Addresses::default()), system_time(), mailpit.mails().await.len());
     let (mut states, mut errors) = (BTreeMap::<Option<String>, String>::new(), Vec::new());
     for recipient in case["recipients"].as_array().unwrap() {
         let (destination, template) =

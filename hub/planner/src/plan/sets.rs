@@ -24,7 +24,7 @@ use windlass_hub_core::{
     command::{Part, Withdrawal, Write},
 };
 use windlass_hub_state::{
-    replica::wall_clock,
+    clock::time_of_day,
     repositories::{Reader, Repositories},
 };
 use windlass_model::{
@@ -51,8 +51,8 @@ pub(super) struct SetCache {
     pub(super) period: Option<Duration>,
     /// The time at which this ApplicationSet last triggered a poll of its repositories.
     polled_at: Option<Instant>,
-    /// The start of a pending refresh request, as monotonic time and as wall-clock milliseconds.
-    refreshing: Option<(Instant, u64)>,
+    /// The start of a pending refresh request.
+    refreshing: Option<Instant>,
     generated: GeneratedApplications,
     /// The ApplicationSet's `metadata.generation` in the last committed run.
     generation: Option<u64>,
@@ -224,7 +224,7 @@ impl Planner {
         run: GeneratorRun,
         cache: &mut SetCache,
     ) -> (Option<(GeneratedApplications, u64)>, SetOutcome) {
-        let wall = state.time_by(wall_clock());
+        let wall = time_of_day(state);
         let (state, spec, set) = (Arc::clone(state), Arc::clone(spec), Arc::clone(record));
         let (name, replica) = (key.clone(), self.replica.clone());
         // Comparing thousands of Applications is slow, so keep it off the threads that serve the API.
@@ -388,13 +388,13 @@ impl Planner {
             seen.refreshing = None;
             return;
         }
-        let (since, began) = *seen.refreshing.get_or_insert_with(|| (Instant::now(), wall_clock().0));
+        let since = *seen.refreshing.get_or_insert_with(Instant::now);
         let mut answered = true;
         for (url, revision) in &seen.requested.references {
             let reference = generator_trees::reference(revision);
             answered &= self.watches.read_since(&reader.repository(url), reference, since).await.is_some();
         }
-        answered &= seen.requested.queries.keys().all(|key| self.providers.has_completed_since(key, began));
+        answered &= seen.requested.queries.keys().all(|key| self.providers.has_completed_since(key, since));
         if answered || self.waiting.is_over(since) {
             let mut value = record.value();
             json::remove(&mut value, &["metadata", "annotations", access::sets::REFRESH_ANNOTATION]);

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -13,12 +13,12 @@ use tokio::{
     task::AbortHandle,
     time::{Instant, sleep, sleep_until},
 };
-use windlass_formats::backoff::Backoff;
+use windlass_formats::{backoff::Backoff, time::Millis};
 use windlass_generate::{
     Size,
     provider::{ProviderError, ProviderResponse, QueryRun, Request, Reset},
 };
-use windlass_hub_state::replica::wall_clock;
+use windlass_hub_state::clock::time_of_day;
 
 use super::{QueryContext, objects::ObjectRevisions};
 
@@ -56,8 +56,8 @@ type VersionedResult = (u64, Result<ProviderResponse, ProviderError>);
 #[derive(Debug)]
 struct Signals {
     wake: Notify,
-    /// The wall-clock time, in milliseconds, at which the query last succeeded or failed.
-    answered_at: AtomicU64,
+    /// The time at which the query last succeeded or failed.
+    answered_at: Mutex<Option<Instant>>,
 }
 
 impl Drop for PolledQuery {
@@ -69,7 +69,7 @@ impl Drop for PolledQuery {
 impl PolledQuery {
     pub(super) fn begin(shared: Arc<QueryContext>, request: Request, memory: OwnedSemaphorePermit) -> Self {
         let (known, last) = watch::channel((0, Err(ProviderError::Pending)));
-        let signals = Arc::new(Signals { wake: Notify::new(), answered_at: AtomicU64::new(0) });
+        let signals = Arc::new(Signals { wake: Notify::new(), answered_at: Mutex::default() });
         let task = tokio::spawn(follow(shared, request.clone(), known, Arc::clone(&signals))).abort_handle();
         Self { request, known: last, signals, task, _memory: memory }
     }
@@ -78,8 +78,8 @@ impl PolledQuery {
         self.known.borrow().clone()
     }
 
-    pub(super) fn answered_at(&self) -> u64 {
-        self.signals.answered_at.load(Ordering::Relaxed)
+    pub(super) fn answered_at(&self) -> Option<Instant> {
+        *self.signals.answered_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Repeats the query immediately.
@@ -134,7 +134,7 @@ async fn follow(
                 tracing::warn!(namespace = request.namespace, %error, "failed to query an SCM provider or plugin");
             }
         }
-        let mut pause = pause(&answer, failures, &request);
+        let mut pause = pause(&answer, failures, &request, time_of_day(&(shared.objects.now.0)()));
         if woken {
             pause = pause.min(RECHECK_DELAY);
         }
@@ -145,7 +145,7 @@ async fn follow(
             }
             is_changed
         });
-        signals.answered_at.store(wall_clock().0, Ordering::Relaxed);
+        *signals.answered_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         if is_changed {
             shared.changed.notify_one();
         }
@@ -170,14 +170,12 @@ async fn changed(shared: &QueryContext, seen: &ObjectRevisions) {
 
 /// Returns the delay before a query is repeated: its poll interval, the time until a rate limit resets, or a backoff
 /// after a failure.
-fn pause(answer: &Result<ProviderResponse, ProviderError>, failures: u32, request: &Request) -> Duration {
+fn pause(answer: &Result<ProviderResponse, ProviderError>, failures: u32, request: &Request, now: Millis) -> Duration {
     let period = Duration::from_secs(request.period_seconds);
     let milliseconds = |time: u64| Duration::from_millis(time).clamp(RETRY, RATE_LIMIT_MAX);
     let pause = match answer {
         Ok(_) => period,
-        Err(ProviderError::RateLimited { reset: Reset::At(time), .. }) => {
-            milliseconds(time.0.saturating_sub(wall_clock().0))
-        }
+        Err(ProviderError::RateLimited { reset: Reset::At(time), .. }) => milliseconds(time.since(now).0),
         Err(ProviderError::RateLimited { reset: Reset::After(time), .. }) => milliseconds(time.0),
         Err(_) => Backoff::doubling(RETRY, period.min(RETRY_MAX)).delay(failures.saturating_sub(1)),
     };
@@ -189,7 +187,6 @@ fn pause(answer: &Result<ProviderResponse, ProviderError>, failures: u32, reques
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use windlass_formats::time::Millis;
     use windlass_generate::provider::ProviderQuery;
 
     use super::*;
@@ -220,7 +217,7 @@ mod tests {
             (Reset::At(Millis(u64::MAX)), RATE_LIMIT_MAX),
         ];
         for (reset, expected) in cases {
-            let pause = pause(&limited(reset), 1, &request("shop".to_owned(), 60));
+            let pause = pause(&limited(reset), 1, &request("shop".to_owned(), 60), Millis(1));
             assert!(is_about(pause, expected), "{pause:?} instead of {expected:?}");
         }
     }
@@ -235,9 +232,9 @@ mod tests {
             failures in prop_oneof![1..20_u32, Just(u32::MAX)],
         ) {
             let (request, period) = (request(name, period), Duration::from_secs(period));
-            prop_assert!(is_about(pause(&Ok(Arc::default()), 0, &request), period));
+            prop_assert!(is_about(pause(&Ok(Arc::default()), 0, &request, Millis(1)), period));
             let expected = (RETRY * (1 << (failures - 1).min(20))).min(period);
-            prop_assert!(is_about(pause(&limited(Reset::Unknown), failures, &request), expected));
+            prop_assert!(is_about(pause(&limited(Reset::Unknown), failures, &request, Millis(1)), expected));
         }
     }
 }

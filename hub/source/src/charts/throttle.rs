@@ -11,7 +11,7 @@ use http::{HeaderMap, StatusCode, header};
 use reqwest::Url;
 use tokio::time::Instant;
 use windlass_formats::time::Millis;
-use windlass_outgoing::github_app;
+use windlass_transport::clock::system_time;
 
 use crate::credentials::repository::Fingerprint;
 
@@ -50,7 +50,7 @@ impl Throttle {
         if !matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
             return Ok(());
         }
-        let now = github_app::now();
+        let now = system_time();
         let value = headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok());
         let Some(pause) = value.and_then(|value| parse_pause(value, now)) else { return Ok(()) };
         {
@@ -78,7 +78,7 @@ fn parse_pause(value: &str, now: Millis) -> Option<Duration> {
         [seconds] => seconds.parse().ok()?,
         [_, day, month, year, time, "GMT"] => {
             let month = MONTHS.iter().position(|name| name == month)? + 1;
-            Millis::parse_rfc3339(&format!("{year}-{month:02}-{day}T{time}Z"))?.since(now).as_secs()
+            Millis::parse_rfc3339(&format!("{year}-{month:02}-{day}T{time}Z"))?.since(now).0.div_ceil(1_000)
         }
         _ => return None,
     };

@@ -12,6 +12,7 @@ use serde_json::Value;
 use windlass_formats::{json, percent};
 use windlass_model::repository_url::RepositoryUrl;
 use windlass_outgoing::github_app;
+use windlass_transport::clock::system_time;
 
 use crate::{Credentials, Installation, SourceError, git::fetch::Server};
 
@@ -83,7 +84,7 @@ impl Server<'_> {
         let url = Url::parse(&format!("{}/{path}", api.trim_end_matches('/')));
         let url =
             url.map_err(|error| self.unauthorized(format!("githubAppEnterpriseBaseUrl is not a valid URL: {error}")))?;
-        let now = github_app::now();
+        let now = system_time();
         let bearer = github_app::bearer(&app.id, &app.private_key, now)
             .map_err(|error| self.unauthorized(format!("githubAppPrivateKey {error}")))?;
         let request = self.request(method, &url)?.header(header::AUTHORIZATION, bearer);

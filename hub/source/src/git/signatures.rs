@@ -4,14 +4,11 @@
 mod history;
 mod openpgp;
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use gix::ObjectId;
 use windlass_model::{ids::Digest, repository_settings::gpg_keys::PublicKey as _, sources::SignatureRequirement};
+use windlass_transport::clock::system_time;
 
 pub use self::openpgp::{GpgKey, GpgKeyError};
 use self::{
@@ -126,7 +123,7 @@ impl Backend {
     ) -> Result<u64, VerifyError> {
         let mirror = self.mirror(remote);
         let mut verdicts = Arc::clone(&mirror.verifications).lock_owned().await;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let now = system_time().as_secs();
         if let Some(verdict) = verdicts.get(&question, now) {
             return verdict.map_err(VerifyError::Refused);
         }

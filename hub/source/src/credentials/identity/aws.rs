@@ -8,7 +8,7 @@ use ring::hmac;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use windlass_formats::{hex, percent};
-use windlass_outgoing::github_app;
+use windlass_transport::clock::system_time;
 
 use super::issuer::{Issuer, with_form};
 use crate::{Credentials, SourceError};
@@ -44,7 +44,7 @@ pub(super) async fn registry_login(issuer: &Issuer<'_>, host: &str) -> Result<Cr
     let default = format!("https://api.ecr.{region}.{domain}");
     let url = Url::parse(issuer.environment.get("AWS_ENDPOINT_URL_ECR").unwrap_or(&default))
         .map_err(|error| issuer.refused(&format!("AWS_ENDPOINT_URL_ECR is not a URL: {error}")))?;
-    let time = github_app::now().rfc3339().replace(['-', ':'], "");
+    let time = system_time().rfc3339().replace(['-', ':'], "");
     let mut headers =
         vec![("content-type", "application/x-amz-json-1.1"), ("host", url.authority()), ("x-amz-date", time.as_str())];
     headers.extend(key.session.as_deref().map(|session| ("x-amz-security-token", session)));
