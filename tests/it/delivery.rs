@@ -29,6 +29,7 @@ fn a_commit_reaches_every_cluster() -> Result<()> {
             ("late poll", Box::pin(late_poll::check(&fleet))),
             ("late poll of a sibling", Box::pin(late_poll::check_removed_child(&fleet))),
             ("late poll beside an ApplicationSet", Box::pin(late_poll::check_dropped_application(&fleet))),
+            ("unsynced children", Box::pin(late_poll::check_unsynced_children(&fleet))),
             ("broken", Box::pin(broken::check(&fleet))),
             ("skipping", Box::pin(rules::check_skipping(&fleet))),
             ("consent", Box::pin(rules::check_consent(&fleet))),

@@ -6,6 +6,7 @@
 //! - [`Plans`] groups the assignments into commands.
 //! - [`sets`] turns ApplicationSets into Applications, and [`regeneration`] decides when.
 //! - [`Renders`] contains the committed results, with their [`inputs`], for the rollout controller.
+//! - [`receivers`] decides what the deletion of data waits for, because the data may have moved.
 //! - [`joins`] prepares the Applications of newly added clusters as of an earlier rollout.
 //! - [`cluster_secrets`] creates Clusters from Argo CD's cluster Secrets.
 //! - [`owners`] collects objects whose owners are gone, and finishes deletions.
@@ -25,6 +26,7 @@ pub mod overwrites;
 pub mod owners;
 mod plans;
 mod reachability;
+pub mod receivers;
 pub mod references;
 pub mod regeneration;
 mod renders;

@@ -9,6 +9,7 @@ mod cluster_secrets;
 mod data_moves;
 mod joining;
 mod proposals;
+mod receivers;
 mod requests;
 mod sets;
 mod tracked_refs;

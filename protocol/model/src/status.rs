@@ -180,6 +180,8 @@ pub enum PruneSkipReason {
     IncompleteBundle,
     /// The sync would prune more resources than the deletion safeguard allows without approval.
     NeedsApproval,
+    /// The resource may contain data, and may have moved to an Application whose manifests are not known yet.
+    MayHaveMoved,
     /// A reason that a newer Windlass version added.
     #[serde(other)]
     Unknown,

@@ -1,4 +1,4 @@
-//! Tests that data survives a move to an Application whose poller has not read the commit.
+//! Tests that data survives a move to an Application whose newest manifests the hub does not know yet.
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -134,6 +134,53 @@ pub(super) async fn check_dropped_application(fleet: &Fleet) -> Result<()> {
     let after = look.get("persistentvolumeclaims", "dropped", "data").await?;
     ensure!(after.pointer("/metadata/deletionTimestamp").is_none(), "the claim was deleted");
     same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
+}
+
+/// Checks that a claim moves to a child that its parent creates only after the giver has synced, and to a child whose
+/// source changes in the sync that removes the giver.
+pub(super) async fn check_unsynced_children(fleet: &Fleet) -> Result<()> {
+    let repository = fleet.repository("waves")?;
+    let claim = CLAIM.replace("giver", "wave-one");
+    let write_child = |name: &str, path: &str, wave: &str| {
+        let mut child = fleet.application(name, &repository, path, automated(true, true))?;
+        child["metadata"]["finalizers"] = json!(["resources-finalizer.argocd.argoproj.io"]);
+        child["metadata"]["annotations"] = json!({"argocd.argoproj.io/sync-wave": wave});
+        repository.write(&format!("{path}/map.yaml"), "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: map}\n")?;
+        repository.write(&format!("apps/{name}.json"), &child.to_string())
+    };
+    write_child("wave-one", "one", "1")?;
+    repository.write("one/claim.yaml", &claim)?;
+    let first = repository.commit_and_push("first")?;
+    let mut parent = fleet.application("waves", &repository, "apps", automated(true, true))?;
+    parent["spec"]["destination"] = json!({"server": "https://kubernetes.default.svc", "namespace": "argocd"});
+    fleet.hub.apply(&parent).await?;
+    fleet.hub.settled("wave-one", &first).await?;
+    let look = &fleet.first()?.look;
+    let before = look.get("persistentvolumeclaims", "wave-one", "data").await?;
+    let is_kept = async || {
+        let after = look.get("persistentvolumeclaims", "wave-one", "data").await?;
+        ensure!(after.pointer("/metadata/deletionTimestamp").is_none(), "the claim was deleted");
+        same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
+    };
+
+    repository.remove("one/claim.yaml")?;
+    // With another resource, the giver has a sync that the parent's first wave waits for.
+    repository.write("one/more.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: more}\n")?;
+    write_child("wave-two", "two", "2")?;
+    repository.write("two/claim.yaml", &claim)?;
+    let second = repository.commit_and_push("move the claim to a new child in a later wave")?;
+    for name in ["wave-two", "wave-one"] {
+        fleet.hub.settled(name, &second).await?;
+    }
+    is_kept().await?;
+
+    repository.remove("apps/wave-two.json")?;
+    write_child("wave-one", "three", "1")?;
+    repository.write("three/claim.yaml", &claim)?;
+    let third = repository.commit_and_push("move the claim to another source of a child, and remove its giver")?;
+    fleet.hub.look.until_gone("applications", "argocd", "wave-two").await?;
+    fleet.hub.settled("wave-one", &third).await?;
+    is_kept().await
 }
 
 fn is_pending(application: &Value, expected: bool) -> Result<()> {

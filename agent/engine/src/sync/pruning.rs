@@ -17,7 +17,7 @@ use crate::{
     tracking,
 };
 
-/// The delay before resources that were kept for a rollback are pruned, once a rollback is no longer possible. A new
+/// The delay before resources that were kept for a rollback or a move are pruned, once neither is possible. A new
 /// bundle that needs them again may arrive slightly later.
 const GRACE: Millis = Millis(30_000);
 
@@ -106,6 +106,8 @@ impl PruneGuard {
             if !new.is_empty() {
                 record.edit().spared.extend(new);
             }
+        } else if view.inputs.rules.has_pending_prune {
+            self.spared_until = None;
         } else if !record.spared.is_empty() {
             let until = *self.spared_until.get_or_insert_with(|| now.plus(GRACE));
             if now < until {

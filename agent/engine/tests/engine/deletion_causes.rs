@@ -4,10 +4,10 @@ use windlass_engine::{DeletionProgress, Work};
 use windlass_formats::time::Millis;
 use windlass_model::{
     deletion_cause::{DeletionCause, DeletionOrigin, DeletionReason, StepApproval},
-    status::OperationPhase,
+    status::{OperationPhase, PruneSkipReason},
 };
 use windlass_protocol::{
-    message::Cascade,
+    message::{Automated, Cascade},
     rules::{ApplicationRules, ApprovedRelease},
 };
 
@@ -119,7 +119,7 @@ fn data_is_pruned_only_a_while_after_the_hub_has_evaluated_the_other_application
     driver.reconciler.handle_rules(ApplicationRules { has_pending_prune: true, ..ApplicationRules::default() });
     driver.release(&[config("a", "2")]);
     driver.writes();
-    driver.run(Millis(30_000));
+    driver.run(Millis(9_900));
     assert_eq!(driver.writes(), ["delete ConfigMap default/b", "apply ConfigMap default/a"]);
     driver.reconciler.handle_rules(ApplicationRules::default());
     driver.run(Millis(4_000));
@@ -130,7 +130,27 @@ fn data_is_pruned_only_a_while_after_the_hub_has_evaluated_the_other_application
 }
 
 #[test]
-fn a_sync_fails_rather_than_prune_data_that_may_have_moved() {
+fn an_automated_sync_finishes_without_a_prune_that_waits_long_and_prunes_later() {
+    for self_heal in [false, true] {
+        let mut driver = Driver::new(Some(Automated { self_heal, ..ALL }));
+        driver.release(&[claim("data", "1Gi"), config("a", "1")]);
+        driver.run(MINUTE);
+        driver.reconciler.handle_rules(ApplicationRules { has_pending_prune: true, ..ApplicationRules::default() });
+        driver.release(&[config("a", "2")]);
+        driver.writes();
+        driver.run(Millis(600_000));
+        assert_eq!(driver.phase().0, OperationPhase::Succeeded);
+        assert_eq!(driver.writes(), ["apply ConfigMap default/a"]);
+        driver.reconciler.handle_rules(ApplicationRules::default());
+        driver.run(Millis(4_000));
+        assert!(driver.writes().is_empty());
+        driver.run(MINUTE);
+        assert_eq!(driver.writes(), ["delete PersistentVolumeClaim default/data"]);
+    }
+}
+
+#[test]
+fn a_manual_sync_reports_the_data_that_it_kept_because_it_may_have_moved() {
     let mut driver = Driver::new(None);
     driver.release(&[claim("data", "1Gi"), config("a", "1")]);
     driver.sync(|_| {});
@@ -139,5 +159,7 @@ fn a_sync_fails_rather_than_prune_data_that_may_have_moved() {
     driver.release(&[config("a", "1")]);
     driver.sync(|operation| operation.prune = true);
     driver.run(Millis(600_000));
-    assert_eq!((driver.phase().0, requested(&driver)), (OperationPhase::Failed, Vec::new()));
+    assert_eq!((driver.phase().0, requested(&driver)), (OperationPhase::Succeeded, Vec::new()));
+    let reasons: Vec<_> = driver.status().sync_result.iter().filter_map(|result| result.skip_reason).collect();
+    assert_eq!(reasons, [PruneSkipReason::MayHaveMoved]);
 }

@@ -32,6 +32,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef, tracking_name};
 
+use super::receivers::Reach;
 use crate::{
     parameters::Parameters,
     projects::{self, ClusterEntry, ClusterLimit, DestinationError, Destinations, ResolvedDestination, SourceRules},
@@ -278,9 +279,24 @@ impl Applications {
     /// Returns the UID of an Application's destination Cluster.
     #[must_use]
     pub fn cluster_of(&self, application: &ObjectRecord) -> Option<String> {
+        self.uids.get(&self.destinations.resolve(&Self::destination_of(application)).ok()?.name).cloned()
+    }
+
+    /// Returns an Application's destination, which is empty if its spec is invalid.
+    #[must_use]
+    pub fn destination_of(application: &ObjectRecord) -> Destination {
         let spec = application.spec().unwrap_or_default();
-        let spec = parse::<ApplicationSpec>("spec", &spec).ok()?.value;
-        self.uids.get(&self.destinations.resolve(&spec.destination).ok()?.name).cloned()
+        parse::<ApplicationSpec>("spec", &spec).map(|parsed| parsed.value.destination).unwrap_or_default()
+    }
+
+    /// Returns the clusters that an Application with this destination can deploy to. One for `in-cluster` may be a parent.
+    #[must_use]
+    pub fn reach(&self, destination: &Destination) -> Reach {
+        match self.resolve_destination(destination) {
+            (resolved, None, _) if resolved.is_in_cluster() => Reach::AnyCluster,
+            (resolved, None, _) => self.uids.get(&resolved.name).cloned().map_or(Reach::Nowhere, Reach::Cluster),
+            (_, Some(_), _) => Reach::Nowhere,
+        }
     }
 
     /// Returns whether an Application is assigned to a paused cluster and still has that destination. Its assignment

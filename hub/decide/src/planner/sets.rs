@@ -24,7 +24,7 @@ use windlass_hub_core::{
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
-    ids::{Digest, NamespacedName},
+    ids::Digest,
     resource::{ApplicationSetSpec, ApplicationsSync, Kind},
 };
 
@@ -79,20 +79,17 @@ pub fn plan(
     plan_behind(Some(&RemovalGate::new(state)), state, (key, set), spec, run, wall, new_uid)
 }
 
-/// Returns the report of a run whose deletions wait until the hub has evaluated another Application. It accepts nothing,
+/// Returns the report of a run whose deletions wait for a receiver of their resources. It accepts nothing,
 /// so an approval stays valid.
 #[must_use]
-pub fn report_awaited_application(
+pub fn report_awaited_receiver(
     (key, set): (&ObjectKey, &Arc<ObjectRecord>),
     run: &GeneratorRun,
     wall: Millis,
-    awaited: &NamespacedName,
+    awaited: &super::receivers::Awaited,
 ) -> Vec<Write> {
     let mut report = SetReport::new(key, set, wall);
-    report.waiting = Some(format!(
-        "no Application is deleted until the hub has evaluated the newest commit for Application {awaited}, to which \
-         their resources may have moved"
-    ));
+    report.waiting = Some(format!("no Application is deleted until {awaited}"));
     report.writes(run)
 }
 

@@ -18,7 +18,7 @@ use windlass_store::blobs::BlobLease;
 
 use super::{
     Planner,
-    data_moves::{MoveSearch, removes_data},
+    data_moves::removes_data,
     proposals::{self, Proposals},
     tracked_refs::{Polled, snapshot},
 };
@@ -168,7 +168,7 @@ impl Planner {
         // Failures are committed first, so that no other Application prunes resources that a failed Application may now
         // want.
         let mut failures = Proposals::new(&self.replica, &self.renderer, Arc::clone(state));
-        let (mut outcomes, mut search) = (Vec::new(), MoveSearch::new(state, applications, repositories));
+        let (mut outcomes, started_at) = (Vec::new(), Instant::now());
         loop {
             while rendering.len() < IN_FLIGHT
                 && let Some(name) = names.next()
@@ -203,7 +203,7 @@ impl Planner {
             if self.tracker.is_paused(&outcome.name) {
                 proposals.keep(lease);
             } else if let Some((mut change, found)) = outcome.change.take() {
-                self.postpone_data_pruning(&mut search, &outcome.record, &mut change, removes_data).await;
+                self.postpone_data_pruning(&outcome.record, &mut change, removes_data, started_at);
                 let to = if change.target.is_some() { &mut proposals } else { &mut failures };
                 to.add(&outcome.record, change, &found, lease).await;
             }

@@ -12,6 +12,7 @@ use windlass_decide::{
     access,
     planner::{
         GeneratedApplications, SetOutcome, SetRender,
+        receivers::{Awaited, Delay},
         references::SourceTypes as _,
         regeneration::{self, SetInputs, SharedInputs},
         sets::{self, capacity},
@@ -33,7 +34,13 @@ use windlass_model::{
 };
 use windlass_rollout::PinnedRevision;
 
-use super::{Planner, tracked_refs::Polled, watch::RefKey};
+use super::{
+    Planner,
+    data_moves::{have_data, with_descendants},
+    receivers::ReceiverSearch,
+    tracked_refs::Polled,
+    watch::RefKey,
+};
 use crate::generator_trees::{self, ROUNDS_MAX, Reference, RequestedInputs, Trees};
 
 /// The time for which a deletion that waits for a poll causes passes of its own. A healthy poll ends much sooner.
@@ -63,11 +70,34 @@ pub(super) struct SetCache {
     /// The Applications that the last run no longer generated, until they are recorded with its result.
     dropped: Option<Vec<Withdrawal>>,
     /// The Applications that the last run wanted to delete, and the time at which a run first found them.
-    deleting: Option<(BTreeSet<NamespacedName>, Instant)>,
+    deleting: Option<(Vec<ObjectKey>, Instant)>,
+    /// The UID and generation of the ApplicationSet in the last run, and its outcome.
+    last_run: Option<(String, u64, SetOutcome)>,
     /// The bytes that the last run would have added, if it failed on the hub-wide size limit.
     awaited_bytes: Option<usize>,
     /// The commits that the generators read in the last run.
     revisions: BTreeMap<RefKey, PinnedRevision>,
+}
+
+impl SetCache {
+    /// Returns the reason why the stored Applications do not match the last run of the current spec.
+    pub(super) fn delay(&self, set: &ObjectRecord) -> Option<Delay> {
+        match self.last_run.as_ref().filter(|(uid, generation, _)| *uid == set.uid && *generation == set.generation) {
+            Some((_, _, SetOutcome::Applied)) => None,
+            Some((_, _, SetOutcome::NotApplied)) => Some(Delay::Stopped),
+            Some((_, _, SetOutcome::Incomplete)) | None => Some(Delay::Evaluating),
+        }
+    }
+
+    /// Returns the references that the generators read.
+    pub(super) fn references(&self) -> Vec<&Reference> {
+        self.requested.references.iter().collect()
+    }
+
+    /// Returns the commit at which the last run read a reference.
+    pub(super) fn revision(&self, reference: &RefKey) -> Option<&PinnedRevision> {
+        self.revisions.get(reference)
+    }
 }
 
 impl Planner {
@@ -160,6 +190,7 @@ impl Planner {
                 let (taken, outcome) = self.propose_set((state, repositories), (key, record), &spec, run, seen).await;
                 let result = result.dropping(seen.dropped.take());
                 let outcome = if reader.is_incomplete() { SetOutcome::Incomplete } else { outcome };
+                seen.last_run = Some((record.uid.clone(), record.generation, outcome));
                 self.tracker.renders.record_set(&self.replica.state(), result, outcome);
                 seen.fingerprint =
                     taken.as_ref().map(|(_, more)| fingerprint(&commits, &seen.requested, owned.wrapping_add(*more)));
@@ -244,9 +275,10 @@ impl Planner {
         let (new, changed): (Vec<Write>, Vec<Write>) = std::mem::take(&mut plan.writes).into_iter().partition(is_new);
         let (mut taken, mut more) = (true, 0_u64);
         self.write_applications(key, new, &plan.written, &mut made, (&mut taken, &mut more)).await;
-        if let Some(awaited) = self.awaited_by_withdrawals(repositories, key, &plan.first, cache).await {
+        let awaited = self.awaited_by_withdrawals(repositories, key, &plan.first, !changed.is_empty(), cache).await;
+        if let Some(awaited) = &awaited {
             plan.first.retain(|command| !matches!(command, Command::Withdraw { .. }));
-            (plan.report, taken) = (sets::report_awaited_application((key, record), &run, wall, &awaited), false);
+            plan.report = sets::report_awaited_receiver((key, record), &run, wall, awaited);
         }
         for command in std::mem::take(&mut plan.first) {
             if !self.propose_for(&seen, command).await {
@@ -262,27 +294,36 @@ impl Planner {
             (true, true) => SetOutcome::Applied,
             (false, true) => SetOutcome::Incomplete,
         };
-        (taken.then_some((made, more)), outcome)
+        ((taken && awaited.is_none()).then_some((made, more)), outcome)
     }
 
-    /// Returns an Application that must be evaluated before the deletions among `commands` may be proposed.
+    /// Returns the event that the deletions among `commands` wait for. `changes_others` is whether the same run has yet to
+    /// write other Applications.
     async fn awaited_by_withdrawals(
         &mut self,
         repositories: &Repositories,
         set: &ObjectKey,
         commands: &[Command],
+        changes_others: bool,
         cache: &mut SetCache,
-    ) -> Option<NamespacedName> {
-        let mut removed = BTreeSet::new();
+    ) -> Option<Awaited> {
+        let mut removed = Vec::new();
         for command in commands {
             if let Command::Withdraw { changes, .. } = command {
                 let deleted = changes.iter().filter(|change| change.body.is_none());
-                removed.extend(deleted.map(|it| NamespacedName::new(set.name.namespace.as_str(), it.name.as_str())));
+                let namespace = set.name.namespace.as_str();
+                removed.extend(deleted.map(|it| ObjectKey::new(Kind::Application, namespace, it.name.as_str())));
             }
         }
-        let since = cache.deleting.take().filter(|(known, _)| *known == removed).map_or_else(Instant::now, |it| it.1);
-        let state = self.replica.state();
-        let awaited = self.awaited_by_deletion(&state, repositories, &removed, since).await?;
+        let known = cache.deleting.take().filter(|(known, _)| *known == removed).map(|(_, since)| since);
+        let (state, since) = (self.replica.state(), known.unwrap_or_else(Instant::now));
+        let mut givers = with_descendants(&state, removed.clone());
+        if removed.is_empty() || !have_data(&self.renderer, &state, &givers).await {
+            return None;
+        }
+        givers.insert(set.clone());
+        let awaited = ReceiverSearch::new(self, &state, repositories).awaited(&givers, since).await;
+        let awaited = awaited.or_else(|| (known.is_none() && changes_others).then_some(Awaited::Others))?;
         if since.elapsed() < EAGER_WAIT_MAX {
             self.watches.schedule_pass();
         }

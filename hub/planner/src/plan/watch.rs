@@ -15,7 +15,6 @@ use tokio::{
     time::Instant,
 };
 use windlass_decide::planner::references::RefSnapshot;
-use windlass_model::repository_url::RepositoryUrl;
 use windlass_source::{CommitId, Origin, RefState, Repository, Sources};
 
 use super::tracked_refs::snapshot;
@@ -80,13 +79,6 @@ impl Watches {
     pub(super) fn end(&mut self) {
         let used = &self.used;
         self.refs.retain(|key, _| used.contains(key));
-    }
-
-    /// Returns whether a Git repository is polled under several URLs or credentials, which can see different commits.
-    pub(super) fn has_several_origins(&self, identity: &str) -> bool {
-        let origins = self.refs.keys().map(|(origin, _)| origin);
-        let mut same = origins.filter(|it| it.is_git() && RepositoryUrl::new(&it.url).identity() == identity);
-        same.next().is_some_and(|first| same.any(|other| other != first))
     }
 
     pub(super) fn keep(&mut self, key: &RefKey) {

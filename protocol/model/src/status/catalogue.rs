@@ -89,7 +89,7 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         name: conditions::PRUNE_PENDING,
         meaning: "Resources that may contain data are not pruned yet, because they may have [moved to another \
                   Application](sync.md#resources-that-move-between-applications).",
-        next_step: "Wait. If the condition stays, check why the Application in the message cannot read its repository.",
+        next_step: "Wait. If the condition stays, sync the parent in the message, or fix the object that it names.",
     },
     CatalogueEntry {
         name: conditions::QUARANTINED,

@@ -29,8 +29,10 @@ use crate::{
 pub(super) const MOVED_MESSAGE: &str = "not pruned: the resource now belongs to another Application";
 
 /// The message of a prune that waits for the hub.
-const PENDING_MESSAGE: &str = "the resource may have moved to an Application that the hub has not evaluated yet; see the \
-                               condition PrunePending";
+const PENDING_MESSAGE: &str = "the resource may have moved to another Application; see the condition PrunePending";
+/// The longest time for which a sync waits for the hub. It then finishes without the prune, because a parent may create
+/// the receiving Application only after this sync.
+const PENDING_WAIT_MAX: Millis = Millis::from_secs(10);
 
 impl TaskPlanner<'_> {
     /// Returns a task for each resource that is no longer in the bundle. The task is skipped if a safeguard applies.
@@ -91,7 +93,7 @@ impl TaskPlanner<'_> {
 
 impl Runner<'_> {
     /// Delays the task at `index` if it prunes data that may have moved to an Application whose manifests have not
-    /// arrived. The task fails if the hub takes too long.
+    /// arrived. Skips the task if that takes long; an automated Application then prunes the resource later.
     pub(super) fn await_data_move(&mut self, operation: &mut Operation, index: usize, now: Millis) {
         let is_due = |task: &&Task| task.is_prune() && may_hold_data(&task.key) && task.not_before <= now;
         let Some(task) = operation.tasks().get(index).filter(is_due).filter(|_| !self.record.is_dry_run()) else {
@@ -99,7 +101,13 @@ impl Runner<'_> {
         };
         let last_wave = self.inputs.rules.has_pending_prune.then(|| wave_after_others(task, operation.tasks()));
         let Some(task) = operation.task_mut(index) else { return };
-        if let Some(last_wave) = last_wave {
+        if last_wave.is_some() && task.waiting_since.is_some_and(|since| now.since(since) >= PENDING_WAIT_MAX) {
+            (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::MayHaveMoved));
+            task.message = format!("ignored (not pruned: {PENDING_MESSAGE})");
+            if self.inputs.assignment.policy.automated.is_some_and(|automated| automated.prune) {
+                self.record.edit().spared.insert(task.key.clone());
+            }
+        } else if let Some(last_wave) = last_wave {
             self.wait_behind(task, last_wave, PENDING_MESSAGE, now);
         } else if let Some(until) = self.pruning.moves_known_at().filter(|until| now < *until) {
             (task.not_before, task.waiting_since) = (until, None);

@@ -111,7 +111,8 @@ impl Reconciler {
         let (rules, time) = (&self.inputs.rules, self.inputs.time.offset.apply(now));
         let is_denied = rules.windows.as_ref().is_some_and(|windows| windows.at(time).is_some());
         let is_stopped = rules.skip_reconcile || rules.held || rules.observes || rules.unread;
-        !is_denied && !is_stopped && postponed::is_wanted(view_of!(self), prune) == Some(true)
+        let may_have_moved = rules.has_pending_prune;
+        !is_denied && !is_stopped && !may_have_moved && postponed::is_wanted(view_of!(self), prune) == Some(true)
     }
 
     /// Returns whether the Application itself is being deleted.

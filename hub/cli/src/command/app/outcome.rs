@@ -254,6 +254,13 @@ fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
                  error"
             )
         }
+        () if reasons.contains(&PruneSkipReason::MayHaveMoved) => {
+            let name = view::qualified(app);
+            format!(
+                "were not pruned because they may have moved to another Application: run `windlass app get {name}`, \
+                 and sync again once the condition PrunePending has ended"
+            )
+        }
         () => format!("require pruning: {again} --prune"),
     };
     Some(format!("{count} resources {what}"))

@@ -1,0 +1,231 @@
+//! Finds the Applications and ApplicationSets whose newest manifests are unknown, and triggers the polls that they need.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use serde_json::Value;
+use tokio::time::Instant;
+use windlass_decide::planner::{
+    Applications,
+    receivers::{Awaited, Delay, Place, Reach, Receiver, literal_repositories, unsynced_children},
+    references::{RefSnapshot, SourceTypes as _},
+    tracker::Tracker,
+};
+use windlass_formats::json;
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped};
+use windlass_hub_state::repositories::Repositories;
+use windlass_model::{ids::NamespacedName, repository_url::RepositoryUrl, resource::Kind};
+use windlass_source::{CommitId, Sources};
+
+use super::{
+    Planner,
+    sets::SetCache,
+    tracked_refs::{Polled, snapshot},
+    watch::{RefKey, Watches},
+};
+use crate::{generator_trees, rendering::Renderer};
+
+/// A search in one snapshot of the state. It remembers its results, because many removals share a time and a cluster.
+pub(super) struct ReceiverSearch<'a> {
+    state: &'a State,
+    applications: Arc<Applications>,
+    repositories: &'a Repositories,
+    sources: &'a Sources,
+    renderer: &'a Renderer,
+    tracker: &'a Tracker<Polled>,
+    sets: &'a BTreeMap<ObjectKey, SetCache>,
+    watches: &'a mut Watches,
+    /// The Applications whose spec is not planned. Their assignment may be missing or name another cluster.
+    unplanned: Option<BTreeMap<Reach, Vec<NamespacedName>>>,
+    found: BTreeMap<(Reach, Instant), Vec<Receiver>>,
+}
+
+impl<'a> ReceiverSearch<'a> {
+    pub(super) fn new(planner: &'a mut Planner, state: &'a State, repositories: &'a Repositories) -> Self {
+        let read = |state: &State| repositories.applications(state);
+        let (applications, _) = planner.cluster_cache.applications(state, repositories.version, read);
+        let Planner { sources, renderer, tracker, sets, watches, .. } = planner;
+        let (unplanned, found) = (None, BTreeMap::new());
+        Self { state, applications, repositories, sources, renderer, tracker, sets, watches, unplanned, found }
+    }
+
+    /// Returns the event that the data of `givers` waits for. Only polls that started at or after `since` count.
+    pub(super) async fn awaited(&mut self, givers: &BTreeSet<ObjectKey>, since: Instant) -> Option<Awaited> {
+        let state = self.state;
+        let places: BTreeSet<Place> = givers.iter().flat_map(|giver| places_of(state, giver)).collect();
+        // A parent can move the data of one child to another.
+        let may_receive = |it: &&Receiver| matches!(it.delay, Delay::UnsyncedBy(_)) || !givers.contains(&it.key);
+        let mut awaited = None;
+        for place in places {
+            for reach in [Reach::AnyCluster, Reach::Cluster(place.cluster.clone())] {
+                let receivers = self.receivers(reach, since).await.iter().filter(may_receive);
+                awaited = receivers.filter_map(|it| it.awaited_in(&place, since.elapsed())).chain(awaited).min();
+            }
+        }
+        awaited
+    }
+
+    async fn receivers(&mut self, reach: Reach, since: Instant) -> &[Receiver] {
+        let key = (reach, since);
+        if !self.found.contains_key(&key) {
+            let mut found = Vec::new();
+            for name in self.applications_with(&key.0) {
+                found.extend(self.application(&name, &key.0, since).await);
+            }
+            if key.0 == Reach::AnyCluster {
+                let state = self.state;
+                for (parent, _) in state.assignments_of(app_of_apps::CLUSTER) {
+                    found.extend(self.children(parent).await);
+                }
+                for (set, record) in state.objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting) {
+                    found.extend(self.set(set, record, since).await);
+                }
+            }
+            self.found.insert(key.clone(), found);
+        }
+        self.found.get(&key).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Returns the Applications that have this reach, or may be about to.
+    fn applications_with(&mut self, reach: &Reach) -> BTreeSet<NamespacedName> {
+        let (state, applications, tracker) = (self.state, &self.applications, self.tracker);
+        let unplanned = self.unplanned.get_or_insert_with(|| {
+            let mut unplanned: BTreeMap<_, Vec<_>> = BTreeMap::new();
+            for (key, record) in state.objects(Kind::Application, None) {
+                if tracker.planned_sources(&key.name, record).is_none() {
+                    let destination = Applications::destination_of(record);
+                    // An Application for `in-cluster` is a parent only if it has children or has never been planned.
+                    let known = state.assignment(&key.name).filter(|known| known.cluster != app_of_apps::CLUSTER);
+                    let own = known.and_then(|_| applications.cluster_of(record)).map(Reach::Cluster);
+                    let reach = own.unwrap_or_else(|| applications.reach(&destination));
+                    unplanned.entry(reach).or_default().push(key.name.clone());
+                }
+            }
+            unplanned
+        });
+        let cluster = match reach {
+            Reach::AnyCluster => app_of_apps::CLUSTER,
+            Reach::Cluster(cluster) if cluster != app_of_apps::CLUSTER => cluster,
+            Reach::Cluster(_) | Reach::Nowhere => return BTreeSet::new(),
+        };
+        let arriving = unplanned.get(reach).into_iter().flatten();
+        state.assignments_of(cluster).map(|(name, _)| name).chain(arriving).cloned().collect()
+    }
+
+    /// Returns an Application as a receiver, unless it has been evaluated since `since`.
+    async fn application(&mut self, name: &NamespacedName, reach: &Reach, since: Instant) -> Option<Receiver> {
+        let (state, tracker, key) = (self.state, self.tracker, ObjectKey::application(name));
+        let record = state.object(&key).filter(|record| !record.deleting)?;
+        let is_parent = state.assignment(name).is_some_and(|known| known.cluster == app_of_apps::CLUSTER);
+        let is_paused = is_skipped(record) || self.applications.stays_paused(state, name, record);
+        let is_failing = state.status_inputs(name, &record.uid).is_failing();
+        // An agent knows which of its own Applications are paused or fail to render, but knows nothing about parents.
+        let delay = match tracker.planned_sources(name, record) {
+            _ if is_paused && !is_parent => return None,
+            _ if is_parent && (is_paused || is_failing) => Delay::Stopped,
+            None => Delay::Evaluating,
+            Some(sources) => {
+                let mut delays = Vec::new();
+                for (source, planned) in sources.collect::<Vec<_>>() {
+                    delays.extend(self.poll(source, since, |polled| polled == planned).await);
+                }
+                first_delay(delays)?
+            }
+        };
+        let namespace = match reach {
+            Reach::Cluster(_) => Applications::destination_of(record).namespace,
+            Reach::AnyCluster | Reach::Nowhere => String::new(),
+        };
+        let (delay, repositories) =
+            (if is_failing { Delay::Stopped } else { delay }, record.repository_identities().to_vec());
+        Some(Receiver { key, delay, reach: reach.clone(), repositories, namespace })
+    }
+
+    /// Returns the children that a parent has yet to create or change.
+    async fn children(&self, parent: &NamespacedName) -> Vec<Receiver> {
+        let Some(assignment) = self.state.assignment(parent) else { return Vec::new() };
+        let applied = assignment.receipt.as_ref().and_then(|receipt| receipt.applied);
+        let Some(target) = assignment.target.as_ref().filter(|target| Some(target.digest) != applied) else {
+            return Vec::new();
+        };
+        let Ok(target) = self.renderer.manifests(&target.digest).await else {
+            let key = ObjectKey::application(parent);
+            let repositories =
+                self.state.object(&key).map(|it| it.repository_identities().to_vec()).unwrap_or_default();
+            return vec![creator(key, Delay::Stopped, repositories)];
+        };
+        let applied = match applied {
+            Some(applied) => self.renderer.manifests(&applied).await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        unsynced_children(self.state, &self.applications, parent, &applied, &target)
+    }
+
+    /// Returns an ApplicationSet as a receiver, unless its Applications have been generated since `since`.
+    async fn set(&mut self, key: &ObjectKey, record: &ObjectRecord, since: Instant) -> Option<Receiver> {
+        let (value, cache) = (record.value(), self.sets.get(key));
+        let reader = self.repositories.reader_for_set(self.sources, self.state, &value);
+        let template = json::at(&value, &["spec", "template", "spec"]).unwrap_or(&Value::Null);
+        let mut repositories = literal_repositories(template).unwrap_or_default();
+        let mut delays = Vec::from_iter(cache.map_or(Some(Delay::Evaluating), |cache| cache.delay(record)));
+        for (url, revision) in cache.map(SetCache::references).unwrap_or_default() {
+            repositories.push(RepositoryUrl::new(url).identity());
+            let repository = reader.repository(url);
+            let source = (repository.origin(), generator_trees::reference(revision).to_owned());
+            let generated = cache.and_then(|cache| cache.revision(&source));
+            let polled = self.watches.read_since(&repository, &source.1, since).await.map(|it| snapshot(&it));
+            delays.extend(poll_delay(polled, |polled| polled.pinned(Polled::name(&source)).as_ref() == generated));
+        }
+        Some(creator(key.clone(), first_delay(delays)?, repositories))
+    }
+
+    async fn poll(
+        &mut self,
+        (origin, reference): &RefKey,
+        since: Instant,
+        is_evaluated: impl Fn(&RefSnapshot<CommitId>) -> bool,
+    ) -> Option<Delay> {
+        let polled = self.watches.read_since(&self.repositories.at(origin), reference, since).await;
+        poll_delay(polled.map(|it| snapshot(&it)), is_evaluated)
+    }
+}
+
+/// Returns the delay that one reference causes. `polled` is `None` until its poll has finished.
+fn poll_delay(
+    polled: Option<RefSnapshot<CommitId>>,
+    is_evaluated: impl Fn(&RefSnapshot<CommitId>) -> bool,
+) -> Option<Delay> {
+    match polled {
+        Some(polled) if polled.error.is_some() => Some(Delay::Stopped),
+        Some(polled) if is_evaluated(&polled) => None,
+        Some(_) | None => Some(Delay::Evaluating),
+    }
+}
+
+/// Combines the delays of an object's inputs. An evaluation in progress comes first, because more data waits for it.
+fn first_delay(mut delays: Vec<Delay>) -> Option<Delay> {
+    if delays.contains(&Delay::Evaluating) { Some(Delay::Evaluating) } else { delays.pop() }
+}
+
+/// Returns a receiver that may create Applications.
+const fn creator(key: ObjectKey, delay: Delay, repositories: Vec<String>) -> Receiver {
+    Receiver { key, delay, reach: Reach::AnyCluster, repositories, namespace: String::new() }
+}
+
+/// Returns each cluster of an Application, paired with each of its repositories.
+fn places_of(state: &State, giver: &ObjectKey) -> Vec<Place> {
+    let Some(record) = state.object(giver).filter(|_| giver.kind == Kind::Application) else { return Vec::new() };
+    let mut places = Vec::new();
+    // A parent can have objects in the hub and resources in a cluster.
+    for known in state.assignment(&giver.name).map(Arc::as_ref).into_iter().chain(state.on_agent(&giver.name)) {
+        let namespace = if known.cluster == app_of_apps::CLUSTER { "" } else { known.namespace.as_str() };
+        places.extend(record.repository_identities().iter().map(|repository| Place {
+            cluster: known.cluster.clone(),
+            repository: repository.clone(),
+            namespace: namespace.to_owned(),
+        }));
+    }
+    places
+}
