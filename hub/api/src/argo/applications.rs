@@ -24,6 +24,7 @@ use super::{
     listing, live, operations,
     request::{self, ArgoRequest, collection, object},
 };
+use crate::kubernetes::delete::CASCADE_OPTION;
 
 /// How long a `get` with `refresh` waits for the refresh to finish. After that, it returns the current Application.
 const REFRESH_TIME_MAX: Duration = Duration::from_secs(30);
@@ -375,7 +376,6 @@ fn default_cascade(gate: &ArgoRequest<'_>) -> Option<bool> {
 }
 
 async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
-    let path = object(Kind::Application, gate.namespace(), name);
     let application = fetch(gate, name).await?;
     let expected = Expectations::read(|name| gate.query(name));
     expected.check(&application)?;
@@ -397,23 +397,8 @@ async fn delete(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
     }
     match cascade {
         None => {}
-        // Kubernetes allows no new finalizer once a deletion has started.
-        Some(true) if json::at(&application, &["metadata", "deletionTimestamp"]).is_some() => {}
         Some(false) => json::set(&mut options, &["propagationPolicy"], json!("Orphan")),
-        Some(true) => {
-            // A caller who may not delete the Application must not leave a finalizer on it.
-            gate.delete(&path, &json!({"dryRun": ["All"]})).await?;
-            let changed = gate.change(&path, |application| {
-                expected.check(application)?;
-                let old = json::at(application, &["metadata", "finalizers"]).and_then(Value::as_array).cloned();
-                let theirs = |one: &Value| !one.as_str().is_some_and(|name| name.starts_with(RESOURCES_FINALIZER));
-                let mut finalizers: Vec<Value> = old.unwrap_or_default().into_iter().filter(theirs).collect();
-                finalizers.push(json!(finalizer));
-                json::set(application, &["metadata", "finalizers"], Value::Array(finalizers));
-                Ok(())
-            });
-            changed.await?;
-        }
+        Some(true) => json::set(&mut options, &[CASCADE_OPTION], json!(finalizer)),
     }
     delete_if_expected(gate, name, &expected, options).await?;
     Ok(request::json(&json!({})))

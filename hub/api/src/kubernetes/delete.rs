@@ -3,7 +3,8 @@
 //! A request only marks an object: it sets a deletion timestamp and, depending on `propagationPolicy`, the finalizer
 //! `orphan` or `foregroundDeletion`. The leader does the rest based on the state alone
 //! (`windlass_decide::planner::owners`), so a deletion continues after a crash. Orphaning an Application removes its
-//! resources finalizer in the same command.
+//! resources finalizer in the same command, and Argo CD's cascading deletion sets it there. Cancelling the deletion can
+//! therefore undo both.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +20,10 @@ use windlass_hub_core::{
     ownership::ORPHAN_FINALIZER,
 };
 use windlass_hub_state::replica::CommandError;
-use windlass_model::resource::{FieldError, Kind, RESOURCES_FINALIZER};
+use windlass_model::{
+    manifest,
+    resource::{FieldError, Kind, RESOURCES_FINALIZER},
+};
 
 use super::{
     commit::deleted,
@@ -34,6 +38,9 @@ use crate::server::{
     response,
     route::ResourceTarget,
 };
+
+/// The field of `DeleteOptions` in which the Argo CD gateway passes the resources finalizer of a cascading deletion.
+pub(crate) const CASCADE_OPTION: &str = "resourcesFinalizer";
 
 /// The maximum number of objects that `deletecollection` deletes with one Raft command.
 const BATCH_OBJECTS: usize = 100;
@@ -60,6 +67,8 @@ enum Propagation {
 #[derive(Debug)]
 struct Options {
     propagation: Propagation,
+    /// The resources finalizer that replaces the Application's own, unless the Application is already Terminating.
+    cascade: Option<String>,
     uid: String,
     revision: Option<windlass_model::ids::StateRevision>,
     mode: WriteMode,
@@ -109,24 +118,33 @@ impl Options {
                 return invalid("dryRun", format!("Unsupported value: {list}: supported values: \"All\""));
             }
         };
-        Ok(Self { propagation, uid: text(&["preconditions", "uid"]), revision, mode })
+        let cascade = Some(text(&[CASCADE_OPTION])).filter(|name| request.is_for_argo && !name.is_empty());
+        Ok(Self { propagation, cascade, uid: text(&["preconditions", "uid"]), revision, mode })
+    }
+
+    /// Returns whether the request orphans an Application, which also keeps the resources that it deployed.
+    fn orphans_resources(&self, key: &ObjectKey) -> bool {
+        self.propagation == Propagation::Orphan && key.kind == Kind::Application
     }
 
     /// Returns the finalizers that an object needs for this propagation policy, or `None` if they need no change.
-    fn finalizers(&self, key: &ObjectKey, value: &Value) -> Option<Vec<String>> {
+    fn finalizers(&self, key: &ObjectKey, value: &Value, is_terminating: bool) -> Option<Vec<String>> {
+        let old = manifest::finalizers(value);
+        if let Some(cascade) = self.cascade.as_deref().filter(|_| !is_terminating) {
+            let others = old.iter().copied().filter(|name| !name.starts_with(RESOURCES_FINALIZER));
+            let new: Vec<String> = others.chain([cascade]).map(str::to_owned).collect();
+            return (new != old).then_some(new);
+        }
         // Deleting a Namespace always deletes its contents, and a Namespace has no other dependents.
         if key.kind == Kind::Namespace || self.propagation == Propagation::Default {
             return None;
         }
-        let old = json::at(value, &["metadata", "finalizers"]).and_then(Value::as_array);
-        let old: Vec<&str> = old.into_iter().flatten().filter_map(Value::as_str).collect();
         let added = match self.propagation {
             Propagation::Orphan => Some(ORPHAN_FINALIZER),
             Propagation::Foreground => Some(FOREGROUND_FINALIZER),
             Propagation::Background | Propagation::Default => None,
         };
-        // Orphaning an Application also keeps the resources that it deployed.
-        let lets_go = self.propagation == Propagation::Orphan && key.kind == Kind::Application;
+        let lets_go = self.orphans_resources(key);
         let kept = |name: &&&str| {
             let ours = matches!(**name, ORPHAN_FINALIZER | FOREGROUND_FINALIZER);
             !ours && (!lets_go || !name.starts_with(RESOURCES_FINALIZER))
@@ -176,14 +194,15 @@ impl ApiServer {
             let mut writes = Vec::new();
             let mut revision = options.revision;
             let value = record.value();
-            let finalizers = options.finalizers(key, &value);
+            let finalizers = options.finalizers(key, &value, record.deleting);
             if let Some(finalizers) = &finalizers {
                 // Set the finalizers and start the deletion in one command, on exactly this revision of the object.
                 revision = revision.or(Some(record.revision));
                 writes.push(with_finalizers(key, value, finalizers));
             }
-            // An object that is already being deleted disappears when its last finalizer is removed.
-            if !record.deleting || finalizers.is_none() {
+            // An object that is already being deleted disappears when its last finalizer is removed. An
+            // orphaned Application still has one, and its deletion record must get the change.
+            if !record.deleting || finalizers.is_none() || options.orphans_resources(key) {
                 writes.push(Write::Delete { key: key.clone() });
             }
             let precondition = Precondition::Object { key: key.clone(), uid: options.uid.clone(), revision };

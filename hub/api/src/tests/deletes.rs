@@ -1,6 +1,15 @@
 //! Deletion: finalizers, preconditions, orphans, collections.
 
 use serde_json::{Value, json};
+use windlass_hub_core::{
+    Command, ObjectKey, STATE_VERSION,
+    command::{PlannedChange, TargetChange},
+};
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    resource::RolloutCause,
+};
+use windlass_protocol::message::{AssignmentPolicy, BundleRef};
 
 use super::{fixture::*, watches::Lines};
 
@@ -172,4 +181,75 @@ async fn deleting_a_namespace_deletes_its_contents() {
     for protected in ["default", "argocd"] {
         assert_eq!(hub.delete(&format!("{namespaces}/{protected}"), &Value::Null).await.code, 403);
     }
+}
+
+/// Creates an Application with these finalizers, and assigns it to the cluster with this UID.
+async fn deploy(hub: &Hub, name: &str, finalizers: &[&str], cluster: &str) {
+    let mut body = application(name);
+    body["metadata"]["finalizers"] = json!(finalizers);
+    let uid = hub.create(APPLICATIONS, &body).await["metadata"]["uid"].as_str().unwrap().to_owned();
+    let application = NamespacedName::new("argocd", name);
+    let change = TargetChange {
+        application: application.clone(),
+        uid,
+        cluster: Some(cluster.to_owned()),
+        tracking_name: name.to_owned(),
+        namespace: "shop".to_owned(),
+        target: Some(BundleRef { digest: Digest::of(b"manifests"), revision: "r1".to_owned() }),
+        policy: AssignmentPolicy::default(),
+        conditions: Vec::new(),
+        source_type: String::new(),
+        images: Vec::new(),
+    };
+    let command = Command::Activate {
+        owner: ObjectKey::application(&application),
+        rollout: application,
+        rollout_uid: format!("rollout-{name}"),
+        cause: RolloutCause::Commit,
+        parts: 0,
+        changes: vec![PlannedChange { generation: 1, replaces: None, change }],
+    };
+    hub.replica.propose("hub", "", Vec::new(), command).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undelete_restores_the_finalizers_after_any_two_delete_requests() {
+    const OTHER: &str = "example.io/hold";
+    let hub = Hub::start().await;
+    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
+    let cluster = hub.create(CLUSTERS, &json!({"metadata": {"name": "disconnected"}, "spec": {}})).await;
+    let (kubernetes, argo) = (APPLICATIONS, "/api/v1/applications");
+    let requests = [
+        (argo, "cascade=true"),
+        (argo, "cascade=true&propagationPolicy=background"),
+        (argo, "cascade=false"),
+        (kubernetes, "propagationPolicy=Orphan"),
+        (kubernetes, "propagationPolicy=Foreground"),
+    ];
+    // Without any finalizer, only a cascading deletion can be cancelled.
+    let mut cases = vec![(vec![], vec![requests[0]])];
+    for finalizers in [vec![OTHER], vec![FINALIZER, OTHER]] {
+        for first in requests {
+            cases.extend(requests.map(|second| (finalizers.clone(), vec![first, second])));
+        }
+    }
+    let (hub, cluster) = (&hub, cluster["metadata"]["uid"].as_str().unwrap());
+    // The cases run concurrently, because an orphaning request waits for the Application to disappear.
+    let runs = cases.iter().enumerate().map(|(index, (finalizers, requests))| async move {
+        let (name, path) = (format!("web-{index}"), format!("{APPLICATIONS}/web-{index}"));
+        deploy(hub, &name, finalizers, cluster).await;
+        for (collection, query) in requests {
+            let deleted = hub.request("DELETE", &format!("{collection}/{name}?{query}"), "application/json", "").await;
+            assert_eq!(deleted.code, 200, "{finalizers:?} {requests:?}: {}", deleted.body);
+        }
+        let during = hub.get(&path).await.body;
+        let cascades = windlass_model::manifest::finalizers(&during).iter().any(|it| it.starts_with(FINALIZER));
+        let orphans = requests.iter().any(|(_, query)| query.ends_with("=false") || query.ends_with("=Orphan"));
+        let is_requested = requests[0].1.starts_with("cascade=true") || finalizers.contains(&FINALIZER);
+        assert_eq!(cascades, is_requested && !orphans, "{finalizers:?} {requests:?}");
+        let undeleted = hub.post(&format!("{path}/undelete"), &json!({})).await;
+        assert_eq!(undeleted.code, 200, "{finalizers:?} {requests:?}: {}", undeleted.body);
+        assert_eq!(windlass_model::manifest::finalizers(&hub.get(&path).await.body), *finalizers, "{requests:?}");
+    });
+    futures::future::join_all(runs).await;
 }

@@ -230,6 +230,11 @@ fn respond(store: Arc<Store>, method: Method, uri: Uri, headers: HeaderMap, body
         }
         Method::PUT => put(&store, &path, body),
         Method::PATCH => patch(&store, &path, &body),
+        Method::DELETE
+            if let Some(name) = path.strip_prefix("/api/v1/applications/").filter(|it| !it.contains('/')) =>
+        {
+            found(store.remove(&format!("/apis/argoproj.io/v1alpha1/namespaces/argocd/applications/{name}")), &path)
+        }
         Method::DELETE => found(store.remove(&path), &path),
         _ => status(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed", "not allowed"),
     }

@@ -254,17 +254,20 @@ async fn app_wait_delete_ends_when_the_application_is_deleted() {
 }
 
 #[tokio::test]
-async fn app_delete_sets_the_finalizer_and_needs_a_yes() {
+async fn app_delete_is_one_request_and_needs_a_yes() {
     let hub = hub(idle, &[app("a", "Synced", "Healthy")]).await;
     let ended = run(&hub, "app delete a").await;
     assert_eq!(ended.code, 2, "{ended:?}");
     assert!(hub.writes().is_empty());
     let ended = run(&hub, "app delete a --yes --cascade=background --wait").await;
     assert_eq!((ended.code, ended.stdout.as_str()), (0, "application 'argocd/a' deleted\n"), "{ended:?}");
-    assert_eq!(hub.writes(), [format!("PATCH {APPS}/a"), format!("DELETE {APPS}/a")]);
-    hub.put(&format!("{APPS}/b"), app("b", "Synced", "Healthy"));
+    let cascading = "DELETE /api/v1/applications/a?appNamespace=argocd&cascade=true&propagationPolicy=background";
+    assert_eq!(hub.writes(), [cascading]);
+    let mut finalized = app("b", "Synced", "Healthy");
+    json::set(&mut finalized, &["metadata", "finalizers"], json!(["resources-finalizer.argocd.argoproj.io"]));
+    hub.put(&format!("{APPS}/b"), finalized);
     assert_eq!(run(&hub, "app delete b -y --cascade=false").await.code, 0);
-    assert_eq!(hub.writes().len(), 3, "an Application without a finalizer needs no patch");
+    assert_eq!(hub.writes(), [cascading.to_owned(), format!("DELETE {APPS}/b")]);
 }
 
 #[tokio::test]

@@ -9,8 +9,12 @@
 //! - **A tombstone is the record that a deletion may have been sent.** Agents and exports get only committed tombstones,
 //!   and `apply` creates one only for a cluster that has a session or is being exported. Until then the Application keeps
 //!   its assignment, so cancelling changes nothing but the object's metadata. The log orders the two.
+//! - **Cancelling restores the finalizers.** They decide what a later deletion does, so a delete request changes them
+//!   in the command that deletes, and the record keeps the earlier ones.
 //! - **A deletion that was requested in observe mode keeps the resources.** While the mode lasts, every tombstone
 //!   orphans. When it ends, each Application whose deletion is still on any of these stages is marked.
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use windlass_model::{
@@ -43,9 +47,8 @@ pub struct DeletionRecord {
     /// The UID of the cluster whose observe mode ended after the deletion was requested. Its resources are kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_cluster: Option<String>,
-    /// The finalizers that were added together with the deletion. Cancelling removes them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub added_finalizers: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub finalizers: Option<PriorFinalizers>,
     /// The user or commit behind the deletion, and its approval.
     #[serde(default)]
     pub origin: DeletionOrigin,
@@ -59,7 +62,7 @@ impl DeletionRecord {
             parent_ordinal: None,
             wanted_by: None,
             observed_cluster: None,
-            added_finalizers: Vec::new(),
+            finalizers: None,
             origin: DeletionOrigin::default(),
         }
     }
@@ -79,6 +82,24 @@ impl DeletionRecord {
 
     const fn is_requested(&self) -> bool {
         !self.deleted_by.is_empty() || self.wanted_by.is_some()
+    }
+}
+
+/// The finalizers that an object had before its deletion, which cancelling restores.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PriorFinalizers {
+    pub names: Vec<String>,
+    /// The finalizers that a delete request has removed, in order to orphan the resources or to select another mode.
+    pub removed: BTreeSet<String>,
+}
+
+impl PriorFinalizers {
+    /// Returns the finalizers after a cancellation. One that an edit has removed from `current` does not return, and one
+    /// that was added to the Terminating object was meant for this deletion.
+    pub(crate) fn restore(&self, current: &[&str]) -> Vec<String> {
+        let is_kept = |name: &&String| self.removed.contains(*name) || current.contains(&name.as_str());
+        self.names.iter().filter(is_kept).cloned().collect()
     }
 }
 

@@ -1,21 +1,24 @@
 //! `app delete`: deletes Applications, with or without their deployed resources.
 //!
-//! As in Argo CD, the Application's finalizer decides what happens to the resources. This command sets the finalizer to
-//! match the flags and then deletes the Application.
+//! As in Argo CD, the Application's finalizer decides what happens to the resources. The hub changes it to match the
+//! flags in the delete request itself, so that `app undelete` can restore it.
 
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_model::{
-    application_status::ApplicationStatus,
-    resource::{RESOURCES_FINALIZER, RESOURCES_FINALIZER_BACKGROUND, RESOURCES_FINALIZER_FOREGROUND},
-};
+use windlass_formats::{json, percent};
+use windlass_model::{application_status::ApplicationStatus, manifest, resource::RESOURCES_FINALIZER};
 
 use super::{
     TargetApps, app_path, key,
     wait::{limit, until},
 };
-use crate::{client::Client, follow::Key, output::Output, view};
+use crate::{
+    client::{ApiError, Client},
+    follow::Key,
+    output::Output,
+    view,
+};
 
 #[derive(Args, Debug)]
 pub(crate) struct Delete {
@@ -63,23 +66,23 @@ enum Propagation {
 }
 
 impl Delete {
-    /// Returns the resources finalizer that implements the flags, or `None` if the resources are to stay in the
+    /// Returns the parameters of Argo CD's API that implement the flags, or `None` if the resources are to stay in the
     /// cluster.
-    fn finalizer(&self) -> Option<&'static str> {
+    fn cascade_query(&self) -> Option<&'static str> {
         match (self.force_orphan, self.cascade, self.propagation_policy) {
             (true, ..) | (_, Cascade::False, _) => None,
             (_, Cascade::Background, _) | (_, Cascade::True, Some(Propagation::Background)) => {
-                Some(RESOURCES_FINALIZER_BACKGROUND)
+                Some("cascade=true&propagationPolicy=background")
             }
-            (_, Cascade::Foreground, _) => Some(RESOURCES_FINALIZER_FOREGROUND),
-            (_, Cascade::True, _) => Some(RESOURCES_FINALIZER),
+            (_, Cascade::Foreground, _) => Some("cascade=true&propagationPolicy=foreground"),
+            (_, Cascade::True, _) => Some("cascade=true"),
         }
     }
 }
 
 pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -> Result<()> {
     let apps = options.targets.fetch(client).await?;
-    let what = if options.finalizer().is_some() { "and all its resources" } else { "and leave its resources" };
+    let what = if options.cascade_query().is_some() { "and all its resources" } else { "and leave its resources" };
     let mut deleted: Vec<Key> = Vec::new();
     for app in &apps {
         let name = view::qualified(app);
@@ -87,14 +90,9 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
             output.print_message(format!("{name} was not deleted"));
             continue;
         }
-        let address = app_path(&key(app));
-        let wanted = finalizers(app, options.finalizer());
-        if wanted != current(app) {
-            client.patch(&address, &json!({"metadata": {"finalizers": wanted}})).await?;
-        }
-        match client.delete(&address, &json!({"kind": "DeleteOptions", "apiVersion": "v1"})).await {
+        match request_deletion(client, app, options.cascade_query()).await {
             Ok(_) => {}
-            // If the Application was already being deleted, removing its finalizer has just completed the deletion.
+            // An earlier deletion has completed in the meantime.
             Err(error) if error.is_not_found() => {}
             Err(error) => return Err(error.into()),
         }
@@ -104,7 +102,7 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
             output.line(format!("application '{name}' deleted"))?;
         }
         let silence = ApplicationStatus::of(app).health().message();
-        if options.finalizer().is_some() && view::health(app) == "Unknown" && !silence.is_empty() {
+        if options.cascade_query().is_some() && view::health(app) == "Unknown" && !silence.is_empty() {
             output.print_message(format!(
                 "{name}: its health is unknown, so the deletion of its resources may be delayed: {silence}"
             ));
@@ -122,28 +120,22 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
     Ok(())
 }
 
-/// Returns the Application's finalizers with Argo CD's resources finalizer replaced by `wanted`, or removed if that is
-/// `None`.
-fn finalizers(app: &Value, wanted: Option<&str>) -> Vec<String> {
-    let mut kept = current(app);
-    kept.retain(|name| !name.starts_with(RESOURCES_FINALIZER));
-    kept.extend(wanted.map(str::to_owned));
-    kept
-}
-
-fn current(app: &Value) -> Vec<String> {
-    view::items(app, &["metadata", "finalizers"]).filter_map(Value::as_str).map(str::to_owned).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_resources_finalizer_is_replaced() {
-        let app = json!({"metadata": {"finalizers": ["other", RESOURCES_FINALIZER]}});
-        assert_eq!(finalizers(&app, Some(RESOURCES_FINALIZER_BACKGROUND)), ["other", RESOURCES_FINALIZER_BACKGROUND]);
-        assert_eq!(finalizers(&app, None), ["other"]);
-        assert_eq!(finalizers(&json!({}), Some(RESOURCES_FINALIZER)), [RESOURCES_FINALIZER]);
+/// Deletes one Application. Only Argo CD's API can add the resources finalizer together with the deletion.
+async fn request_deletion(client: &Client, app: &Value, cascade_query: Option<&str>) -> Result<Value, ApiError> {
+    let key = key(app);
+    let Some(query) = cascade_query else {
+        let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Orphan"});
+        return client.delete(&app_path(&key), &options).await;
+    };
+    let mut finalizers = manifest::finalizers(app);
+    let is_terminating = !json::text(app, &["metadata", "deletionTimestamp"]).is_empty();
+    if is_terminating && !finalizers.iter().any(|name| name.starts_with(RESOURCES_FINALIZER)) {
+        // Argo CD's API does not change the finalizers of a Terminating Application.
+        finalizers.push(RESOURCES_FINALIZER);
+        let version = json::text(app, &["metadata", "resourceVersion"]);
+        let patch = json!({"metadata": {"finalizers": finalizers, "resourceVersion": version}});
+        client.patch_without_response(&app_path(&key), &patch).await?;
     }
+    let (namespace, name) = (percent::encode(&key.0), percent::encode(&key.1));
+    client.delete(&format!("/api/v1/applications/{name}?appNamespace={namespace}&{query}"), &json!({})).await
 }

@@ -19,7 +19,7 @@ use crate::{
     feature::Feature,
     state::{
         ObjectKey, ObjectRecord,
-        deletions::{DeletionCommand, DeletionRecord, WantedDeletion},
+        deletions::{DeletionCommand, DeletionRecord, PriorFinalizers, WantedDeletion},
     },
 };
 
@@ -45,24 +45,33 @@ impl Transaction {
         if !self.state.has(Feature::DeletionRecords) || !is_recorded || is_repeated {
             return;
         }
-        let (subject, added) = (self.subject.clone(), self.added_finalizers(key, object));
+        let (subject, requested) = (self.subject.clone(), self.prior_finalizers(key, object));
         let request = DeletionRecord { deleted_by: subject.clone(), ..DeletionRecord::new(key) };
         let (parent, origin) = (request.parent(), self.state.deletion_origin(&request, object));
         let ordinal = parent.and_then(|parent| Some(self.state.assignment(&parent)?.ordinal));
         self.edit_deletion(key, &object.uid, |record| {
             (record.deleted_by, record.parent_ordinal, record.wanted_by) = (subject, ordinal, None);
-            record.added_finalizers.extend(added);
+            let names = requested.names;
+            let known =
+                record.finalizers.get_or_insert_with(|| PriorFinalizers { names, ..PriorFinalizers::default() });
+            known.removed.extend(requested.removed);
             record.origin = origin;
         });
     }
 
-    /// Returns the finalizers that the envelope has added to an object, if it did so with the previous write.
-    fn added_finalizers(&self, key: &ObjectKey, object: &ObjectRecord) -> Vec<String> {
-        let Some(Effect::Object(change)) = self.effects.last() else { return Vec::new() };
-        let Some(before) = change.previous.as_ref().filter(|_| change.key == *key) else { return Vec::new() };
-        let (before, after) = (before.value(), object.value());
-        let known = manifest::finalizers(&before);
-        manifest::finalizers(&after).into_iter().filter(|name| !known.contains(name)).map(str::to_owned).collect()
+    /// Returns the finalizers that an object had before the envelope, and those that the envelope has removed.
+    fn prior_finalizers(&self, key: &ObjectKey, object: &ObjectRecord) -> PriorFinalizers {
+        let earlier = self.effects.iter().find_map(|effect| {
+            let Effect::Object(change) = effect else { return None };
+            change.previous.as_deref().filter(|previous| change.key == *key && previous.uid == object.uid)
+        });
+        let (before, after) = (earlier.unwrap_or(object).value(), object.value());
+        let names: Vec<String> = manifest::finalizers(&before).into_iter().map(str::to_owned).collect();
+        let kept = manifest::finalizers(&after);
+        PriorFinalizers {
+            removed: names.iter().filter(|name| !kept.contains(&name.as_str())).cloned().collect(),
+            names,
+        }
     }
 
     /// Continues the deletion of a Terminating Application, unless it is in its undelete period.
@@ -149,15 +158,15 @@ impl Transaction {
         Ok(())
     }
 
-    /// Removes from an object's metadata what its deletion added, and clears the request in its record.
+    /// Undoes the changes of a deletion to an object's metadata, and clears the request in its record.
     pub(super) fn forget_deletion(&mut self, key: &ObjectKey, uid: &str, value: &mut Value) {
         if !self.state.has(Feature::DeletionRecords) {
             return;
         }
-        let added = self.state.deletion(uid).map(|record| record.added_finalizers.clone()).unwrap_or_default();
-        let kept = manifest::finalizers(value).into_iter().map(str::to_owned).filter(|it| !added.contains(it));
-        let kept = kept.collect();
-        manifest::set_finalizers(value, kept);
+        if let Some(prior) = self.state.deletion(uid).and_then(|record| record.finalizers.as_ref()) {
+            let restored = prior.restore(&manifest::finalizers(value));
+            manifest::set_finalizers(value, restored);
+        }
         // The confirmation of the deletion must not become one for pruning.
         json::remove(value, &["metadata", "annotations", DELETION_APPROVED_ANNOTATION]);
         self.edit_deletion(key, uid, |record| {

@@ -113,6 +113,17 @@ fn a_deletion_from_before_the_upgrade_counts_as_sent() {
 }
 
 #[test]
+fn cancelling_restores_no_finalizer_that_an_edit_removed_and_keeps_none_that_it_added() {
+    let mut fleet = Fleet::new(1, json!({}));
+    fleet.add_parent();
+    fleet.edit(key("child"), |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER, "example.io/kept"]));
+    fleet.delete_as("user:test", key("child"));
+    fleet.edit(key("child"), |it| it["metadata"]["finalizers"] = json!(["example.io/kept", "example.io/late"]));
+    fleet.cancel_as("user:test", key("child")).unwrap();
+    assert_eq!(fleet.hub.object("child").unwrap()["metadata"]["finalizers"], json!(["example.io/kept"]));
+}
+
+#[test]
 fn a_parent_cancels_only_its_own_deletions() {
     let mut fleet = Fleet::new(2, json!({}));
     fleet.add_parent();
