@@ -182,6 +182,10 @@ pub enum PruneSkipReason {
     NeedsApproval,
     /// The resource may contain data, and may have moved to an Application whose manifests are not known yet.
     MayHaveMoved,
+    /// An app-of-apps parent prunes the resource after the sync, once its deletion is allowed.
+    Postponed,
+    /// The prune was postponed, and no longer applies.
+    Cancelled,
     /// A reason that a newer Windlass version added.
     #[serde(other)]
     Unknown,

@@ -57,7 +57,8 @@ impl Reporter<'_> {
     pub(super) fn status(&self) -> StatusView {
         let target = self.view.inputs.assignment.target.as_ref();
         let comparison = target.and_then(|target| self.view.bundles.comparison(target.digest));
-        let results = self.operations.current_results(self.record);
+        let mut results = self.operations.current_results(self.record);
+        super::postponed::mark_cancelled(self.view, self.record, &mut results);
         let resources = comparison.map(|comparison| self.resources(comparison, &results)).unwrap_or_default();
         let sync = comparison.map_or(SyncStatus::Unknown, |comparison| self.sync_status(comparison, &resources));
         let current = self.view.health();

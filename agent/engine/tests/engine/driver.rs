@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::{Value, json};
 use windlass_engine::{
-    DryRun, Environment, LiveChange, Outcome, Reconciler, ResumePoint, StatusView, Work, hook::RUN_ANNOTATION,
-    sim::SimulatedCluster, tracking,
+    DryRun, Environment, Failure, FailureReason, LiveChange, Outcome, Reconciler, ResumePoint, StatusView, Work,
+    hook::RUN_ANNOTATION, sim::SimulatedCluster, tracking,
 };
 use windlass_formats::time::Millis;
 use windlass_model::{
@@ -40,6 +40,8 @@ pub(crate) struct Driver {
     pub(crate) admission: Option<fn(&mut Value)>,
     /// If not empty, the Pods returned for every workload, in place of those in the cluster.
     pub(crate) pods: Vec<Arc<Value>>,
+    /// Whether deletions are postponed, as the hub does for an app-of-apps parent.
+    pub(crate) postpones: bool,
     started: bool,
 }
 
@@ -91,6 +93,7 @@ impl Driver {
             crash_at: None,
             admission: None,
             pods: Vec::new(),
+            postpones: false,
             started: false,
         }
     }
@@ -241,6 +244,9 @@ impl Driver {
                 self.cluster.perform(&Work::Apply(apply))
             }
             (Work::Pods { .. }, _) if !self.pods.is_empty() => Outcome::Observed(self.pods.clone()),
+            (Work::Delete { .. }, _) if self.postpones => {
+                Outcome::Failed(Failure::new(FailureReason::Postponed, "gated"))
+            }
             (work, _) => self.cluster.perform(work),
         };
         self.note(&action.work, &outcome);

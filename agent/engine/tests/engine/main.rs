@@ -21,6 +21,7 @@ mod operations;
 mod options;
 mod placement;
 mod pod_failures;
+mod postponed_prunes;
 mod projects;
 mod random;
 mod resume;

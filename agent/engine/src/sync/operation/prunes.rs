@@ -156,18 +156,26 @@ impl Runner<'_> {
     /// Records a prune that must wait for a rollout, and lets the operation continue without it.
     pub(super) fn postpone_prune(&mut self, task: &mut Task, reason: &str) {
         (task.state, task.message) = (TaskState::Skipped, format!("ignored (not pruned yet: {reason})"));
+        task.skip_reason = Some(PruneSkipReason::Postponed);
         let Some((live, running)) = self.cache.object(&task.key).zip(self.record.running.as_ref()) else { return };
         let options = self.inputs.sync_options(self.record);
+        let is_requested = matches!(running.cause, crate::resume::Cause::Requested(_));
+        let released = self.inputs.assignment.released.as_ref().map(|bundle| bundle.digest);
         let prune = PostponedPrune {
             key: task.key.clone(),
             uid: tracking::uid(live).to_owned(),
             revision: running.bundle.revision.clone(),
-            is_requested: matches!(running.cause, crate::resume::Cause::Requested(_)),
+            is_requested,
+            bypassed_release: released.filter(|released| is_requested && *released != running.bundle.digest),
             keeps_dependents: options.value_for(live, "PrunePropagationPolicy") == Some("orphan"),
             cause: task.requested_deletion.take(),
         };
-        if let Err(place) = self.record.postponed_prunes.binary_search_by(|known| known.key.cmp(&prune.key)) {
-            self.record.edit().postponed_prunes.insert(place, prune);
+        // A user's request replaces an automatic one, which ends with `automated.prune`.
+        if is_requested || self.record.postponed_prunes.iter().all(|known| known.key != prune.key) {
+            let prunes = &mut self.record.edit().postponed_prunes;
+            prunes.retain(|known| known.key != prune.key);
+            let place = prunes.partition_point(|known| known.key < prune.key);
+            prunes.insert(place, prune);
         }
     }
 

@@ -175,8 +175,15 @@ fn check_results<'a>(
             && view::sync_status(app) != "Synced"
         {
             problems.extend(pending_prune_message(app, again).map(|left| format!("{name}: {left}")));
-        } else if again.is_none() && skipped_prunes(app).any(|(_, reason)| reason == PruneSkipReason::NeedsApproval) {
-            // The selected resources were to be pruned, but the deletion safeguard requires approval.
+        } else if again.is_none()
+            && skipped_prunes(app).any(|(_, reason)| {
+                matches!(
+                    reason,
+                    PruneSkipReason::NeedsApproval | PruneSkipReason::Cancelled | PruneSkipReason::MayHaveMoved
+                )
+            })
+        {
+            // The selected resources were to be pruned, and will not be without another sync.
             problems.extend(
                 pending_prune_message(app, "sync these resources again with").map(|left| format!("{name}: {left}")),
             );
@@ -260,6 +267,13 @@ fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
                 "were not pruned because they may have moved to another Application: run `windlass app get {name}`, \
                  and sync again once the condition PrunePending has ended"
             )
+        }
+        () if reasons.contains(&PruneSkipReason::Cancelled) => {
+            "were not pruned: remove them from Git, then sync the whole Application with --prune".to_owned()
+        }
+        () if reasons.iter().all(|reason| *reason == PruneSkipReason::Postponed) => {
+            let name = view::qualified(app);
+            format!("are not pruned yet: run `windlass app get {name}` to see why their deletion waits")
         }
         () => format!("require pruning: {again} --prune"),
     };
