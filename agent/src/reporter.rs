@@ -192,10 +192,12 @@ impl Reporter {
             self.sent_details.forget(&view.application);
             *entry = Entry { waiting: entry.waiting, ..Entry::default() };
         }
+        let reported = entry.told().filter(|_| !view.ended.is_empty()).cloned();
         for ended in view.ended.iter().filter(|ended| view.operation.as_ref() != Some(ended)) {
             // The user who requested this operation is waiting for its result, even if another operation has started
             // since.
-            let told = StatusView { operation: Some(ended.clone()), ..view.clone() };
+            let mut told = view.clone();
+            told.show_ended(ended.clone(), reported.as_ref());
             self.push(told.receipt(now, None), None);
             // The current status must follow, even if it has not changed.
             self.assignments.entry(view.application.clone()).or_default().told = None;

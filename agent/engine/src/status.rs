@@ -91,6 +91,17 @@ impl StatusView {
         }
     }
 
+    /// Replaces the operation with an earlier one that has not been reported. `reported` is the previous status report.
+    ///
+    /// The bundle of a later sync is left for the next report. The hub would otherwise take that sync for a self-heal, and
+    /// omit it from the history.
+    pub fn show_ended(&mut self, ended: OperationReport, reported: Option<&AssignmentReceipt>) {
+        if let Some(reported) = reported.filter(|_| self.applied != Some(ended.bundle)) {
+            self.applied = reported.applied;
+        }
+        self.operation = Some(ended);
+    }
+
     /// Returns the short status report for the hub, with long messages truncated.
     #[must_use]
     pub fn receipt(&self, observed_at: Millis, detail: Option<Digest>) -> Receipt {

@@ -219,6 +219,28 @@ fn the_result_of_a_requested_operation_is_never_replaced() {
 }
 
 #[test]
+fn a_sync_that_ends_before_its_predecessor_is_reported_still_changes_the_applied_bundle() {
+    let (old, new) = (Digest([1; 32]), Digest([2; 32]));
+    let finished = |id: Option<u64>, bundle: Digest| OperationReport {
+        id: id.map(windlass_model::ids::OperationId),
+        bundle,
+        phase: OperationPhase::Succeeded,
+        message: String::new(),
+        started_at: Millis(1),
+        finished_at: Some(Millis(2)),
+        retries: 0,
+    };
+    let before = StatusView { applied: Some(old), ..view(HealthStatus::Healthy) };
+    let mut reporter = reporter();
+    reporter.offer(&before, Millis(0));
+    reporter.committed(ReceiptSeq(1));
+    let (operation, ended) = (Some(finished(None, new)), vec![finished(Some(1), old)]);
+    reporter.offer(&StatusView { applied: Some(new), operation, ended, ..before }, Millis(3));
+    let applied: Vec<_> = reporter.waiting.values().map(|it| it.receipt.assignment().unwrap().applied).collect();
+    assert_eq!(applied, [Some(old), Some(new)]);
+}
+
+#[test]
 fn statuses_are_reported_again_to_a_restored_hub() {
     let mut reporter = reporter();
     reporter.offer(&view(HealthStatus::Healthy), Millis(1));

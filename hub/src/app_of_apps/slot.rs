@@ -307,7 +307,7 @@ impl ParentSync {
         if let Some(ended) = view.ended.pop().filter(|ended| view.operation.as_ref() != Some(ended)) {
             // Report the finished operation first, because a client may be waiting for it. The next report covers the
             // new one.
-            view.operation = Some(ended);
+            view.show_ended(ended, self.told.as_ref().and_then(Receipt::assignment));
             self.report_at = Some(now);
         }
         view.conditions.extend(self.postponed.clone());
