@@ -308,6 +308,15 @@ fn wait_for(view: &mut StatusView, part: &AssignmentRecord) {
     }
 }
 
+/// Changes `view` so that it claims no more than the agent's last status report.
+fn merge_report(view: &mut StatusView, part: &AssignmentRecord) {
+    wait_for(view, part);
+    if view.sync == SyncStatus::Synced {
+        // The agent's last report may still describe an earlier bundle.
+        view.sync = windlass_hub_core::status::sync_status(part);
+    }
+}
+
 /// Replaces the synthetic `Part` objects in `view` with the resources and status that the agent reported.
 pub(super) async fn merge(view: &mut StatusView, port: &HubApiAdapter) {
     let state = port.replica.state();
@@ -315,11 +324,7 @@ pub(super) async fn merge(view: &mut StatusView, port: &HubApiAdapter) {
     let Some(part) = record.and_then(|record| record.part.as_ref()) else { return };
     view.resources.retain(|line| !is_part(&line.key()));
     view.sync_result.retain(|line| line.group != GROUP || line.kind != KIND);
-    wait_for(view, part);
-    if view.sync == SyncStatus::Synced {
-        // The agent's last report may still describe an earlier bundle.
-        view.sync = windlass_hub_core::status::sync_status(part);
-    }
+    merge_report(view, part);
     let Some(receipt) = part.receipt.clone() else { return };
     let bundles = port.bundles.clone();
     let reading = tokio::task::spawn_blocking(move || bundles.detail(&receipt.detail?));
@@ -338,6 +343,8 @@ pub(super) async fn merge(view: &mut StatusView, port: &HubApiAdapter) {
 
 #[cfg(test)]
 mod tests {
+    use windlass_model::ids::{Generation, NamespacedName, OperationId, Ordinal};
+
     use super::*;
 
     fn manifest(name: &str, wave: i64, hook: &str) -> Value {
@@ -365,6 +372,44 @@ mod tests {
         check(&all, &[1], &[(0, &["a"]), (2, &["a", "b", "c"])]);
         // An agent without resources must still receive an empty bundle.
         check(&[], &[1], &[(0, &[])]);
+    }
+
+    /// An agent that waits to prune has not reported on the bundle that lacks the resource, or reports OutOfSync.
+    #[test]
+    fn a_parent_is_synced_only_if_the_agent_is_synced_to_its_current_bundle() {
+        let (old, new) = (Digest::of(b"with the claim"), Digest::of(b"without it"));
+        let bundle = Some(BundleRef { digest: new, revision: "r2".to_owned() });
+        let part = AssignmentRecord {
+            uid: "u".to_owned(),
+            cluster: "c".to_owned(),
+            tracking_name: "root".to_owned(),
+            namespace: String::new(),
+            target: bundle.clone(),
+            released: bundle,
+            last_good: None,
+            ordinal: Ordinal(2),
+            policy: AssignmentPolicy::default(),
+            operation: None,
+            last_operation: OperationId(0),
+            changed_at: Generation::ZERO,
+            receipt: None,
+            rollout: None,
+        };
+        let blank = StatusView::unattended(&part.assignment(&NamespacedName::new("argocd", "root")), "");
+        for (report, expected) in [
+            (None, SyncStatus::OutOfSync),
+            (Some((old, SyncStatus::Synced)), SyncStatus::OutOfSync),
+            (Some((new, SyncStatus::OutOfSync)), SyncStatus::OutOfSync),
+            (Some((new, SyncStatus::Synced)), SyncStatus::Synced),
+        ] {
+            let receipt = report.and_then(|(target, sync)| {
+                let agent = StatusView { target: Some(target), sync, ..blank.clone() };
+                agent.receipt(Millis(0), None).assignment().cloned()
+            });
+            let mut view = StatusView { sync: SyncStatus::Synced, ..blank.clone() };
+            merge_report(&mut view, &AssignmentRecord { receipt, ..part.clone() });
+            assert_eq!(view.sync, expected, "{report:?}");
+        }
     }
 
     #[test]
