@@ -326,7 +326,11 @@ impl Components {
         tasks.spawn(watch_elections(self.replica.clone(), config.heartbeat, shutdown.clone()));
         tasks.spawn(windlass_hub_planner::monitor_agents(self.replica.clone(), config.agent_silence, shutdown.clone()));
         tasks.spawn(windlass_hub_planner::collect_owned(self.replica.clone(), shutdown.clone()));
-        tasks.spawn(windlass_hub_planner::write_events(self.replica.clone(), shutdown.clone()));
+        tasks.spawn(windlass_hub_planner::write_events(
+            self.replica.clone(),
+            Some(self.bundles.clone()),
+            shutdown.clone(),
+        ));
         tasks.spawn(windlass_hub_planner::repair_blobs(self.bundles.clone(), shutdown.clone()));
         tasks.spawn(windlass_hub_planner::collect_garbage(self.replica.clone(), self.bundles, shutdown.clone()));
         tasks.spawn(windlass_hub_api::accounts::sweep(

@@ -292,6 +292,17 @@ async fn changes(setting: &Fixture) -> Result<()> {
         Ok(Some(()))
     })
     .await?;
+    wait_until(WAIT_DEADLINE, "the Events with the causes", async || {
+        let events =
+            setting.group.request_until_accepted(Method::GET, "/api/v1/namespaces/argocd/events", None).await?;
+        for (reason, words) in [("ResourcesDeleted", "Application argocd/web"), ("DeletionStarted", "argocd/platform")]
+        {
+            let mut all = events["items"].as_array().into_iter().flatten();
+            ensure!(all.any(|it| it["reason"] == reason && text(it, "/message").contains(words)), "no Event {reason}");
+        }
+        Ok(Some(()))
+    })
+    .await?;
     setting.settled("platform").await.map(drop)
 }
 

@@ -2,18 +2,28 @@
 //!
 //! The caller stores and rate-limits the Events. Secrets never produce Events.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_hub_core::effect::{Change, ChangeType};
 use windlass_model::{
     application_status::{ApplicationStatus, OperationState},
+    deletion_cause::{DeletionOrigin, DeletionReason},
     resource::Kind,
 };
+use windlass_protocol::message::SyncResultResource;
 
 use crate::wording::translate;
 
 /// The maximum length of an Event message, as in Kubernetes.
 const MESSAGE_CHARS_MAX: usize = 1024;
+/// The maximum number of deleted resources that one Event names. The sync's result lists all of them.
+const NAMED_RESOURCES_MAX: usize = 10;
+/// The maximum number of Events about the deletions of one sync. Causes differ only in their reason and confirmation.
+const CAUSES_MAX: usize = 5;
+/// The reason of the Event about a finished sync.
+pub const OPERATION_COMPLETED: &str = "OperationCompleted";
 
 /// The content of one Kubernetes Event.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,9 +57,10 @@ impl EventContent {
     }
 }
 
-/// Returns the Events for a change to an object. Most changes produce none.
+/// Returns the Events for a change to an object. Most changes produce none. `origin` is the user or commit that has
+/// deleted the object, if any.
 #[must_use]
-pub fn of_change(change: &Change) -> Vec<EventContent> {
+pub fn of_change(change: &Change, origin: Option<&DeletionOrigin>) -> Vec<EventContent> {
     let noun = match change.kind() {
         Kind::Application => "application",
         Kind::ApplicationSet => "applicationset",
@@ -80,9 +91,37 @@ pub fn of_change(change: &Change) -> Vec<EventContent> {
         _ => set(&old, &new),
     };
     if change.object.deleting && !previous.deleting {
-        notes.push(EventContent::normal("DeletionStarted", format!("started deleting the {noun}")));
+        let origin = origin.map(ToString::to_string).unwrap_or_default();
+        notes.push(EventContent::normal("DeletionStarted", format!("started deleting the {noun}{origin}")));
     }
     notes
+}
+
+/// Returns one Event for each cause for which a sync has pruned or recreated resources. Hooks are left out, because most
+/// syncs delete some.
+#[must_use]
+pub fn of_deletions(results: &[SyncResultResource]) -> Vec<EventContent> {
+    let mut by_cause = BTreeMap::<String, Vec<&SyncResultResource>>::new();
+    for result in results {
+        let Some(cause) = &result.deletion_cause else { continue };
+        if !matches!(cause.reason, DeletionReason::HookReplacement | DeletionReason::HookCleanup) {
+            by_cause.entry(cause.to_string()).or_default().push(result);
+        }
+    }
+    let name = |it: &&SyncResultResource| match it.namespace.as_str() {
+        "" => format!("{} {}", it.kind, it.name),
+        namespace => format!("{} {namespace}/{}", it.kind, it.name),
+    };
+    let event = |(cause, deleted): (String, Vec<&SyncResultResource>)| {
+        let names: Vec<String> = deleted.iter().take(NAMED_RESOURCES_MAX).map(name).collect();
+        let more = match deleted.len().saturating_sub(NAMED_RESOURCES_MAX) {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        // The cause comes first, so that long names do not cut it off.
+        EventContent::normal("ResourcesDeleted", format!("Deleted resources ({cause}): {}{more}", names.join(", ")))
+    };
+    by_cause.into_iter().take(CAUSES_MAX).map(event).collect()
 }
 
 fn application(old: &Value, new: &Value) -> Vec<EventContent> {
@@ -126,10 +165,10 @@ fn operation(old: &Value, new: &Value) -> Option<EventContent> {
             Some(EventContent::normal("OperationStarted", text))
         }
         "Succeeded" => {
-            Some(EventContent::normal("OperationCompleted", format!("Sync operation to {revision} succeeded")))
+            Some(EventContent::normal(OPERATION_COMPLETED, format!("Sync operation to {revision} succeeded")))
         }
         "Failed" | "Error" => {
-            Some(EventContent::warning("OperationCompleted", format!("Sync operation to {revision} failed: {message}")))
+            Some(EventContent::warning(OPERATION_COMPLETED, format!("Sync operation to {revision} failed: {message}")))
         }
         _ => None,
     }
@@ -203,7 +242,7 @@ fn truncate_message(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeMap, sync::Arc};
+    use std::sync::Arc;
 
     use serde_json::json;
     use windlass_hub_core::state::{ObjectKey, ObjectRecord};
@@ -220,7 +259,7 @@ mod tests {
                 generation: 1,
                 labels: BTreeMap::new(),
                 owners: Vec::new(),
-                deleting: false,
+                deleting: value.pointer("/metadata/deletionTimestamp").is_some(),
                 body: value.to_string().into(),
                 sealed: None,
             })
@@ -232,9 +271,26 @@ mod tests {
             object: record(new),
             previous: Some(record(old)),
         };
+        let origin = DeletionOrigin { user: "alice".to_owned(), ..DeletionOrigin::default() };
         let notes: Vec<String> =
-            of_change(&change).iter().map(|note| format!("{} {}", note.reason, note.message)).collect();
+            of_change(&change, Some(&origin)).iter().map(|note| format!("{} {}", note.reason, note.message)).collect();
         assert_eq!(notes, expect);
+    }
+
+    #[test]
+    fn deletions_are_reported_with_their_cause() {
+        let (living, deleted) = (json!({}), json!({"metadata": {"deletionTimestamp": "t"}}));
+        let started = "DeletionStarted started deleting the application, requested by alice";
+        check(Kind::Application, living, deleted, &[started]);
+        let results = json!([
+            {"kind": "Service", "namespace": "shop", "name": "a", "deletionCause": {"reason": "Prune", "revision": "r2"}},
+            {"kind": "Namespace", "name": "b", "deletionCause": {"reason": "Prune", "revision": "r2"}},
+            {"kind": "Job", "name": "hook", "deletionCause": {"reason": "HookCleanup"}},
+            {"kind": "Service", "name": "applied"},
+        ]);
+        let events = of_deletions(&serde_json::from_value::<Vec<SyncResultResource>>(results).unwrap());
+        let message = "Deleted resources (removed from the manifests, revision r2): Service shop/a, Namespace b";
+        assert_eq!(events, [EventContent::normal("ResourcesDeleted", message)]);
     }
 
     #[test]

@@ -5,6 +5,8 @@
 //! Events are best effort and never delay other work: Events beyond the limits are dropped, and a failed write is not
 //! retried.
 
+mod deletions;
+
 use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value, json};
@@ -16,8 +18,10 @@ use windlass_hub_core::{
     Command, Effect, ObjectKey, State,
     command::{Part, Write},
 };
-use windlass_hub_state::replica::Replica;
+use windlass_hub_state::{blobs::Bundles, replica::Replica};
 use windlass_model::{ids::StateRevision, resource::Kind};
+
+use self::deletions::FinishedSyncs;
 
 /// The maximum number of Events in one Raft command. One such command is written per second.
 const BATCH_EVENTS: usize = 50;
@@ -49,8 +53,10 @@ struct PendingEvent {
     last: Millis,
 }
 
-/// Writes Events for object changes while this hub is the leader, until shutdown.
-pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
+/// Writes Events for object changes while this hub is the leader, until shutdown. Without `bundles`, there are no Events
+/// about the resources that a sync has deleted.
+pub async fn write_events(replica: Replica, bundles: Option<Bundles>, shutdown: CancellationToken) {
+    let mut syncs = FinishedSyncs::default();
     let mut effects = replica.live().effects();
     let mut pending = BTreeMap::new();
     let mut flush_at = Instant::now() + PERIOD;
@@ -60,8 +66,8 @@ pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
             () = shutdown.cancelled() => return,
             received = effects.recv() => match received {
                 Ok(effects) if replica.is_leader() => {
-                    let now = replica.time_of_day();
-                    effects.iter().for_each(|effect| note(&mut pending, effect, now));
+                    let (state, now) = (replica.state(), replica.time_of_day());
+                    effects.iter().for_each(|effect| note(&state, &mut pending, &mut syncs, effect, now));
                 }
                 // Events are best effort, so missed changes are not reconstructed from the state.
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
@@ -71,7 +77,13 @@ pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
                 flush_at = Instant::now() + PERIOD;
                 if !replica.is_leader() {
                     pending.clear();
+                    syncs = FinishedSyncs::default();
                     continue;
+                }
+                if let Some(bundles) = &bundles {
+                    for event in syncs.deletion_events(&replica.state(), bundles, replica.time_of_day()).await {
+                        enqueue(&mut pending, event);
+                    }
                 }
                 flush(&replica, &mut pending).await;
                 let crowded = replica.state().objects(Kind::Event, None).count() > EVENTS_MAX;
@@ -84,7 +96,13 @@ pub async fn write_events(replica: Replica, shutdown: CancellationToken) {
     }
 }
 
-fn note(pending: &mut BTreeMap<String, PendingEvent>, effect: &Effect, now: Millis) {
+fn note(
+    state: &State,
+    pending: &mut BTreeMap<String, PendingEvent>,
+    syncs: &mut FinishedSyncs,
+    effect: &Effect,
+    now: Millis,
+) {
     let Effect::Object(change) = effect else { return };
     // Drop further Events when the queue is full, as it is when a whole fleet changes at once.
     let is_full = pending.len() >= PENDING_MAX;
@@ -92,19 +110,27 @@ fn note(pending: &mut BTreeMap<String, PendingEvent>, effect: &Effect, now: Mill
     if is_full && change.key.kind != Kind::Rollout {
         return;
     }
-    for note in event_messages::of_change(change) {
+    let origin = state.deletion(&change.object.uid).map(|record| &record.origin);
+    for note in event_messages::of_change(change, origin) {
         log_event(&change.key, &note);
-        if is_full {
-            continue;
+        if note.reason == event_messages::OPERATION_COMPLETED {
+            syncs.add(change);
         }
-        let one = PendingEvent::new(&change.key, &change.object.uid, change.revision, note, now);
-        match pending.get_mut(&one.name) {
-            Some(known) => {
-                known.count = known.count.saturating_add(1);
-                known.last = now;
-            }
-            None => drop(pending.insert(one.name.clone(), one)),
+        enqueue(pending, PendingEvent::new(&change.key, &change.object.uid, change.revision, note, now));
+    }
+}
+
+/// Queues an Event, or counts it if it is a repetition.
+fn enqueue(pending: &mut BTreeMap<String, PendingEvent>, event: PendingEvent) {
+    if pending.len() >= PENDING_MAX {
+        return;
+    }
+    match pending.get_mut(&event.name) {
+        Some(known) => {
+            known.count = known.count.saturating_add(1);
+            known.last = event.last;
         }
+        None => drop(pending.insert(event.name.clone(), event)),
     }
 }
 

@@ -77,6 +77,23 @@ impl DeletionCause {
     }
 }
 
+impl fmt::Display for DeletionOrigin {
+    /// Writes the continuation of a phrase, such as `, revision 3f2a1c, requested by alice`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { user, owner, revision, approval } = self;
+        let owner_label = if user.is_empty() { "requested by" } else { "through" };
+        for (label, value) in [("revision", revision), ("requested by", user), (owner_label, owner)] {
+            if !value.is_empty() {
+                write!(f, ", {label} {value}")?;
+            }
+        }
+        if let Some(StepApproval { user, rollout, step }) = approval {
+            write!(f, ", step {step} of rollout {rollout} approved by {user}")?;
+        }
+        Ok(())
+    }
+}
+
 impl fmt::Display for DeletionCause {
     /// Writes a phrase such as `removed from the manifests, revision 3f2a1c, requested by alice`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -90,16 +107,7 @@ impl fmt::Display for DeletionCause {
             DeletionReason::UserRequest => "deletion of this resource",
             DeletionReason::Unknown => "unknown reason",
         })?;
-        let DeletionOrigin { user, owner, revision, approval } = &self.origin;
-        let owner_label = if user.is_empty() { "requested by" } else { "through" };
-        for (label, value) in [("revision", revision), ("requested by", user), (owner_label, owner)] {
-            if !value.is_empty() {
-                write!(f, ", {label} {value}")?;
-            }
-        }
-        if let Some(StepApproval { user, rollout, step }) = approval {
-            write!(f, ", step {step} of rollout {rollout} approved by {user}")?;
-        }
+        write!(f, "{}", self.origin)?;
         if self.prune_approved {
             f.write_str(", approved with --approve-prune")?;
         }

@@ -85,7 +85,7 @@ impl Hub {
         initialize(&replica, &sealer).await;
         // The leader's background tasks. They end with the test's runtime.
         tokio::spawn(windlass_hub_planner::collect_owned(replica.clone(), CancellationToken::new()));
-        tokio::spawn(windlass_hub_planner::write_events(replica.clone(), CancellationToken::new()));
+        tokio::spawn(windlass_hub_planner::write_events(replica.clone(), None, CancellationToken::new()));
         tokio::spawn(accounts::sweep(replica.clone(), Arc::clone(&sealer), CancellationToken::new()));
         let operator_key_file = directory.path().join("operator.key");
         windlass_hub_state::trust::write_private(&operator_key_file, "09".repeat(32).as_bytes()).unwrap();
