@@ -207,6 +207,18 @@ declare namespace Api {
     hookPhase?: string;
     syncPhase?: string;
     message?: string;
+    deletionCause?: DeletionCause;
+  }
+
+  /** The reason why a sync deleted a resource, with the commit or user and the approvals. */
+  interface DeletionCause {
+    reason: string;
+    revision?: string;
+    user?: string;
+    owner?: string;
+    approval?: { user: string; rollout: string; step: string };
+    pruneApproved?: boolean;
+    confirmedAt?: string;
   }
 
   interface ResourceNode extends ResourceKey {
@@ -405,6 +417,16 @@ declare namespace Api {
     /** The recommended action, if it is not one of the decisions. */
     advice?: string;
     pipeline?: PipelineStep[];
+    /** `runningIn` lists the steps that run the rollout's version. `preview` answers the query parameter of that name. */
+    rollback?: { runningIn: string[]; preview?: RollbackPreview };
+  }
+
+  /** The effect that a rollback would have now. A group without `to` stays unchanged. */
+  interface RollbackPreview {
+    steps: { name: string; groups: { from: string; to?: string; applications: number }[] }[];
+    queued: { count: number };
+    dependants: { count: number };
+    deleted: { count: number };
   }
 
   /** The revisions that run in one step, and the unfinished rollouts whose current step it is. */

@@ -27,7 +27,7 @@ import {
 import { mayApp } from "../lib/rights.js";
 import { asArray, displayPhaseOf, phaseOf, sourcesOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
-import { formatMessage } from "../lib/words.js";
+import { formatMessage, shortenShas } from "../lib/words.js";
 import { clusterLink } from "./application-table.js";
 import { commits } from "./commit.js";
 import { dependencies } from "./dependencies.js";
@@ -223,6 +223,31 @@ function deletionConfirmation(view, app, { metadata }) {
   return notice("warn", "Deleting these resources requires confirmation", "", button("Confirm", openDialog, "danger"));
 }
 
+/** The description of each reason for a deletion, as the CLI prints it. @type {Record<string, string | undefined>} */
+const DELETION_REASONS = {
+  Prune: "removed from the manifests",
+  Rollback: "removed by a rollback",
+  Recreate: "recreated by a forced sync",
+  HookReplacement: "hook of an earlier run",
+  HookCleanup: "hook cleanup",
+};
+
+/** Returns the message of a resource's sync result, followed by the cause if the sync deleted it. @param {Api.ResourceResult} result */
+function resultMessage({ message = "", deletionCause: cause }) {
+  if (!cause) return message;
+  const { reason, revision, user, owner, approval } = cause;
+  const parts = [
+    DELETION_REASONS[reason] ?? reason,
+    revision && `revision ${shortenShas(revision)}`,
+    user && `requested by ${user}`,
+    owner && `${user ? "through" : "requested by"} ${owner}`,
+    approval && `step ${approval.step} of rollout ${approval.rollout} approved by ${approval.user}`,
+    cause.pruneApproved && "approved with --approve-prune",
+    cause.confirmedAt && `confirmed at ${cause.confirmedAt}`,
+  ];
+  return `${message} (${parts.filter(Boolean).join(", ")})`;
+}
+
 /** @param {Api.OperationState | undefined} state */
 function operation(state) {
   if (!state) return h("p.quiet", {}, "This Application has never been synced.");
@@ -242,7 +267,7 @@ function operation(state) {
         ["Name", (one) => one.name, "name"],
         ["Result", (one) => status(one.status || one.hookPhase)],
         ["Phase", (one) => one.syncPhase, "minor"],
-        ["Message", (one) => one.message, "prose"],
+        ["Message", resultMessage, "prose"],
       ],
       "The agent has not reported results for individual resources.",
     ),

@@ -27,7 +27,7 @@ import {
 import { may } from "../lib/rights.js";
 import { asArray, displayPhaseOf, isFinished, revisionsOf, toneOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
-import { count, countdown, formatMessage, number, shortenShas } from "../lib/words.js";
+import { count, countdown, formatMessage, messageOf, number, shortenShas } from "../lib/words.js";
 import { commits } from "./commit.js";
 import { pendingChanges, pipeline } from "./rollout-changes.js";
 
@@ -125,7 +125,7 @@ class Rollout extends View {
       renderResult(result, ({ status: explanation }) => [
         waitNotice(explanation),
         pipeline(found, asArray(explanation.pipeline)),
-        steps(explanation),
+        steps(found, explanation),
         checks(asArray(explanation.checks)),
         waitingMembers(explanation),
         asArray(explanation.decisions).includes("approve") && pendingChanges(this, found),
@@ -220,8 +220,44 @@ function waitNotice(explanation) {
   );
 }
 
-/** @param {Api.Explanation} explanation */
-function steps(explanation) {
+/** Returns the sentences that describe the effect of a rollback. @param {Api.RollbackPreview} preview */
+function rollbackEffects({ steps, queued, dependants, deleted }) {
+  const groups = steps.flatMap(({ name, groups }) =>
+    groups.map(({ from, to, applications }) => {
+      const effect = to ? `will return from ${from} to ${to}` : `will stay on ${from}`;
+      return shortenShas(`Step ${name}: ${count(applications, "Application")} ${effect}.`);
+    }),
+  );
+  return [
+    ...groups,
+    queued.count > 0 && `A sync window will delay the rollback of ${count(queued.count, "Application")}.`,
+    dependants.count > 0 && `${count(dependants.count, "dependant")} will not be rolled back, and may need the newer version.`,
+    deleted.count > 0 && `${count(deleted.count, "deleted Application")} will not be restored.`,
+  ].flatMap((sentence) => sentence || []);
+}
+
+/**
+ * Renders the button that undoes the rollout in one step and in later steps, if that step runs it.
+ * @param {RolloutRow} found @param {Api.Explanation} explanation @param {string} step
+ */
+function stepRollback(found, explanation, step) {
+  if (!explanation.rollback?.runningIn.includes(step) || !may("rollback", "rollouts", found)) return false;
+  const decision = `rollback-step=${step}`;
+  const openDialog = async () => {
+    // A preview that cannot be read must not prevent a rollback.
+    const effects = await api.subresource("GET", "rollouts", found, "explanation", { query: { preview: decision } }).then(
+      ({ status: { rollback } }) => (rollback?.preview ? rollbackEffects(rollback.preview) : []),
+      (error) => [`The effect cannot be previewed: ${messageOf(error)}`],
+    );
+    const text = ["This rollout will be undone in this step and in later steps.", ...effects].join(" ");
+    const decide = () => api.annotate("rollouts", found, { "windlass.io/decision": decision });
+    confirm("Roll back", `step ${step} of ${found.object.spec?.owner?.name}`, text, decide);
+  };
+  return h("div", {}, button("Roll back this step", openDialog, "danger"));
+}
+
+/** @param {RolloutRow} found @param {Api.Explanation} explanation */
+function steps(found, explanation) {
   const members = asArray(explanation.members).toSorted((a, b) => (a.application < b.application ? -1 : 1));
   const cards = asArray(explanation.steps).map(({ name, state, members: size, proven, onWay, failed, leftOut, gates, maxFailures }) => {
     const cells = members
@@ -246,6 +282,7 @@ function steps(explanation) {
       bar({ good: proven, busy: onWay, bad: failed, unknown: leftOut, idle: size - proven - onWay - failed - leftOut }),
       h("span.dim", {}, counts.filter(Boolean).join(" · ")),
       tags([...gates.split(", "), budget].flatMap((tag) => tag || [])),
+      stepRollback(found, explanation, name),
     );
     return h(
       "li.card",

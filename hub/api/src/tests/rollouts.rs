@@ -106,6 +106,27 @@ async fn a_decision_without_effect_is_rejected_before_it_is_queued() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rolling_back_a_step_needs_the_rollback_permission_on_every_member() {
+    const SETTINGS: &str = "/api/v1/namespaces/argocd/configmaps";
+    let hub = Hub::with_rollout().await;
+    hub.create(SETTINGS, &json!({"metadata": {"name": "argocd-rbac-cm"}})).await;
+    // An authorized request gets as far as the check of the step's name.
+    for (granted, code) in [("override, */*", 403), ("rollback, default/east", 403), ("rollback, */*", 422)] {
+        let policy = format!("p, guest, applications, get, */*, allow\np, guest, applications, {granted}, allow");
+        let settings = json!({"data": {"policy.csv": policy}});
+        assert_eq!(hub.merge(&format!("{SETTINGS}/argocd-rbac-cm"), &settings).await.code, 200);
+        let request = Request::patch(ROLLOUT)
+            .header(header::AUTHORIZATION, "Bearer guest-token")
+            .header(header::CONTENT_TYPE, "application/merge-patch+json");
+        let body = Body::from(decision(&Action::text_for_step("production")).to_string());
+        let answer = read(hub.send(request.body(body).unwrap()).await).await;
+        assert_eq!(answer.code, code, "{granted}: {answer:?}");
+        assert!(code != 403 || answer.failure().contains("applications, rollback"), "{answer:?}");
+    }
+    assert_eq!(hub.queued(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_response_shows_the_rollout_after_the_decision() {
     let answer = Hub::with_rollout().await.approve(None, "Progressing").await;
     assert_eq!((answer.code, &answer.body["status"]["phase"]), (200, &json!("Progressing")), "{answer:?}");
