@@ -21,6 +21,7 @@
 //! |---|---|
 //! | which blob is downloaded next, and which Applications may proceed | `session/downloads.rs` |
 //! | how many bytes are requested at once, and where a transfer continues | `session/transfer.rs` |
+//! | which edits of a spec let an agent write or delete more | `sync_rules.rs` |
 
 pub mod agent_feature;
 pub mod ask;
@@ -35,4 +36,5 @@ pub mod retry;
 pub mod rules;
 pub mod session;
 pub mod site_status;
+pub mod sync_rules;
 pub mod terminal;

@@ -32,6 +32,9 @@ pub trait Fleet {
     /// Returns the sync rules that an Application's agent has now, or `None` while versions cannot record them.
     fn assigned_rules(&self, application: &NamespacedName) -> Option<SyncRules>;
 
+    /// Returns the sync rules of the spec that was planned last, even if it has no render.
+    fn requested_rules(&self, application: &NamespacedName) -> Option<SyncRules>;
+
     /// Returns the last version that an Application ran healthy before it followed a policy, without inputs.
     fn last_good(&self, application: &NamespacedName) -> Option<Version>;
 

@@ -22,7 +22,7 @@
 //! | decision | file |
 //! |---|---|
 //! | what is released, verified, rolled back or quarantined | the rollout rules (`.github/ROLLOUTS.md`) |
-//! | which edits of a spec let an agent write or delete more | `spec.rs` |
+//! | whether the sync rules of an Application fit into its record | `spec.rs` |
 //! | which step of another ApplicationSet a step waits for | `order.rs` |
 //! | whether a version keeps part of a change that a user rolled back | `fields.rs` |
 //! | which rollout commands are currently possible | `action.rs` |
@@ -46,6 +46,7 @@ mod track;
 mod version;
 
 pub use windlass_model::resource::CheckState;
+pub use windlass_protocol::sync_rules::{IgnoreRule, IgnoredField, Relaxation, SyncRules};
 
 pub use self::{
     action::{Action, Refusal, Request, refusal},
@@ -67,7 +68,7 @@ pub use self::{
         StepRun, Unverified, Wait,
     },
     rules::{Misconfiguration, OnFailure, Plan, Rules, Share, Step},
-    spec::{IgnoreRule, IgnoredField, Relaxation, ReleaseSpec, Sources, SyncRules},
+    spec::{IGNORED_BYTES_MAX, OPTIONS_BYTES_MAX, OversizedRules, ReleaseSpec, Sources},
     stored::Named,
     track::{Block, BlockCause, Entry, Guard, HISTORY_MAX, Track, TrackExtension},
     version::{

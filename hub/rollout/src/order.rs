@@ -18,7 +18,7 @@ use windlass_formats::time::Millis;
 use windlass_model::ids::NamespacedName;
 
 use self::progress::{CommitState, Progress};
-use crate::{Input, Member, MemberState, PinnedRevision, Render, Rollout, RolloutId, Scope, ScopeId, Step, SyncRules};
+use crate::{Input, Member, MemberState, PinnedRevision, Render, Rollout, RolloutId, Scope, ScopeId, Step};
 
 /// One of the scopes that a project's policy orders.
 #[derive(Debug)]
@@ -250,7 +250,7 @@ impl<'a> StepChange<'a> {
         let settled = track.settled().map(|entry| &*entry.version);
         self.commits.extend(track.extension.commits.between(settled, version));
         // New Applications are not related merely because they have the same sync rules.
-        let rules = version.rules().filter(|_| settled.is_none()).map(SyncRules::inputs);
+        let rules = version.rules().filter(|_| settled.is_none()).map(crate::spec::rule_inputs);
         for input in member.change.iter().filter(|input| rules.is_none_or(|rules| !rules.contains(input))) {
             let inputs = if version.inputs.contains(input) { &mut self.new_inputs } else { &mut self.old_inputs };
             inputs.insert(input);

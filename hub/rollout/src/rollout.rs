@@ -55,6 +55,10 @@ pub struct RolloutExtension {
     /// The policy steps that selected no member when the rollout started.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub idle_steps: Vec<IdleStep>,
+    /// Whether the members that keep their change after a private failure get a rollout once that failure is fixed. It is
+    /// false for a failure under state version 7, so that an upgrade permits no prune.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub completes_after_fix: bool,
 }
 
 /// A step that passes without testing the change.

@@ -4,14 +4,14 @@
 //! `extension`, which follows the positional fields as JSON with named fields. A record whose extensions are all empty
 //! has the bytes of state version 7.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use windlass_model::ids::NamespacedName;
 
 use crate::{
-    Deploy, Member, MemberExtension, Recipe, Rollout, RolloutExtension, RolloutId, Scope, ScopeHeader, Track,
-    TrackExtension, Transition, Version, VersionExtension, Write,
+    Deploy, IgnoreRule, Member, MemberExtension, Recipe, Rollout, RolloutExtension, RolloutId, Scope, ScopeHeader,
+    Track, TrackExtension, Transition, Version, VersionExtension, Write,
 };
 
 /// A [`Write`] as it is stored. Only append variants.
@@ -25,7 +25,7 @@ pub(crate) enum StoredWrite {
     RemoveRollout(RolloutId),
     Member(RolloutId, NamespacedName, Arc<Member>),
     Recipe(RolloutId, Arc<Recipe>),
-    ExtendedTrack(NamespacedName, Arc<Track>, Option<Deploy>, Named<Extensions<TrackExtension>>),
+    ExtendedTrack(NamespacedName, Arc<Track>, Option<Deploy>, Named<Box<Extensions<TrackExtension>>>),
     ExtendedRollout(RolloutId, Arc<Rollout>, Named<RolloutExtension>),
     ExtendedMember(RolloutId, NamespacedName, Arc<Member>, Named<Extensions<MemberExtension>>),
 }
@@ -52,6 +52,15 @@ pub(crate) struct Extensions<T> {
     record: T,
     /// Runs of consecutive versions with the same extension. Most commits leave the spec as it is.
     versions: Vec<(usize, VersionExtension)>,
+    /// The ignore rules of those runs, each with one bit for every run that has it. They can be large, and an edit that
+    /// adds one adds it to all versions.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ignored: Vec<(IgnoreRule, u32)>,
+}
+
+/// Returns the bit of each run. A record has fewer runs than there are bits.
+fn run_bits() -> impl Iterator<Item = u32> {
+    (0..u32::BITS).map(|run| 1 << run)
 }
 
 impl<T: Clone + Default + PartialEq> Extensions<T> {
@@ -65,15 +74,27 @@ impl<T: Clone + Default + PartialEq> Extensions<T> {
             }
         }
         let is_empty = *record == T::default() && runs.iter().all(|(_, it)| *it == VersionExtension::default());
-        (!is_empty).then(|| Self { record: record.clone(), versions: runs })
+        let mut ignored: BTreeMap<IgnoreRule, u32> = BTreeMap::new();
+        for ((_, extension), bit) in runs.iter_mut().zip(run_bits()) {
+            let spec = extension.spec.as_mut().filter(|spec| !spec.rules.ignored.is_empty());
+            for rule in spec.map(|spec| std::mem::take(&mut Arc::make_mut(spec).rules.ignored)).unwrap_or_default() {
+                *ignored.entry(rule).or_default() |= bit;
+            }
+        }
+        (!is_empty).then(|| Self { record: record.clone(), versions: runs, ignored: ignored.into_iter().collect() })
     }
 
     fn empty() -> Self {
-        Self { record: T::default(), versions: vec![(usize::MAX, VersionExtension::default())] }
+        Self { record: T::default(), versions: vec![(usize::MAX, VersionExtension::default())], ignored: Vec::new() }
     }
 
     /// Gives the versions their extensions, and returns that of the record.
-    fn attach<'a>(self, versions: impl Iterator<Item = &'a mut Arc<Version>>) -> T {
+    fn attach<'a>(mut self, versions: impl Iterator<Item = &'a mut Arc<Version>>) -> T {
+        for ((_, extension), bit) in self.versions.iter_mut().zip(run_bits()) {
+            let Some(spec) = extension.spec.as_mut() else { continue };
+            let own = self.ignored.iter().filter(|(_, runs)| runs & bit != 0);
+            Arc::make_mut(spec).rules.ignored.extend(own.map(|(rule, _)| rule.clone()));
+        }
         let extensions = self.versions.into_iter().flat_map(|(count, it)| std::iter::repeat_n(it, count));
         for (version, extension) in versions.zip(extensions) {
             Arc::make_mut(version).extension = extension;
@@ -104,7 +125,7 @@ impl From<Write> for StoredWrite {
             Write::Header(header) => Self::Header(header),
             Write::Consumed(count) => Self::Consumed(count),
             Write::Track(name, track, deploy) => match track_extensions(&track) {
-                Some(extensions) => Self::ExtendedTrack(name, track, deploy, Named(extensions)),
+                Some(extensions) => Self::ExtendedTrack(name, track, deploy, Named(Box::new(extensions))),
                 None => Self::Track(name, track, deploy),
             },
             Write::RemoveTrack(name) => Self::RemoveTrack(name),
@@ -137,7 +158,7 @@ impl From<StoredWrite> for Write {
             StoredWrite::Member(id, name, member) => Self::Member(id, name, member),
             StoredWrite::Recipe(id, recipe) => Self::Recipe(id, recipe),
             StoredWrite::ExtendedTrack(name, track, deploy, Named(extensions)) => {
-                Self::Track(name, extend_track(track, extensions), deploy)
+                Self::Track(name, extend_track(track, *extensions), deploy)
             }
             StoredWrite::ExtendedRollout(id, mut rollout, Named(extension)) => {
                 Arc::make_mut(&mut rollout).extension = extension;
@@ -199,5 +220,50 @@ impl Transition {
         let writes = self.writes.into_iter().map(Write::positional).filter(|write| !write.is_stored_in(before));
         let writes: Vec<Write> = writes.collect();
         (!writes.is_empty()).then_some(Self { writes, ..self })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use windlass_model::ids::Digest;
+    use windlass_protocol::{codec, message::BundleRef};
+    use windlass_test_support::Random;
+
+    use super::*;
+    use crate::{Entry, HISTORY_MAX, IgnoredField, OversizedRules, Placement, SyncRules};
+
+    #[test]
+    fn a_full_track_with_the_largest_ignore_rules_fits_into_a_log_entry_and_is_read_back() {
+        let rule = |number: usize| IgnoreRule {
+            group: "apps".to_owned(),
+            kind: "Deployment".to_owned(),
+            namespace: String::new(),
+            name: String::new(),
+            field: IgnoredField::JsonPointer(format!("/spec/{number:0>200}")),
+        };
+        let rules = |count| SyncRules { ignored: (0..count).map(rule).collect(), ..SyncRules::default() };
+        assert_eq!(OversizedRules::of([&rules(1_300), &rules(1_200)]), None);
+        assert!(matches!(OversizedRules::of([&rules(1_400)]), Some(OversizedRules::Ignored(_))));
+        for seed in 0..3 {
+            let random = &mut Random::new(seed);
+            let mut version = || {
+                let mut own = rules(1_300);
+                own.ignored.retain(|_| random.chance(90));
+                let bundle = BundleRef { digest: Digest::of(b""), revision: String::new() };
+                Arc::new(Version::new(bundle, Placement::default()).with_rules(own))
+            };
+            let entry = |version| Entry {
+                version,
+                rollout: RolloutId::default(),
+                is_healthy: true,
+                is_settled: true,
+                is_manual: false,
+            };
+            let history = (0..HISTORY_MAX).map(|_| entry(version())).collect();
+            let track = Track { history, target: Some(version()), ..Track::default() };
+            let write = Write::Track(NamespacedName::new("argocd", "shop"), Arc::new(track), None);
+            let bytes = codec::to_bytes(&write, 512 * 1024).unwrap();
+            assert!(codec::from_bytes::<Write>(&bytes, bytes.len()).unwrap() == write, "seed {seed}");
+        }
     }
 }

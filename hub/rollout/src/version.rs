@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use windlass_model::ids::Digest;
 use windlass_protocol::message::BundleRef;
 
-use crate::{ReleaseSpec, Sources, SyncRules};
+use crate::{ReleaseSpec, Sources, SyncRules, spec::rule_inputs};
 
 /// The maximum number of inputs that are kept apart for one Application. Further inputs are combined into
 /// [`COMBINED_INPUTS`] groups.
@@ -150,7 +150,7 @@ impl Version {
     /// Returns the version with another spec, and with the inputs of that spec's rules in place of its own.
     #[must_use]
     pub fn with_spec(&self, spec: Option<Arc<ReleaseSpec>>) -> Self {
-        let (old, new) = (self.rules().map(SyncRules::inputs), spec.as_ref().map(|spec| spec.rules.inputs()));
+        let (old, new) = (self.rules().map(rule_inputs), spec.as_ref().map(|spec| rule_inputs(&spec.rules)));
         let kept = self.inputs.iter().filter(|input| old.is_none_or(|old| !old.contains(input)));
         let mut version = Self { inputs: kept.chain(new.into_iter().flatten()).collect(), ..self.clone() };
         version.extension.spec = spec;
@@ -218,7 +218,7 @@ pub struct VersionKey {
 impl VersionKey {
     /// Turns the key of a version without sync rules into that of the same version with these rules.
     pub(crate) fn with_rules(self, rules: &SyncRules) -> Self {
-        let placement = rules.inputs().into_iter().fold(self.placement.0, |sum, Input(input)| sum ^ input);
+        let placement = rule_inputs(rules).into_iter().fold(self.placement.0, |sum, Input(input)| sum ^ input);
         Self { placement: Input(placement), ..self }
     }
 }

@@ -75,13 +75,16 @@ impl Pass<'_> {
             self.enter(id, Stage::Halted(Halt::NothingToRestore));
         } else if !is_undoing || (!culprits.is_empty() && rollout.stage == Stage::Undoing(Cause::PrivateFailure)) {
             let cause = if culprits.is_empty() { Cause::PrivateFailure } else { Cause::SharedFailure };
+            self.edit_rollout(id, |rollout| rollout.extension.completes_after_fix = culprits.is_empty());
             self.enter(id, Stage::Undoing(cause));
         }
     }
 
     /// Returns the rollouts that ended on private failures, whose failed members have all completed a later rollout.
     pub(super) fn fixed_rollouts(&self) -> Vec<RolloutId> {
-        let mut failed = self.rollouts(|rollout| rollout.rollback_cause() == Some(&Cause::PrivateFailure));
+        let mut failed = self.rollouts(|rollout| {
+            rollout.extension.completes_after_fix && rollout.rollback_cause() == Some(&Cause::PrivateFailure)
+        });
         failed.retain(|id| {
             let is_fixed = |name| self.scope.track(name).and_then(|it| it.settled()).is_some_and(|it| it.rollout > *id);
             self.scope.members(*id).all(|(name, member)| member.failure.is_none() || is_fixed(name))

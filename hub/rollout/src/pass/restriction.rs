@@ -8,7 +8,7 @@ use std::sync::Arc;
 use windlass_model::ids::NamespacedName;
 
 use super::Pass;
-use crate::{Entry, Hold, Member, RolloutId, SyncRules, Track, Version, VersionKey};
+use crate::{Entry, Hold, Member, RolloutId, Track, Version, VersionKey, spec::rule_inputs};
 
 impl Pass<'_> {
     /// Gives the rules of an Application's assignment to its versions that have none. Those versions were recorded when
@@ -25,6 +25,16 @@ impl Pass<'_> {
             }
         }
         self.edit_track(application, |track| rewrite_track(track, &adopt));
+    }
+
+    /// Applies the restrictions in the spec of an Application that has no render. Its agent gets them too.
+    pub(super) fn restrict_unrendered(&mut self, application: &NamespacedName) {
+        let track = self.scope.track(application);
+        let newest = track.and_then(|track| track.target.as_ref().or_else(|| Some(&track.running()?.version)));
+        let current = newest.and_then(|newest| Some(newest.with_rules(self.fleet.requested_rules(application)?)));
+        if let Some(current) = current {
+            self.restrict_versions(application, &current);
+        }
     }
 
     /// Applies the restrictions in `current`, the newest render, to an Application's recorded versions.
@@ -105,7 +115,7 @@ fn rewritten(
         rejection.good = key(rejection.good);
     }
     // The remainder of a changed group of rules is still a change that a canary must cover.
-    let inputs = |it: &Member| it.version.as_ref().and_then(|it| it.rules()).map(SyncRules::inputs);
+    let inputs = |it: &Member| it.version.as_ref().and_then(|it| it.rules()).map(rule_inputs);
     let pairs = inputs(member).into_iter().flatten().zip(inputs(&new).into_iter().flatten());
     let changed = pairs.filter(|(old, _)| member.change.contains(*old)).map(|(_, input)| input);
     new.change = member.change.iter().chain(changed).collect();

@@ -35,6 +35,9 @@ impl Pass<'_> {
                 }
                 Some(_) => {}
             }
+            if facts.render == Render::Failed {
+                self.restrict_unrendered(name);
+            }
             let Render::Done(version) = &facts.render else { continue };
             // The commit is not compared, because most commits change none of an Application's inputs.
             let is_known = |target: &Arc<Version>| {

@@ -65,7 +65,7 @@ pub(crate) struct Specs {
 
 impl World {
     /// Returns the permissions in the spec that the planner has read last.
-    fn requested(&self, name: &NamespacedName) -> Option<Permissions> {
+    pub(crate) fn requested(&self, name: &NamespacedName) -> Option<Permissions> {
         self.git.permissions_at(self.applications.get(name)?.rendered?)
     }
 
@@ -146,7 +146,7 @@ impl Hub {
             let Some((requested, effective)) = self.world.requested(&name).zip(self.world.effective(&name)) else {
                 continue;
             };
-            if matches!(self.world.facts[&name].render, Render::Done(_)) {
+            if self.world.facts[&name].render != Render::Pending {
                 // The revert of an open rollout takes effect only once it is complete and the rollout is not paused.
                 let is_open = |id: &RolloutId| scope.rollouts().any(|(other, it)| other >= *id && it.is_open());
                 self.world.grants(&name).passed.retain(|permission, id| requested & permission != 0 || is_open(id));

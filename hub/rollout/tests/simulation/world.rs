@@ -334,6 +334,10 @@ impl Fleet for World {
         self.effective(application).map(crate::specs::rules)
     }
 
+    fn requested_rules(&self, application: &NamespacedName) -> Option<windlass_rollout::SyncRules> {
+        self.requested(application).map(crate::specs::rules)
+    }
+
     fn last_good(&self, _: &NamespacedName) -> Option<Version> {
         None
     }

@@ -2,7 +2,7 @@
 
 use windlass_formats::time::Millis;
 use windlass_model::resource::Decision;
-use windlass_rollout::{Cause, Halt, OnFailure, Outcome, Rules, Stage};
+use windlass_rollout::{Cause, Halt, OnFailure, Outcome, Rules, Stage, Write, decide};
 
 use super::{BASE, canary, fleet, staged, tenant};
 use crate::{
@@ -211,4 +211,26 @@ fn a_rollout_ends_when_its_only_member_fails_within_max_failures() {
     hub.wait(120);
     hub.expect(value, "");
     assert!(hub.newest().is_finished() && hub.newest().rollback_cause().is_some(), "{}", hub.describe());
+}
+
+#[test]
+fn a_member_that_the_fix_missed_is_completed_unless_the_failure_is_from_before_the_upgrade() {
+    let mut hub = staged(defaults(), defaults());
+    hub.push(&[(tenant(0), None), (tenant(1), None), (tenant(2), BAD)]);
+    hub.wait(120);
+    let (failed, bystander) = (hub.newest_id(), name(1, 0));
+    let (mut rollout, track) = (hub.newest().clone(), hub.scope().track(&bystander).unwrap().clone());
+    hub.push(&[(tenant(2), None)]);
+    hub.wait(60);
+    // The fix has not taken the Application along, so its agent still keeps data.
+    assert!(track.guard.keeps_data);
+    hub.ledger.store(&hub.id, &[Write::Track(bystander, track, None)]);
+    let starts = |hub: &crate::hub::Hub| {
+        decide(hub.scope(), &hub.world).transition.is_some_and(|it| it.scope.header().newest > hub.newest_id())
+    };
+    assert!(starts(&hub));
+    // State version 7 stores no extension.
+    rollout.extension = windlass_rollout::RolloutExtension::default();
+    hub.ledger.store(&hub.id, &[Write::Rollout(failed, rollout.into())]);
+    assert!(!starts(&hub));
 }
