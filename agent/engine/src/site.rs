@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, Epoch, Generation, OperationId, Ordinal};
-use windlass_protocol::message::{Assignment, BundleRef};
+use windlass_protocol::{
+    message::{Assignment, BundleRef},
+    sync_rules::SyncRules,
+};
 
 /// The current release of an Application and the version that a rollback restores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +23,7 @@ pub struct SiteReleases {
     pub rollback: Option<SiteRollback>,
 }
 
-/// A bundle with the destination namespace that it was released for.
+/// A bundle with the destination namespace and the sync rules that it was released with.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteVersion {
@@ -28,6 +31,9 @@ pub struct SiteVersion {
     pub namespace: String,
     pub namespace_labels: Vec<(String, String)>,
     pub namespace_annotations: Vec<(String, String)>,
+    /// The rules are `None` in a version that an agent of the previous Windlass version has replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<SyncRules>,
 }
 
 /// The progress of a release towards being verified at the site.
@@ -66,14 +72,17 @@ impl SiteVersion {
             namespace: assignment.namespace.clone(),
             namespace_labels: assignment.policy.namespace_labels.clone(),
             namespace_annotations: assignment.policy.namespace_annotations.clone(),
+            rules: Some(SyncRules::of(&assignment.policy, "")),
         })
     }
 
-    /// Returns whether both versions deploy the same resources, even if they come from different revisions.
+    /// Returns whether restoring this version in place of `other` would change neither the resources nor the rules.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
-        (self.bundle.digest, &self.namespace, &self.namespace_labels, &self.namespace_annotations)
-            == (other.bundle.digest, &other.namespace, &other.namespace_labels, &other.namespace_annotations)
+        let rules = self.rules.as_ref().zip(other.rules.as_ref());
+        rules.is_none_or(|(own, other)| own.restricted_by(other) == *other)
+            && (self.bundle.digest, &self.namespace, &self.namespace_labels, &self.namespace_annotations)
+                == (other.bundle.digest, &other.namespace, &other.namespace_labels, &other.namespace_annotations)
     }
 }
 
@@ -87,6 +96,20 @@ impl SiteReleases {
     pub(crate) fn describes(&self, assignment: &Assignment) -> bool {
         let released = assignment.released.as_ref().map(|bundle| bundle.digest);
         assignment.ordinal == self.ordinal && released == Some(self.current.bundle.digest)
+    }
+
+    /// Records the rules of the current release, and returns whether anything has changed. As at the hub, a permission
+    /// that they lack is also taken from the previous version.
+    pub(crate) fn follow_rules(&mut self, assignment: &Assignment) -> bool {
+        let rules = SyncRules::of(&assignment.policy, "");
+        if self.current.rules.as_ref() == Some(&rules) {
+            return false;
+        }
+        if let Some(previous) = self.previous.as_mut().and_then(|version| version.rules.as_mut()) {
+            *previous = previous.restricted_by(&rules);
+        }
+        self.current.rules = Some(rules);
+        true
     }
 
     /// Returns the assignment to reconcile in place of the hub's, or `None` if no rollback applies to it. A new release
@@ -108,6 +131,9 @@ impl SiteReleases {
         let policy = &mut assignment.policy;
         (policy.namespace_labels, policy.namespace_annotations) =
             (previous.namespace_labels, previous.namespace_annotations);
+        if let Some(rules) = &previous.rules {
+            rules.restrict(policy);
+        }
         // An automated sync without pruning or self-heal applies the bundle exactly once.
         policy.automated = Some(policy.automated.unwrap_or_default());
         Some(assignment)

@@ -169,6 +169,8 @@ impl SiteRollbacks {
             record.edit().site =
                 Some(SiteReleases { ordinal, current, import: self.import, trial, previous, rollback: None });
             self.timers = TrialTimers::default();
+        } else if inputs.assignment.released.is_some() {
+            record.update(|point| point.site.as_mut().is_some_and(|site| site.follow_rules(&inputs.assignment)));
         }
     }
 

@@ -84,6 +84,34 @@ fn a_failed_release_is_rolled_back_and_reported_as_a_failed_sync() {
 }
 
 #[test]
+fn a_rollback_has_no_permission_that_one_of_the_two_versions_lacks() {
+    for (before, after) in [(true, false), (false, true), (false, false)] {
+        let mut site = Site::new(true, POLICY);
+        let options = |keeps: bool| Vec::from_iter(keeps.then(|| "Prune=false".to_owned()));
+        // An edit that permits less arrives without a release.
+        site.driver.assignment.policy.sync_options = options(before);
+        site.driver.assign();
+        site.settle();
+        site.restart();
+        site.driver.assignment.policy.sync_options = options(after);
+        site.import(&[deployment("web", "bad:1"), config("new", "1")]);
+        assert_eq!((site.image().as_str(), site.progress()), ("good:0", Some(SiteRollbackProgress::Applied)));
+        assert_eq!(site.driver.live("ConfigMap", "new").is_some(), before || after, "{before} {after}");
+    }
+}
+
+#[test]
+fn a_rollback_of_a_release_of_sync_rules_keeps_the_manifests() {
+    let mut site = Site::new(true, POLICY);
+    site.import(&[deployment("web", "good:1")]);
+    site.driver.assignment.policy.sync_options = vec!["Validate=false".to_owned()];
+    site.import(&[deployment("web", "good:1")]);
+    assert!(site.driver.reconciler.roll_back_at_site("test", site.driver.now));
+    site.settle();
+    assert_eq!((site.image().as_str(), site.progress()), ("good:1", Some(SiteRollbackProgress::Applied)));
+}
+
+#[test]
 fn a_release_that_the_api_server_rejects_is_rolled_back() {
     let mut site = Site::new(true, POLICY);
     site.driver.cluster.faults.reject("ConfigMap", "late", "denied");
