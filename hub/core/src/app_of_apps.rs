@@ -186,7 +186,7 @@ pub fn readiness(state: &State, name: &NamespacedName, record: &ObjectRecord) ->
     let Ok(spec) = parse::<ApplicationSpec>("spec", value.get("spec").unwrap_or(&Value::Null)) else { return shown };
     let spec = spec.value;
     let by_hub = assignment.cluster == CLUSTER;
-    let is_planned = parameters(state, &spec, by_hub) == Some(assignment.policy.parameters)
+    let is_planned = parameters(state, &spec, by_hub) == Some(state.requested_parameters(name, assignment))
         && spec.destination.namespace == assignment.namespace;
     if !is_planned || assignment.target.is_none() {
         return waits("waiting for the Application's source to be rendered".to_owned());

@@ -33,6 +33,7 @@ mod renders;
 mod repeats;
 pub mod requests;
 mod rerendering;
+mod restored_release;
 pub mod reviewed;
 mod revision_sweep;
 pub mod sets;

@@ -20,6 +20,7 @@ mod peers;
 mod refusals;
 mod removals;
 mod rollbacks;
+mod rule_limits;
 mod sites;
 mod view;
 
@@ -30,6 +31,7 @@ pub(crate) use self::{
     diff::diff_identity,
     explain::explain,
     peers::scope_title,
+    rule_limits::oversized_rules_message,
 };
 pub use self::{
     applications::{is_tracked_at, sync_rejection},

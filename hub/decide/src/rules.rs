@@ -280,6 +280,8 @@ impl<'a> RulesBuilder<'a> {
         let mut rules =
             if has_rule_metadata(record) { rules_from_metadata(record) } else { ApplicationRules::default() };
         rules.uid.clone_from(&record.uid);
+        rules.deletion_approved =
+            rules.deletion_approved.filter(|_| !self.state.has_approval_from_git(name, &record.uid));
         rules.unread = self.state.status_inputs(name, &record.uid).is_failing();
         rules.unverified = is_unverified(record);
         rules.has_pending_prune = record.status_flags().has_pending_prune;

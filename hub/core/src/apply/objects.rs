@@ -10,7 +10,7 @@ use windlass_model::{
     resource::{ClusterSpec, DELETION_APPROVED_ANNOTATION, Kind, RESOURCES_FINALIZER},
 };
 
-use super::{Transaction, not_found, plural};
+use super::{Transaction, applications::specs::UserRequests, not_found, plural};
 use crate::{
     command::{Part, Rejection, Write},
     effect::{Change, ChangeType, Effect},
@@ -58,7 +58,9 @@ impl Transaction {
         json::set(&mut value, &["metadata", "uid"], json!(uid));
         json::set(&mut value, &["metadata", "generation"], json!(1));
         json::set(&mut value, &["metadata", "creationTimestamp"], json!(self.wall.rfc3339()));
+        let requests = UserRequests::of(&value);
         self.put(key, value, sealed);
+        self.note_requests(key, uid, &UserRequests::default(), &requests);
         self.after_write(key, uid);
         Ok(())
     }
@@ -106,7 +108,9 @@ impl Transaction {
         if deleted && !self.is_nonempty_namespace(key) {
             self.remove(key);
         } else {
+            let requests = UserRequests::of(&new);
             self.put(key, new, sealed.or_else(|| record.sealed.clone()));
+            self.note_requests(key, &record.uid, &UserRequests::of(&old), &requests);
         }
         self.after_write(key, &record.uid);
         if is_taken_back {

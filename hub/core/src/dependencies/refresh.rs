@@ -326,7 +326,8 @@ impl<'a> RenderedSources<'a> {
                 .collect(),
             first: &assignment.target.as_ref()?.revision,
             newest: inputs.revision().unwrap_or_default(),
-            is_planned: !inputs.is_failing() && parameters.is_none_or(|it| it == assignment.policy.parameters),
+            is_planned: !inputs.is_failing()
+                && parameters.is_none_or(|it| it == state.requested_parameters(name, assignment)),
         })
     }
 

@@ -1,5 +1,6 @@
 //! The differences between an Application's spec and its assignment: the sync rules that no rollout has released yet,
-//! and the sources that rendered its bundles before an edit. Most Applications have no such record.
+//! the sources that rendered its bundles before an edit, and the requests that came from Git. Most Applications have no
+//! such record.
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::json::Json;
@@ -22,6 +23,10 @@ pub(crate) struct SpecRecord {
     pub(crate) requested: Option<RequestedSettings>,
     /// The sources of the bundles that the current spec has not rendered, oldest first.
     pub(crate) earlier: Vec<EarlierSources>,
+    /// Whether an ApplicationSet or a parent wrote the annotation `deletion-approved` while the Application was gated.
+    pub(crate) has_approval_from_git: bool,
+    /// Whether a parent wrote the last `operation` while the Application was gated.
+    pub(crate) has_operation_from_git: bool,
 }
 
 /// The fields of an [`AssignmentPolicy`] that a release restricts, as the spec writes them.
@@ -31,6 +36,7 @@ pub(crate) struct RequestedSettings {
     automated: Option<Automated>,
     sync_options: Vec<String>,
     ignore_differences: Vec<Json>,
+    parameters: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +51,7 @@ impl RequestedSettings {
             automated: policy.automated,
             sync_options: policy.sync_options.clone(),
             ignore_differences: policy.ignore_differences.clone(),
+            parameters: policy.parameters,
         }
     }
 }
@@ -79,11 +86,30 @@ impl State {
     #[must_use]
     pub fn requested_policy(&self, application: &NamespacedName, record: &AssignmentRecord) -> AssignmentPolicy {
         match self.spec_record(application, &record.uid).and_then(|known| known.requested.clone()) {
-            Some(RequestedSettings { automated, sync_options, ignore_differences }) => {
-                AssignmentPolicy { automated, sync_options, ignore_differences, ..record.policy.clone() }
+            Some(RequestedSettings { automated, sync_options, ignore_differences, parameters }) => {
+                AssignmentPolicy { automated, sync_options, ignore_differences, parameters, ..record.policy.clone() }
             }
             None => record.policy.clone(),
         }
+    }
+
+    /// Returns the `policy.parameters` of the spec that was planned last. The assignment has those of its release.
+    #[must_use]
+    pub fn requested_parameters(&self, application: &NamespacedName, record: &AssignmentRecord) -> u64 {
+        let requested = self.spec_record(application, &record.uid).and_then(|known| known.requested.as_ref());
+        requested.map_or(record.policy.parameters, |requested| requested.parameters)
+    }
+
+    /// Returns whether an Application's annotation `deletion-approved` confirms nothing, because it has passed no gate.
+    #[must_use]
+    pub fn has_approval_from_git(&self, application: &NamespacedName, uid: &str) -> bool {
+        self.spec_record(application, uid).is_some_and(|known| known.has_approval_from_git)
+    }
+
+    /// Returns whether a gated Application's `operation` was written by its parent instead of a user.
+    #[must_use]
+    pub fn has_operation_from_git(&self, application: &NamespacedName, uid: &str) -> bool {
+        self.spec_record(application, uid).is_some_and(|known| known.has_operation_from_git)
     }
 
     /// Returns the sources that rendered a bundle at a revision. `None` means those of the current spec.

@@ -40,6 +40,8 @@ use crate::{
 
 /// The maximum length of a condition message. It is enough for files and line numbers, and keeps log entries small.
 const CONDITION_CHARS_MAX: usize = 4_000;
+/// The maximum size of the selectors in `ignoreDifferences`, counted once for each field, as a version copies them.
+const IGNORE_SELECTOR_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The projects and clusters that are needed to plan Applications, read once per planning pass.
 #[derive(Debug)]
@@ -211,6 +213,7 @@ impl Applications {
             problems.extend(denials.iter().map(projects::Denial::condition));
         }
         problems.extend(unresolved.map(|error| invalid(error.to_string())));
+        problems.extend(ignore_rules_problem(&spec));
         let sources = spec.all_sources().to_vec();
         if sources.is_empty() {
             problems.push(invalid("spec.source: a source is required".to_owned()));
@@ -467,6 +470,9 @@ pub fn with_sources(record: &ObjectRecord, sync: &SyncOperation) -> Option<Objec
 /// cause no Raft entries.
 #[must_use]
 pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: TargetChange) -> Option<PlannedChange> {
+    if let Some(message) = crate::rollouts::oversized_rules_message(state, &change) {
+        change = TargetChange { cluster: None, target: None, conditions: vec![invalid(message)], ..change };
+    }
     encode_comparison_errors(state, &mut change.conditions);
     if state.is_tracked(&change.application) {
         windlass_hub_core::rollouts::keep_placement(state, &mut change);
@@ -545,6 +551,20 @@ fn enable_automation_for_steps(spec: &mut ApplicationSpec) {
     if let Some(automated) = automated.filter(|it| it.prune || it.self_heal || it.allow_empty) {
         automated.enabled = None;
     }
+}
+
+fn ignore_rules_problem(spec: &ApplicationSpec) -> Option<Condition> {
+    let selectors = spec.ignore_differences.iter().map(|it| {
+        let fields = it.json_pointers.len() + it.jq_path_expressions.len() + it.managed_fields_managers.len();
+        fields.saturating_mul(it.group.len() + it.kind.len() + it.namespace.len() + it.name.len())
+    });
+    let bytes = selectors.fold(0, usize::saturating_add);
+    (bytes > IGNORE_SELECTOR_BYTES_MAX).then(|| {
+        invalid(format!(
+            "spec.ignoreDifferences: the group, kind, namespace and name of all ignored fields take {bytes} bytes, and \
+             the limit is {IGNORE_SELECTOR_BYTES_MAX} bytes: ignore fewer fields"
+        ))
+    })
 }
 
 fn blocked(mut change: TargetChange, problems: Vec<Condition>) -> PreparedApplication {

@@ -17,9 +17,9 @@ use windlass_model::{
     status::{Condition, conditions},
     windows::{CHANGES_MAX, HORIZON, Moment},
 };
-use windlass_protocol::message::{BundleRef, Operation};
-use windlass_rollout::{Sources, Version};
+use windlass_protocol::message::BundleRef;
 
+pub use super::restored_release::restore_release;
 use super::{
     Applications, PreparedApplication, RenderableApplication, references::RefSnapshot, rerendering::restored_entry,
     rollback_version, with_sources,
@@ -94,7 +94,7 @@ impl GitWait {
 ///
 /// # Errors
 /// Returns the message that rejects the sync: the Application is skipped, its cluster is paused, a sync window forbids
-/// it, or `asked` is invalid.
+/// it, a commit requests it under a policy, or `asked` is invalid.
 pub fn admit(
     state: &State,
     (name, record): (&NamespacedName, &ObjectRecord),
@@ -105,6 +105,12 @@ pub fn admit(
     if is_skipped(record) {
         return Err(format!(
             "cannot sync: the Application has the annotation {SKIP_RECONCILE_ANNOTATION}; remove the annotation first"
+        ));
+    }
+    if state.has_operation_from_git(name, &record.uid) {
+        return Err(format!(
+            "cannot sync: the operation comes from the manifest of a parent Application, and would bypass the rollout's \
+             gates; remove it from Git, and run `windlass app sync {name}` if you need a manual sync"
         ));
     }
     let paused = PausedCluster::of_application(state, name).map(|cluster| cluster.message());
@@ -211,34 +217,6 @@ impl RequestedSync {
         }
         Ok(status.assignment.and_then(|assignment| assignment.target.clone()))
     }
-}
-
-/// Makes the rollback of a gated Application restore the recorded release. The request and its render are built from
-/// the current spec, whose destination and sync options may be waiting for a rollout.
-#[must_use]
-pub fn restore_release(
-    state: &State,
-    (name, record): (&NamespacedName, &ObjectRecord),
-    asked: &ApplicationOperation,
-    mut operation: Operation,
-) -> Operation {
-    let Some(((.., track), assignment)) = state.ledger().track(name).zip(state.assignment(name)) else {
-        return operation;
-    };
-    let value = record.value();
-    let Some(entry) = restored_entry(&value, asked) else { return operation };
-    // The agent adds the released options itself.
-    let own = json::at(&value, &["spec", "syncPolicy", "syncOptions"]).and_then(serde_json::Value::as_array);
-    operation.sync_options.retain(|option| own.is_none_or(|own| own.iter().all(|it| it.as_str() != Some(option))));
-    let sources = Sources::of(entry).to_value();
-    let is_restored = |version: &&Version| {
-        operation.bundle.as_ref().is_some_and(|rendered| rendered.revision == version.bundle.revision)
-            && (&version.placement.cluster, &version.placement.namespace)
-                == (&assignment.cluster, &assignment.namespace)
-            && version.sources().is_some_and(|own| own.to_value() == sources)
-    };
-    let recorded = track.history.iter().map(|entry| &*entry.version).rfind(is_restored).map(|it| it.bundle.clone());
-    Operation { bundle: recorded.or(operation.bundle), ..operation }
 }
 
 /// Returns the message that rejects a rollback to a deployment whose plugin output a hard refresh has replaced.

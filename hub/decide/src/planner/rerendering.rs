@@ -42,7 +42,8 @@ impl OutdatedTarget {
             version: record.version,
             target: assignment.and_then(|it| it.target.clone()),
             released: assignment.and_then(|it| it.released.as_ref()).map(|bundle| bundle.digest),
-            has_same_sources: assignment.is_some_and(|it| it.policy.parameters == change.policy.parameters),
+            has_same_sources: assignment
+                .is_some_and(|it| state.requested_parameters(application, it) == change.policy.parameters),
             result: Rerendered { application: application.clone(), uid: uid.clone(), version, held: None },
         })
     }

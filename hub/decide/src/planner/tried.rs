@@ -26,9 +26,11 @@ pub fn tried(state: &State, change: &TargetChange, found: &SourceResolution) -> 
     let known = state.tried(&change.application).filter(|record| record.uid == change.uid);
     let target = assignment.and_then(|record| record.target.as_ref());
     let (revision, outcome) = match (found, &change.target) {
+        _ if crate::rollouts::oversized_rules_message(state, change).is_some() => ("", TriedOutcome::Failed),
         // The target came from a different source, so it does not describe this one.
         (SourceResolution::Unread, _)
-            if assignment.is_some_and(|it| it.policy.parameters != change.policy.parameters) =>
+            if assignment
+                .is_some_and(|it| state.requested_parameters(&change.application, it) != change.policy.parameters) =>
         {
             ("", TriedOutcome::Failed)
         }

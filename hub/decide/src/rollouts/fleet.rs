@@ -22,7 +22,7 @@ use windlass_model::{
     status::{HealthStatus, SyncStatus},
     windows::{CHANGES_MAX, Calendar, Moment, Windows},
 };
-use windlass_protocol::message::BundleRef;
+use windlass_protocol::message::{AssignmentPolicy, BundleRef};
 use windlass_rollout::{
     CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, JoinRender, Link, Order,
     Plan, Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, SyncRules, Track, Version,
@@ -33,6 +33,7 @@ use super::{
     dependencies::is_overridden,
     messages,
     orders::Orders,
+    rule_limits,
     sites::site_facts,
 };
 use crate::{planner::Renders, windows};
@@ -142,6 +143,7 @@ impl Surroundings<'_> {
         let record = assignment.filter(|record| record.uid == object.uid);
 
         let mut render = match self.renders.render(name, object) {
+            Render::Done(version) if self.is_oversized(name, &version, track) => Render::Failed,
             Render::Done(version) => with_migrated_inputs(Render::Done(self.storable(version)), track),
             other => other,
         };
@@ -156,6 +158,7 @@ impl Surroundings<'_> {
             // Manifests that only an upgrade has changed are not a change.
             let released = || Some(Version::new(record.released.clone()?, placement(record)));
             let known = track.and_then(|track| track.target.clone()).or_else(|| released().map(Arc::new));
+            let known = known.map(|known| restricted_by_spec(state, name, known));
             render = known.filter(|_| !is_changed).map_or(Render::Failed, Render::Done);
         } else if !is_unstored
             && record.zip(track).is_some_and(|(record, track)| may_undo_manual_rollback(&render, record, track))
@@ -213,6 +216,13 @@ impl Surroundings<'_> {
         }
     }
 
+    /// Returns whether a render has new sync rules that do not fit into the Application's record.
+    fn is_oversized(&self, name: &NamespacedName, version: &Version, track: Option<&Track>) -> bool {
+        let is_recorded = track.and_then(|track| track.target.as_ref()?.rules()) == version.rules();
+        let rules = version.rules().filter(|_| !is_recorded && self.state.has(Feature::ReleaseSpecs));
+        rules.is_some_and(|rules| rule_limits::exceeded_by(self.state, name, rules).is_some())
+    }
+
     /// Returns a rendered version without the parts that the current state version cannot store.
     fn storable(&self, version: Arc<Version>) -> Arc<Version> {
         if self.state.has(Feature::ReleaseSpecs) { version } else { Arc::new(version.with_spec(None)) }
@@ -239,6 +249,30 @@ impl Surroundings<'_> {
                 let table = windows.timetable(self.calendar, now, now.plus(Millis::from_secs(60)), CHANGES_MAX);
                 !table.problem.is_empty() || table.at(now).is_some()
             })
+    }
+}
+
+/// Returns the sync rules of a policy that `choose` derives from an assignment, if a version can record them.
+fn recordable_rules(
+    state: &State,
+    name: &NamespacedName,
+    choose: impl FnOnce(&AssignmentRecord) -> AssignmentPolicy,
+) -> Option<SyncRules> {
+    let object = state.object(&ObjectKey::application(name)).filter(|_| state.has(Feature::ReleaseSpecs))?;
+    let record = state.assignment(name).filter(|record| record.uid == object.uid)?;
+    let rules = SyncRules::of(&choose(record), object.depends_on());
+    rule_limits::exceeded_by(state, name, &rules).is_none().then_some(rules)
+}
+
+fn requested_rules(state: &State, name: &NamespacedName) -> Option<SyncRules> {
+    recordable_rules(state, name, |record| state.requested_policy(name, record))
+}
+
+/// Returns a version that stands in for a render, with rules that permit no more than the current spec.
+fn restricted_by_spec(state: &State, name: &NamespacedName, version: Arc<Version>) -> Arc<Version> {
+    match requested_rules(state, name) {
+        Some(rules) => version.restricted_by(&version.with_rules(rules)),
+        None => version,
     }
 }
 
@@ -341,10 +375,11 @@ impl Fleet for HubFleet<'_> {
     }
 
     fn assigned_rules(&self, application: &NamespacedName) -> Option<SyncRules> {
-        let state = Some(self.hub.state).filter(|state| state.has(Feature::ReleaseSpecs))?;
-        let object = state.object(&ObjectKey::application(application))?;
-        let record = state.assignment(application).filter(|record| record.uid == object.uid)?;
-        Some(SyncRules::of(&record.policy, object.depends_on()))
+        recordable_rules(self.hub.state, application, |record| record.policy.clone())
+    }
+
+    fn requested_rules(&self, application: &NamespacedName) -> Option<SyncRules> {
+        requested_rules(self.hub.state, application)
     }
 
     fn last_good(&self, application: &NamespacedName) -> Option<Version> {

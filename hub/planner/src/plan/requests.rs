@@ -212,7 +212,7 @@ impl Planner {
         ) {
             Some(message) => Err(message),
             None => {
-                let begun = requests::restore_release(&state, (application, record), asked, operation(asked, bundle));
+                let begun = requests::restore_release(&state, (application, record), asked, operation(asked, bundle))?;
                 Ok(ResolvedOperation::Begin(Box::new(begun), commit))
             }
         };

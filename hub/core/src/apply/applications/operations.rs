@@ -43,7 +43,7 @@ impl Transaction {
         if let Some(why) = self.legacy_sync_rejection(application, &record, operation) {
             return self.refuse_operation(application, uid, &why);
         }
-        self.note_requested_sources(application, uid, operation);
+        let is_rollback = self.note_requested_sources(application, uid, operation);
         let mut operation = operation.clone();
         operation.id = self.next_operation(application, Some(&record));
         record.last_operation = operation.id;
@@ -66,7 +66,7 @@ impl Transaction {
         }
         // For a sync that a rollout step started, the step has already chosen the bundle.
         if !operation.sync_options.iter().any(|option| option == BY_STEP_OPTION) {
-            self.decide_release(application, &mut record, &operation);
+            self.decide_release(application, &mut record, &operation, is_rollback);
         }
         record.operation = Some(operation);
         self.put_assignment(application, record);

@@ -231,7 +231,7 @@ impl Transaction {
             rollouts::keep_placement(&self.state, change.to_mut());
         }
         let change = &*change;
-        let released = is_gated.then(|| self.released_rules(change)).flatten();
+        let released = is_gated.then(|| self.released_settings(change)).flatten();
         let Some(mut draft) = self.draft(change)? else { return Ok(Some(MemberState::Superseded)) };
         let mut state = None;
         let is_held =

@@ -3,11 +3,16 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_model::{ids::NamespacedName, resource::Kind};
+use windlass_formats::json;
+use windlass_model::{
+    ids::NamespacedName,
+    resource::{DELETION_APPROVED_ANNOTATION, Kind},
+};
 use windlass_protocol::message::{BundleRef, Operation};
 use windlass_rollout::{Sources, SyncRules, Track, Version};
 
 use crate::{
+    app_of_apps,
     apply::Transaction,
     changes::sync_request::non_empty_field,
     command::TargetChange,
@@ -15,9 +20,31 @@ use crate::{
     state::{AssignmentRecord, ObjectKey, RequestedSettings, SpecRecord, TriedOutcome},
 };
 
+/// The settings that were released to a gated Application.
+pub(in crate::apply) struct ReleasedSettings {
+    rules: SyncRules,
+    /// The hash of the sources. An agent syncs its bundle again when the hash changes.
+    parameters: u64,
+}
+
+/// The fields of an Application with which a user bypasses gates.
+#[derive(Default, PartialEq, Eq)]
+pub(in crate::apply) struct UserRequests {
+    /// The annotation `deletion-approved`.
+    approval: Option<Value>,
+    operation: Option<Value>,
+}
+
+impl UserRequests {
+    pub(in crate::apply) fn of(object: &Value) -> Self {
+        let approval = json::at(object, &["metadata", "annotations", DELETION_APPROVED_ANNOTATION]).cloned();
+        Self { approval, operation: object.get("operation").cloned() }
+    }
+}
+
 impl Transaction {
-    /// Returns the rules that limit a planned change of a gated Application, or `None` before its first release.
-    pub(in crate::apply) fn released_rules(&self, change: &TargetChange) -> Option<SyncRules> {
+    /// Returns the settings that limit a planned change of a gated Application, or `None` before its first release.
+    pub(in crate::apply) fn released_settings(&self, change: &TargetChange) -> Option<ReleasedSettings> {
         let record = self.state.assignment(&change.application).filter(|_| self.state.has(Feature::ReleaseSpecs))?;
         if record.uid != change.uid || record.released.is_none() {
             return None;
@@ -25,20 +52,26 @@ impl Transaction {
         // The assignment is newer than the ledger after a manual sync, and when a policy has just been attached.
         let track = self.state.ledger().track(&change.application).map(|(.., track)| track);
         let recorded = track.filter(|track| track.uid == record.uid && track.ordinal == record.ordinal);
-        Some(recorded.and_then(Track::running_rules).cloned().unwrap_or_else(|| SyncRules::of(&record.policy, "")))
+        let rules =
+            recorded.and_then(Track::running_rules).cloned().unwrap_or_else(|| SyncRules::of(&record.policy, ""));
+        // The hash of a parent also covers its project's permissions, which apply at once and repeat a refused sync.
+        let is_running = change.target.as_ref().map(|it| it.digest) == record.released.as_ref().map(|it| it.digest);
+        let policy = if record.cluster == app_of_apps::CLUSTER && is_running { &change.policy } else { &record.policy };
+        Some(ReleasedSettings { rules, parameters: policy.parameters })
     }
 
     /// Restricts an assignment whose policy is the one that the spec requests. This is the only place that decides which
-    /// sync policy, options and ignore rules the agent of a gated Application gets.
+    /// sync policy, options, ignore rules and source hash the agent of a gated Application gets.
     pub(in crate::apply) fn restrict_policy(
         &mut self,
         application: &NamespacedName,
         record: &mut AssignmentRecord,
-        released: Option<&SyncRules>,
+        released: Option<&ReleasedSettings>,
     ) {
         let requested = released.and_then(|released| {
             let requested = RequestedSettings::of(&record.policy);
-            released.restrict(&mut record.policy);
+            released.rules.restrict(&mut record.policy);
+            record.policy.parameters = released.parameters;
             (requested != RequestedSettings::of(&record.policy)).then_some(requested)
         });
         self.edit_spec_record(application, &record.uid, |known| known.requested = requested);
@@ -51,8 +84,50 @@ impl Transaction {
         record: &mut AssignmentRecord,
         rules: &SyncRules,
     ) {
+        let released = ReleasedSettings { rules: rules.clone(), parameters: record.policy.parameters };
         record.policy = self.state.requested_policy(application, record);
-        self.restrict_policy(application, record, Some(rules));
+        self.restrict_policy(application, record, Some(&released));
+    }
+
+    /// Gives an assignment the settings of a version that a rollout releases. The hash of the sources changes only with
+    /// the manifests, so that it causes no sync of its own.
+    pub(in crate::apply) fn release_settings(
+        &mut self,
+        application: &NamespacedName,
+        record: &mut AssignmentRecord,
+        version: &Version,
+    ) {
+        let Some(rules) = version.rules() else { return };
+        let mut released = ReleasedSettings { rules: rules.clone(), parameters: record.policy.parameters };
+        record.policy = self.state.requested_policy(application, record);
+        if record.released.as_ref().is_none_or(|bundle| bundle.digest != version.bundle.digest) {
+            released.parameters = record.policy.parameters;
+        }
+        self.restrict_policy(application, record, Some(&released));
+    }
+
+    /// Records whether the requests that a write has changed come from Git. A commit would make them in all steps at once,
+    /// so only a user makes them for a gated Application. The object must be stored.
+    pub(in crate::apply) fn note_requests(
+        &mut self,
+        key: &ObjectKey,
+        uid: &str,
+        old: &UserRequests,
+        new: &UserRequests,
+    ) {
+        if key.kind != Kind::Application || old == new || !self.state.has(Feature::ReleaseSpecs) {
+            return;
+        }
+        let cluster = self.state.assignment(&key.name).map(|record| record.cluster.clone()).unwrap_or_default();
+        let is_from_git = !self.subject.starts_with("user:") && self.is_gated(&key.name, &cluster);
+        self.edit_spec_record(&key.name, uid, |known| {
+            if old.approval != new.approval {
+                known.has_approval_from_git = is_from_git && new.approval.is_some();
+            }
+            if old.operation != new.operation {
+                known.has_operation_from_git = is_from_git && new.operation.is_some();
+            }
+        });
     }
 
     /// Releases the rules that belong to a manual sync: those of the target, or those with which a named bundle ran
@@ -91,20 +166,22 @@ impl Transaction {
         }
     }
 
-    /// Remembers the sources of a requested sync that names its own, as a rollback does.
+    /// Remembers the sources of a requested sync that names its own, as a rollback does. Returns whether it does.
     pub(in crate::apply) fn note_requested_sources(
         &mut self,
         application: &NamespacedName,
         uid: &str,
         operation: &Operation,
-    ) {
-        let Some(bundle) = operation.bundle.clone().filter(|_| self.state.has(Feature::ReleaseSpecs)) else { return };
+    ) -> bool {
+        let Some(bundle) = operation.bundle.clone().filter(|_| self.state.has(Feature::ReleaseSpecs)) else {
+            return false;
+        };
         let object = self.state.object(&ObjectKey::application(application)).filter(|object| object.has_operation());
         let value = object.map(|object| object.value_without_status()).unwrap_or_default();
         let has_sources = |sync: &&Value| ["source", "sources"].iter().any(|it| non_empty_field(sync, it).is_some());
-        if let Some(sources) = value.pointer("/operation/sync").filter(has_sources).map(Sources::of) {
-            self.edit_spec_record(application, uid, |known| known.attribute(sources, vec![bundle]));
-        }
+        let Some(sources) = value.pointer("/operation/sync").filter(has_sources).map(Sources::of) else { return false };
+        self.edit_spec_record(application, uid, |known| known.attribute(sources, vec![bundle]));
+        true
     }
 
     /// Forgets the earlier sources of the bundle that the current spec has just rendered, and of unused bundles.
@@ -133,7 +210,8 @@ impl Transaction {
     fn edit_spec_record(&mut self, application: &NamespacedName, uid: &str, edit: impl FnOnce(&mut SpecRecord)) {
         let mut record = self.state.spec_record(application, uid).cloned().unwrap_or_default();
         edit(&mut record);
-        if record.requested.is_some() || !record.earlier.is_empty() {
+        let has_requests = record.has_approval_from_git || record.has_operation_from_git;
+        if record.requested.is_some() || !record.earlier.is_empty() || has_requests {
             uid.clone_into(&mut record.uid);
             self.state.specs.insert_mut(application.clone(), Arc::new(record));
         } else if self.state.specs.contains_key(application) {

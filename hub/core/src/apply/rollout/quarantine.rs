@@ -22,6 +22,7 @@ impl Transaction {
         application: &NamespacedName,
         record: &mut AssignmentRecord,
         operation: &Operation,
+        is_rollback: bool,
     ) {
         let is_whole = operation.resources.is_empty() && !operation.dry_run && !operation.terminate;
         let Some(target) = record.target.clone().filter(|_| is_whole && self.state.has(Feature::ReleaseByHand)) else {
@@ -62,9 +63,10 @@ impl Transaction {
         if !is_back && !was_held && !was_waiting && !is_behind {
             return;
         }
-        // A sync of the target also deploys a new destination that is waiting for its rollout.
+        // A sync of the target also deploys a new destination that is waiting for its rollout. A rollback does not,
+        // even if it has the same manifests.
         let version = track.and_then(|track| track.target).filter(|it| !is_back && it.bundle.digest == chosen.digest);
-        let moved = version.filter(|version| version.placement != rollouts::placement(record));
+        let moved = version.filter(|version| !is_rollback && version.placement != rollouts::placement(record));
         let is_moved = moved.is_some_and(|version| self.place(application, record, &version.placement));
         let has_new_rules = self.release_rules_manually(application, record, operation);
         let is_other = is_moved

@@ -211,9 +211,7 @@ impl Transaction {
         if known.ordinal != deploy.replaces || !self.place(name, &mut record, &running.version.placement) {
             return false;
         }
-        if let Some(rules) = running.version.rules() {
-            self.release_rules(name, &mut record, rules);
-        }
+        self.release_settings(name, &mut record, &running.version);
         self.release_bundle(name, &mut record, running.version.bundle.clone(), None);
         record.rollout = None;
         let syncs = deploy.repeats_sync || (deploy.syncs_manual && record.policy.automated.is_none());

@@ -16,7 +16,7 @@ use windlass_hub_core::{
 use windlass_model::{
     ids::{Digest, Incarnation, NamespacedName, ReceiptSeq},
     manifest::ResourceKey,
-    resource::{Kind, ROLLOUT_POLICY_ANNOTATION, RolloutCause},
+    resource::{ApplicationSpec, Kind, ROLLOUT_POLICY_ANNOTATION, RolloutCause},
     status::{HealthStatus, OperationPhase, SyncStatus},
 };
 use windlass_protocol::message::{AssignmentReceipt, BundleRef, OperationReport, Receipt, ResourceRef};
@@ -233,7 +233,9 @@ impl Site {
             let record = state.object(&ObjectKey::application(&change.application));
             let Some((record, target)) = record.zip(change.target.as_ref()) else { continue };
             let files = self.files(target.digest);
-            self.renders.record(&change.application, record, ApplicationRender::of(record, change, &[], &files));
+            let spec = serde_json::from_value::<ApplicationSpec>(record.spec().unwrap_or_default()).unwrap_or_default();
+            let render = ApplicationRender::of(record, change, spec.all_sources(), &files);
+            self.renders.record(&change.application, record, render);
         }
     }
 

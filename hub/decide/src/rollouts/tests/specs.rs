@@ -2,10 +2,15 @@
 
 use serde_json::{Value, json};
 use windlass_formats::json::Json;
-use windlass_hub_core::{Command, ObjectKey, STATE_VERSION, dependencies::agent_rules};
+use windlass_hub_core::{
+    Command, ObjectKey, STATE_VERSION,
+    command::{Part, TargetChange, Write},
+    dependencies::agent_rules,
+};
 use windlass_model::{
-    resource::{ApplicationOperation, HISTORY_ID_INFO, Kind},
+    resource::{ApplicationOperation, DELETION_APPROVED_ANNOTATION, HISTORY_ID_INFO, Kind},
     status::{HealthStatus, OperationPhase},
+    windows::Moment,
 };
 use windlass_protocol::{
     dependencies::DEPENDS_ON_ANNOTATION,
@@ -14,9 +19,13 @@ use windlass_protocol::{
 
 use super::{APPROVAL, Site, app, site};
 use crate::{
-    planner::requests::restore_release,
+    planner::{
+        ApplicationRender, change_to_propose,
+        requests::{admit, restore_release},
+    },
     rollouts::{RolloutView, rule_states},
     tests::apply::{bundle, change},
+    windows::tests::Hours,
 };
 
 impl Site {
@@ -53,6 +62,39 @@ impl Site {
 
     fn set_values(&mut self, name: &str, values: &str) {
         self.edit(Kind::Application, name, |value| value["spec"]["source"] = json!({"helm": {"values": values}}));
+    }
+
+    /// Plans `b` with this setting while its source cannot be rendered.
+    fn set_prune_without_render(&mut self, prune: bool) {
+        let key = ObjectKey::application(&app("b"));
+        let change = self.git.get_mut("b").unwrap();
+        change.policy.automated = Some(Automated { prune, self_heal: true, allow_empty: false });
+        let change = TargetChange { target: None, ..change.clone() };
+        self.hub.activate(app(&format!("r{}", self.hub.requests)), key.clone(), change).unwrap();
+        let record = self.hub.state.object(&key).unwrap();
+        self.renders.record(&app("b"), record, ApplicationRender::failed(record));
+        self.run();
+    }
+
+    /// Returns the bundle that a rollback of `b` to a history entry deploys, if the entry's source renders `rendered`.
+    fn restored(&self, entry: &Value, rendered: Option<BundleRef>) -> Result<Option<BundleRef>, String> {
+        let sync = json!({"revision": entry["revision"], "source": entry["source"]});
+        let asked = json!({"sync": sync, "info": [{"name": HISTORY_ID_INFO, "value": entry["id"].to_string()}]});
+        let asked: ApplicationOperation = serde_json::from_value(asked).unwrap();
+        let operation = Operation { bundle: rendered, ..Self::operation(None, false) };
+        let record = self.state().object(&ObjectKey::application(&app("b"))).unwrap();
+        restore_release(self.state(), (&app("b"), record), &asked, operation).map(|operation| operation.bundle)
+    }
+
+    /// Edits `b` as a user, an ApplicationSet or a parent.
+    fn write_as(&mut self, subject: &str, edit: impl FnOnce(&mut Value)) {
+        let key = ObjectKey::application(&app("b"));
+        let mut value = self.state().object(&key).unwrap().value();
+        edit(&mut value);
+        let write = Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
+        let mut envelope = self.hub.envelope(Command::Write { writes: vec![write] }, Vec::new());
+        envelope.subject = subject.to_owned();
+        self.hub.state.apply(&envelope).result.unwrap();
     }
 
     fn last_deployment(&self, name: &str) -> Value {
@@ -162,10 +204,7 @@ fn only_a_manual_sync_of_the_target_releases_a_waiting_edit() {
 fn a_removed_dependency_applies_until_the_edit_is_released() {
     let mut site = site(APPROVAL);
     site.hub.application("db", "db", &[]);
-    site.git.insert(
-        "db".to_owned(),
-        windlass_hub_core::command::TargetChange { cluster: Some("b".to_owned()), ..change("db", "db", "v1", true) },
-    );
+    site.git.insert("db".to_owned(), TargetChange { cluster: Some("b".to_owned()), ..change("db", "db", "v1", true) });
     site.commit("v1");
     let depend = |site: &mut Site, on: &str| {
         site.edit(Kind::Application, "b", |value| {
@@ -235,7 +274,7 @@ fn history_and_rollback_have_the_release_and_not_the_edit_that_waits_behind_it()
         ..Site::operation(None, false)
     };
     let record = site.state().object(&ObjectKey::application(&app("b"))).unwrap();
-    let restored = restore_release(site.state(), (&app("b"), record), &asked, operation);
+    let restored = restore_release(site.state(), (&app("b"), record), &asked, operation).unwrap();
     assert_eq!((restored.bundle, restored.sync_options), (Some(bundle("v2")), Vec::new()));
 }
 
@@ -251,4 +290,141 @@ fn history_has_the_deployed_source_without_a_policy() {
     site.commit("v3");
     site.agents_report();
     assert_eq!(site.last_deployment("b")["source"]["helm"]["values"], "not rendered yet");
+}
+
+#[test]
+fn a_rollback_does_not_deploy_a_source_edit_that_was_waiting_at_the_upgrade() {
+    for is_synced_before_upgrade in [true, false] {
+        let mut site = Site::new(7, APPROVAL);
+        let upgrade = |site: &mut Site| {
+            site.hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+            site.plan();
+            site.run();
+        };
+        site.set_values("b", "side: 1");
+        site.commit("v2");
+        site.work(100);
+        let approved = site.newest();
+        site.set_values("b", "side: 2");
+        site.commit("v2+side");
+        if !is_synced_before_upgrade {
+            upgrade(&mut site);
+        }
+        site.decide_about(&approved, "approve");
+        site.work(300);
+        if is_synced_before_upgrade {
+            upgrade(&mut site);
+        }
+        let entry = site.last_deployment("b");
+        assert_eq!((site.content("b"), &entry["source"]["helm"]["values"]), ("v2", &json!("side: 2")));
+        let edited = BundleRef { revision: bundle("v2").revision, ..bundle("v2+side") };
+        // If the edit is of the same commit, its render is the target.
+        for rendered in [Some(edited.clone()), None] {
+            assert_eq!(site.restored(&entry, rendered), Ok(Some(bundle("v2"))));
+        }
+        let unrecorded = BundleRef { revision: "a followed commit".to_owned(), ..edited };
+        assert!(site.restored(&entry, Some(unrecorded)).is_err());
+    }
+}
+
+#[test]
+fn a_rollback_to_the_manifests_of_the_target_releases_no_waiting_setting_or_namespace() {
+    let mut site = site(APPROVAL);
+    site.set_values("b", "side: 1");
+    site.commit("v2");
+    site.approve_and_finish();
+    site.set_prune(false);
+    site.git.get_mut("b").unwrap().namespace = "new".to_owned();
+    site.set_prune(true);
+    let entry = site.last_deployment("b");
+    let bundle = site.restored(&entry, None).unwrap();
+    site.write_as("user:admin", |value| value["operation"] = json!({"sync": {"source": entry["source"]}}));
+    assert_eq!(site.operate("b", Operation { bundle, ..Site::operation(None, false) }), None);
+    site.plan();
+    site.work(100);
+    assert_eq!(
+        (site.pruning().as_str(), site.state().assignment(&app("b")).unwrap().namespace.as_str()),
+        ("a", "shop")
+    );
+}
+
+#[test]
+fn under_a_policy_a_parent_cannot_request_a_sync() {
+    let is_admitted = |site: &mut Site, subject: &str| {
+        site.write_as(subject, |value| value["operation"] = json!({"sync": {}, "initiatedBy": {"username": subject}}));
+        let record = site.state().object(&ObjectKey::application(&app("b"))).unwrap();
+        let moment = Moment { calendar: &Hours, now: site.hub.clock };
+        admit(site.state(), (&app("b"), record), Ok(Box::default()), moment).is_ok()
+    };
+    let mut site = site(APPROVAL);
+    assert!(!is_admitted(&mut site, "application:argocd/root"));
+    assert!(is_admitted(&mut site, "user:admin"));
+    assert!(is_admitted(&mut Site::without_policy(STATE_VERSION), "application:argocd/root"));
+}
+
+#[test]
+fn switching_prune_off_and_on_while_the_render_fails_passes_the_gates() {
+    let mut site = site(APPROVAL);
+    site.set_prune_without_render(false);
+    site.set_prune_without_render(true);
+    assert_eq!(site.pruning(), "acd");
+    site.plan();
+    site.work(100);
+    assert_eq!(site.pruning(), "acd");
+    site.approve_and_finish();
+    assert_eq!(site.pruning(), "abcd");
+}
+
+#[test]
+fn the_hash_of_an_edited_source_reaches_an_agent_with_its_manifests() {
+    let mut site = site(APPROVAL);
+    site.push(&[], "v2");
+    site.edit_policy(|policy| policy.parameters = 7);
+    site.work(100);
+    site.restart_from_snapshot();
+    assert_eq!((site.runs().as_str(), site.agents_with(|it| it.parameters != 0).as_str()), ("v2 v1 v1 v1", "a"));
+    let record = site.state().object(&ObjectKey::application(&app("b"))).unwrap();
+    assert!(change_to_propose(site.state(), record, site.git["b"].clone()).is_none(), "the edit is planned");
+    site.approve_and_finish();
+    assert_eq!(site.agents_with(|policy| policy.parameters == 7), "abcd");
+}
+
+#[test]
+fn under_a_policy_only_a_user_confirms_a_deletion() {
+    let is_confirmed = |site: &mut Site, subject: &str, second: u8| {
+        let annotations = json!({DELETION_APPROVED_ANNOTATION: format!("2026-01-01T00:00:0{second}Z")});
+        site.write_as(subject, |value| value["metadata"]["annotations"] = annotations);
+        site.restart_from_snapshot();
+        site.rules("b").deletion_approved.is_some()
+    };
+    for owner in ["hub", "application:argocd/root"] {
+        let mut site = site(APPROVAL);
+        assert!(!is_confirmed(&mut site, owner, 1));
+        assert!(!is_confirmed(&mut site, "user:admin", 1), "an edit that keeps the value confirms nothing");
+        assert!(is_confirmed(&mut site, "user:admin", 2));
+        assert!(is_confirmed(&mut site, owner, 2));
+        assert!(is_confirmed(&mut Site::without_policy(STATE_VERSION), owner, 1));
+        assert!(is_confirmed(&mut Site::new(7, APPROVAL), owner, 1));
+    }
+}
+
+#[test]
+fn ignore_rules_that_do_not_fit_into_the_record_block_only_their_application() {
+    let mut site = site(APPROVAL);
+    let ignore = |site: &mut Site, first: usize| {
+        let pointers: Vec<String> = (first..first + 250).map(|number| format!("/{number:0>900}")).collect();
+        let entry = Json(json!({"kind": "ConfigMap", "jsonPointers": pointers}));
+        site.git.get_mut("b").unwrap().policy.ignore_differences = vec![entry.clone()];
+        site.plan();
+        site.run();
+        let conditions = site.hub.object("b").unwrap()["status"]["conditions"].clone();
+        let is_invalid = conditions.as_array().is_some_and(|all| all.iter().any(|it| it["type"] == "InvalidSpecError"));
+        (site.agents_with(|policy| policy.ignore_differences.contains(&entry)), is_invalid)
+    };
+    assert_eq!(ignore(&mut site, 0), ("b".to_owned(), false));
+    // The running version would need both sets.
+    assert_eq!(ignore(&mut site, 1_000), (String::new(), true));
+    site.commit("v2");
+    assert_eq!(site.content("a"), "v2");
+    assert_eq!(ignore(&mut site, 0), ("b".to_owned(), false));
 }

@@ -1,0 +1,134 @@
+//! Chooses the recorded release that `app rollback` restores for a gated Application.
+//!
+//! Invariant: a rollback deploys no edit that waits at a gate. If a version has no recorded sources, as after an upgrade
+//! from state version 7, its history entry names those that the spec had at the time of its sync. They can be such an edit.
+
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_hub_core::{
+    rollouts::MIGRATED_INPUTS_END,
+    state::{AssignmentRecord, ObjectRecord, State},
+};
+use windlass_model::{
+    application_status::ApplicationStatus,
+    ids::NamespacedName,
+    resource::{ApplicationOperation, ApplicationSource, ApplicationSpec, parse},
+};
+use windlass_protocol::message::{BundleRef, Operation};
+use windlass_rollout::{MemberState, Scope, Sources, Track, Version};
+
+use super::{inputs, rerendering::restored_entry};
+
+/// Makes the rollback of a gated Application restore the recorded release. The request and its render are built from
+/// the current spec, whose destination and sync options may be waiting for a rollout.
+///
+/// # Errors
+/// Returns the message that rejects the rollback, if it would deploy sources that no rollout has released.
+pub fn restore_release(
+    state: &State,
+    (name, record): (&NamespacedName, &ObjectRecord),
+    asked: &ApplicationOperation,
+    mut operation: Operation,
+) -> Result<Operation, String> {
+    let Some(((_, scope, track), assignment)) = state.ledger().track(name).zip(state.assignment(name)) else {
+        return Ok(operation);
+    };
+    let application = &record.value();
+    let Some(entry) = restored_entry(application, asked) else { return Ok(operation) };
+    // The agent adds the released options itself.
+    let own = json::at(application, &["spec", "syncPolicy", "syncOptions"]).and_then(Value::as_array);
+    operation.sync_options.retain(|option| own.is_none_or(|own| own.iter().all(|it| it.as_str() != Some(option))));
+    let rendered = operation.bundle.as_ref();
+    let revision = rendered.map_or_else(|| json::text(entry, &["revision"]), |bundle| bundle.revision.as_str());
+    let recorded = Rollback { name, application, scope, track, assignment, entry, revision }.bundle(rendered)?;
+    Ok(Operation { bundle: recorded.or(operation.bundle), ..operation })
+}
+
+/// A request to restore one entry of an Application's `status.history`.
+struct Rollback<'a> {
+    name: &'a NamespacedName,
+    application: &'a Value,
+    scope: &'a Scope,
+    track: &'a Track,
+    assignment: &'a AssignmentRecord,
+    entry: &'a Value,
+    revision: &'a str,
+}
+
+impl Rollback<'_> {
+    /// Returns the bundle of the release, or `None` if the ledger has no record of it. `rendered` is the result of the
+    /// entry's sources, or `None` if that is the target.
+    fn bundle(&self, rendered: Option<&BundleRef>) -> Result<Option<BundleRef>, String> {
+        let sources = parse_sources(self.entry);
+        if let Some(version) = self.versions().find(|it| self.is_at_revision(it) && self.is_from(it, &sources)) {
+            return Ok(Some(version.bundle.clone()));
+        }
+        let rendered = rendered.or(self.assignment.target.as_ref());
+        // An operation that names its bundle releases none of the target's sync rules.
+        if let Some(known) = rendered.filter(|it| self.versions().any(|version| version.bundle.digest == it.digest)) {
+            return Ok(Some(known.clone()));
+        }
+        if !self.is_current_or_waiting(&sources) {
+            return Ok(None);
+        }
+        if let Some(version) = self.misattributed_version() {
+            return Ok(Some(version.bundle.clone()));
+        }
+        // The inputs of a version show that other sources rendered it, unless it is from before state version 7.
+        let has_inputs = |version: &Version| version.inputs.iter().any(|input| input >= MIGRATED_INPUTS_END);
+        let is_doubtful = |it: &Version| it.sources().is_none() && (has_inputs(it) || self.is_at_revision(it));
+        if self.versions().any(|version| self.is_from(version, &sources)) || !self.versions().any(is_doubtful) {
+            return Ok(None);
+        }
+        Err(format!(
+            "cannot roll back to history ID {}: its source has not passed the Application's rollout step, and may not be \
+             the one that was deployed. Choose another ID, or run `windlass app sync {}` to deploy the current source",
+            self.entry.get("id").unwrap_or(&Value::Null),
+            self.name
+        ))
+    }
+
+    /// Returns the versions that the Application has run, newest first.
+    fn versions(&self) -> impl Iterator<Item = &Version> {
+        self.track.history.iter().rev().map(|entry| &*entry.version)
+    }
+
+    fn is_at_revision(&self, version: &Version) -> bool {
+        let (placement, assignment) = (&version.placement, self.assignment);
+        version.bundle.revision == self.revision
+            && (&placement.cluster, &placement.namespace) == (&assignment.cluster, &assignment.namespace)
+    }
+
+    /// Returns whether these sources are known to have rendered a version.
+    fn is_from(&self, version: &Version, sources: &[ApplicationSource]) -> bool {
+        match version.sources() {
+            Some(own) => parse_sources(&own.to_value()) == sources,
+            None => version.inputs.contains(inputs::private(self.name, sources, &version.placement)),
+        }
+    }
+
+    /// Returns whether these are the sources of the spec, or of a version that a rollout has not released.
+    fn is_current_or_waiting(&self, sources: &[ApplicationSource]) -> bool {
+        use MemberState::{Deferred, Skipped, Superseded, Waiting};
+        let members = self.scope.rollouts().filter_map(|(id, _)| self.scope.member(id, self.name));
+        let waiting = members.filter(|member| matches!(member.state, Waiting | Deferred | Skipped | Superseded));
+        self.application.get("spec").is_some_and(|spec| parse_sources(spec) == sources)
+            || waiting.filter_map(|member| member.version.as_deref()).any(|version| self.is_from(version, sources))
+    }
+
+    /// Returns the version that the entry has deployed, if it is the newest entry of its revision and no entry names the
+    /// sources of that version.
+    fn misattributed_version(&self) -> Option<&Version> {
+        let history = ApplicationStatus::of(self.application).history();
+        let entries: Vec<&Value> = history.iter().filter(|it| json::text(it, &["revision"]) == self.revision).collect();
+        let is_named = |version: &Version| entries.iter().any(|entry| self.is_from(version, &parse_sources(entry)));
+        let newest = self.versions().find(|version| self.is_at_revision(version))?;
+        (entries.last() == Some(&self.entry) && newest.sources().is_none() && !is_named(newest)).then_some(newest)
+    }
+}
+
+/// Returns the sources of a spec or a history entry.
+fn parse_sources(holder: &Value) -> Vec<ApplicationSource> {
+    let spec = parse::<ApplicationSpec>("spec", &Sources::of(holder).to_value());
+    spec.map(|spec| spec.value.all_sources().to_vec()).unwrap_or_default()
+}
