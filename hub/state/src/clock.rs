@@ -15,3 +15,9 @@ pub fn time_of_day(state: &State) -> Millis {
 pub(crate) fn proposal_time(state: &State, command: &Command) -> Millis {
     if matches!(command, Command::Clock { .. }) { system_time() } else { time_of_day(state) }
 }
+
+/// Returns the latest time that it may be. After an outage of all hubs, [`time_of_day`] is behind until they have
+/// reported their clocks again.
+pub(crate) fn latest_time(state: &State) -> Millis {
+    time_of_day(state).max(system_time())
+}

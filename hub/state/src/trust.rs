@@ -32,7 +32,7 @@ use windlass_transport::{
         TrustDomain, TrustDomainName, Validity,
     },
     secret_files,
-    subjects::earliest_expiry,
+    subjects::{earliest_expiry, first_validity},
 };
 
 pub use self::root::{change_key, root_material};
@@ -47,7 +47,7 @@ use crate::{
     sealing::{OPERATOR_KEY_BYTES, SealError, Sealer, sealed_with},
 };
 
-/// Maximum time by which a certificate's validity is backdated, to tolerate clock skew on agents. Backdating is also
+/// Maximum time by which an agent certificate's validity is backdated, to tolerate clock skew on agents. Backdating is also
 /// limited to half the lifetime, so that a short-lived certificate is not due for renewal immediately.
 const BACKDATE_MAX: Millis = Millis::from_secs(24 * 3600);
 /// Lifetime of a root certificate. It should be rotated long before it expires.
@@ -80,6 +80,8 @@ pub struct Trust {
     keys: RwLock<Arc<Keys>>,
     /// The expiry of the newest TLS certificate that was issued for this hub, in Unix seconds.
     hub_expiry: AtomicU64,
+    /// The start of that certificate's validity, in Unix seconds.
+    hub_start: AtomicU64,
 }
 
 /// Name of the administrator's kubeconfig file in the data directory.
@@ -140,9 +142,10 @@ impl Trust {
         mut random: impl FnMut() -> u128,
     ) -> Result<Self, TrustError> {
         let name = TrustDomainName::new(trust_domain)?;
-        let root = TrustDomain::create(&name, KeyMaterial::generate()?, random(), validity(now, ROOT_LIFE)?)?;
+        let root = TrustDomain::create(&name, KeyMaterial::generate()?, random(), authority_validity(now, ROOT_LIFE)?)?;
         let issuer_key = KeyMaterial::generate()?;
-        let chain = root.sign_issuer(&issuer_key.public(), &node.to_string(), random(), validity(now, ISSUER_LIFE)?)?;
+        let chain =
+            root.sign_issuer(&issuer_key.public(), &node.to_string(), random(), authority_validity(now, ISSUER_LIFE)?)?;
         let folder = folder(config);
         make_folder(&folder)?;
         write_sealed(sealer, &folder.join(ROOT_KEY_FILE), &root.key().expose_pem())?;
@@ -214,7 +217,13 @@ impl Trust {
         let folder = folder(config);
         let keys = Keys::load(&folder, sealer)?;
         let agent_life = millis(config.agent_certificate);
-        Ok(Self { folder, agent_life, keys: RwLock::new(Arc::new(keys)), hub_expiry: AtomicU64::new(0) })
+        Ok(Self {
+            folder,
+            agent_life,
+            keys: RwLock::new(Arc::new(keys)),
+            hub_expiry: AtomicU64::new(0),
+            hub_start: AtomicU64::new(0),
+        })
     }
 
     /// Returns the ID of the operator key that encrypts this hub's private keys on disk.
@@ -260,12 +269,18 @@ impl Trust {
         let chain = keys.issuer.issue_hub(&key.public(), &node.to_string(), &names, serial, validity)?;
         let identity = Identity::new(&keys.presented_chain(&chain), key)?;
         self.hub_expiry.store(identity.describe().not_after_unix, Ordering::Relaxed);
+        self.hub_start.store(identity.describe().not_before_unix, Ordering::Relaxed);
         Ok(identity)
     }
 
     /// Returns whether the hub's own certificate expires within half of [`HUB_LIFE`].
     pub(crate) fn is_renewal_due(&self, now: Millis) -> bool {
         self.hub_expiry.load(Ordering::Relaxed) <= now.as_secs().saturating_add(HUB_LIFE.as_secs() / 2)
+    }
+
+    /// Returns whether the hub's own certificate is not valid yet, although one that is issued at `now` would be.
+    pub(crate) fn is_premature(&self, now: Millis) -> bool {
+        now.as_secs() < self.hub_start.load(Ordering::Relaxed) && is_valid_at(self.keys().bundle.pem(), now)
     }
 
     /// Returns the name and the expiry in Unix seconds of each certificate that this hub depends on.
@@ -409,6 +424,17 @@ fn folder(config: &TrustConfig) -> PathBuf {
 fn validity(now: Millis, life: Millis) -> Result<Validity, IdentityError> {
     let backdate = BACKDATE_MAX.min(Millis(life.0 / 2));
     Validity::new(now.since(backdate).as_secs(), now.plus(life).as_secs())
+}
+
+/// Returns the validity of a root or an issuer, which starts as long before `now` as it ends after it. A root cannot be
+/// replaced without its clients, so it must be valid even if the clock that created it was ahead.
+fn authority_validity(now: Millis, life: Millis) -> Result<Validity, IdentityError> {
+    Validity::new(now.since(life).as_secs(), now.plus(life).as_secs())
+}
+
+/// Returns whether the first certificate in `pem` is valid at `now`.
+fn is_valid_at(pem: &str, now: Millis) -> bool {
+    first_validity(pem).is_some_and(|period| period.contains(&now.as_secs()))
 }
 
 fn io(action: &'static str, path: &Path) -> impl FnOnce(std::io::Error) -> TrustError {

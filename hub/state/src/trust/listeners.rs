@@ -1,4 +1,5 @@
-//! Updates the TLS configuration of a running hub's listeners when the trusted roots change or its certificate ages.
+//! Updates the TLS configuration of a running hub's listeners when the trusted roots change or its certificate ages or is
+//! not valid yet.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,7 +13,7 @@ use windlass_transport::{
 };
 
 use super::Trust;
-use crate::{replica::Replica, sealing::Sealer};
+use crate::{clock, replica::Replica, sealing::Sealer};
 
 /// Interval between checks for changed roots. Polling is needed because installing a snapshot sends no change
 /// notification.
@@ -64,7 +65,8 @@ pub async fn follow_trust_bundle(
 fn follow(trust: &Trust, sealer: &Sealer, replica: &Replica, listeners: &Listeners) -> anyhow::Result<()> {
     let state = replica.state();
     let (node, now) = (replica.raft().identity().node, replica.time_of_day());
-    if !trust.follow(state.trust(), sealer, node, now, replica.new_serial()?)? && !trust.is_renewal_due(now) {
+    let is_due = trust.is_renewal_due(now) || trust.is_premature(clock::latest_time(&state));
+    if !trust.follow(state.trust(), sealer, node, now, replica.new_serial()?)? && !is_due {
         return Ok(());
     }
     let identity = trust.hub_identity(node, &listeners.names, now, replica.new_serial()?)?;

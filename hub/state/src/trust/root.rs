@@ -9,7 +9,7 @@ use windlass_hub_core::{
 };
 use windlass_transport::identity::{KeyMaterial, SubjectKey, TrustDomain};
 
-use super::{ISSUER_LIFE, ROOT_KEY_FILE, TrustError, validity};
+use super::{ISSUER_LIFE, ROOT_KEY_FILE, TrustError, authority_validity};
 use crate::sealing::{DerivedKeyPolicy, SealError, Sealer};
 
 /// The root certificate with its decrypted private key, used to sign the hubs' issuing keys.
@@ -35,7 +35,7 @@ impl SigningRoot {
     /// # Errors
     /// Returns [`TrustError::Identity`] if the certificate cannot be created.
     pub fn sign_issuer(&self, key: &SubjectKey, node: u64, serial: u128, now: Millis) -> Result<String, TrustError> {
-        Ok(self.root.sign_issuer(key, &node.to_string(), serial, validity(now, ISSUER_LIFE)?)?)
+        Ok(self.root.sign_issuer(key, &node.to_string(), serial, authority_validity(now, ISSUER_LIFE)?)?)
     }
 
     pub(super) const fn root(&self) -> &TrustDomain {

@@ -18,8 +18,8 @@ use windlass_model::resource::Kind;
 use windlass_transport::identity::{IdentityError, IssuingAuthority, KeyMaterial, RootPin, TrustBundle, TrustDomain};
 
 use super::{
-    ADMIN_KUBECONFIG, ISSUER_KEY_FILE, Keys, ROOT_KEY_FILE, ROOT_LIFE, SigningRoot, Trust, TrustError, io, read_sealed,
-    validity, write_private,
+    ADMIN_KUBECONFIG, ISSUER_KEY_FILE, Keys, ROOT_KEY_FILE, ROOT_LIFE, SigningRoot, Trust, TrustError,
+    authority_validity, io, is_valid_at, read_sealed, write_private,
 };
 use crate::sealing::Sealer;
 
@@ -69,8 +69,8 @@ pub fn begin(
     }
     let opened = SigningRoot::open(trust, sealer)?;
     let old = opened.root();
-    let new = TrustDomain::create(old.name(), KeyMaterial::generate()?, random(), validity(now, ROOT_LIFE)?)?;
-    let cross = old.cross_sign(&new, random(), validity(now, ROOT_LIFE)?)?;
+    let new = TrustDomain::create(old.name(), KeyMaterial::generate()?, random(), authority_validity(now, ROOT_LIFE)?)?;
+    let cross = old.cross_sign(&new, random(), authority_validity(now, ROOT_LIFE)?)?;
     let sealed = sealer.seal(ROOT_KEY_FILE.as_bytes(), new.key().expose_pem().as_bytes());
     Ok(TrustRecord {
         version: trust.version + 1,
@@ -134,7 +134,7 @@ pub fn unready_clusters(state: &State) -> Result<(Vec<String>, usize), RotationE
 
 impl Trust {
     /// Updates this hub's issuer certificate and trusted roots to match the state's trust record, and returns whether
-    /// anything changed. The caller must then reissue the listeners' certificates.
+    /// anything changed. An issuer certificate that is not valid at `now` is replaced too. The caller must then reissue the listeners' certificates.
     ///
     /// # Errors
     /// Returns [`TrustError`] if the root key cannot be decrypted or a file cannot be written. The previous keys then
@@ -148,12 +148,15 @@ impl Trust {
         serial: u128,
     ) -> Result<bool, TrustError> {
         let keys = self.keys();
-        if trust.version == 0 || (keys.bundle.pem() == trust.roots && keys.cross == trust.cross) {
+        let is_current = keys.bundle.pem() == trust.roots && keys.cross == trust.cross;
+        // At a time at which the root is not valid either, such as 1970, a new certificate would be of no use.
+        let is_invalid = !is_valid_at(keys.issuer.chain_pem(), now) && is_valid_at(&trust.roots, now);
+        if trust.version == 0 || (is_current && !is_invalid) {
             return Ok(false);
         }
         let first = split_certificates(&trust.roots).into_iter().next().unwrap_or_default();
         let signed_by_first = keys.issuer.chain_pem().ends_with(first);
-        if !signed_by_first {
+        if !signed_by_first || is_invalid {
             let chain =
                 SigningRoot::open(trust, sealer)?.sign_issuer(&keys.issuer.key().public(), node, serial, now)?;
             write_private(&self.folder.join("issuer.pem"), chain.as_bytes())?;

@@ -41,7 +41,10 @@ fn pem_splits_into_certificates_without_loss() {
     let name = TrustDomainName::new("fleet.example").unwrap();
     let root = || {
         let key = KeyMaterial::generate().unwrap();
-        TrustDomain::create(&name, key, 1, validity(NOW, ROOT_LIFE).unwrap()).unwrap().certificate_pem().to_owned()
+        TrustDomain::create(&name, key, 1, authority_validity(NOW, ROOT_LIFE).unwrap())
+            .unwrap()
+            .certificate_pem()
+            .to_owned()
     };
     let (one, two) = (root(), root());
     let both = format!("{one}{two}");
@@ -89,6 +92,29 @@ fn a_node_follows_a_rotation_and_survives_a_restart_in_between() {
     let again = begin(&finished, &sealer, NOW, serials()).unwrap();
     assert!(trust.follow(&again, &sealer, 1, NOW, 13).unwrap());
     assert_eq!(pins(&again.roots).into_iter().chain([old]).collect::<BTreeSet<_>>().len(), 3);
+}
+
+#[test]
+fn certificates_from_a_clock_that_was_ahead_are_valid_or_replaced() {
+    for (days, is_leaf_replaced, is_issuer_replaced) in [(3, false, false), (500, true, false), (2_000, true, true)] {
+        let folder = tempfile::tempdir().unwrap();
+        let (config, sealer) = (config(folder.path()), sealer(1));
+        let ahead = NOW.plus(Millis::from_secs(days * 24 * 3_600));
+        let trust = Trust::create(&config, &sealer, "fleet.example", 1, ahead, serials()).unwrap();
+        let (record, key) = (Trust::founding_record(&config).unwrap(), trust.issuer_digest());
+        let mut identity = trust.hub_identity(1, &[], ahead, 8).unwrap();
+        let unset = Millis(0);
+        assert!(!trust.is_premature(unset) && !trust.follow(&record, &sealer, 1, unset, 9).unwrap(), "{days}");
+
+        assert_eq!(trust.follow(&record, &sealer, 1, NOW, 9).unwrap(), is_issuer_replaced, "{days}");
+        assert_eq!(trust.is_premature(NOW), is_leaf_replaced, "{days}");
+        if is_leaf_replaced {
+            identity = trust.hub_identity(1, &[], NOW, 10).unwrap();
+        }
+        assert!(split_certificates(identity.chain_pem()).into_iter().all(|pem| is_valid_at(pem, NOW)), "{days}");
+        assert!(!trust.is_premature(NOW) && !trust.follow(&record, &sealer, 1, NOW, 11).unwrap(), "{days}");
+        assert_eq!(trust.issuer_digest(), key);
+    }
 }
 
 #[test]
