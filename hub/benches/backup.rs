@@ -222,11 +222,11 @@ fn root() -> TrustMaterial {
 }
 
 fn bundles_of(bundles: &Bundles) -> usize {
-    bundles.blobs().usage().blobs
+    bundles.usage().blobs
 }
 
 fn blob_mib(bundles: &Bundles) -> u64 {
-    bundles.blobs().usage().bytes >> 20
+    bundles.usage().bytes >> 20
 }
 
 /// Returns a field of `/proc/self/status`, in MiB.

@@ -40,6 +40,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use windlass_decide::planner::LostBundles;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{State, snapshot, state::KeyId};
 use windlass_hub_state::{
@@ -67,7 +68,7 @@ pub use self::{
     error::BackupError,
     restore::{AdminAccess, RestoreSummary, restore},
     s3::S3Error,
-    status::BACKUP_OBJECT,
+    status::{BACKUP_OBJECT, overdue_since},
     task::Backups,
 };
 
@@ -98,6 +99,8 @@ pub struct Backup {
     contents: Contents,
     /// The needed blobs that this hub lacks or cannot read.
     missing: BTreeSet<Digest>,
+    /// The Applications that refer to the missing blobs.
+    lost: LostBundles,
     _lease: BlobLease,
 }
 
@@ -166,6 +169,7 @@ impl Backup {
         // The header precedes the blobs in the file, and only reading a blob reveals damage.
         let missing: BTreeSet<Digest> =
             contents.needed.iter().filter(|digest| read_blob(bundles, digest).is_none()).copied().collect();
+        let lost = LostBundles::find(&state, &bundles.bundles_with(&state, &missing));
         let (meta, key) = (state.meta(), sealer.key_id()?);
         let header = Header {
             created_at: now,
@@ -191,6 +195,7 @@ impl Backup {
             header,
             contents,
             missing,
+            lost,
             _lease: lease,
         })
     }
@@ -199,6 +204,12 @@ impl Backup {
     #[must_use]
     pub const fn header(&self) -> &Header {
         &self.header
+    }
+
+    /// Returns a message that names the Applications whose manifests the backup lacks. The header has no names, because it
+    /// is not encrypted.
+    fn describe_missing(&self) -> Option<String> {
+        (!self.lost.is_empty()).then(|| format!("manifests of these Applications are missing: {}", self.lost))
     }
 
     /// Writes the whole backup to `out`. Blocks the calling thread.
@@ -243,7 +254,7 @@ impl Backup {
 
 /// Returns a stored blob, or `None` if it is absent or damaged. One damaged blob must not prevent the whole backup.
 fn read_blob(bundles: &Bundles, digest: &Digest) -> Option<Bytes> {
-    bundles.blobs().get(&BlobDigest(digest.0)).unwrap_or_else(|error| {
+    bundles.read(&BlobDigest(digest.0)).unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to read a stored manifest or status report for a backup");
         None
     })

@@ -320,6 +320,7 @@ impl Components {
         metrics::spawn(config, measured, tasks, shutdown)?;
         tasks.spawn(self.gateway.run(sockets.agents, shutdown.clone()));
         tasks.spawn(self.planner.rollout_loop().run(shutdown.clone()));
+        tasks.spawn(self.planner.repair_renderer(self.bundles.clone()).run(shutdown.clone()));
         tasks.spawn(self.planner.run(shutdown.clone()));
         tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
         tasks.spawn(publish_clock(self.replica.clone(), shutdown.clone()));

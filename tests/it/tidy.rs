@@ -4,6 +4,7 @@
 
 mod adapters;
 mod affected;
+mod clocks;
 mod cycles;
 mod deletions;
 mod fixtures;
@@ -52,6 +53,11 @@ fn heavy_dependencies_are_used_only_in_their_adapter_modules() -> Result<()> {
 #[test]
 fn only_the_state_reads_stored_json_as_text() -> Result<()> {
     report(stored_json::check(&sources()?))
+}
+
+#[test]
+fn hubs_read_one_source_of_time() -> Result<()> {
+    report(clocks::check(&sources()?))
 }
 
 #[test]

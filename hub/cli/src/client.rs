@@ -165,6 +165,7 @@ impl Client {
         self.members.observe(response.headers());
         let status = response.status();
         if status.is_success() {
+            print_warnings(response.headers());
             return Ok(response.into_body());
         }
         let body = self.with_timeout(Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect()).await?;
@@ -308,9 +309,7 @@ impl Client {
             }
             _ => {}
         }
-        for warning in response.headers().get_all(header::WARNING) {
-            print_warning(warning.to_str().unwrap_or_default());
-        }
+        print_warnings(response.headers());
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let bytes = body.map_err(|error| ApiError::Body { server: server.clone(), reason: error.to_string() })?;
         let bytes = bytes.to_bytes();
@@ -360,6 +359,13 @@ fn with_kind(mut item: Value, api_version: &str, kind: &str) -> Value {
         map.entry("kind").or_insert_with(|| json!(kind));
     }
     item
+}
+
+/// Prints the `Warning` headers of a response to stderr.
+fn print_warnings(headers: &http::HeaderMap) {
+    for warning in headers.get_all(header::WARNING) {
+        print_warning(warning.to_str().unwrap_or_default());
+    }
 }
 
 /// Prints a warning to stderr. Accepts plain text or the value of an HTTP `Warning` header (`299 - "text"`).

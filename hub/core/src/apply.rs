@@ -44,6 +44,7 @@ use crate::{
         TargetChange,
     },
     effect::Effect,
+    feature::Feature,
     gating::PolicyIndex,
     state::{ObjectKey, State},
     status::operation::OperationUpdate,
@@ -68,7 +69,10 @@ impl State {
         if let Some(result) = self.remembered_result(envelope) {
             return Applied { result, effects: Vec::new() };
         }
-        let mut transaction = Transaction::new(self, envelope.proposed_at);
+        // Hubs correct the time of their proposals themselves, except in the report of their clock.
+        let is_uncorrected = matches!(envelope.command, Command::Clock { .. }) && self.has(Feature::OutvotedClocks);
+        let proposed_at = if is_uncorrected { self.time_by(envelope.proposed_at) } else { envelope.proposed_at };
+        let mut transaction = Transaction::new(self, proposed_at);
         let result = transaction.run(envelope);
         let effects = match &result {
             Ok(_) => {

@@ -119,6 +119,8 @@ pub enum Feature {
     DeletionRecords,
     /// The decision annotation of a Rollout can request the rollback of a step.
     StepRollbacks,
+    /// The report of a clock that the other hubs outvote does not move the replicated wall-clock time.
+    OutvotedClocks,
 }
 
 impl Feature {
@@ -182,6 +184,7 @@ impl Feature {
             | Self::ComparisonReasons
             | Self::RepositoryIdentities
             | Self::ExactLookups
+            | Self::OutvotedClocks
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::StepRollbacks => 8,

@@ -574,6 +574,12 @@ impl State {
         named.map(|bundle| bundle.digest).chain(frozen).chain(self.gated_rollouts.bundles())
     }
 
+    /// Returns the assignments of Applications that are being deleted, or whose deletion can still be undone.
+    pub fn deleted_assignments(&self) -> impl Iterator<Item = (&NamespacedName, &AssignmentRecord)> {
+        let withdrawn = self.withdrawn.iter().filter_map(|(name, record)| Some((name, record.assignment.as_deref()?)));
+        withdrawn.chain(self.endings.iter().map(|((_, name), record)| (name, &**record)))
+    }
+
     /// Returns the digests of the per-resource details that the current status reports refer to.
     pub fn details(&self) -> impl Iterator<Item = Digest> + '_ {
         self.assignments().filter_map(|(_, record)| record.receipt.as_ref()?.detail)

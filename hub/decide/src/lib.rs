@@ -24,6 +24,8 @@
 //! | which signatures a commit needs | `projects/integrity.rs`, enforced for all rendering and generation by `hub/state/src/repositories/reader.rs` |
 //! | what a manual sync or refresh does | `planner/operations.rs` |
 //! | whether only an upgrade changed the manifests | `planner/rerendering.rs`; `hub/render/src/corrections.rs` lists the changes by state version |
+//! | which inputs may render missing manifests again | `planner/lost_bundles.rs` |
+//! | whether a stored time may schedule work | `stored_time.rs` |
 //! | which settings an agent receives in addition to its assignments | `rules.rs` |
 //! | which Secrets the hub mirrors from a cluster | `secret_mirror.rs` |
 //! | which inputs an Application has, and whether a scope is rendered | `planner/renders.rs` |
@@ -52,6 +54,7 @@ mod set_projects;
 pub mod settings;
 pub mod status;
 pub mod step_coverage;
+pub mod stored_time;
 pub mod validate;
 pub mod windows;
 pub mod wording;

@@ -21,6 +21,7 @@ pub mod cluster_secrets;
 mod generated;
 pub mod inputs;
 pub mod joins;
+mod lost_bundles;
 mod operations;
 pub mod overwrites;
 pub mod owners;
@@ -49,6 +50,7 @@ pub use self::{
     },
     cluster_cache::ClusterCache,
     generated::GeneratedApplications,
+    lost_bundles::{LostBundle, LostBundles},
     operations::{
         PendingRequest, has_refresh_request, may_have_request, pending_requests, pending_requests_of, termination,
     },

@@ -12,7 +12,10 @@ use std::{collections::BTreeMap, time::Duration};
 use serde_json::{Value, json};
 use tokio::{sync::broadcast::error::RecvError, time::Instant};
 use tokio_util::sync::CancellationToken;
-use windlass_decide::event_messages::{self, EventContent};
+use windlass_decide::{
+    event_messages::{self, EventContent},
+    stored_time::if_past,
+};
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
     Command, Effect, ObjectKey, State,
@@ -33,6 +36,8 @@ const EVENTS_LEFT: usize = 1_500;
 const PENDING_MAX: usize = 1_000;
 /// How long an Event is kept: one hour, as in Kubernetes.
 const EVENT_TTL: Millis = Millis::from_secs(3_600);
+/// How far an Event's time may be in the future before the Event expires at once. Clients write Events by their own clocks.
+const EVENT_SKEW_MAX: Millis = Millis::from_secs(3_600);
 /// The interval between two writes of queued Events.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The interval between two checks for expired Events.
@@ -253,6 +258,8 @@ fn expired(state: &State, now: Millis) -> Vec<ObjectKey> {
             let value = record.value();
             let times = [&["lastTimestamp"][..], &["eventTime"], &["metadata", "creationTimestamp"]];
             let time = times.iter().map(|path| json::text(&value, path)).find(|time| !time.is_empty());
+            let is_past = |time: Millis| if_past(time, now.plus(EVENT_SKEW_MAX)).is_some();
+            let time = time.filter(|time| Millis::parse_rfc3339(time).is_none_or(is_past));
             (time.unwrap_or_default().to_owned(), key)
         })
         .collect();

@@ -64,6 +64,13 @@ mod testing;
 mod tick;
 
 pub use self::{
-    collect::collect_garbage, connectivity::monitor_agents, events::write_events, joins::JoinRenderer,
-    owners::collect_owned, plan::Planner, repair::repair_blobs, rollouts::RolloutLoop, tick::tick,
+    collect::collect_garbage,
+    connectivity::monitor_agents,
+    events::write_events,
+    joins::JoinRenderer,
+    owners::collect_owned,
+    plan::Planner,
+    repair::{RepairRenderer, repair_blobs},
+    rollouts::RolloutLoop,
+    tick::tick,
 };

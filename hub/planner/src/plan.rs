@@ -167,6 +167,13 @@ impl Planner {
         }
     }
 
+    /// Returns the loop that renders the manifests again that are missing in `bundles`.
+    #[must_use]
+    pub fn repair_renderer(&self, bundles: windlass_hub_state::blobs::Bundles) -> crate::RepairRenderer {
+        let (replica, sources, renderer) = (self.replica.clone(), self.sources.clone(), self.renderer.clone());
+        crate::RepairRenderer { replica, bundles, sources, renderer, sealer: Arc::clone(&self.sealer) }
+    }
+
     /// Returns the loop that drives gated rollouts from this planner's renders.
     #[must_use]
     pub fn rollout_loop(&self) -> crate::RolloutLoop {

@@ -1,10 +1,14 @@
 //! Fetches the manifest blobs that the state references but this hub's disk lacks. Runs on every hub, including Raft
-//! learners.
+//! learners. [`RepairRenderer`] restores the blobs that no hub can provide.
+
+mod rendering;
 
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use windlass_hub_state::blobs::Bundles;
+
+pub use self::rendering::RepairRenderer;
 
 /// The interval between two checks for missing blobs when no failed read triggers one.
 const PERIOD: Duration = Duration::from_secs(30);

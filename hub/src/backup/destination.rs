@@ -75,17 +75,17 @@ impl Destination {
     }
 
     /// Deletes the backups listed in `own` that are older than the newest `keep` complete ones, and touches no other
-    /// file. A failure is part of the result, because it does not affect the new backup.
-    pub(super) async fn prune(&self, keep: usize, own: &BTreeSet<String>) -> Pruned {
+    /// file. A failure is part of the result, because it does not affect the new backup `latest`.
+    pub(super) async fn prune(&self, keep: usize, own: &BTreeSet<String>, latest: &str) -> Pruned {
         let names = match self {
             Self::Directory(directory) => names_in(directory),
             Self::S3(s3) => s3.names().await.map_err(BackupError::from),
         };
         let names = match names {
             Ok(names) => names.into_iter().filter(|name| own.contains(name)).collect(),
-            Err(error) => return Pruned::unlisted(own, keep, error),
+            Err(error) => return Pruned::unlisted(own, keep, latest, error),
         };
-        let (kept, mut expired) = retention::split(names, keep);
+        let (kept, mut expired) = retention::split(names, keep, latest);
         let mut pruned = Pruned { kept, ..Pruned::default() };
         while let Some(name) = expired.pop() {
             let Err(error) = self.remove(&name).await else {

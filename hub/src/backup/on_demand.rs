@@ -34,7 +34,7 @@ impl OnDemandBackups {
         let backup = Backup::take(&self.source, self.source.replica.time_of_day()).await?;
         // Check before streaming starts, while the client can still receive the error message.
         backup.sealer.require_in_file()?;
-        let name = backup.header().file_name();
+        let (name, warning) = (backup.header().file_name(), backup.describe_missing());
         let (out, pieces) = channel::writer();
         let writing = tokio::task::spawn_blocking(move || -> Result<(), BackupError> {
             // Keep the permit until writing stops, even if the client has disconnected.
@@ -58,6 +58,6 @@ impl OnDemandBackups {
                 Err(error) => Err(io::Error::other(error)),
             }
         });
-        Ok(BackupStream { name, chunks: Box::pin(pieces.chain(end)) })
+        Ok(BackupStream { name, warning, chunks: Box::pin(pieces.chain(end)) })
     }
 }

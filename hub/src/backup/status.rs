@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use windlass_decide::stored_time::if_past;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
     Command, ObjectKey, State,
@@ -18,6 +19,7 @@ use super::{
     Summary,
     retention::{self, Pruned},
 };
+use crate::config::BackupSettings;
 
 /// The name of the ConfigMap in the control namespace that records the status of scheduled backups.
 pub const BACKUP_OBJECT: &str = "windlass-backup";
@@ -25,6 +27,8 @@ pub const BACKUP_OBJECT: &str = "windlass-backup";
 const SHOWN_MAX: usize = 100;
 /// The maximum length, in characters, of an error message in the status ConfigMap.
 const ERROR_CHARS_MAX: usize = 1_000;
+/// How long a backup may take, with its retries, before it is overdue.
+const OVERDUE_AFTER: Millis = Millis::from_secs(3_600);
 /// The keys that describe the failures since the last complete backup.
 const FAILURE_KEYS: [&str; 9] = [
     "attempts",
@@ -54,15 +58,17 @@ pub(super) struct ScheduleStatus {
 
 impl ScheduleStatus {
     /// Reads the status ConfigMap. Missing or invalid values get their defaults, which at worst causes an extra backup.
-    pub(super) fn of(state: &State) -> Self {
+    /// So do the times of backups and attempts that lie after `now`.
+    pub(super) fn of(state: &State, now: Millis) -> Self {
         let Some(record) = state.object(&object_key(state)) else { return Self::default() };
         let value = record.value();
         let text = |name: &str| json::at(&value, &["data", name]).and_then(Value::as_str).unwrap_or_default();
+        let past = |name: &str| if_past(Millis::parse_rfc3339(text(name))?, now);
         Self {
-            last: Millis::parse_rfc3339(text("lastSuccess")),
-            last_incomplete: Millis::parse_rfc3339(text("lastIncomplete")),
+            last: past("lastSuccess"),
+            last_incomplete: past("lastIncomplete"),
             attempts: text("attempts").parse().unwrap_or_default(),
-            next_attempt: Millis::parse_rfc3339(text("nextAttempt")),
+            next_attempt: past("lastFailure").and_then(|_| Millis::parse_rfc3339(text("nextAttempt"))),
             partial: Some(text("partialBackup").to_owned()).filter(|name| !name.is_empty()),
             // Older Windlass versions wrote only `backups`.
             made: Some(text("made"))
@@ -73,6 +79,24 @@ impl ScheduleStatus {
                 .collect(),
         }
     }
+
+    /// Returns the time of the next attempt.
+    pub(super) fn next(&self, settings: &BackupSettings) -> Millis {
+        settings.schedule.due(self.last).max(self.next_attempt.unwrap_or_default())
+    }
+}
+
+/// Returns the time at which a scheduled backup was due, if none has completed for too long after that.
+#[must_use]
+pub fn overdue_since(state: &State, settings: &BackupSettings, now: Millis) -> Option<Millis> {
+    let status = ScheduleStatus::of(state, now);
+    let due = match status.last {
+        Some(last) => settings.schedule.due(Some(last)),
+        // The first attempt created the ConfigMap.
+        None if status.attempts > 0 => state.object(&object_key(state))?.created_at()?,
+        None => return None,
+    };
+    (now.since(due) > OVERDUE_AFTER).then_some(due)
 }
 
 /// Changes to the data of the status ConfigMap. An empty value removes its key.

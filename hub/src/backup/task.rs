@@ -7,7 +7,6 @@ use std::{sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 use windlass_formats::{backoff::Backoff, time::Millis};
-use windlass_hub_core::State;
 use windlass_model::backup::BackupError as Outside;
 
 use super::{
@@ -65,7 +64,7 @@ impl Backups {
                 () = shutdown.cancelled() => return,
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
             }
-            if !self.is_due(self.source.replica.time_of_day()).await {
+            if !self.is_due().await {
                 continue;
             }
             tokio::select! {
@@ -75,25 +74,19 @@ impl Backups {
         }
     }
 
-    async fn is_due(&self, now: Millis) -> bool {
-        if !self.source.replica.is_leader() || now < self.next(&self.source.replica.state()) {
-            return false;
-        }
+    async fn is_due(&self) -> bool {
+        let replica = &self.source.replica;
+        let is_due = || {
+            let (state, now) = (replica.state(), replica.time_of_day());
+            replica.is_leader() && now >= ScheduleStatus::of(&state, now).next(&self.settings)
+        };
         // Catch up with the log first, because the previous leader may have just recorded a backup.
-        self.source.replica.read_barrier().await.is_ok()
-            && self.source.replica.is_leader()
-            && now >= self.next(&self.source.replica.state())
-    }
-
-    fn next(&self, state: &State) -> Millis {
-        let remembered = ScheduleStatus::of(state);
-        let due = self.settings.schedule.due(remembered.last);
-        remembered.next_attempt.map_or(due, |retry| retry.max(due))
+        is_due() && replica.read_barrier().await.is_ok() && is_due()
     }
 
     async fn attempt(&self) {
         let now = self.source.replica.time_of_day();
-        let status = ScheduleStatus::of(&self.source.replica.state());
+        let status = ScheduleStatus::of(&self.source.replica.state(), now);
         let update = match Backup::take(&self.source, now).await.map(Arc::new) {
             Ok(backup) if backup.header().is_incomplete() => self.store_incomplete(&backup, status).await,
             Ok(backup) => self.store_complete(&backup, status).await,
@@ -137,15 +130,15 @@ impl Backups {
         };
         let (bytes, revision, at) = (summary.bytes, summary.header.revision.0, addresses.join(", "));
         tracing::info!(backup = name, bytes, revision, at, "created and verified a scheduled backup");
-        status.made.insert(name);
+        status.made.insert(name.clone());
         let mut pruned = Pruned::default();
         for place in &copies.places {
-            pruned.merge(place.prune(keep, &status.made).await);
+            pruned.merge(place.prune(keep, &status.made, &name).await);
         }
         if let Some(error) = &pruned.error {
             tracing::warn!(%error, undeleted = pruned.undeleted.len(), "failed to delete old backups; the next backup tries again");
         }
-        let made = retention::names_to_track(status.made, keep, &pruned);
+        let made = retention::names_to_track(status.made, keep, &name, &pruned);
         StatusUpdate::success(summary, &addresses, &pruned, self.settings.schedule.due(Some(now)))
             .with_made(&made, keep)
     }
@@ -163,7 +156,9 @@ impl Backups {
             status.made.insert(name);
         }
         let incomplete = Outside::Incomplete { missing };
-        let error = copies.error.map_or_else(|| incomplete.to_string(), |error| format!("{error}; also, {incomplete}"));
+        let applications = backup.describe_missing().map(|message| format!("; {message}")).unwrap_or_default();
+        let earlier = copies.error.map(|error| format!("{error}; also, ")).unwrap_or_default();
+        let error = format!("{earlier}{incomplete}{applications}");
         // The growing retry delay must not make incomplete backups rarer than the schedule.
         let next_due = Some(self.settings.schedule.due(status.last_incomplete)).filter(|due| *due > now);
         failure(now, &status, &error, next_due)

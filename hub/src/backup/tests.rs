@@ -267,7 +267,7 @@ fn a_missing_blob_is_counted_and_does_not_fail_the_backup() {
     let lost = world.state.assignments().next().unwrap().1.target.as_ref().unwrap().digest;
     let others = BlobStore::open(&world.folder.path().join("others"), BlobOptions::default()).unwrap();
     for digest in world.bundles.contents(&world.state).unwrap().needed.iter().filter(|digest| **digest != lost) {
-        let content = world.bundles.blobs().get(&BlobDigest(digest.0)).unwrap().unwrap();
+        let content = world.bundles.read(&BlobDigest(digest.0)).unwrap().unwrap();
         drop(others.put_batch(vec![(BlobDigest(digest.0), content)]).unwrap());
     }
     drop(others);
@@ -296,6 +296,8 @@ fn the_header_never_hides_a_damaged_blob() {
     assert!(matches!(prepared.write(Vec::new()), Err(BackupError::BlobLost)));
     let (_, summary) = world.file();
     assert_eq!((summary.header.missing_blobs, summary.missing), (Some(1), 1));
+    world.deploy("intact");
+    assert_eq!(world.backup().lost.to_string(), "argocd/shop");
 }
 
 /// A deleted Application can be undeleted for a day, which needs its blobs.

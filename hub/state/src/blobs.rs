@@ -116,6 +116,8 @@ struct SharedBundleState {
     complete_bundles: Mutex<BTreeSet<Digest>>,
     /// Referenced blobs that no hub had during the last repair.
     lost: Mutex<BTreeSet<Digest>>,
+    /// Referenced blobs that the last repair could not fetch, whether or not an unreachable hub has them.
+    unfetched: Mutex<Vec<Digest>>,
     repair_needed: Notify,
 }
 
@@ -174,6 +176,7 @@ impl Bundles {
             fetches: fetch::fetch_semaphore(),
             complete_bundles: Mutex::default(),
             lost: Mutex::default(),
+            unfetched: Mutex::default(),
             repair_needed: Notify::new(),
         };
         Self { blobs, sealer, indexes: Arc::default(), limits, shared: Arc::new(shared) }
@@ -319,7 +322,11 @@ impl Bundles {
     }
 
     /// Reads a blob from this hub's disk. A damaged blob is logged once, scheduled for repair and returned as `None`.
-    fn read(&self, digest: &BlobDigest) -> Result<Option<Bytes>, BundleError> {
+    /// Secrets stay encrypted.
+    ///
+    /// # Errors
+    /// Returns [`BundleError`] if the store fails.
+    pub fn read(&self, digest: &BlobDigest) -> Result<Option<Bytes>, BundleError> {
         match self.blobs.get(digest) {
             Err(error @ BlobError::Damaged { .. }) => {
                 tracing::error!(%error, "found a damaged file in the hub's manifest store");

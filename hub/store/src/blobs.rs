@@ -68,7 +68,7 @@ pub enum BlobError {
     TooLarge { what: String, size: usize, limit: &'static str, maximum: usize },
     /// The bytes on disk do not match the hash that was recorded when the blob was stored.
     #[error("the stored content {digest} in {} is damaged: it does not match its hash. The hub will fetch it again \
-         from another hub; check this disk for errors", pack.display())]
+         from another hub, or render it again; check this disk for errors", pack.display())]
     Damaged { digest: BlobDigest, pack: PathBuf },
     /// An operation on the blob directory or one of its files failed.
     #[error(transparent)]
@@ -212,8 +212,8 @@ impl BlobStore {
 
     /// Reads a blob and verifies its hash. Returns `None` if the blob is not stored.
     ///
-    /// A damaged blob causes one error and is then removed from the index, so that [`BlobStore::missing`] reports it
-    /// and [`BlobStore::put_batch`] can store it again.
+    /// A blob that is damaged, or whose file is gone, causes one error and is then removed from the index, so that
+    /// [`BlobStore::missing`] reports it and [`BlobStore::put_batch`] can store it again.
     pub fn get(&self, digest: &BlobDigest) -> Result<Option<Bytes>, BlobError> {
         // Garbage collection may move a blob between the lookup and the read. A retry finds it in its new pack.
         for _ in 0..READ_ATTEMPTS {
@@ -222,15 +222,14 @@ impl BlobStore {
             };
             match pack::read(&path, &location) {
                 Ok(Some(content)) => return Ok(Some(content)),
-                Ok(None) => {
-                    let mut index = self.inner.index.write().unwrap_or_else(PoisonError::into_inner);
-                    if index.blobs.get(digest) == Some(&location) {
-                        index.forget(digest);
-                    }
-                    return Err(BlobError::Damaged { digest: *digest, pack: path });
-                }
+                Ok(None) => {}
                 Err(StoreError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error.into()),
+            }
+            let mut index = self.inner.index.write().unwrap_or_else(PoisonError::into_inner);
+            if index.blobs.get(digest) == Some(&location) {
+                index.forget(digest);
+                return Err(BlobError::Damaged { digest: *digest, pack: path });
             }
         }
         let path = self.inner.directory.clone();

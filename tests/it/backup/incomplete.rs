@@ -1,6 +1,6 @@
 //! Follows "Handle an incomplete backup" on a hub that has lost its stored manifests and cannot read Git.
 
-use std::{fs, path::Path};
+use std::{fs, os::unix::fs::FileExt as _, path::Path};
 
 use anyhow::{Result, ensure};
 use windlass_chaos::cluster::{
@@ -10,7 +10,7 @@ use windlass_chaos::cluster::{
 use windlass_tests::{WAIT_DEADLINE, free_port, scenario, wait_until};
 
 use super::{
-    restart_with_schedule,
+    restart_with_schedule, run,
     runbook::Runbook,
     scheduled::{backup_names, wait_for_backup_status},
     text,
@@ -40,7 +40,9 @@ fn an_incomplete_backup_is_marked_and_replaces_nothing() -> Result<()> {
         let scheduled = backup_names(&backups);
         let (repository, hidden) = (group.folder().join("repository"), group.folder().join("hidden"));
         fs::rename(&repository, &hidden)?;
-        fs::remove_dir_all(group.data(0).join("blobs"))?;
+        for cache in ["blobs", "git"] {
+            fs::remove_dir_all(group.data(0).join(cache))?;
+        }
         group.restart(0)?;
         group.ready(0).await?;
 
@@ -65,6 +67,40 @@ fn an_incomplete_backup_is_marked_and_replaces_nothing() -> Result<()> {
     })
 }
 
+#[test]
+fn a_running_hub_renders_damaged_manifests_again_and_deploys_nothing() -> Result<()> {
+    scenario(async {
+        let group = group(1).await?;
+        let site = Site::join(&group, "shop").await?;
+        let delivery = Delivery::new(&group, "green")?;
+        delivery.deliver(&group, &site, "green").await?;
+        let kubeconfig = group.data(0).join("admin.kubeconfig");
+        let windlass = |arguments: &[&str]| run("windlass", &kubeconfig, arguments);
+        // The planner renders only the target, so only the repair can restore the revision that stays deployed.
+        windlass(&["app", "set", "shop", "--sync-policy", "none"])?.expect_success()?;
+        delivery.commit("blue")?;
+        windlass(&["app", "get", "shop", "--refresh"])?.expect_success()?;
+        let mut is_damaged = false;
+        for entry in fs::read_dir(group.data(0).join("blobs"))? {
+            let path = entry?.path();
+            let Ok(content) = fs::read(&path) else { continue };
+            if let Some(at) = content.windows(7).position(|part| part == b"\"green\"") {
+                fs::OpenOptions::new().write(true).open(&path)?.write_all_at(b"-", u64::try_from(at)?)?;
+                is_damaged = true;
+            }
+        }
+        ensure!(is_damaged, "no stored manifest was found");
+
+        let file = group.folder().join("hub.windlass-backup");
+        let backup = ["admin", "backup", text(&file)?];
+        // The first backup finds the damage.
+        wait_until(WAIT_DEADLINE, "a complete backup", async || windlass(&backup)?.expect_success().map(|_| Some(())))
+            .await?;
+        site.has_color("green").await?;
+        site.stop().await
+    })
+}
+
 /// Checks that the mark is inside the file, by verifying a backup that has an ordinary name.
 async fn check_marks(runbook: &Runbook) -> Result<()> {
     for command in ["- > piped", "verify piped", "verify piped --operator-key-file operator.key"] {
@@ -82,6 +118,7 @@ async fn check_schedule(group: &Group, runbook: &Runbook, metrics: &str) -> Resu
     ensure!(Path::new(&first).exists(), "an incomplete backup replaced {first}");
     let listed = runbook.shell("windlass admin backup list", 1).await?;
     ensure!(listed.contains(&success) && listed.contains("the last scheduled backup is incomplete"), "{listed}");
+    ensure!(listed.contains("argocd/shop"), "the Application is not named: {listed}");
     wait_until(WAIT_DEADLINE, "the backup metrics", async || {
         let text = reqwest::get(format!("http://{metrics}/metrics")).await?.text().await?;
         ensure!(text.contains("\nwindlass_backup_missing_blobs 1\n"), "no missing blobs are reported");

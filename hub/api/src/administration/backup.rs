@@ -6,6 +6,7 @@ use http::{HeaderValue, Method, Response, header};
 use crate::server::{
     entry::{ApiRequest, ApiServer, require_method},
     error::ApiError,
+    response::warn,
 };
 
 impl ApiServer {
@@ -24,6 +25,7 @@ impl ApiServer {
         if let Ok(name) = HeaderValue::from_str(&format!("attachment; filename=\"{}\"", backup.name)) {
             headers.insert(header::CONTENT_DISPOSITION, name);
         }
+        warn(&mut response, backup.warning.as_slice());
         freshness.label(&mut response);
         Ok(response)
     }

@@ -212,6 +212,8 @@ impl fmt::Debug for JoinToken {
 pub struct BackupStream {
     /// The suggested file name, which contains the time of the backup.
     pub name: String,
+    /// A message about the manifests that the backup lacks.
+    pub warning: Option<String>,
     pub chunks: BoxStream<'static, io::Result<Bytes>>,
 }
 

@@ -335,7 +335,11 @@ impl Backend for Stub {
     fn backup(&self) -> BoxFuture<'_, Result<BackupStream, BackendError>> {
         let pieces = futures::stream::iter([Ok(Bytes::from_static(b"first ")), Ok(Bytes::from_static(b"second"))]);
         Box::pin(async move {
-            Ok(BackupStream { name: "20260102-030405.windlass-backup".to_owned(), chunks: Box::pin(pieces) })
+            Ok(BackupStream {
+                name: "20260102-030405.windlass-backup".to_owned(),
+                warning: None,
+                chunks: Box::pin(pieces),
+            })
         })
     }
 }

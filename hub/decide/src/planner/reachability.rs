@@ -12,6 +12,8 @@ use windlass_hub_core::{
 };
 use windlass_model::{resource::Kind, site::ConnectionSchedule, windows::Calendar};
 
+use crate::stored_time::if_past;
+
 /// How long it takes the hub to notice that a dead agent's session has ended.
 const DISCONNECT_DETECTION_TIME: Millis = Millis::from_secs(16);
 /// How long a reconnected agent is given to send its queued status reports.
@@ -87,7 +89,10 @@ impl ReachabilityMonitor {
 
     /// Returns whether a cluster has no session and its schedule does not require one yet.
     fn is_absent_on_schedule(&mut self, state: &State, cluster: &str, calendar: &dyn Calendar) -> bool {
-        let Some(absence) = state.scheduled_absence(cluster) else { return false };
+        let absence = state.scheduled_absence(cluster);
+        let Some(absence) = absence.filter(|it| if_past(it.last_contact, state.meta().wall).is_some()) else {
+            return false;
+        };
         let known = self.expected.get(cluster);
         let known = known.filter(|it| it.last_contact == absence.last_contact && it.schedule == *absence.schedule);
         let known = known.map(|it| it.due);

@@ -87,3 +87,12 @@ fn events_expire_after_an_hour_and_an_excess_removes_the_oldest() {
     store(&mut state, [numbered(EVENTS_MAX)]).unwrap();
     assert_eq!(names(expired(&state, NOW)), oldest(EVENTS_MAX + 1 - EVENTS_LEFT));
 }
+
+#[test]
+fn an_event_from_a_clock_that_was_far_ahead_expires() {
+    let (mut state, shop) = (new_state(), application("shop"));
+    let ahead = event(&shop, "uid", "ahead", NOW.plus(EVENT_SKEW_MAX).plus(EVENT_TTL));
+    let name = ahead.name.clone();
+    store(&mut state, [ahead, event(&shop, "uid", "current", NOW)]).unwrap();
+    assert_eq!(expired(&state, NOW).into_iter().map(|key| key.name.name).collect::<Vec<_>>(), [name]);
+}

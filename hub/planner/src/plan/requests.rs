@@ -106,7 +106,9 @@ impl Planner {
                     self.begin_operation(application, record, operation, since, repositories).await
                 }
                 PendingRequest::Refresh { application, record, hard } => {
-                    if hard && is_new && self.renderer.refresh_plugins(&application, &record.uid) {
+                    if hard && is_new {
+                        self.renderer.refresh_plugins(&application, &record.uid);
+                        // Planning also stores the target's manifests again if they are missing.
                         self.tracker.invalidate(&application);
                         self.watches.schedule_pass();
                     }

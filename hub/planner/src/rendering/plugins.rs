@@ -115,14 +115,39 @@ impl Renderer {
             if let Some(rendering) = Box::pin(work.restore(self)).await? {
                 return Ok(rendering);
             }
-            match Box::pin(work.run(self, repositories, false)).await {
-                Ok(Some((rendering, _))) => return Ok(rendering),
-                Ok(None) => {}
-                Err(failure) if work.can_skip_discovery(&failure) => {}
-                Err(failure) => return Err(failure.into()),
+            if let Some(rendering) = self.run_plugins(&work, repositories).await? {
+                return Ok(rendering);
             }
         }
         self.render_sources(application, opened, repositories, &[]).await
+    }
+
+    /// Renders an Application like [`Self::render`], but calls its plugins even if their output is recorded.
+    pub(crate) async fn render_again(
+        &self,
+        application: &RenderableApplication,
+        opened: &[OpenedSource],
+        repositories: &Repositories,
+    ) -> Result<Rendering, NotRendered> {
+        if let Some(work) = Box::pin(self.plugin_work(application, opened)).await?
+            && let Some(rendering) = self.run_plugins(&work, repositories).await?
+        {
+            return Ok(rendering);
+        }
+        self.render_sources(application, opened, repositories, &[]).await
+    }
+
+    /// Waits for the plugins of an Application. Returns `None` if the built-in tools must render it.
+    async fn run_plugins(
+        &self,
+        work: &PluginWork,
+        repositories: &Repositories,
+    ) -> Result<Option<Rendering>, NotRendered> {
+        match Box::pin(work.run(self, repositories, false)).await {
+            Ok(rendered) => Ok(rendered.map(|(rendering, _)| rendering)),
+            Err(failure) if work.can_skip_discovery(&failure) => Ok(None),
+            Err(failure) => Err(failure.into()),
+        }
     }
 
     /// Renders an Application without waiting for a plugin. Returns `None` while a plugin runs in the background.
@@ -181,10 +206,11 @@ impl Renderer {
         self.plugins.iter().flat_map(|shared| shared.jobs.take_due()).collect()
     }
 
-    /// Makes the next render of an Application run its plugins again. Returns `false` if it cannot involve a plugin.
-    pub(crate) fn refresh_plugins(&self, application: &NamespacedName, uid: &str) -> bool {
-        let shared = self.plugins.as_ref().filter(|shared| shared.may_apply_to(application, uid));
-        shared.inspect(|shared| shared.jobs.refresh(application)).is_some()
+    /// Makes the next render of an Application run its plugins again.
+    pub(crate) fn refresh_plugins(&self, application: &NamespacedName, uid: &str) {
+        if let Some(shared) = self.plugins.as_ref().filter(|shared| shared.may_apply_to(application, uid)) {
+            shared.jobs.refresh(application);
+        }
     }
 
     pub(crate) fn cancel_plugin_jobs(&self) {

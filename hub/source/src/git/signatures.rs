@@ -50,13 +50,15 @@ struct VerificationKey {
 }
 
 /// A cache of signature verification results. Each is the Unix time at which a successful result expires, or the reason
-/// for the failure.
+/// for the failure, and has the time of the verification.
 #[derive(Debug, Default)]
-pub(crate) struct VerificationCache(BTreeMap<VerificationKey, Result<u64, String>>);
+pub(crate) struct VerificationCache(BTreeMap<VerificationKey, (Result<u64, String>, u64)>);
 
 impl VerificationCache {
     fn get(&self, question: &VerificationKey, now: u64) -> Option<Result<u64, String>> {
-        self.0.get(question).filter(|verdict| !verdict.as_ref().is_ok_and(|until| *until <= now)).cloned()
+        // A clock that was ahead may have found a valid key expired.
+        let (verdict, _) = self.0.get(question).filter(|(_, verified_at)| *verified_at <= now)?;
+        Some(verdict.clone()).filter(|verdict| !verdict.as_ref().is_ok_and(|until| *until <= now))
     }
 
     fn find(&mut self, question: &VerificationKey, examiner: &SignatureVerifier<'_>) -> Result<u64, VerifyError> {
@@ -77,7 +79,7 @@ impl VerificationCache {
         if self.0.len() >= CACHED_RESULTS_MAX {
             self.0.pop_first();
         }
-        self.0.insert(question.clone(), verdict);
+        self.0.insert(question.clone(), (verdict, examiner.signers.now));
         outcome
     }
 }

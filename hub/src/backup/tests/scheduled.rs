@@ -1,9 +1,51 @@
-//! Tests of a backup directory that is missing, full or shared with other files.
+//! Tests of the schedule, and of a backup directory that is missing, full or shared with other files.
 
 use std::os::unix::fs::PermissionsExt as _;
 
 use super::*;
-use crate::backup::destination::Destination;
+use crate::{
+    backup::{destination::Destination, status::ScheduleStatus},
+    config::{BackupSettings, Schedule},
+};
+
+const HOUR: Millis = Millis::from_secs(3_600);
+
+fn hourly() -> BackupSettings {
+    BackupSettings { schedule: Schedule::Every(HOUR), directory: None, s3: None, keep: 1 }
+}
+
+/// Returns a state with this data in the status ConfigMap.
+fn with_status(data: &serde_json::Value) -> State {
+    let mut world = World::new();
+    let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": BACKUP_OBJECT}, "data": data});
+    world.create(Kind::ConfigMap, "argocd", BACKUP_OBJECT, "status", &body);
+    world.state
+}
+
+#[test]
+fn a_time_in_the_future_delays_no_backup() {
+    let next = |data: serde_json::Value| ScheduleStatus::of(&with_status(&data), NOW).next(&hourly());
+    for (stored, expected) in [(NOW, NOW.plus(HOUR)), (NOW.plus(Millis::from_secs(1)), Millis(0))] {
+        assert_eq!(next(json!({"lastSuccess": stored.rfc3339()})), expected);
+        assert_eq!(
+            next(json!({"lastFailure": stored.rfc3339(), "nextAttempt": stored.plus(HOUR).rfc3339()})),
+            expected
+        );
+    }
+}
+
+#[test]
+fn a_backup_is_overdue_an_hour_after_it_was_due() {
+    let overdue = |data: serde_json::Value, hours: u64| {
+        overdue_since(&with_status(&data), &hourly(), NOW.plus(Millis(hours * HOUR.0)))
+    };
+    let (past, future) = (NOW.rfc3339(), NOW.plus(Millis(100 * HOUR.0)).rfc3339());
+    assert_eq!(overdue(json!({"lastSuccess": past}), 2), None);
+    assert_eq!(overdue(json!({"lastSuccess": past}), 3), Some(NOW.plus(HOUR)));
+    assert_eq!(overdue(json!({"attempts": "9"}), 2), Some(NOW));
+    assert_eq!(overdue(json!({"lastSuccess": future, "attempts": "9"}), 2), Some(NOW));
+    assert_eq!(overdue(json!({"lastSuccess": future}), 2), None, "the leader's clock may be slightly ahead");
+}
 
 #[tokio::test]
 async fn retention_deletes_only_old_scheduled_backups() {
@@ -23,7 +65,7 @@ async fn retention_deletes_only_old_scheduled_backups() {
         assert_eq!((summary.bytes, file.permissions().mode() & 0o777), (file.len(), 0o600));
     }
     let own = names[1..].iter().cloned().collect();
-    let kept = place.prune(3, &own).await.kept;
+    let kept = place.prune(3, &own, &names[4]).await.kept;
     assert_eq!(kept, [names[4].clone(), names[3].clone(), names[2].clone()]);
     let left: Vec<String> = listing(folder.path())
         .into_iter()
@@ -43,7 +85,8 @@ async fn a_backup_that_cannot_be_deleted_does_not_stop_retention() {
     // Deleting a directory as a file fails even for root.
     std::fs::create_dir(folder.path().join(&names[0])).unwrap();
     names[1..].iter().for_each(|name| std::fs::write(folder.path().join(name), "").unwrap());
-    let pruned = Destination::Directory(folder.path().to_owned()).prune(1, &names.iter().cloned().collect()).await;
+    let pruned =
+        Destination::Directory(folder.path().to_owned()).prune(1, &names.iter().cloned().collect(), &names[2]).await;
     assert_eq!((pruned.kept.as_slice(), pruned.undeleted.as_slice()), (&names[2..], &names[..1]));
     assert!(pruned.error.is_some() && !folder.path().join(&names[1]).exists());
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use windlass_hub_core::State;
 use windlass_model::ids::Digest;
-use windlass_store::blobs::{BlobDigest, BlobLease, BlobStore};
+use windlass_store::blobs::{BlobDigest, BlobLease, BlobUsage};
 
 use super::{BundleError, Bundles, ReferencedBlobs};
 
@@ -41,9 +41,24 @@ impl Bundles {
         self.blobs.lease(digests.map(|digest| BlobDigest(digest.0)).collect())
     }
 
-    /// Returns the underlying blob store, in which Secrets are encrypted.
+    /// Returns the number and the size of the blobs on this hub's disk.
     #[must_use]
-    pub const fn blobs(&self) -> &BlobStore {
-        &self.blobs
+    pub fn usage(&self) -> BlobUsage {
+        self.blobs.usage()
+    }
+
+    /// Returns the bundles of `state` whose index or one of whose manifests is in `blobs`. Blocks on disk IO.
+    #[must_use]
+    pub fn bundles_with(&self, state: &State, blobs: &BTreeSet<Digest>) -> BTreeSet<Digest> {
+        if blobs.is_empty() {
+            return BTreeSet::new();
+        }
+        let lists_one = |bundle: &Digest| {
+            let resources = self.index(bundle).ok().flatten();
+            resources.is_some_and(|resources| resources.iter().any(|resource| blobs.contains(&resource.digest)))
+        };
+        let mut bundles: BTreeSet<Digest> = state.bundles().collect();
+        bundles.retain(|bundle| blobs.contains(bundle) || lists_one(bundle));
+        bundles
     }
 }

@@ -1,7 +1,7 @@
 //! Checks that every blob that the state references is on this hub's disk, and fetches the missing ones.
 //!
-//! A blob that every member reports as absent is *lost*. It is logged but blocks nothing, because waiting cannot bring
-//! it back. Detailed status reports are fetched too, but they never block anything because agents supply their digests.
+//! A blob that every member reports as absent is *lost*. It blocks nothing, because waiting cannot bring it back,
+//! and the planner tries to render it again. Detailed status reports are fetched too, but they never block anything because agents supply their digests.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -65,6 +65,8 @@ impl Bundles {
         let mut whole = self.shared.complete_bundles.lock().unwrap_or_else(PoisonError::into_inner);
         whole.retain(|digest| bundles.contains(digest));
         drop(whole);
+        *self.shared.unfetched.lock().unwrap_or_else(PoisonError::into_inner) =
+            repaired.missing.union(&repaired.lost).copied().collect();
         if !repaired.missing.is_empty() || !repaired.lost.is_empty() {
             let unreachable: Vec<String> =
                 repaired.unreachable.iter().map(|(node, reason)| format!("node {node}: {reason}")).collect();
@@ -77,6 +79,20 @@ impl Bundles {
             );
         }
         Ok(repaired)
+    }
+
+    /// Returns the referenced blobs that the last repair could not fetch, and that have not been stored since. It does not
+    /// read the disk.
+    #[must_use]
+    pub fn unrepaired(&self) -> BTreeSet<Digest> {
+        let unfetched = self.shared.unfetched.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        self.missing(&unfetched).into_iter().collect()
+    }
+
+    /// Returns the number of [unrepaired](Self::unrepaired) manifests and indexes.
+    #[must_use]
+    pub fn missing_manifests(&self) -> usize {
+        self.unrepaired().len()
     }
 
     /// Waits until a read or a completeness check finds a blob missing, which means that a repair should run.

@@ -194,8 +194,11 @@ fn one_clock_a_year_ahead_moves_nothing() {
     tell(&mut hub, 1, now.plus(Millis(3_000)));
     assert_eq!(hub.state.meta().wall, now.plus(Millis(3_000)));
     tell(&mut hub, 3, now.plus(YEAR));
-    let ahead = hub.state.meta().wall.since(now);
-    assert!(ahead <= CLOCKS_DIFFER_MAX.plus(Millis(3_000)), "{ahead:?}");
+    assert_eq!(hub.state.meta().wall, now.plus(Millis(3_000)));
+    hub.state.meta_mut().version = 7;
+    tell(&mut hub, 3, now.plus(YEAR));
+    assert_eq!(hub.state.meta().wall, now.plus(Millis(3_000)).plus(CLOCKS_DIFFER_MAX), "the released result");
+    hub.state.meta_mut().version = STATE_VERSION;
     assert_eq!(snapshot::hash(&snapshot_of(&hub.state)), snapshot::hash(&hub.state));
 }
 

@@ -63,6 +63,18 @@ fn a_scheduled_cluster_is_disconnected_only_after_a_missed_connection() {
 }
 
 #[test]
+fn a_last_contact_in_the_future_allows_no_absence() {
+    let (mut hub, mut monitor) = (Hub::running(true), monitor());
+    set_metadata(&mut hub, "annotations", json!({"windlass.io/connect-every": "1h"}));
+    assert_eq!(phase_at(&mut hub, &mut monitor, 1_001), "Scheduled");
+    // The hub's clock is set back to before the last contact, which was at 1,000 s.
+    hub.state.meta_mut().wall = Millis(0);
+    hub.clock = Millis::from_secs(100);
+    hub.listen(&mut monitor, 20_000..20_010);
+    assert_eq!(at(&cluster(&hub), "/status/phase"), "Disconnected");
+}
+
+#[test]
 fn a_changed_schedule_applies_to_the_current_absence() {
     let (mut hub, mut monitor) = (Hub::running(true), monitor());
     assert_eq!(phase_at(&mut hub, &mut monitor, 2_000), "Disconnected");

@@ -274,6 +274,7 @@ async fn a_blob_that_no_member_has_is_lost_rather_than_missing() {
     fleet.down(&[3]);
     let repaired = fleet.at(1).repair().await.unwrap();
     assert_eq!(repaired.missing, BTreeSet::from([nowhere]), "node 3 may have it");
+    assert_eq!((fleet.at(1).missing_manifests(), fleet.at(2).missing_manifests()), (1, 0));
     fleet.down(&[]);
     let repaired = fleet.at(1).repair().await.unwrap();
     assert_eq!((repaired.missing, repaired.lost), (BTreeSet::new(), BTreeSet::from([nowhere])));
