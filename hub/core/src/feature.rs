@@ -121,6 +121,8 @@ pub enum Feature {
     StepRollbacks,
     /// The report of a clock that the other hubs outvote does not move the replicated wall-clock time.
     OutvotedClocks,
+    /// The problems of hubs are subjects of notifications.
+    HubProblems,
 }
 
 impl Feature {
@@ -185,6 +187,7 @@ impl Feature {
             | Self::RepositoryIdentities
             | Self::ExactLookups
             | Self::OutvotedClocks
+            | Self::HubProblems
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::StepRollbacks => 8,

@@ -28,6 +28,11 @@ pub enum Subject {
     Hub(u64),
     /// The scheduled backups.
     Backup,
+    /// One type of problem of the hub `node`, or of the whole hub cluster. It needs `Feature::HubProblems`.
+    HubProblem {
+        node: Option<u64>,
+        reason: String,
+    },
 }
 
 impl fmt::Display for Subject {
@@ -36,6 +41,8 @@ impl fmt::Display for Subject {
             Self::Object(key) => key.fmt(f),
             Self::Hub(node) => write!(f, "Hub {node}"),
             Self::Backup => f.write_str("Backup"),
+            Self::HubProblem { node: Some(node), reason } => write!(f, "Hub {node} ({reason})"),
+            Self::HubProblem { node: None, reason } => write!(f, "Hubs ({reason})"),
         }
     }
 }
