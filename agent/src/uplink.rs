@@ -284,7 +284,7 @@ impl Uplink {
                 let reason = match reason {
                     GoAway::NoQuorum => "the hub has been without a Raft leader for too long",
                     GoAway::Drain => "the hub is shutting down",
-                    GoAway::Rebalance => "the agent should reconnect to another hub that has fewer agents",
+                    GoAway::Rebalance => "the hub has too many agents, or has a problem",
                 };
                 tracing::info!(hub, reason, "the hub closed the session; connecting to another hub");
                 NextAttempt::Leave

@@ -156,6 +156,18 @@ spec:
           annotations:
             summary: 'Hub {{ $labels.node }} is {{ $value }} log entries behind the leader.'
             runbook: deploy/docs/how-to/runbooks.md#windlasshublagging
+        # The reasons that are left out have alerts of their own.
+        - alert: WindlassHubProblem
+          expr: |
+            max by (job, node, reason) (
+              windlass_hub_problem{reason!~"MajorityLost|Unreachable|OperatorKeyFile|TlsCertificate|CertificateExpiring"}
+            ) == 1
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'Hub {{ $labels.node }} has the problem {{ $labels.reason }}.'
+            runbook: deploy/docs/how-to/runbooks.md#windlasshubproblem
         - alert: WindlassFrequentElections
           expr: max by (job) (changes(windlass_raft_term[15m])) > 5
           labels:

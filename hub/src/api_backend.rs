@@ -33,6 +33,7 @@ use windlass_hub_planner::{
 };
 use windlass_hub_state::{
     blobs::Bundles,
+    fitness::Fitness,
     replica::{Replica, millis},
     repositories::Repositories,
     sealing::{SealError, Sealer},
@@ -74,6 +75,7 @@ pub(crate) struct NodeBackend {
     pub(crate) sources: Sources,
     pub(crate) providers: Providers,
     pub(crate) sealer: Arc<Sealer>,
+    pub(crate) fitness: Fitness,
     pub(crate) registry: Arc<Registry>,
     pub(crate) trust: Arc<Trust>,
     /// This hub's addresses for agents, used until the replicated state lists hub addresses.
@@ -126,6 +128,7 @@ pub(crate) fn api(config: &Config, replica: Replica, sealer: Arc<Sealer>, backen
         replica,
         sealer,
         operator_key_file,
+        fitness: backend.fitness.clone(),
         backend,
         limits,
         addresses: config.addresses.clone(),
@@ -446,10 +449,6 @@ impl Backend for NodeBackend {
 
     fn api_addresses(&self) -> Vec<String> {
         self.api_addresses.clone()
-    }
-
-    fn certificate_problem(&self) -> Option<String> {
-        self.certificate.as_ref()?.problem()
     }
 
     fn sessions(&self) -> usize {

@@ -29,7 +29,7 @@ use std::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use windlass_decide::rules::{AffectedClusters, affected_clusters};
 use windlass_hub_core::{Effect, State};
-use windlass_hub_state::{blobs::Bundles, replica::Replica, trust::Trust};
+use windlass_hub_state::{blobs::Bundles, fitness::Fitness, replica::Replica, trust::Trust};
 use windlass_protocol::message::GoAway;
 use windlass_transport::{
     endpoint::{CloseCode, Connection, Listener, Peer},
@@ -67,6 +67,7 @@ pub struct Gateway {
     pub node: u64,
     /// This hub's addresses for agents, used until the replicated state lists hub addresses.
     hubs: Arc<[String]>,
+    fitness: Fitness,
     outbox: Arc<Outbox>,
     rules: Arc<RulesCache>,
     frames: Arc<shared_frames::SharedFrames>,
@@ -75,17 +76,17 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// Creates the gateway of the hub with ID `node`. Agents receive `hubs` as the hub addresses until the state lists
-    /// some.
+    /// Creates the gateway. Agents receive `hubs` as the hub addresses until the state lists some.
     #[must_use]
     pub fn new(
         replica: Replica,
         trust: Arc<Trust>,
         bundles: Bundles,
         registry: Arc<Registry>,
-        node: u64,
+        fitness: Fitness,
         hubs: Vec<String>,
     ) -> Self {
+        let node = replica.raft().identity().node;
         let ledger = RaftCommandLog { replica: replica.clone(), subject: format!("hub:{node}") };
         let outbox = Arc::new(Outbox::new(node, Box::new(ledger), Arc::clone(&registry)));
         Self {
@@ -96,6 +97,7 @@ impl Gateway {
             registry,
             node,
             hubs: hubs.into(),
+            fitness,
             outbox,
             rules: Arc::default(),
             frames: Arc::default(),

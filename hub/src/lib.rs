@@ -5,6 +5,7 @@
 //! | [`config`], [`command`], [`telemetry`] | The command line, the merged configuration, and logging |
 //! | [`init`], [`node`] | Creation of a hub cluster; a running hub and its shutdown |
 //! | [`group`] | Hub membership: joins, elections, key changes and state comparison |
+//! | `fitness` | Measurement of this hub, and the hand-over while it has a problem |
 //! | `formation` | Founding, joining and scaling of hubs in a StatefulSet |
 //! | [`gateway`] | Enrolment and sessions of agents |
 //! | [`backup`] | Backups to files and S3, and restores |
@@ -57,6 +58,7 @@ pub mod backup;
 pub mod command;
 pub mod config;
 mod custom_certificate;
+mod fitness;
 mod formation;
 pub mod gateway;
 pub mod group;

@@ -6,6 +6,7 @@
 mod backups;
 mod limits;
 mod notifications;
+mod problems;
 mod raft;
 
 use std::{fmt, sync::Arc};
@@ -77,6 +78,7 @@ impl Exporter for HubExporter {
             None
         };
         raft::write(out, &backend.replica, &state, role)?;
+        problems::write(out, &state, &backend.fitness.facts())?;
         out.gauge("windlass_agent_sessions", "The agents that are connected to this hub.", backend.registry.count())?;
         let help = "The sessions that agents opened on this hub.";
         out.counters("windlass_agent_sessions_opened_total", help)?.add(&[], backend.registry.opened())?;

@@ -17,6 +17,7 @@ use windlass_hub_planner::{
 };
 use windlass_hub_state::{
     blobs::{BundleLimits, Bundles, Hubs},
+    fitness::Fitness,
     live::LiveState,
     membership::{self, SOFTWARE},
     replica::Replica,
@@ -43,6 +44,7 @@ use crate::{
     app_of_apps::{HubApiAdapter, sync_parents},
     backup::{BackupSource, Backups, OnDemandBackups},
     config::{Config, reachable},
+    fitness::{FitnessMonitor, new_fitness},
     gateway::{AgentRequests, Gateway, Registry},
     group::{
         GroupService,
@@ -84,6 +86,7 @@ pub struct Node {
     /// The address on which the hub listens for other hubs.
     pub peers_address: SocketAddr,
     pub(crate) trust: Arc<Trust>,
+    fitness: Fitness,
     failure: watch::Receiver<Option<String>>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
@@ -119,6 +122,8 @@ impl Node {
         let parts = Components::build(config, &replica, &trust, &sealer, &sockets, hubs.clone())?;
         parts.bundles.join(Arc::new(Hubs { replica: replica.clone(), peers: peers.clone() }));
         replica.raft().gate_snapshots(Arc::new(parts.bundles.clone()));
+        let (monitor, fitness) =
+            (FitnessMonitor::new(config, Arc::clone(&parts.backend)), parts.backend.fitness.clone());
         // Accept peer requests only now, so that no snapshot is installed before its blobs can be checked.
         peers.serve(Arc::new(parts.group_service()));
         let bundles = parts.bundles.clone();
@@ -132,6 +137,7 @@ impl Node {
             bundles: bundles.clone(),
             replica: replica.clone(),
         };
+        tasks.spawn(monitor.run(shutdown.clone()));
         tasks.spawn(keep_keys(keeper, shutdown.clone()));
         tasks.spawn(follow_trust_bundle(Arc::clone(&trust), sealer, replica.clone(), listeners, shutdown.clone()));
         parts.spawn(config, sockets, &tasks, &shutdown)?;
@@ -156,6 +162,7 @@ impl Node {
             hubs,
             peers_address,
             trust,
+            fitness,
             failure,
             tasks,
             shutdown,
@@ -178,7 +185,8 @@ impl Node {
         // Transfer leadership first, so that pending writes can still be forwarded to the new leader and completed.
         let began = Instant::now();
         if self.replica.is_leader() {
-            let yielded = tokio::time::timeout(HANDOVER, membership::yield_leadership(&self.replica, None)).await;
+            let yielding = membership::yield_leadership(&self.replica, self.fitness.preferred_successor());
+            let yielded = tokio::time::timeout(HANDOVER, yielding).await;
             if let Err(reason) = yielded.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
                 tracing::debug!(reason, "failed to transfer leadership before shutdown");
             }
@@ -277,6 +285,7 @@ impl Components {
             sources,
             providers,
             sealer: Arc::clone(sealer),
+            fitness: new_fitness(replica, sealer),
             registry: Arc::clone(&registry),
             trust: Arc::clone(trust),
             hubs: hubs.clone(),
@@ -284,8 +293,8 @@ impl Components {
             certificate: sockets.certificate.clone(),
             webhook_secret: webhook_secret(config)?,
         });
-        let node = replica.raft().identity().node;
-        let gateway = Gateway::new(replica.clone(), Arc::clone(trust), bundles.clone(), registry, node, hubs);
+        let fitness = backend.fitness.clone();
+        let gateway = Gateway::new(replica.clone(), Arc::clone(trust), bundles.clone(), registry, fitness, hubs);
         let (replica, sealer, notifications) = (replica.clone(), Arc::clone(sealer), NotificationCounters::default());
         Ok(Self { replica, gateway, bundles, planner, backend, sealer, backups, notifications })
     }
@@ -297,6 +306,7 @@ impl Components {
             registry: Arc::clone(&self.gateway.registry),
             bundles: self.bundles.clone(),
             polls: self.backend.polls(),
+            fitness: self.backend.fitness.clone(),
             api_addresses: self.backend.api_addresses.clone(),
         }
     }

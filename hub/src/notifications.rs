@@ -30,14 +30,17 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use windlass_delivery::{Addresses, Sender};
 use windlass_hub_core::{State, feature::Feature, notifications::Subject};
-use windlass_hub_state::replica::{CommandError, Replica, millis};
+use windlass_hub_state::{
+    fitness::Fitness,
+    replica::{CommandError, Replica, millis},
+};
 use windlass_model::resource::Kind;
 
 pub(crate) use self::counters::NotificationCounters;
 use self::{
     courier::Courier,
     evaluator::{Evaluator, Inputs, RecentChanges},
-    hubs::HubProbe,
+    hubs::HubWatch,
     outbox::{Attempt, AttemptResult, Outbox},
     pacing::Pacer,
     sources::HubSources,
@@ -55,10 +58,11 @@ const BATCH_DELAY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct Notifier {
     replica: Replica,
+    fitness: Fitness,
     sources: Arc<HubSources>,
     courier: Courier,
     counters: NotificationCounters,
-    /// The time without a response after which another hub is reported as down.
+    /// The time after which a problem of a hub is announced, including that the hub is down.
     hub_timeout: Duration,
 }
 
@@ -79,9 +83,10 @@ impl Notifier {
         hub_timeout: Duration,
         counters: NotificationCounters,
     ) -> Self {
+        let fitness = backend.fitness.clone();
         let (replica, sources) = (backend.replica.clone(), Arc::new(HubSources::new(backend)));
         let courier = Courier { sender: Arc::new(Sender::new(addresses)), repository: Arc::clone(&sources) as _ };
-        Self { replica, sources, courier, counters, hub_timeout }
+        Self { replica, fitness, sources, courier, counters, hub_timeout }
     }
 
     /// Runs until shutdown.
@@ -107,7 +112,7 @@ impl Notifier {
             sleep(IDLE_PERIOD).await;
         }
         let (start, mut revisions) = (Instant::now(), self.replica.live().revision());
-        let (mut attempts, mut hubs) = (Attempts::default(), HubProbe::new(self.replica.clone(), self.hub_timeout));
+        let (mut attempts, mut hubs) = (Attempts::default(), HubWatch::new(millis(self.hub_timeout)));
         let mut evaluator = None;
         loop {
             revisions.mark_unchanged();
@@ -118,7 +123,11 @@ impl Notifier {
             };
             let state = self.replica.state();
             self.start_attempts(&state, current, &mut attempts, start);
-            hubs.poll(current.is_subscribed());
+            if current.is_subscribed() {
+                hubs.update(millis(start.elapsed()), &state, &self.fitness.facts());
+            } else {
+                hubs = HubWatch::new(millis(self.hub_timeout));
+            }
             if current.is_behind() || !attempts.finished.is_empty() {
                 continue;
             }
@@ -139,7 +148,7 @@ impl Notifier {
         &self,
         evaluator: Option<Evaluator>,
         attempts: &mut Attempts,
-        hubs: &HubProbe,
+        hubs: &HubWatch,
         start: Instant,
     ) -> Option<Evaluator> {
         while let Some(joined) = attempts.tasks.try_join_next_with_id() {
@@ -149,7 +158,7 @@ impl Notifier {
         let mut outbox = Outbox::new(state.notifications(), state.meta().now, self.replica.time_of_day());
         let exists = |subject: &Subject, uid: &str| match subject {
             Subject::Object(key) => key.kind == Kind::Application && state.object(key).is_some_and(|it| it.uid == uid),
-            Subject::Hub(_) | Subject::Backup => false,
+            Subject::Hub(_) | Subject::Backup | Subject::HubProblem { .. } => false,
         };
         let mut recorded = 0;
         while let Some((attempt, result)) = attempts.finished.get(recorded).filter(|_| !outbox.is_full()) {
@@ -162,7 +171,7 @@ impl Notifier {
             changes: self.replica.live().with_events(|ring| RecentChanges::read(ring, evaluator.cursor(), &state)),
             state: Arc::clone(&state),
             sources: Arc::clone(&self.sources) as _,
-            hubs: hubs.liveness(),
+            hubs: hubs.incidents(),
             now: millis(start.elapsed()),
         };
         let evaluating = task::spawn_blocking(move || {

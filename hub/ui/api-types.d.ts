@@ -734,7 +734,10 @@ declare namespace Api {
     leader: number | null;
     stateVersion: number;
     hubs: Hub[];
+    /** The problems that every view shows as banners. */
     problems: HubProblem[];
+    /** Every problem. An older hub does not send the field. */
+    allProblems?: HubProblem[];
   }
 
   /** A hub problem that requires action from an operator. */

@@ -1,6 +1,9 @@
-//! Tests that real hubs report a lost majority, a missing operator key file, and ApplicationSets that are too large.
+//! Tests that real hubs report their problems, hand over because of them, and limit the size of ApplicationSets.
 
-use std::{fs, os::unix::fs::PermissionsExt as _};
+use std::{
+    fs,
+    os::unix::fs::{PermissionsExt as _, symlink},
+};
 
 use anyhow::{Result, ensure};
 use reqwest::Method;
@@ -57,6 +60,37 @@ fn a_leader_and_its_last_follower_report_the_lost_majority() -> Result<()> {
             Ok(cluster["status"].get("stale").is_none().then_some(()))
         })
         .await
+    })
+}
+
+#[test]
+fn a_leader_without_disk_space_hands_over_and_strict_status_names_each_unfit_hub() -> Result<()> {
+    scenario(async {
+        let mut group = group(3).await?;
+        let kubeconfig = group.data(0).join("admin.kubeconfig");
+        let strict = || run("windlass", &kubeconfig, &["hub", "status", "--strict"]);
+        let wait_until_fit = async || {
+            wait_until(WAIT_DEADLINE, "hubs without problems", async || strict()?.expect_success().map(Some)).await
+        };
+        wait_until_fit().await?;
+
+        // The proc file system has no free space, and unlike a small mount it needs no privileges.
+        let leader = group.leader_other_than(None, WAIT_DEADLINE).await?;
+        let mirrors = group.data(leader).join("git");
+        if mirrors.exists() {
+            fs::remove_dir_all(&mirrors)?;
+        }
+        symlink("/proc/self/fdinfo", &mirrors)?;
+        group.leader_other_than(Some(leader), WAIT_DEADLINE).await?;
+        strict()?.expect_failure(&[&format!("hub {}: the disk", leader + 1), "Free some space"])?;
+        let plain = run("windlass", &kubeconfig, &["hub", "status"])?;
+        ensure!(plain.err.contains("Free some space"), "{plain:?}");
+        plain.expect_success()?;
+        fs::remove_file(&mirrors)?;
+        wait_until_fit().await?;
+
+        group.terminate(2).await?;
+        strict()?.expect_failure(&["hub 3: the hub does not respond"]).map(drop)
     })
 }
 

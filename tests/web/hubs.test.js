@@ -46,6 +46,7 @@ test("a failed backup is shown until a backup succeeds", async () => {
 test("an unreachable hub and the lost quorum are shown", async () => {
   await fleet.loseMajority();
   await admin.row("Unreachable").waitFor();
+  await admin.waitForText("A hub does not respond");
   await admin.waitForText("1 of 2 voting hubs reachable, 2 needed");
   await admin.waitForStatus("No majority");
   assert.deepEqual(admin.errors, []);

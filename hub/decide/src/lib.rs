@@ -32,6 +32,7 @@
 //! | which facts the rollout rules read | `rollouts/fleet.rs` |
 //! | why a Rollout is waiting, and how to continue it | `rollouts/messages.rs`; `rollouts/explain.rs` for each member |
 //! | which steps of a policy select no Application, and which sets nothing orders | `step_coverage.rs` |
+//! | which problems the hubs have, and when a hub hands over | `fitness.rs`, `fitness/handover.rs` |
 //! | whether a manual sync is refused | `rollouts/applications.rs` |
 
 pub mod access;
@@ -42,6 +43,7 @@ pub mod deletions;
 pub mod desired;
 pub mod event_messages;
 pub mod explain;
+pub mod fitness;
 mod legacy;
 pub mod parameters;
 pub mod planner;

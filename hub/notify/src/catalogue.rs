@@ -61,7 +61,7 @@ const APPLICATION_TRIGGERS: [(&str, &str, Repeat, &str); 9] = [
 ];
 
 /// The name and description of each fleet trigger.
-const EVENT_TRIGGERS: [(&str, &str); 11] = [
+const EVENT_TRIGGERS: [(&str, &str); 13] = [
     (event::APPROVAL_NEEDED, "A rollout is waiting for approval."),
     (event::DECISION_NEEDED, "A rollout has stopped and is waiting for a decision."),
     (event::ROLLOUT_SUCCEEDED, "A rollout has succeeded."),
@@ -71,6 +71,8 @@ const EVENT_TRIGGERS: [(&str, &str); 11] = [
     (event::CLUSTER_RECONNECTED, "The agent of a cluster has reconnected."),
     (event::HUB_DOWN, "A hub is unreachable."),
     (event::HUB_RECOVERED, "A hub is reachable again."),
+    (event::HUB_PROBLEM, "A hub has a problem."),
+    (event::HUB_PROBLEM_RESOLVED, "A problem of a hub has ended."),
     (event::BACKUP_FAILED, "A backup has failed."),
     (event::BACKUP_RECOVERED, "A backup has succeeded after a failure."),
 ];

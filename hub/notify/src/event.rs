@@ -18,6 +18,8 @@ pub(crate) const CLUSTER_DISCONNECTED: &str = "on-cluster-disconnected";
 pub(crate) const CLUSTER_RECONNECTED: &str = "on-cluster-reconnected";
 pub(crate) const HUB_DOWN: &str = "on-hub-down";
 pub(crate) const HUB_RECOVERED: &str = "on-hub-recovered";
+pub(crate) const HUB_PROBLEM: &str = "on-hub-problem";
+pub(crate) const HUB_PROBLEM_RESOLVED: &str = "on-hub-problem-resolved";
 pub(crate) const BACKUP_FAILED: &str = "on-backup-failed";
 pub(crate) const BACKUP_RECOVERED: &str = "on-backup-recovered";
 
@@ -68,6 +70,18 @@ pub enum FleetEvent {
         hub: String,
         removed: bool,
     },
+    /// A problem that `windlass hub status` lists. `hub` is empty if it belongs to the whole hub cluster.
+    HubProblem {
+        hub: String,
+        reason: String,
+        message: String,
+    },
+    /// The end of a hub's problem. `removed` is set if the hub was removed instead.
+    HubProblemResolved {
+        hub: String,
+        reason: String,
+        removed: bool,
+    },
     BackupFailed {
         error: String,
     },
@@ -111,6 +125,8 @@ impl FleetEvent {
             Self::ClusterReconnected { .. } => CLUSTER_RECONNECTED,
             Self::HubDown { .. } => HUB_DOWN,
             Self::HubRecovered { .. } => HUB_RECOVERED,
+            Self::HubProblem { .. } => HUB_PROBLEM,
+            Self::HubProblemResolved { .. } => HUB_PROBLEM_RESOLVED,
             Self::BackupFailed { .. } => BACKUP_FAILED,
             Self::BackupRecovered => BACKUP_RECOVERED,
         }
@@ -121,6 +137,7 @@ impl FleetEvent {
         match self {
             Self::ClusterReconnected { .. } => Some(CLUSTER_DISCONNECTED),
             Self::HubRecovered { .. } => Some(HUB_DOWN),
+            Self::HubProblemResolved { .. } => Some(HUB_PROBLEM),
             Self::BackupRecovered => Some(BACKUP_FAILED),
             _ => None,
         }
@@ -134,6 +151,9 @@ impl FleetEvent {
                 format!("cluster-disconnected/{cluster}")
             }
             Self::HubDown { hub } | Self::HubRecovered { hub, .. } => format!("hub-down/{hub}"),
+            Self::HubProblem { hub, reason, .. } | Self::HubProblemResolved { hub, reason, .. } => {
+                format!("hub-problem/{reason}/{hub}")
+            }
             Self::BackupFailed { .. } | Self::BackupRecovered => "backup-failed".to_owned(),
             _ => return None,
         };
@@ -173,6 +193,9 @@ impl FleetEvent {
                 (format!("Cluster {cluster}"), format!("/clusters/{}", percent::encode(cluster)))
             }
             Self::HubDown { hub } | Self::HubRecovered { hub, .. } => (format!("Hub {hub}"), "/hubs".to_owned()),
+            Self::HubProblem { hub, .. } | Self::HubProblemResolved { hub, .. } => {
+                (if hub.is_empty() { "Hubs".to_owned() } else { format!("Hub {hub}") }, "/hubs".to_owned())
+            }
             Self::BackupFailed { .. } | Self::BackupRecovered => ("Backup".to_owned(), "/hubs".to_owned()),
         }
     }

@@ -8,6 +8,7 @@ use std::{
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
+use windlass_decide::fitness::Suitability;
 use windlass_hub_core::State;
 use windlass_model::ids::StateRevision;
 use windlass_protocol::message::GoAway;
@@ -115,10 +116,14 @@ impl PeriodicChecks {
             *at == revision && state.hubs().map(|(node, _)| node).eq(sessions.keys().copied())
         });
         let (_, sessions) = &*self.counted.insert(counted.unwrap_or_else(|| (revision, count_sessions(&state))));
+        // An unfit hub refuses agents, so the other hubs would keep exchanging theirs to make up for it.
+        let view = self.gateway.fitness.handover_view();
+        let mut sessions = sessions.clone();
+        sessions.retain(|node, _| view.voters.get(node) != Some(&Suitability::Unfit));
         if sessions.len() < 2 {
             return;
         }
-        let leaving = self.balance.agents_to_move(Instant::now(), self.gateway.node, sessions);
+        let leaving = self.balance.agents_to_move(Instant::now(), self.gateway.node, &sessions);
         if leaving > 0 {
             let total: usize = sessions.values().sum();
             tracing::debug!(leaving, total, "moving agents to other hubs to balance the load");

@@ -8,6 +8,7 @@ use tokio::io::AsyncRead;
 use windlass_hub_planner::polls::{Polls, WebhookNotDelivered};
 use windlass_hub_state::{
     blobs::Bundles,
+    fitness::Fitness,
     membership::{own_status, yield_leadership},
     peer_requests::{PeerRequest, PeerResponse, decode_request, encode},
     replica::Replica,
@@ -30,6 +31,7 @@ pub struct GroupService {
     pub bundles: Bundles,
     /// The pollers to trigger when another hub forwards a webhook.
     pub polls: Polls,
+    pub fitness: Fitness,
     /// The addresses at which users reach this hub.
     pub api_addresses: Vec<String>,
 }
@@ -65,6 +67,7 @@ impl GroupService {
             },
             PeerRequest::Status => PeerResponse::Status(own_status(&self.replica, self.registry.count())),
             PeerRequest::ApiAddresses => PeerResponse::ApiAddresses(self.api_addresses.clone()),
+            PeerRequest::Fitness => self.fitness.respond(),
             PeerRequest::Announce(event) => match self.polls.poll_now(&self.replica, event).await {
                 Ok(_) => PeerResponse::Done,
                 Err(WebhookNotDelivered) => PeerResponse::NotLeader,

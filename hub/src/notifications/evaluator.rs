@@ -24,7 +24,7 @@ use windlass_notify::{Mode, Notification};
 use super::{
     counters::NotificationCounters,
     fleet,
-    hubs::Liveness,
+    hubs::HubIncidents,
     outbox::{NoRoom, Outbox},
     settings::SettingsCache,
     sources::Sources,
@@ -71,7 +71,7 @@ pub(super) struct Inputs {
     pub(super) state: Arc<State>,
     pub(super) changes: Result<RecentChanges, Gone>,
     pub(super) sources: Arc<dyn Sources>,
-    pub(super) hubs: Liveness,
+    pub(super) hubs: HubIncidents,
     /// The leader's monotonic time.
     pub(super) now: Millis,
 }
@@ -100,7 +100,7 @@ pub(super) struct Evaluator {
     has_object_subscriptions: bool,
     /// Whether a change was evaluated since the cursor was stored.
     has_unstored_changes: bool,
-    hubs: Liveness,
+    hubs: HubIncidents,
     finished_lookups: u64,
     swept_at: Option<Millis>,
     retried_at: Millis,
@@ -122,7 +122,7 @@ impl Evaluator {
             has_project_subscriptions: false,
             has_object_subscriptions: false,
             has_unstored_changes: false,
-            hubs: Liveness::new(),
+            hubs: HubIncidents::new(),
             finished_lookups: 0,
             swept_at: None,
             retried_at: Millis(0),
@@ -244,7 +244,7 @@ impl Evaluator {
         if self.hubs != inputs.hubs {
             // A removed hub is only in the earlier list.
             let earlier = std::mem::replace(&mut self.hubs, inputs.hubs.clone());
-            self.due.extend(earlier.keys().chain(self.hubs.keys()).copied().map(Subject::Hub));
+            self.due.extend(earlier.keys().chain(self.hubs.keys()).cloned());
         }
         are_subscriptions_new || (is_retry && self.has_unstored_changes)
     }
@@ -262,6 +262,7 @@ impl Evaluator {
         }
         if self.is_subscribed() {
             self.due.extend(state.hubs().map(|(node, _)| Subject::Hub(node)).chain([Subject::Backup]));
+            self.due.extend(inputs.hubs.keys().cloned());
         }
         self.due.extend(state.notifications().subjects().map(|(subject, _)| subject.clone()));
     }
@@ -282,7 +283,9 @@ impl Evaluator {
                     Some(record) => self.visit_object(inputs, key, record, mode, outbox),
                     None => outbox.forget(&subject),
                 },
-                Subject::Hub(_) | Subject::Backup => self.visit_hubs(inputs, &subject, mode, outbox),
+                Subject::Hub(_) | Subject::Backup | Subject::HubProblem { .. } => {
+                    self.visit_hubs(inputs, &subject, mode, outbox)
+                }
             }
         }
         if self.due.is_empty() {

@@ -113,13 +113,33 @@ pub(super) fn cluster(state: &State, name: &str, uid: &str) -> Signal {
 
 pub(super) fn hub(state: &State, node: u64, is_up: Option<bool>) -> Signal {
     let Some(record) = state.hub(node) else { return Signal::Ended(None) };
-    let hub = || if record.name.is_empty() { node.to_string() } else { format!("{node} ({})", record.name) };
+    let hub = || hub_name(state, node);
     let recovery = FleetEvent::HubRecovered { hub: hub(), removed: record.removed };
     match is_up {
         _ if record.removed => Signal::Ended(Some(recovery)),
         Some(is_up) => Signal::incident(!is_up, FleetEvent::HubDown { hub: hub() }, recovery),
         None => Signal::Unchanged,
     }
+}
+
+/// Returns the situation of one type of problem. `incident` is `None` while it is uncertain, and otherwise contains the
+/// message if the problem exists.
+pub(super) fn hub_problem(state: &State, node: Option<u64>, reason: &str, incident: Option<Option<&str>>) -> Signal {
+    let removed = node.is_some_and(|node| state.hub(node).is_none_or(|record| record.removed));
+    let (hub, reason) = (node.map(|node| hub_name(state, node)).unwrap_or_default(), reason.to_owned());
+    match if removed { Some(None) } else { incident } {
+        None => Signal::Unchanged,
+        Some(None) => Signal::Ended(Some(FleetEvent::HubProblemResolved { hub, reason, removed })),
+        Some(Some(message)) => {
+            let event = FleetEvent::HubProblem { hub, reason, message: message.to_owned() };
+            Signal::Active { id: String::new(), event }
+        }
+    }
+}
+
+fn hub_name(state: &State, node: u64) -> String {
+    let name = state.hub(node).map(|record| &record.name).filter(|name| !name.is_empty());
+    name.map_or_else(|| node.to_string(), |name| format!("{node} ({name})"))
 }
 
 pub(super) fn backup_key(state: &State) -> ObjectKey {

@@ -1,59 +1,80 @@
-//! Probes the other hubs, so that the leader can report one that is down.
+//! Selects the problems of the hubs that have lasted long enough to be announced, and those that have ended.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
-use tokio::{task::JoinSet, time::Instant};
-use windlass_hub_state::{membership, replica::Replica};
+use windlass_decide::fitness::{HubFacts, MemberFacts, ProblemReason};
+use windlass_formats::time::Millis;
+use windlass_hub_core::{State, feature::Feature, notifications::Subject};
 
-/// The interval between two probes of a hub.
-const PROBE_PERIOD: Duration = Duration::from_secs(2);
+/// How long a problem must be absent before its end is announced. A hub that has just started needs a few probes to find
+/// its problems again.
+const RESOLVE_TIME: Millis = Millis::from_secs(10);
 
-/// Whether each hub is up, by node ID. A hub has no entry until it has responded or its timeout has expired.
-pub(super) type Liveness = BTreeMap<u64, bool>;
+/// The message of each lasting problem, or `None` if the subject has no problem. A subject has no entry while that is
+/// uncertain.
+pub(super) type HubIncidents = BTreeMap<Subject, Option<String>>;
 
-/// The probes of one leadership term. A new leader restarts all timeouts.
+/// The observations of one leadership term. A new leader restarts all timeouts.
 #[derive(Debug)]
-pub(super) struct HubProbe {
-    replica: Replica,
-    timeout: Duration,
-    probes: JoinSet<(u64, bool)>,
-    next_at: Instant,
-    failing_since: BTreeMap<u64, Instant>,
-    liveness: Liveness,
+pub(super) struct HubWatch {
+    /// How long a problem must last before it is announced.
+    timeout: Millis,
+    /// Whether each subject has a problem, and the time at which that last changed.
+    observed: BTreeMap<Subject, (bool, Millis)>,
+    incidents: HubIncidents,
 }
 
-impl HubProbe {
-    pub(super) fn new(replica: Replica, timeout: Duration) -> Self {
-        let (probes, next_at) = (JoinSet::new(), Instant::now());
-        Self { replica, timeout, probes, next_at, failing_since: BTreeMap::new(), liveness: Liveness::new() }
+impl HubWatch {
+    pub(super) const fn new(timeout: Millis) -> Self {
+        Self { timeout, observed: BTreeMap::new(), incidents: BTreeMap::new() }
     }
 
-    pub(super) fn liveness(&self) -> Liveness {
-        self.liveness.clone()
+    pub(super) fn incidents(&self) -> HubIncidents {
+        self.incidents.clone()
     }
 
-    /// Collects the finished probes, and starts the next ones if they are needed and due.
-    pub(super) fn poll(&mut self, is_needed: bool) {
-        let now = Instant::now();
-        while let Some(Ok((node, is_up))) = self.probes.try_join_next() {
-            if is_up {
-                self.failing_since.remove(&node);
-                self.liveness.insert(node, true);
-            } else if now.duration_since(*self.failing_since.entry(node).or_insert(now)) >= self.timeout {
-                self.liveness.insert(node, false);
+    pub(super) fn update(&mut self, now: Millis, state: &State, facts: &HubFacts) {
+        let current = observe(state, facts);
+        self.observed.retain(|subject, _| current.contains_key(subject));
+        self.incidents.retain(|subject, _| current.contains_key(subject));
+        for (subject, message) in current {
+            let is_active = message.is_some();
+            let observed = self.observed.entry(subject.clone()).or_insert((is_active, now));
+            if observed.0 != is_active {
+                *observed = (is_active, now);
             }
-        }
-        if !is_needed {
-            self.failing_since.clear();
-            self.liveness.clear();
-        } else if now >= self.next_at && self.probes.is_empty() {
-            self.next_at = now + PROBE_PERIOD;
-            let own = self.replica.raft().identity().node;
-            for (node, _) in self.replica.state().hubs() {
-                let replica = self.replica.clone();
-                self.probes
-                    .spawn(async move { (node, node == own || membership::status_of(&replica, node).await.is_some()) });
+            let delay = match subject {
+                _ if is_active => self.timeout,
+                Subject::Hub(_) => Millis(0),
+                _ => RESOLVE_TIME,
+            };
+            // The first message stays, so that a changing figure in it causes no evaluations.
+            if now.since(observed.1) >= delay && self.incidents.get(&subject).map(Option::is_some) != Some(is_active) {
+                self.incidents.insert(subject, message);
             }
         }
     }
+}
+
+/// Returns the current problem of each subject whose situation is known.
+fn observe(state: &State, facts: &HubFacts) -> HubIncidents {
+    let problems = facts.problems();
+    let mut current = HubIncidents::new();
+    for (node, _) in state.hubs() {
+        let member = facts.members.get(&node);
+        let is_up = node == facts.node || matches!(member, Some(MemberFacts::Reachable { .. }));
+        if is_up || member.is_some() {
+            current.insert(Subject::Hub(node), (!is_up).then(String::new));
+        }
+        // An unreachable hub has its own event, and its other problems are unknown.
+        if !is_up || !state.has(Feature::HubProblems) {
+            continue;
+        }
+        for reason in ProblemReason::ALL.into_iter().filter(|reason| *reason != ProblemReason::Unreachable) {
+            let node = Some(node).filter(|_| !reason.is_cluster_wide());
+            let problem = problems.iter().find(|problem| problem.subject() == (reason, node));
+            current.insert(Subject::HubProblem { node, reason: reason.name() }, problem.map(|it| it.message.clone()));
+        }
+    }
+    current
 }

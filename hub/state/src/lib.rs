@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`live`], [`events`] | The newest applied state, and recent changes for watches |
 //! | [`replica`], [`peer_requests`], [`membership`] | Proposing commands, requests to other hubs, and leadership |
+//! | [`fitness`] | The facts from which the problems of the hubs are computed |
 //! | [`blobs`] | Rendered manifests by digest, replicated to a majority |
 //! | [`sealing`], [`trust`] | Encryption at rest; the root certificate and this hub's keys |
 //! | [`repositories`] | Repository credentials and signature rules, read from the state |
@@ -40,6 +41,7 @@ pub mod blobs;
 pub mod calendar;
 pub mod clock;
 pub mod events;
+pub mod fitness;
 pub mod live;
 pub mod membership;
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod tests;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use windlass_formats::time::Millis;
 use windlass_hub_core::command::{ENVELOPE_BYTES_MAX, HubAnnouncement};
 use windlass_protocol::codec;
 use windlass_raft::{LinkError, peers::Peers};
@@ -39,6 +40,8 @@ pub enum PeerRequest {
     Announce(Event),
     /// Requests the addresses at which users reach the receiver.
     ApiAddresses,
+    /// Requests the receiver's problems and the time of its system clock.
+    Fitness,
 }
 
 /// The response to an [`PeerRequest`].
@@ -65,6 +68,11 @@ pub enum PeerResponse {
     Failed(String),
     /// The `host:port` addresses at which users reach the hub.
     ApiAddresses(Vec<String>),
+    Fitness {
+        clock: Millis,
+        /// A `FitnessReport` as JSON.
+        report: String,
+    },
 }
 
 /// The status that a hub reports to other hubs.

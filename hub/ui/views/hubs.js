@@ -1,4 +1,4 @@
-// The Hubs view: the members of the hub cluster, their quorum, their versions, and the last scheduled backup.
+// The Hubs view: the members of the hub cluster, their problems, quorum and versions, and the last scheduled backup.
 
 import * as api from "../lib/api.js";
 import { h } from "../lib/dom.js";
@@ -12,6 +12,16 @@ import { count, formatMessage, number } from "../lib/words.js";
 /** The ConfigMap in which the leader records the results of scheduled backups. */
 const backupStatus = () => ({ namespace: api.controlNamespace(), name: "windlass-backup" });
 const ROLES = { voter: "Follower", learner: "Learner", joining: "Joining" };
+/** @type {Record<string, string | undefined>} */
+const PROBLEM_TITLES = {
+  DiskSpace: "A hub is low on disk space",
+  Clock: "The clocks of the hubs differ",
+  MissingManifests: "A hub lacks stored manifests",
+  Lagging: "A hub is behind the others",
+  Unreachable: "A hub does not respond",
+  CertificateExpiring: "A certificate must be renewed",
+  BackupOverdue: "The scheduled backup is overdue",
+};
 
 /** @extends {View<{}>} */
 class Hubs extends View {
@@ -54,7 +64,17 @@ function quorumStatus(cluster) {
   const { voters, up, spare } = quorum(cluster);
   if (spare < 0 || live.isMajorityLost()) return status("No majority", "bad");
   if (cluster.leader === null) return status("No leader", "warn");
-  return up < voters ? status(`${count(voters - up, "hub")} unreachable`, "warn") : status("Healthy");
+  if (up < voters) return status(`${count(voters - up, "hub")} unreachable`, "warn");
+  const { length } = asArray(cluster.allProblems);
+  return length > 0 ? status(count(length, "problem"), "warn") : status("Healthy");
+}
+
+/** Renders the problems that are not already banners. @param {Api.HubStatus} cluster */
+function problems(cluster) {
+  const banners = new Set(asArray(cluster.problems).map(({ message }) => message));
+  return asArray(cluster.allProblems)
+    .filter(({ message }) => !banners.has(message))
+    .map(({ reason, message }) => notice("warn", PROBLEM_TITLES[reason] ?? "A hub has a problem", formatMessage(message)));
 }
 
 /** @param {Api.HubStatus} cluster */
@@ -63,6 +83,7 @@ function members(cluster) {
   const rows = asArray(cluster.hubs).map((hub) => ({ ...hub, id: hub.node }));
   const versions = [...new Set(rows.flatMap(({ version }) => version ?? []))];
   return [
+    problems(cluster),
     versions.length > 1 && notice("warn", "The hubs run different versions", "Upgrade the remaining hubs, one at a time."),
     facts([
       ["Quorum", `${up} of ${count(voters, "voting hub")} reachable, ${needed} needed`],

@@ -150,6 +150,16 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 24m, exp_samples: []}
       - {expr: *firing, eval_time: 25m, exp_samples: [{labels: '{alertname="WindlassHubLagging"}', value: 1}]}
+  - name: WindlassHubProblem
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x15}
+      - {series: 'windlass_hub_problem{instance="a",node="1",reason="DiskSpace"}', values: 0x9 1x6}
+      - {series: 'windlass_hub_problem{instance="b",node="1",reason="DiskSpace"}', values: 0x9 1x6}
+      - {series: 'windlass_hub_problem{instance="a",node="2",reason="Unreachable"}', values: 1x15}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="WindlassHubProblem"}', value: 1}]}
   - name: WindlassFrequentElections
     interval: 1m
     input_series:

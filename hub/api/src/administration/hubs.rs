@@ -1,7 +1,7 @@
 //! Endpoints for hub membership: the status of the hub cluster, join tokens for hubs, removal of a hub and transfer of
 //! leadership.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::body::Body;
 use futures::{StreamExt as _, stream::FuturesUnordered};
@@ -26,6 +26,9 @@ use crate::{
     subresources::join_token::token_seconds,
 };
 
+/// The time for which a request for the status waits for the other hubs.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
 impl ApiServer {
     /// Returns the status of the hub cluster and its members. Handles `GET .../hubstatus`.
     pub(crate) async fn hub_status(&self, request: &ApiRequest) -> Result<Response<Body>, ApiError> {
@@ -47,7 +50,8 @@ impl ApiServer {
                 "node": status.node, "role": role(status.role), "leader": status.leader, "term": status.term,
                 "lastLog": status.last_log, "applied": status.applied, "snapshot": status.snapshot,
                 "purged": status.purged, "voters": members(true), "learners": members(false), "hubs": hubs,
-                "quorumAgeMilliseconds": age, "failure": status.failure, "problems": self.context.problems(),
+                "quorumAgeMilliseconds": age, "failure": status.failure,
+                "problems": self.context.critical_problems(), "allProblems": self.context.fitness.problems(),
                 "revision": meta.revision, "epoch": meta.epoch, "stateVersion": meta.version,
                 "trustVersion": state.trust().version,
                 "sessions": self.context.backend.sessions(),
@@ -65,13 +69,12 @@ impl ApiServer {
         nodes.extend(status.voters.keys().map(|node| (*node, "voter")));
         nodes.extend(status.learners.keys().map(|node| (*node, "learner")));
         let asking = nodes.keys().filter(|node| **node != status.node).copied();
-        let query = |node| async move {
-            (node, tokio::join!(membership::status_of(replica, node), membership::api_addresses_of(replica, node)))
-        };
+        let query = |node| async move { (node, membership::api_addresses_of(replica, node).await) };
         let asking: FuturesUnordered<_> = asking.map(query).collect();
-        let mut reported: BTreeMap<u64, (Option<MemberStatus>, Option<Vec<String>>)> = asking.collect().await;
-        let own = membership::own_status(replica, self.context.backend.sessions());
-        reported.insert(status.node, (Some(own), Some(self.context.backend.api_addresses())));
+        let (mut reported, mut addresses) =
+            tokio::join!(self.context.fitness.probe_members(PROBE_TIMEOUT), asking.collect::<BTreeMap<_, _>>());
+        reported.insert(status.node, membership::own_status(replica, self.context.backend.sessions()));
+        addresses.insert(status.node, Some(self.context.backend.api_addresses()));
         let peers = replica.peers().map(windlass_raft::peers::Peers::status).unwrap_or_default();
         let entry = |(node, kind): (u64, &str)| {
             let link = peers.iter().find(|peer| peer.node == node);
@@ -85,9 +88,8 @@ impl ApiServer {
                 "agents": record.map(|hub| hub.agents.clone()), "stateVersion": record.map(|hub| hub.state_version),
                 "joinedAt": record.map(|hub| hub.joined_at.rfc3339()),
             });
-            let (member, api) = reported.get(&node).cloned().unwrap_or_default();
-            describe(&mut value, member.as_ref(), link);
-            if let Some(api) = api {
+            describe(&mut value, reported.get(&node), link);
+            if let Some(Some(api)) = addresses.get(&node) {
                 windlass_formats::json::set(&mut value, &["api"], json!(api));
             }
             value

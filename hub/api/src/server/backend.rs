@@ -138,9 +138,6 @@ pub trait Backend: Send + Sync {
     /// Returns the `host:port` addresses at which users reach this hub.
     fn api_addresses(&self) -> Vec<String>;
 
-    /// Returns the cause and the next step if the API's custom certificate cannot be reloaded or has expired.
-    fn certificate_problem(&self) -> Option<String>;
-
     /// Returns the number of agents that are connected to this hub.
     fn sessions(&self) -> usize;
 

@@ -3,7 +3,7 @@
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use windlass_decide::validate::OBJECT_BYTES_MAX;
-use windlass_hub_state::{replica::Replica, sealing::Sealer};
+use windlass_hub_state::{fitness::Fitness, replica::Replica, sealing::Sealer};
 use windlass_source::Addresses;
 
 use super::backend::Backend;
@@ -17,6 +17,8 @@ pub struct ApiContext {
     pub sealer: Arc<Sealer>,
     /// The file that contains the operator keys, with which Secrets are encrypted.
     pub operator_key_file: PathBuf,
+    /// The problems of this hub and the other hubs.
+    pub fitness: Fitness,
     pub backend: Arc<dyn Backend>,
     /// The concurrency, size and time limits of the API.
     pub limits: ApiLimits,

@@ -7,7 +7,10 @@ use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, request::Parts};
 use tokio::sync::{Mutex, Semaphore};
 use tokio_util::sync::CancellationToken;
-use windlass_decide::access::{Identity, Rights};
+use windlass_decide::{
+    access::{Identity, Rights},
+    fitness::Problem,
+};
 use windlass_hub_core::ObjectKey;
 use windlass_raft::Majority;
 
@@ -22,10 +25,7 @@ use super::{
     serve::Remote,
 };
 use crate::{
-    administration::{
-        directory::{HUBS_HEADER, HubDirectory},
-        problems::MAJORITY_LOST,
-    },
+    administration::directory::{HUBS_HEADER, HubDirectory},
     argo,
     authentication::Authenticator,
     authorization::{self, ForArgo, PolicyCache},
@@ -165,7 +165,7 @@ impl ApiServer {
         let majority = self.context.replica.raft().majority();
         if status.leader.is_none() {
             return Some(if majority == Majority::Lost {
-                MAJORITY_LOST
+                Problem::MAJORITY_LOST
             } else {
                 "this hub does not know of a Raft leader"
             });
@@ -180,7 +180,7 @@ impl ApiServer {
             });
         }
         match majority {
-            Majority::Lost => Some(MAJORITY_LOST),
+            Majority::Lost => Some(Problem::MAJORITY_LOST),
             Majority::Pending => {
                 Some("this hub has just started, and has not been in contact with a majority of the voting hubs yet")
             }

@@ -107,7 +107,7 @@ fn may_see(view: &View, row: &Row<'_>) -> bool {
             Some(record) => return view.may_read(key, record),
             None => Authorizer::on_all(key.kind),
         },
-        Subject::Hub(_) | Subject::Backup => Permission::to(Resource::Hubs, "get", "*"),
+        Subject::Hub(_) | Subject::Backup | Subject::HubProblem { .. } => Permission::to(Resource::Hubs, "get", "*"),
     };
     view.has_permission(&permission)
 }
@@ -119,7 +119,10 @@ impl Row<'_> {
             Subject::Object(key) => {
                 json!({"kind": key.kind.info().name, "namespace": key.name.namespace, "name": key.name.name})
             }
-            Subject::Hub(node) => json!({"kind": "Hub", "namespace": "", "name": node.to_string()}),
+            Subject::Hub(node) | Subject::HubProblem { node: Some(node), .. } => {
+                json!({"kind": "Hub", "namespace": "", "name": node.to_string()})
+            }
+            Subject::HubProblem { node: None, .. } => json!({"kind": "Hub", "namespace": "", "name": ""}),
             Subject::Backup => json!({"kind": "Backup", "namespace": "", "name": ""}),
         };
         let Destination { tenant, service, recipient } = self.destination;

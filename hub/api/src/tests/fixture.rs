@@ -17,8 +17,9 @@ use windlass_decide::{
     change_plan::{ChangePlan, PlanRequest},
 };
 use windlass_engine::sync::ManagedObject;
+use windlass_formats::time::Millis;
 use windlass_hub_core::{Command, ObjectKey};
-use windlass_hub_state::{live::LiveState, replica::Replica, sealing::Sealer};
+use windlass_hub_state::{fitness::Fitness, live::LiveState, replica::Replica, sealing::Sealer};
 use windlass_model::ids::{Digest, NamespacedName};
 use windlass_protocol::ask::{AskError, AskFailure};
 use windlass_raft::{NoPeers, Peer, RaftConfig, RaftNode, Role};
@@ -91,6 +92,7 @@ impl Hub {
         windlass_hub_state::trust::write_private(&operator_key_file, "09".repeat(32).as_bytes()).unwrap();
         let context = ApiContext {
             dex_server: None,
+            fitness: Fitness::new(replica.clone(), Arc::clone(&sealer), Millis::default),
             replica: replica.clone(),
             sealer,
             operator_key_file: operator_key_file.clone(),
@@ -318,10 +320,6 @@ impl Backend for Stub {
 
     fn api_addresses(&self) -> Vec<String> {
         vec!["hub:7443".to_owned()]
-    }
-
-    fn certificate_problem(&self) -> Option<String> {
-        None
     }
 
     fn sessions(&self) -> usize {

@@ -1,6 +1,7 @@
 //! `windlass hub`: shows and manages the hubs, their Raft membership and their keys.
 
 mod members;
+mod problems;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -17,9 +18,10 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Hub {
-    /// Show the Raft status of the hub: members, leader and log position
+    /// Show the members, leader, log position and problems of the hubs
     ///
-    /// Exits with 1 if the hubs have no leader or no majority, or if an operator key file is unusable.
+    /// Exits with 1 if the hubs have no leader or no majority, or if an operator key file or the API's certificate is
+    /// unusable. Other problems are warnings, unless you pass --strict.
     Status(Status),
     /// List the hubs in the hub cluster
     Members(Members),
@@ -113,6 +115,9 @@ pub(crate) struct TransferLeader {
 
 #[derive(Args, Debug)]
 pub(crate) struct Status {
+    /// Exit with 1 if any hub has any problem, such as being down, lagging or low on disk space
+    #[arg(long)]
+    strict: bool,
     /// Print the status as JSON or YAML
     #[arg(short, long, value_enum)]
     output: Option<Document>,
@@ -143,13 +148,13 @@ pub(crate) async fn run(client: &Client, command: Hub, output: &mut Output) -> R
                 Some(format) => output.document(format, &object)?,
                 None => operator_keys(&object, output)?,
             }
-            require_no_problems(&object)
+            problems::require_none(problems::critical(&object))
         }
         Hub::RotateOperatorKey(options) => {
             let question = json!({"spec": {"force": options.force, "afterTheft": options.after_theft}});
             let object = client.create(&format!("{KEYS}/rotate"), &question).await?;
             operator_keys(&object, output)?;
-            problems(&object).for_each(|problem| output.print_message(format!("Warning: {problem}")));
+            problems::critical(&object).for_each(|problem| output.print_message(format!("Warning: {problem}")));
             Ok(())
         }
         Hub::TransferLeader(options) => {
@@ -168,7 +173,7 @@ async fn status(client: &Client, options: &Status, output: &mut Output) -> Resul
         Some(format) => output.document(format, &object)?,
         None => print(client, status, output)?,
     }
-    require_no_problems(&object)?;
+    problems::check(&object, options.strict, output)?;
     if status.get("leader").is_none_or(Value::is_null) {
         return Err(Failure::new(
             "the hubs have no leader: writes are blocked until a majority of the voting hubs is running",
@@ -176,16 +181,6 @@ async fn status(client: &Client, options: &Status, output: &mut Output) -> Resul
         .into());
     }
     Ok(())
-}
-
-/// Returns the messages of the problems that the hub reports in a status.
-fn problems(object: &Value) -> impl Iterator<Item = &str> {
-    view::items(object, &["status", "problems"]).map(|problem| json::text(problem, &["message"]))
-}
-
-fn require_no_problems(object: &Value) -> Result<()> {
-    let problems: Vec<&str> = problems(object).collect();
-    if problems.is_empty() { Ok(()) } else { Err(Failure::new(problems.join(". Also, ")).into()) }
 }
 
 async fn members(client: &Client, options: &Members, output: &mut Output) -> Result<()> {
@@ -269,7 +264,7 @@ fn operator_keys(object: &Value, output: &mut Output) -> Result<()> {
     let newest = held(status).pop().unwrap_or_default();
     let is_done = status.get("done") == Some(&Value::Bool(true));
     // With a problem in a key file, only the advice to keep the older keys still applies.
-    if problems(object).next().is_some() && (newest != key || is_done) {
+    if problems::critical(object).next().is_some() && (newest != key || is_done) {
         return Ok(());
     }
     output.print_message(match (newest == key, is_done) {

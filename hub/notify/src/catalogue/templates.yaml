@@ -246,6 +246,21 @@ hub-recovered:
     {{trimSuffix "/" .}}{{$.event.path}}
     {{- end}}
 
+hub-problem:
+  message: |-
+    {{with .event.hub}}Hub {{.}} has{{else}}The hubs have{{end}} the problem {{.event.reason}}.
+    Details: {{.event.message}}
+    {{- with .context.argocdUrl}}
+    {{trimSuffix "/" .}}{{$.event.path}}
+    {{- end}}
+
+hub-problem-resolved:
+  message: |-
+    Resolved: {{with .event.hub}}hub {{.}}{{else}}the hub cluster{{end}} {{if .event.removed}}was removed{{else}}no longer has the problem {{.event.reason}}{{end}}.
+    {{- with .context.argocdUrl}}
+    {{trimSuffix "/" .}}{{$.event.path}}
+    {{- end}}
+
 backup-failed:
   message: |-
     A backup of the hub has failed.

@@ -13,7 +13,7 @@ fn rollout() -> RolloutInfo {
     RolloutInfo { namespace, name, owner, revision, applications: 2000, clusters: 1000 }
 }
 
-fn events() -> [FleetEvent; 11] {
+fn events() -> [FleetEvent; 13] {
     [
         FleetEvent::ApprovalNeeded { rollout: rollout(), step: "live".into(), changes: "1 Deployment\n".into() },
         FleetEvent::RolloutSucceeded { rollout: rollout() },
@@ -30,6 +30,8 @@ fn events() -> [FleetEvent; 11] {
         FleetEvent::HubRecovered { hub: "b".into(), removed: true },
         FleetEvent::BackupFailed { error: "disk full".into() },
         FleetEvent::BackupRecovered,
+        FleetEvent::HubProblem { hub: "b".into(), reason: "DiskSpace".into(), message: "free some space".into() },
+        FleetEvent::HubProblemResolved { hub: "b".into(), reason: "DiskSpace".into(), removed: false },
     ]
 }
 

@@ -36,6 +36,9 @@ impl Session {
         }
         self.incarnation = incarnation;
         self.admissible().await?;
+        if self.gateway.fitness.redirects(&self.cluster) {
+            return Err(refused("this hub has a problem, and another hub has none: see `windlass hub status`"));
+        }
         let (outbox, cluster) = (self.gateway.outbox.clone(), self.cluster.clone());
         let admission = Admission { cluster, incarnation, serial: self.serial, key: self.key };
         self.waiting = Some(Box::pin(async move { OutboxResult::Admitted(outbox.connected(admission).await) }));

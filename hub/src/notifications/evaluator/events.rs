@@ -70,10 +70,12 @@ impl Evaluator {
         self.announce_object(inputs, (key, record, &object), signal, mode, outbox);
     }
 
-    /// Evaluates a hub or the backups.
+    /// Evaluates a hub, one of its problems, or the backups.
     pub(super) fn visit_hubs(&mut self, inputs: &Inputs, subject: &Subject, mode: Mode, outbox: &mut Outbox) {
+        let incident = inputs.hubs.get(subject).map(Option::as_deref);
         let signal = match subject {
-            Subject::Hub(node) => fleet::hub(&inputs.state, *node, inputs.hubs.get(node).copied()),
+            Subject::Hub(node) => fleet::hub(&inputs.state, *node, incident.map(|message| message.is_none())),
+            Subject::HubProblem { node, reason } => fleet::hub_problem(&inputs.state, *node, reason, incident),
             _ => fleet::backup(&inputs.state),
         };
         let about = About { subject, uid: "", project: "" };

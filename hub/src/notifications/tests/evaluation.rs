@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
+use windlass_decide::fitness::{HubFacts, LocalFacts};
 use windlass_decide::rollouts::PendingChange;
 use windlass_decide::status::ComputedConditions as _;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Command, Effect, Envelope, ObjectKey, ObjectRecord, State,
-    command::{Part, Write},
+    command::{HubAnnouncement, Part, Write},
     notifications::NOTIFICATION_WARNING,
 };
 use windlass_hub_state::{events::EventRing, sealing::Sealer};
 use windlass_model::{
-    ids::{NamespacedName, RequestId},
+    ids::{Digest, NamespacedName, RequestId},
     resource::Kind,
 };
 use windlass_notify::{AppDetails, CONFIG_MAP, CommitMetadata, FleetEvent, LookupError, NoRepository, Repository};
@@ -23,7 +24,7 @@ use crate::notifications::{
     NotificationCounters,
     evaluator::{Evaluator, Inputs, RecentChanges},
     fleet::{Signal, backup_key, rollout},
-    hubs::Liveness,
+    hubs::{HubIncidents, HubWatch},
     outbox::Outbox,
     sources::Sources,
 };
@@ -67,6 +68,7 @@ struct Hub {
     state: State,
     ring: EventRing,
     evaluator: Option<Evaluator>,
+    incidents: HubIncidents,
     requests: u128,
     now: Millis,
 }
@@ -141,7 +143,7 @@ impl Hub {
             changes: RecentChanges::read(&self.ring, evaluator.cursor(), state),
             state: Arc::new(state.clone()),
             sources: Arc::new(StoredOnly(Sealer::new(&[7; 32]).unwrap())),
-            hubs: Liveness::new(),
+            hubs: self.incidents.clone(),
             now: self.now,
         };
         let mut outbox = Outbox::new(state.notifications(), state.meta().now, WALL);
@@ -313,4 +315,29 @@ fn a_stopped_rollout_needs_a_decision() {
     let Signal::Active { event, .. } = signal("Decision") else { panic!("no event") };
     assert!(matches!(event, FleetEvent::DecisionNeeded { cause, .. } if cause == "it failed"));
     assert_eq!(signal("Health"), Signal::Unchanged);
+}
+
+#[test]
+fn a_lasting_problem_is_announced_once_and_only_when_all_hubs_can_store_it() {
+    let both = ["on-hub-problem Hub 1 (DiskSpace)", "on-hub-problem-resolved Hub 1 (DiskSpace)"];
+    for (version, seconds_full, expected) in [(8, 100, &both[..]), (8, 20, &[]), (7, 100, &[])] {
+        let mut hub = Hub::at_version(5);
+        let (name, address, software) = <(String, String, String)>::default();
+        let record = HubAnnouncement { name, address, agents: Vec::new(), software, state_version: version };
+        hub.apply(Command::AnnounceHub { node: 1, store: [1; 16], key: Digest::of(b"key"), hub: record });
+        hub.apply(Command::RaiseVersion { version });
+        hub.configure("argocd", settings(&["on-hub-problem"]));
+        let mut watch = HubWatch::new(Millis::from_secs(30));
+        for second in 0..130 {
+            if second == 50 {
+                // A new leader.
+                (watch, hub.evaluator) = (HubWatch::new(Millis::from_secs(30)), None);
+            }
+            let local = LocalFacts { disk_available: (second < seconds_full).then_some(0), ..LocalFacts::default() };
+            watch.update(Millis::from_secs(second), &hub.state, &HubFacts { node: 1, local, ..HubFacts::default() });
+            hub.incidents = watch.incidents();
+            hub.queued();
+        }
+        assert_eq!(hub.queued(), expected, "version {version}, full for {seconds_full} s");
+    }
 }

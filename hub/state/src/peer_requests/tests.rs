@@ -34,6 +34,7 @@ fn requests_have_their_golden_bytes() {
     check(&PeerRequest::Announce(Event::Push(push)), "05010101750f726566732f68656164732f6d61696e");
     check(&PeerRequest::Announce(Event::PullRequest(pull_request)), "050203612f620107");
     check(&PeerRequest::ApiAddresses, "06");
+    check(&PeerRequest::Fitness, "07");
 }
 
 #[test]
@@ -59,6 +60,7 @@ fn responses_have_their_golden_bytes() {
     );
     check(&PeerResponse::Failed(text("why")), "0803776879");
     check(&PeerResponse::ApiAddresses(vec![text("a:1")]), "090103613a31");
+    check(&PeerResponse::Fitness { clock: Millis(5), report: text("{}") }, "0a05027b7d");
 }
 
 #[test]
