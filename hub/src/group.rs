@@ -8,6 +8,7 @@
 //! | [`members`] | Adds, promotes and removes Raft members, and raises the state version |
 //! | [`clock`] | Publishes this hub's wall-clock time |
 //! | [`elections`] | Warns about frequent leader elections |
+//! | [`majority`] | Queries the leader while a slow link delays commits |
 //! | `keys` | Re-encrypts stored data after an operator key rotation |
 //! | [`compare`] | Compares state hashes, and stops a hub whose state has diverged |
 //!
@@ -20,6 +21,7 @@ pub mod compare;
 pub mod elections;
 pub mod join;
 pub(crate) mod keys;
+pub mod majority;
 pub mod members;
 mod service;
 #[cfg(test)]

@@ -54,6 +54,7 @@ use crate::{
         elections::watch_elections,
         join::JoinHandler,
         keys::{KeyKeeper, keep_keys},
+        majority::confirm_majority,
         members,
     },
     metrics::{self, HubComponents},
@@ -334,6 +335,7 @@ impl Components {
         tasks.spawn(self.planner.run(shutdown.clone()));
         tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
         tasks.spawn(publish_clock(self.replica.clone(), shutdown.clone()));
+        tasks.spawn(confirm_majority(self.replica.clone(), shutdown.clone()));
         tasks.spawn(watch_elections(self.replica.clone(), config.heartbeat, shutdown.clone()));
         tasks.spawn(windlass_hub_planner::monitor_agents(self.replica.clone(), config.agent_silence, shutdown.clone()));
         tasks.spawn(windlass_hub_planner::collect_owned(self.replica.clone(), shutdown.clone()));

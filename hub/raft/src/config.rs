@@ -29,7 +29,8 @@ pub struct RaftConfig {
     pub in_flight_max: usize,
     /// Maximum total size of pending proposals in bytes. The default is 64 MiB.
     pub in_flight_bytes_max: usize,
-    /// Timeout for a proposal or a linearizable read. The default is 10 s.
+    /// Timeout for a proposal or a linearizable read. The default is 10 s. A proposal waits longer while a majority
+    /// responds.
     pub request_timeout: Duration,
     /// Time after which the receiver aborts a snapshot transfer that makes no progress. The next transfer resumes where
     /// it stopped. The default is 60 s.

@@ -20,6 +20,7 @@
 #[cfg(test)]
 extern crate self as windlass_raft;
 
+mod candidacy;
 mod codec;
 mod compaction;
 mod config;
@@ -33,6 +34,7 @@ mod network;
 mod node;
 pub mod peers;
 mod propose;
+mod read;
 mod replicated;
 mod restored;
 mod serve;
@@ -52,8 +54,9 @@ pub use self::log::{LogError, StoredLog};
 pub use self::majority::Majority;
 pub use self::members::MembersError;
 pub use self::network::{LinkError, NoPeers, PeerFuture, PeerLink, PeerNetwork, SnapshotStream};
-pub use self::node::{BootstrapError, RaftNode, ReadError, StartError};
-pub use self::propose::ProposeError;
+pub use self::node::{BootstrapError, RaftNode, StartError};
+pub use self::propose::{PROPOSAL_TIME_MAX, ProposeError};
+pub use self::read::ReadError;
 pub use self::replicated::{Replicated, RestoreError, SnapshotSource};
 pub use self::restored::write_initial_snapshot;
 pub use self::serve::{OpenSnapshot, ServeError, SnapshotGate};

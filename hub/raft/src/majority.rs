@@ -2,7 +2,7 @@
 //!
 //! Knowing a leader is no evidence: a leader that has lost its majority keeps its role, and keeps sending heartbeats to the followers
 //! that remain. The evidence is an acknowledgement by a quorum (on the leader) or a newly committed entry (on other nodes). The leader
-//! commits an entry every two seconds even when it is idle.
+//! commits an entry every two seconds even when it is idle. While a large entry delays the commits, a follower queries the leader.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,6 +13,10 @@ use super::{Role, Status};
 /// Time without a quorum acknowledgement or a new commit after which the majority is considered lost. It covers the
 /// leader's idle commit interval plus an election.
 const LOST_AFTER: Duration = Duration::from_secs(6);
+/// Time without evidence after which a follower queries the leader. It is just above the idle commit interval.
+const QUERY_AFTER: Duration = Duration::from_millis(2_500);
+/// The longest time for which the leader's responses replace commits. One transfer takes less, so the follower is stuck.
+const QUERY_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// This node's view of whether a majority of the Raft voters is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +34,8 @@ pub enum Majority {
 pub(super) struct MajorityTracker {
     started: Instant,
     confirmed: Option<Instant>,
+    /// The last time at which the leader was known to have a quorum, according to the leader.
+    leader_quorum: Option<Instant>,
     applied: Option<u64>,
     /// This node is the only voter, and therefore always its own majority.
     is_alone: bool,
@@ -37,7 +43,7 @@ pub(super) struct MajorityTracker {
 
 impl MajorityTracker {
     pub(super) const fn new(now: Instant) -> Self {
-        Self { started: now, confirmed: None, applied: None, is_alone: false }
+        Self { started: now, confirmed: None, leader_quorum: None, applied: None, is_alone: false }
     }
 
     pub(super) fn observe(&mut self, now: Instant, status: &Status) {
@@ -53,10 +59,33 @@ impl MajorityTracker {
         self.is_alone = status.role == Role::Leader && status.quorums == [BTreeSet::from([status.node])];
     }
 
+    pub(super) fn record_leader_quorum(&mut self, at: Instant) {
+        if self.may_query(at) {
+            self.leader_quorum = self.leader_quorum.max(Some(at));
+        }
+    }
+
+    pub(super) fn needs_evidence(&self, now: Instant) -> bool {
+        self.may_query(now) && self.evidence_age(now) >= QUERY_AFTER
+    }
+
+    /// Returns whether the leader's response is evidence. It is not for a node that has applied nothing since its start.
+    fn may_query(&self, now: Instant) -> bool {
+        self.confirmed.is_some_and(|at| now.saturating_duration_since(at) < QUERY_TIME_MAX)
+    }
+
+    fn evidence_age(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.confirmed.max(self.leader_quorum).unwrap_or(self.started))
+    }
+
+    pub(super) fn is_confirmed_by_peers(&self, now: Instant) -> bool {
+        !self.is_alone && self.majority(now) == Majority::Confirmed
+    }
+
     pub(super) fn majority(&self, now: Instant) -> Majority {
         if self.is_alone {
             Majority::Confirmed
-        } else if now.saturating_duration_since(self.confirmed.unwrap_or(self.started)) >= LOST_AFTER {
+        } else if self.evidence_age(now) >= LOST_AFTER {
             Majority::Lost
         } else if self.confirmed.is_some() {
             Majority::Confirmed
@@ -103,5 +132,23 @@ mod tests {
     fn a_follower_depends_on_commits_and_not_on_knowing_a_leader() {
         let applied = [4, 4, 5, 5, 5, 5, 5, 5, 5, 5, 6];
         assert_eq!(results(5, Role::Follower, applied.into_iter().map(|index| (index, None))), "PPCCCCCCLLC");
+    }
+
+    #[test]
+    fn the_leaders_quorum_replaces_commits_for_a_limited_time() {
+        let start = Instant::now();
+        let at = |second| start + Duration::from_secs(second);
+        let mut tracker = MajorityTracker::new(start);
+        tracker.record_leader_quorum(at(1));
+        assert_eq!(tracker.majority(at(1)), Majority::Pending, "the follower has not applied anything yet");
+        for applied in [4, 5] {
+            tracker.observe(at(2), &Status { role: Role::Follower, applied: Some(applied), ..Status::default() });
+        }
+        assert!(!tracker.needs_evidence(at(4)) && tracker.needs_evidence(at(5)));
+        for (second, expected) in [(20, Majority::Confirmed), (121, Majority::Confirmed), (130, Majority::Lost)] {
+            tracker.record_leader_quorum(at(second));
+            assert_eq!(tracker.majority(at(second + 1)), expected, "after {second} s");
+            assert_eq!(tracker.majority(at(second + 6)), Majority::Lost);
+        }
     }
 }

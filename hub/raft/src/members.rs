@@ -9,6 +9,7 @@ use openraft::{
     ChangeMembers,
     error::{ChangeMembershipError, ClientWriteError, RaftError},
 };
+use tokio::time::Instant;
 
 use super::{
     ProposeError, Role,
@@ -55,15 +56,18 @@ impl RaftNode {
     async fn change(&self, change: ChangeMembers<NodeId, Peer>) -> Result<(), MembersError> {
         let changed = self.raft().change_membership(change, false);
         let refused = |error: ChangeMembershipError<NodeId>| MembersError::Refused(error.to_string());
-        match tokio::time::timeout(self.config().request_timeout, changed).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
+        let changed = tokio::select! {
+            changed = changed => changed,
+            () = self.proposal_timeout(Instant::now(), self.config().request_timeout) => return Err(ProposeError::Timeout.into()),
+        };
+        match changed {
+            Ok(_) => Ok(()),
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
                 let (leader, address) = leader_of(forward);
                 Err(ProposeError::NotLeader { leader, address }.into())
             }
-            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => Err(refused(error)),
-            Ok(Err(RaftError::Fatal(fatal))) => Err(ProposeError::Stopped { reason: stop_reason(&fatal) }.into()),
-            Err(_) => Err(ProposeError::Timeout.into()),
+            Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => Err(refused(error)),
+            Err(RaftError::Fatal(fatal)) => Err(ProposeError::Stopped { reason: stop_reason(&fatal) }.into()),
         }
     }
 

@@ -27,6 +27,8 @@ struct State {
     streams: Vec<u64>,
     /// The speed at which each request is transferred, if it is limited.
     bytes_per_second: Option<u32>,
+    /// The time that each response takes to arrive.
+    response_delay: Duration,
 }
 
 impl MemoryNetwork {
@@ -52,6 +54,10 @@ impl MemoryNetwork {
 
     pub(super) fn limit_bytes_per_second(&self, bytes: u32) {
         self.state().bytes_per_second = Some(bytes);
+    }
+
+    pub(super) fn delay_responses(&self, delay: Duration) {
+        self.state().response_delay = delay;
     }
 
     pub(super) fn streams(&self) -> Vec<u64> {
@@ -98,11 +104,16 @@ impl PeerLink for Link {
         Box::pin(async move {
             let node = self.network.route(self.from, self.to)?;
             let speed = self.network.state().bytes_per_second;
+            let delay = self.network.state().response_delay;
             let exchange = async {
                 if let Some(speed) = speed {
                     tokio::time::sleep(Duration::from_secs(request.len() as u64) / speed).await;
                 }
-                node.serve(self.from, &request).await
+                let response = node.serve(self.from, &request).await;
+                if !delay.is_zero() {
+                    tokio::time::sleep(delay).await;
+                }
+                response
             };
             match tokio::time::timeout(limit, exchange).await {
                 Ok(Ok(response)) => Ok(response),

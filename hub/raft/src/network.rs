@@ -18,6 +18,7 @@ use openraft::{
 use tokio::io::{AsyncRead, AsyncSeekExt};
 
 use self::append::Appender;
+pub(super) use self::append::{HEARTBEAT_TIMEOUT, send_append};
 use super::{
     types::{Config, NodeId, Peer, Vote},
     wire::{Envelope, Offer, Request, Response},
@@ -32,12 +33,17 @@ pub trait PeerNetwork: Send + Sync + 'static {
     /// Returns a link to `node` without connecting. openraft requests links to nodes that may be down, and requests a
     /// new link when an address changes.
     fn link(&self, node: NodeId, peer: &Peer) -> Arc<dyn PeerLink>;
+
+    /// Returns the number of bytes that have arrived on the open connections with `node`, if the transport counts them.
+    fn received_bytes(&self, _node: NodeId) -> Option<u64> {
+        None
+    }
 }
 
 /// A channel for Raft messages to one peer. Several tasks use it concurrently.
 pub trait PeerLink: Send + Sync + 'static {
-    /// Sends `request` (at most 1 MiB plus one log entry) and waits up to `limit` for the response. The peer passes the
-    /// request to [`super::RaftNode::serve`].
+    /// Sends `request` (at most 1 MiB plus one log entry) and waits up to `limit` for the response, not counting the
+    /// transfer of a large request. The peer passes the request to [`super::RaftNode::serve`].
     fn call(&self, request: Bytes, limit: Duration) -> PeerFuture<'_>;
 
     /// Sends `header` followed by `content` on one stream and waits for the response. Times out only if the transfer
@@ -84,18 +90,25 @@ fn no_peers() -> LinkError {
 }
 
 /// Creates openraft network clients on top of a [`PeerNetwork`].
+#[derive(Clone)]
 pub(super) struct Factory {
     pub(super) network: Arc<dyn PeerNetwork>,
     pub(super) cluster: [u8; 16],
     pub(super) node: NodeId,
 }
 
+impl Factory {
+    /// Returns the link to `target` and the envelope for requests on it.
+    pub(super) fn link(&self, target: NodeId, peer: &Peer) -> (Arc<dyn PeerLink>, Envelope) {
+        (self.network.link(target, peer), Envelope { cluster: self.cluster, from: self.node, to: target })
+    }
+}
+
 impl RaftNetworkFactory<Config> for Factory {
     type Network = Client;
 
     async fn new_client(&mut self, target: NodeId, peer: &Peer) -> Client {
-        let envelope = Envelope { cluster: self.cluster, from: self.node, to: target };
-        let link = self.network.link(target, peer);
+        let (link, envelope) = self.link(target, peer);
         Client { appender: Appender::new(Arc::clone(&link), envelope), link, envelope }
     }
 }

@@ -3,21 +3,23 @@
 use std::{
     collections::BTreeMap,
     fmt,
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
 };
 
-use openraft::error::{CheckIsLeaderError, InitializeError, RaftError};
+use openraft::error::{InitializeError, RaftError};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 use windlass_store::{Identity, Store};
 
 use super::{
+    candidacy::postpone_elections,
     compaction::Compaction,
     config::RaftConfig,
     log::{LogError, LogStore},
     majority::{Majority, MajorityTracker},
     network::{Factory, PeerNetwork},
-    propose::{ProposeError, Proposer, leader_hint, leader_of, stop_reason},
+    propose::{ProposeError, Proposer, stop_reason},
+    read::{ReadConfirmer, ReadError},
     replicated::Replicated,
     serve::SnapshotGate,
     snapshot::{SnapshotError, SnapshotFolder},
@@ -58,25 +60,6 @@ pub enum BootstrapError {
     Stopped(String),
 }
 
-/// An error from confirming that this node's state is current enough for a linearizable read.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ReadError {
-    #[error("this hub is not the leader{}", leader_hint(leader.as_ref(), address.as_deref()))]
-    NotLeader {
-        /// The current leader, if known.
-        leader: Option<NodeId>,
-        /// The leader's peer address, if known.
-        address: Option<String>,
-    },
-    /// This node believes that it is the leader, but a quorum did not confirm that.
-    #[error("a quorum of hubs is not responding, so this hub's state may be stale")]
-    NoQuorum,
-    #[error("timed out waiting for a quorum of hubs, so this hub's state may be stale")]
-    Timeout,
-    #[error("this hub stopped ({0})")]
-    Stopped(String),
-}
-
 /// A running member of the Raft cluster. Cheap to clone. It stops on [`RaftNode::shutdown`] or when the last clone is
 /// dropped.
 #[derive(Clone)]
@@ -91,6 +74,7 @@ struct Inner {
     store: Store,
     folder: Arc<SnapshotFolder>,
     proposer: Proposer,
+    reads: ReadConfirmer,
     status: watch::Receiver<Status>,
     majority: Arc<Mutex<MajorityTracker>>,
     receiving: tokio::sync::Mutex<()>,
@@ -129,13 +113,20 @@ impl RaftNode {
         let snapshot = state.applied().map(|id| id.index);
         tracing::info!(node = identity.node, snapshot, "state restored");
         let factory = Factory { network, cluster: *identity.cluster.as_bytes(), node: identity.node };
-        let raft = Raft::new(identity.node, Arc::new(settings), factory, log.clone(), state)
+        let raft = Raft::new(identity.node, Arc::new(settings), factory.clone(), log.clone(), state)
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?;
-        Ok(Self::spawn(config, store, raft, log, folder))
+        Ok(Self::spawn(config, store, raft, log, folder, factory))
     }
 
-    fn spawn(config: RaftConfig, store: Store, raft: Raft, log: LogStore, folder: Arc<SnapshotFolder>) -> Self {
+    fn spawn(
+        config: RaftConfig,
+        store: Store,
+        raft: Raft,
+        log: LogStore,
+        folder: Arc<SnapshotFolder>,
+        factory: Factory,
+    ) -> Self {
         let stop = CancellationToken::new();
         let (proposer, writing) = Proposer::start(
             raft.clone(),
@@ -150,7 +141,10 @@ impl RaftNode {
         let mut majority = MajorityTracker::new(Instant::now());
         majority.observe(Instant::now(), &status.borrow());
         let majority = Arc::new(Mutex::new(majority));
+        let postponing = postpone_elections(raft.clone(), Arc::clone(&factory.network), config.heartbeat);
+        let postponing = stop.clone().run_until_cancelled_owned(postponing);
         let tasks = vec![
+            tokio::spawn(async move { postponing.await.unwrap_or_default() }),
             tokio::spawn(writing),
             tokio::spawn(compaction.run(stop.clone())),
             tokio::spawn(publish_status(raft.clone(), publish, Arc::clone(&majority))),
@@ -162,6 +156,7 @@ impl RaftNode {
             store,
             folder,
             proposer,
+            reads: ReadConfirmer::new(factory),
             status,
             majority,
             receiving: tokio::sync::Mutex::default(),
@@ -188,27 +183,17 @@ impl RaftNode {
     /// node.
     pub async fn propose(&self, command: Vec<u8>) -> Result<Vec<u8>, ProposeError> {
         let answer = self.inner.proposer.queue(command)?;
-        match tokio::time::timeout(self.inner.config.request_timeout, answer).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(ProposeError::Stopped { reason: "the hub is shutting down".into() }),
-            Err(_) => Err(ProposeError::Timeout),
+        tokio::select! {
+            answer = answer => answer.unwrap_or_else(|_| Err(ProposeError::Stopped { reason: "the hub is shutting down".into() })),
+            () = self.proposal_timeout(Instant::now(), self.inner.config.request_timeout) => Err(ProposeError::Timeout),
         }
     }
 
     /// Waits until this node has applied every write that was acknowledged before the call, and returns that log index.
     /// This makes the next read linearizable. Works only on the leader.
     pub async fn read_index(&self) -> Result<u64, ReadError> {
-        let confirmed = tokio::time::timeout(self.inner.config.request_timeout, self.inner.raft.ensure_linearizable());
-        match confirmed.await {
-            Ok(Ok(id)) => Ok(id.map_or(0, |id| id.index)),
-            Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(forward)))) => {
-                let (leader, address) = leader_of(forward);
-                Err(ReadError::NotLeader { leader, address })
-            }
-            Ok(Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))) => Err(ReadError::NoQuorum),
-            Ok(Err(RaftError::Fatal(fatal))) => Err(ReadError::Stopped(stop_reason(&fatal))),
-            Err(_) => Err(ReadError::Timeout),
-        }
+        let confirmed = self.inner.reads.read_index(&self.inner.raft);
+        tokio::time::timeout(self.inner.config.request_timeout, confirmed).await.unwrap_or(Err(ReadError::Timeout))
     }
 
     /// Pauses new proposals until the returned guard is dropped. Proposals that were already passed to openraft
@@ -226,7 +211,11 @@ impl RaftNode {
     /// Returns whether a majority of the voters has recently confirmed this node.
     #[must_use]
     pub fn majority(&self) -> Majority {
-        self.inner.majority.lock().unwrap_or_else(PoisonError::into_inner).majority(Instant::now())
+        self.majority_tracker().majority(Instant::now())
+    }
+
+    pub(super) fn majority_tracker(&self) -> MutexGuard<'_, MajorityTracker> {
+        self.inner.majority.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     #[must_use]

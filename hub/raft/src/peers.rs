@@ -6,9 +6,10 @@
 //! blobs ----------- bulk() ---'   (one per peer)      '--> PeerService::stranger (a hub that joins)
 //! ```
 //!
-//! Each request uses its own QUIC stream, so requests do not block each other. Votes and log entries have the highest
-//! priority, blobs and snapshots the lowest, and each class has its own concurrency limit. Every connection starts with
-//! a handshake ([`hello`]) that rejects a peer with the wrong cluster, node or store ID.
+//! Each request uses its own QUIC stream, so requests do not block each other. Small messages are sent first, then log
+//! entries, blobs and snapshots. Each class has its own concurrency limit. The timeout of a request does not include the
+//! transfer of a large message. Every connection starts with a handshake ([`hello`]) that rejects a peer with the wrong
+//! cluster, node or store ID.
 //!
 //! Payloads are opaque to this module and are passed to the [`PeerService`]. The transport and the tasks spawned on
 //! [`Peers::runtime`] run on two dedicated threads, so that heavy agent traffic cannot delay heartbeats and cause an
@@ -48,7 +49,7 @@ use windlass_transport::{
 };
 
 pub use self::join::{JoinCallError, join_call};
-pub use self::limits::BULK_CALLS_MAX;
+pub use self::limits::{BULK_CALLS_MAX, FORWARDED_PROPOSALS_MAX, HANDLER_TIMEOUT, TRANSFER_TIME_MAX};
 pub use self::link::{PeerStatus, PeerStream};
 pub use self::probe::is_hub_running;
 pub use self::service::{CallKind, PeerMembership, PeerService};

@@ -3,13 +3,17 @@
 //! openraft appends and syncs one entry at a time, so each entry carries all commands that arrived while the previous
 //! entry was being written. A batch is never delayed to collect more commands.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use openraft::error::{ClientWriteError, Fatal, ForwardToLeader};
 use tokio::sync::{OwnedRwLockWriteGuard, OwnedSemaphorePermit, RwLock, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::types::{Commands, NodeId, Peer, Raft};
+
+/// The longest time that a proposal waits for slow links. It is below the API's request timeout, so that a client
+/// learns that the outcome is unknown.
+pub const PROPOSAL_TIME_MAX: Duration = Duration::from_secs(50);
 
 /// An error from proposing a command.
 ///

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`group`] | Access to the other hubs, and the majority rule |
 //! | `replicate` | Replicates blobs to a majority before their digest is proposed ([`Bundles::replicate`]) |
-//! | `fetch`, `serve` | Transfers blobs between hubs ([`Bundles::serve_peer`]) |
+//! | `fetch`, `hold`, `serve` | Transfers blobs between hubs ([`Bundles::serve_peer`]) |
 //! | `read` | Reads for agents and the API, fetching missing blobs on demand |
 //! | `leases` | Protects replicated blobs from garbage collection until they are referenced |
 //! | `repair` | Fetches referenced blobs that are missing ([`Bundles::repair`], [`Bundles::completeness`]) |
@@ -23,6 +23,7 @@ pub mod group;
 mod contents;
 mod fetch;
 mod gate;
+mod hold;
 mod leases;
 mod read;
 mod repair;
@@ -42,7 +43,7 @@ use std::{
 
 use bytes::Bytes;
 use serde_json::Value;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 use windlass_hub_core::State;
 use windlass_model::{
     ids::Digest,
@@ -85,8 +86,8 @@ const PARSERS_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug)]
 struct Timing {
-    /// Timeout for replicating a set of blobs to a majority. Blobs that were already transferred are kept, so a retry
-    /// continues from there.
+    /// Timeout for replicating a set of blobs to a majority, unless the other hubs are still fetching them. Blobs that
+    /// were already transferred are kept, so a retry continues from there.
     round: Duration,
     /// How long replicated or fetched blobs are protected from garbage collection. It is much longer than committing a
     /// command takes.
@@ -112,6 +113,8 @@ struct SharedBundleState {
     parsers: Arc<Semaphore>,
     background_rounds: Arc<Semaphore>,
     fetches: Semaphore,
+    /// The blobs that are being fetched because another hub replicates them.
+    claimed: watch::Sender<BTreeSet<Digest>>,
     /// Bundles whose index and manifests are all known to be on this disk. It is cleared when a damaged blob is found.
     complete_bundles: Mutex<BTreeSet<Digest>>,
     /// Referenced blobs that no hub had during the last repair.
@@ -174,6 +177,7 @@ impl Bundles {
             parsers: Arc::new(Semaphore::new(PARSERS_MAX)),
             background_rounds: replicate::background_semaphore(),
             fetches: fetch::fetch_semaphore(),
+            claimed: watch::Sender::default(),
             complete_bundles: Mutex::default(),
             lost: Mutex::default(),
             unfetched: Mutex::default(),

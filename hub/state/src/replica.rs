@@ -6,14 +6,20 @@
 use std::{sync::Arc, time::Duration};
 
 use ring::rand::{SecureRandom, SystemRandom};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout_at},
+};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Command, Envelope, Precondition, Rejection, Reply, STATE_VERSION_MIN, State, command::ENVELOPE_BYTES_MAX,
 };
 use windlass_model::ids::{RequestId, StateRevision, uuid_v4};
 use windlass_protocol::codec;
-use windlass_raft::{LinkError, ProposeError, RaftNode, ReadError, peers::Peers};
+use windlass_raft::{
+    LinkError, PROPOSAL_TIME_MAX, ProposeError, RaftNode, ReadError,
+    peers::{FORWARDED_PROPOSALS_MAX, Peers},
+};
 
 use crate::{
     clock,
@@ -22,11 +28,10 @@ use crate::{
 };
 
 /// Total time for which a proposal is retried across elections and lost connections. Its request ID makes retries
-/// idempotent.
+/// idempotent. An attempt that is in progress continues while a majority responds.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
-/// Timeout for one request to the leader, which may have lost its quorum or its connection. Proposals are retried after
-/// this time.
+/// Timeout for requesting a read index from the leader, which may have lost its quorum or its connection.
 const LEADER_REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum time that a follower waits to apply a write that it forwarded, so that clients can read their own writes.
 /// After that it responds anyway.
@@ -38,6 +43,8 @@ pub struct Replica {
     live: Arc<LiveState>,
     raft: RaftNode,
     peers: Option<Peers>,
+    /// Limits the proposals that are being forwarded to the leader.
+    forwarded: Arc<Semaphore>,
     random: SystemRandom,
 }
 
@@ -63,7 +70,13 @@ impl Replica {
     /// [`Self::with_peers`] is called.
     #[must_use]
     pub fn new(live: Arc<LiveState>, raft: RaftNode) -> Self {
-        Self { live, raft, peers: None, random: SystemRandom::new() }
+        Self {
+            live,
+            raft,
+            peers: None,
+            forwarded: Arc::new(Semaphore::new(FORWARDED_PROPOSALS_MAX)),
+            random: SystemRandom::new(),
+        }
     }
 
     /// Enables forwarding of proposals and reads to the leader through `peers`.
@@ -198,7 +211,8 @@ impl Replica {
     /// Proposes an encoded envelope to the current leader, retrying with the same request ID after timeouts and leader
     /// changes.
     async fn propose_anywhere(&self, encoded: Vec<u8>) -> Result<Vec<u8>, ProposeError> {
-        let deadline = Instant::now() + PROPOSE_TIMEOUT;
+        let start = Instant::now();
+        let deadline = start + PROPOSE_TIMEOUT;
         let (mut status, mut leaves) = (self.raft.status(), self.raft.status());
         let mut open = false;
         loop {
@@ -219,7 +233,7 @@ impl Replica {
             let outcome = tokio::select! {
                 outcome = self.propose_at(leader, &encoded) => outcome,
                 _ = leaves.wait_for(|status| status.leader != Some(leader)) => Err(ProposeError::Timeout),
-                () = sleep_until(deadline) => Err(ProposeError::Timeout),
+                () = self.raft.proposal_timeout(start, PROPOSE_TIMEOUT) => Err(ProposeError::Timeout),
             };
             match outcome {
                 Err(error @ (ProposeError::NotLeader { .. } | ProposeError::Timeout)) => {
@@ -240,7 +254,9 @@ impl Replica {
         }
         let not_leader = || ProposeError::NotLeader { leader: Some(leader), address: None };
         let Some(peers) = &self.peers else { return Err(not_leader()) };
-        match send_request(peers, leader, &PeerRequest::Propose(encoded.to_vec()), LEADER_REQUEST_TIMEOUT).await {
+        let _place = self.forwarded.acquire().await.map_err(|_| not_leader())?;
+        // A repetition would only send the command over the same link again, so this request has all of the time.
+        match send_request(peers, leader, &PeerRequest::Propose(encoded.to_vec()), PROPOSAL_TIME_MAX).await {
             Ok(PeerResponse::Answer(answer)) => Ok(answer),
             Ok(PeerResponse::Overloaded) => Err(ProposeError::Overloaded { limit: "raft.in_flight" }),
             Ok(PeerResponse::TooLarge { size, maximum }) => Err(ProposeError::TooLarge {

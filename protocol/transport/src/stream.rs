@@ -261,6 +261,12 @@ impl FrameReceiver {
         }
     }
 
+    /// Returns whether a frame has begun to arrive and is still incomplete.
+    #[must_use]
+    pub const fn is_within_frame(&self) -> bool {
+        self.stall.is_some()
+    }
+
     /// Returns a reader for the raw bytes that follow the frames received so far. None of them have been consumed yet.
     /// A broken stream causes a read error, never an end of file.
     pub fn content(&mut self) -> Content<'_> {

@@ -8,7 +8,9 @@ use windlass_transport::endpoint::{FrameLimits, ListenerLimits, RestartKey, Tuni
 /// requests that are about to time out.
 pub(super) const RAFT_CALLS_MAX: usize = 32;
 /// Maximum concurrent service requests, such as forwarded proposals and reads, to one peer.
-pub(super) const SERVICE_CALLS_MAX: usize = 64;
+pub(super) const SERVICE_CALLS_MAX: usize = 80;
+/// The share of the service requests that forwarded proposals may use. They can be slow, and must not block the rest.
+pub const FORWARDED_PROPOSALS_MAX: usize = SERVICE_CALLS_MAX - 16;
 /// Maximum concurrent bulk requests (blob transfers) to one peer.
 pub const BULK_CALLS_MAX: usize = 8;
 /// Maximum concurrent streamed responses from one peer, such as Pod logs from agents that are connected to that hub.
@@ -17,6 +19,10 @@ pub(super) const STREAMED_CALLS_MAX: usize = 32;
 pub(super) const SNAPSHOT_STREAMS_MAX: usize = 2;
 /// Maximum size of a request or response. It fits 1 MiB of log entries, one more entry of 1 MiB, and headers.
 pub(super) const PEER_FRAME_BYTES_MAX: usize = 4 << 20;
+/// Maximum size of a message that overtakes transfers. It occupies a link of 2 Mbit/s for 33 ms.
+pub(super) const SMALL_MESSAGE_BYTES: usize = 8 << 10;
+/// The longest time for the transfer of a request and its response: [`PEER_FRAME_BYTES_MAX`] at 112 kbit/s.
+pub const TRANSFER_TIME_MAX: Duration = Duration::from_secs(300);
 /// Maximum size of a join request.
 pub(super) const JOIN_REQUEST_BYTES_MAX: usize = 16 << 10;
 /// Maximum size of a join response, which contains certificates.
@@ -37,10 +43,10 @@ pub(super) const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) const REMOVAL_CHECKS: u32 = 2;
 /// Timeout for receiving a peer's handshake.
 pub(super) const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout for sending or receiving one complete request.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time without progress after which sending or receiving a message fails.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the local service to handle a peer's request. The peer receives an error after that.
-pub(super) const HANDLER_TIMEOUT: Duration = Duration::from_secs(60);
+pub const HANDLER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between the keep-alive messages that a receiver sends while it receives and installs a snapshot.
 pub(super) const SNAPSHOT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Time without a message from the receiver after which the sender aborts a snapshot transfer.
@@ -63,7 +69,7 @@ const STREAMS: u32 = 160;
 /// Returns the QUIC settings for connections between hubs.
 pub(super) fn tuning() -> Tuning {
     Tuning {
-        // A dead peer is detected after 3 s. Raft requests to it reach their own timeouts much earlier.
+        // A dead peer is detected after 3 s, which also ends every transfer to it.
         keep_alive: Duration::from_secs(1),
         idle_timeout: Duration::from_secs(3),
         // A lost first packet is resent after 0.3 s, which is soon enough not to delay an election.
@@ -78,8 +84,8 @@ pub(super) fn tuning() -> Tuning {
         mtu_discovery: true,
         frames: FrameLimits {
             frame: PEER_FRAME_BYTES_MAX,
-            receive_deadline: REQUEST_TIMEOUT,
-            send_deadline: REQUEST_TIMEOUT,
+            receive_deadline: STALL_TIMEOUT,
+            send_deadline: STALL_TIMEOUT,
             open_deadline: DIAL_TIMEOUT,
         },
         ..Tuning::default()

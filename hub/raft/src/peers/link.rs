@@ -9,6 +9,7 @@
 //! longer one would delay elections.
 
 mod dial;
+mod exchange;
 
 use std::{
     net::SocketAddr,
@@ -142,7 +143,15 @@ impl PeerSlot {
         PeerStatus { node: self.node, connected: rtt.is_some(), rtt, software, problem }
     }
 
-    /// Sends one request to the peer and waits up to `limit` for the response.
+    /// Returns the number of bytes that have arrived on the outbound connection.
+    pub(super) fn received_bytes(&self) -> u64 {
+        match &*self.link.borrow() {
+            Link::Up { connection, .. } => connection.traffic().1,
+            Link::Idle | Link::Dialling { .. } | Link::Down { .. } => 0,
+        }
+    }
+
+    /// Sends one request to the peer and waits up to `limit` for the response, not counting large transfers.
     pub(super) async fn call(
         self: &Arc<Self>,
         shared: &Arc<TransportState>,
@@ -153,16 +162,16 @@ impl PeerSlot {
         let deadline = Instant::now() + limit;
         let _place = self.acquire_permit(class, deadline).await?;
         let connection = self.connection(shared, deadline).await?;
-        let exchange = async {
-            let (mut send, mut receive) = connection.open_bi().await.map_err(failed)?;
-            send.set_priority(class.priority());
-            send.send(&class.request(request)).await.map_err(failed)?;
-            send.finish().await.map_err(failed)?;
-            answer(&mut receive).await
+        let exchange = exchange::exchange(&connection, class, request, deadline, limit);
+        let reason = match timeout_at(deadline + limits::TRANSFER_TIME_MAX, exchange).await {
+            Ok(Ok(Some(response))) => return Ok(response),
+            Ok(Err(error)) => return Err(error),
+            Ok(Ok(None)) => format!("node {} did not respond within {limit:?}", self.node),
+            Err(_) => {
+                format!("a transfer to or from node {} took longer than {:?}", self.node, limits::TRANSFER_TIME_MAX)
+            }
         };
-        timeout_at(deadline, exchange)
-            .await
-            .unwrap_or_else(|_| Err(LinkError::Failed(format!("node {} did not respond within {limit:?}", self.node))))
+        Err(LinkError::Failed(reason))
     }
 
     /// Sends a snapshot header and its content, and waits for the response. Times out if the transfer makes no
@@ -180,7 +189,7 @@ impl PeerSlot {
         let mut send = ResetOnDrop(Some(send));
         let sending = async {
             let Some(stream) = send.0.as_mut() else { return Ok(()) };
-            stream.set_priority(StreamClass::Snapshot.priority());
+            stream.set_priority(StreamClass::Snapshot.priority(header.len()));
             stream.send(&StreamClass::Snapshot.request(header)).await?;
             stream.send_content(content).await?;
             // All content has been written, so the stream must no longer be reset on drop.
@@ -229,7 +238,7 @@ impl PeerSlot {
         let connection = self.connection(shared, deadline).await?;
         let opening = async {
             let (mut send, receive) = connection.open_bi().await.map_err(failed)?;
-            send.set_priority(StreamClass::Stream.priority());
+            send.set_priority(StreamClass::Stream.priority(request.len()));
             send.send(&StreamClass::Stream.request(request)).await.map_err(failed)?;
             Ok(PeerStream { receive, _send: send, _place: place })
         };

@@ -15,6 +15,13 @@ impl PeerNetwork for Network {
         slot.move_to(&peer.address);
         Arc::new(Link { shared: Arc::clone(&self.0), slot })
     }
+
+    fn received_bytes(&self, node: NodeId) -> Option<u64> {
+        let outbound = self.0.slots().get(&node).map_or(0, |slot| slot.received_bytes());
+        let accepted = self.0.accepted();
+        let inbound = accepted.range((node, 0)..=(node, u64::MAX)).map(|(_, connection)| connection.traffic().1);
+        Some(inbound.fold(outbound, u64::saturating_add))
+    }
 }
 
 struct Link {

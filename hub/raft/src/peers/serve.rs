@@ -149,7 +149,7 @@ async fn serve(shared: &Arc<TransportState>, connection: &Connection, node: Node
 
 async fn stream(shared: Arc<TransportState>, node: NodeId, mut send: FrameSender, mut receive: FrameReceiver) {
     let served = async {
-        let Some(request) = receive.recv_within::<Request>(limits::REQUEST_TIMEOUT).await? else { return Ok(()) };
+        let Some(request) = receive.recv_within::<Request>(limits::TRANSFER_TIME_MAX).await? else { return Ok(()) };
         let Some(service) = shared.current_service() else {
             return reply(&mut send, Err(STARTING.to_owned())).await;
         };
@@ -158,16 +158,16 @@ async fn stream(shared: Arc<TransportState>, node: NodeId, mut send: FrameSender
             Request::Service(bytes) => (CallKind::Service, StreamClass::Service, bytes),
             Request::Bulk(bytes) => (CallKind::Bulk, StreamClass::Bulk, bytes),
             Request::Stream(bytes) => {
-                send.set_priority(StreamClass::Stream.priority());
+                send.set_priority(StreamClass::Stream.priority(bytes.len()));
                 return parts(service.as_ref(), bytes.into(), &mut send, &mut receive).await;
             }
             Request::Snapshot(header) => {
                 return snapshot(service.as_ref(), node, header.into(), &mut send, &mut receive).await;
             }
         };
-        send.set_priority(class.priority());
         let answer = timeout(limits::HANDLER_TIMEOUT, service.call(node, kind, bytes.into())).await;
         let answer = answer.unwrap_or_else(|_| Err("the hub timed out while handling the request".to_owned()));
+        send.set_priority(class.priority(answer.as_ref().map_or(0, Bytes::len)));
         reply(&mut send, answer).await
     };
     if let Err(error) = served.await {

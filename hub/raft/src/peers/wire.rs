@@ -4,6 +4,8 @@
 use serde::{Deserialize, Serialize};
 use windlass_protocol::codec::as_bytes;
 
+use super::limits::SMALL_MESSAGE_BYTES;
+
 /// The first message on a stream between hubs, in the owned form used for decoding.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(super) enum Request {
@@ -68,13 +70,16 @@ impl StreamClass {
         }
     }
 
-    /// Returns the QUIC stream priority of this class. Streams with a higher value are sent first.
-    pub(super) fn priority(self) -> i32 {
-        match self {
-            Self::Raft => 3,
-            Self::Service => 2,
-            Self::Bulk | Self::Stream => 1,
-            Self::Snapshot => 0,
+    /// Returns the QUIC stream priority of a message of this class and size. Streams with a higher value are sent first.
+    ///
+    /// Heartbeats, votes and other small messages overtake every transfer, including one of log entries.
+    pub(super) fn priority(self, bytes: usize) -> i32 {
+        match (self, bytes <= SMALL_MESSAGE_BYTES) {
+            (Self::Raft, true) => 4,
+            (Self::Service | Self::Bulk, true) => 3,
+            (Self::Raft, false) => 2,
+            (Self::Service | Self::Bulk, false) | (Self::Stream, _) => 1,
+            (Self::Snapshot, _) => 0,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Tests with links over which one large entry takes many heartbeat intervals.
+//! Tests with links over which a round trip or one large entry takes several heartbeat intervals.
 
 use super::*;
 
@@ -12,5 +12,40 @@ async fn a_large_entry_crosses_a_slow_link_and_later_ones_follow() {
     first.and(second).unwrap();
     for node in 1..=3 {
         three.caught_up(node, &[large.clone(), command(1)]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writes_and_reads_succeed_when_a_round_trip_exceeds_the_heartbeat_interval() {
+    let three = Three::start().await;
+    let leader = three.leader(&[1, 2, 3]).await;
+    three.network.delay_responses(Duration::from_millis(250));
+    write(&leader, 0..2).await;
+    let written = leader.status().borrow().applied;
+    assert!(Some(leader.read_index().await.unwrap()) >= written);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_heartbeat_that_was_sent_before_a_read_does_not_confirm_it() {
+    let three = Three::start().await;
+    let leader = three.leader(&[1, 2, 3]).await;
+    three.network.delay_responses(Duration::from_millis(500));
+    // One follower's response confirms the first read. The other follower's is still to come, or has just arrived.
+    leader.read_index().await.unwrap();
+    three.network.isolate(leader.identity().node);
+    assert_eq!(leader.read_index().await, Err(ReadError::NoQuorum));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_leader_keeps_its_majority_during_a_long_transfer() {
+    let three = Three::start().await;
+    let leader = three.leader(&[1, 2, 3]).await;
+    write(&leader, 0..1).await;
+    three.network.limit_bytes_per_second(8 << 10);
+    // The transfer takes seven seconds, which is longer than a majority may be silent.
+    let timeout = leader.proposal_timeout(tokio::time::Instant::now(), Duration::ZERO);
+    tokio::select! {
+        written = leader.propose(vec![b'z'; 56 << 10]) => drop(written.unwrap()),
+        () = timeout => panic!("the leader lost its majority: {:?}", leader.status().borrow()),
     }
 }

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::sealing::SealError;
 
-/// Timeout for one request for blob content.
+/// Time that another hub has to begin its response to a request for blob content.
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size at which fetched blobs are written to disk with one fsync. A fetch buffers this much plus one partial blob.
 const BATCH_BYTES: usize = 8 << 20;

@@ -43,6 +43,9 @@ pub trait BlobGroup: Send + Sync + 'static {
     /// Returns the voter sets that must each reach a majority. There is one set, or two during a membership change.
     fn quorums(&self) -> Vec<BTreeSet<NodeId>>;
 
+    /// Returns whether a majority of the voters, including other hubs, has responded recently.
+    fn is_responding(&self) -> bool;
+
     /// Returns all members of the hub cluster, including learners.
     fn members(&self) -> BTreeSet<NodeId>;
 
@@ -68,6 +71,10 @@ impl BlobGroup for Hubs {
 
     fn quorums(&self) -> Vec<BTreeSet<NodeId>> {
         self.replica.raft().status().borrow().quorums.clone()
+    }
+
+    fn is_responding(&self) -> bool {
+        self.replica.raft().is_confirmed_by_peers()
     }
 
     fn members(&self) -> BTreeSet<NodeId> {

@@ -17,7 +17,10 @@ use tokio::{
     time::{Instant, sleep, timeout_at},
 };
 use windlass_model::ids::Digest;
-use windlass_raft::NodeId;
+use windlass_raft::{
+    NodeId,
+    peers::{HANDLER_TIMEOUT, TRANSFER_TIME_MAX},
+};
 use windlass_store::blobs::BlobLease;
 
 use super::{
@@ -56,7 +59,8 @@ impl Bundles {
     /// to replicate.
     ///
     /// # Errors
-    /// Returns [`BundleError::NoQuorum`] if no majority confirms within ten seconds.
+    /// Returns [`BundleError::NoQuorum`] if no majority confirms within ten seconds. Hubs that are still fetching the
+    /// blobs have up to five minutes.
     pub async fn replicate<'a>(&self, leases: impl IntoIterator<Item = &'a BlobLease>) -> Result<(), BundleError> {
         let digests: BTreeSet<Digest> =
             leases.into_iter().flat_map(|lease| lease.digests().iter().map(|digest| Digest(digest.0))).collect();
@@ -134,35 +138,38 @@ impl Bundles {
 
     async fn round(&self, group: &Group, digests: Vec<Digest>) -> Result<(), NoQuorum> {
         let limit = self.shared.timing.round;
-        let deadline = Instant::now() + limit;
+        let start = Instant::now();
+        let deadline = start + limit;
         let (this, quorums) = (group.this(), group.quorums());
         let mut held = BTreeSet::from([this]);
         let mut failed: BTreeMap<NodeId, String> = BTreeMap::new();
         let mut asked = JoinSet::new();
         for node in quorums.iter().flatten().copied().collect::<BTreeSet<_>>().into_iter().filter(|node| *node != this)
         {
-            failed.insert(node, format!("no response within {limit:?}"));
+            failed.insert(node, "no response in time".to_owned());
             let (group, digests, bundles) = (Group::clone(group), digests.clone(), self.clone());
             asked.spawn(async move { (node, bundles.replicate_to(&group, node, digests, deadline).await) });
         }
         loop {
             if has_majority(&quorums, &held) {
-                self.finish_in_background(asked);
+                self.finish_in_background(asked, deadline);
                 return Ok(());
             }
-            match timeout_at(deadline, asked.join_next()).await {
+            match timeout_at(deadline.max(Instant::now() + PAUSE), asked.join_next()).await {
                 Ok(Some(Ok((node, Ok(()))))) => {
                     failed.remove(&node);
                     held.insert(node);
                 }
                 Ok(Some(Ok((node, Err(reason))))) => drop(failed.insert(node, reason)),
                 Ok(Some(Err(error))) => tracing::error!(%error, "a blob replication task failed"),
+                // The remaining hubs have not failed, so they are fetching over a slow link.
+                Err(_) if group.is_responding() && start.elapsed() < TRANSFER_TIME_MAX => {}
                 Ok(None) | Err(_) => return Err(NoQuorum { held, failed }),
             }
         }
     }
 
-    /// Requests that `node` stores `digests`, and retries until it confirms or `deadline` passes.
+    /// Requests that `node` stores `digests`, and retries failures until `deadline`.
     async fn replicate_to(
         &self,
         group: &Group,
@@ -172,8 +179,8 @@ impl Bundles {
     ) -> Result<(), String> {
         let request = PeerBlobRequest::Hold { digests };
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let reason = match self.send_request(group, node, &request, left).await {
+            let sent = Instant::now();
+            let reason = match self.send_request(group, node, &request, TRANSFER_TIME_MAX).await {
                 Ok(PeerBlobResponse::Held) => return Ok(()),
                 Ok(_) => {
                     return Err(
@@ -182,22 +189,23 @@ impl Bundles {
                 }
                 Err(error) => error.to_string(),
             };
-            if left <= PAUSE {
+            // A hub ends a request after its handler's timeout but continues to fetch, and the next request joins in.
+            if Instant::now() + PAUSE >= deadline && sent.elapsed() < HANDLER_TIMEOUT {
                 return Err(reason);
             }
             sleep(PAUSE).await;
         }
     }
 
-    /// Lets replication to the slower hubs finish in the background. If [`BACKGROUND_ROUNDS_MAX`] rounds are already doing that,
+    /// Lets replication to the slower hubs continue until `deadline`. If [`BACKGROUND_ROUNDS_MAX`] rounds are already doing that,
     /// cancels it instead; those hubs then get the blobs through repair.
-    fn finish_in_background(&self, mut rest: JoinSet<(NodeId, Result<(), String>)>) {
+    fn finish_in_background(&self, mut rest: JoinSet<(NodeId, Result<(), String>)>, deadline: Instant) {
         if rest.is_empty() {
             return;
         }
         let Ok(place) = std::sync::Arc::clone(&self.shared.background_rounds).try_acquire_owned() else { return };
         tokio::spawn(async move {
-            while rest.join_next().await.is_some() {}
+            while let Ok(Some(_)) = timeout_at(deadline, rest.join_next()).await {}
             drop(place);
         });
     }

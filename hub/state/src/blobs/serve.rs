@@ -51,9 +51,7 @@ impl Bundles {
         }
         // Take the lease first, so that a blob found present cannot be garbage-collected afterwards.
         self.lease_temporarily(&digests);
-        let missing = self.missing(&digests);
-        let fetched = self.fetch(group, from, missing).await.map_err(|error| error.to_string())?;
-        match fetched.absent.first() {
+        match self.fetch_once(group, from, &digests).await.map_err(|error| error.to_string())? {
             None => Ok(PeerBlobResponse::Held),
             Some(digest) => Err(format!(
                 "cannot replicate the manifest {digest}: node {from} requested the replication but did not \

@@ -20,6 +20,8 @@ struct Net {
     referenced: Mutex<ReferencedBlobs>,
     /// Number of requests sent, by request type.
     asked: Mutex<BTreeMap<&'static str, usize>>,
+    /// The time that the transfer of each response with content takes.
+    transfer_time: Mutex<Duration>,
 }
 
 struct Member {
@@ -34,6 +36,10 @@ impl BlobGroup for Member {
 
     fn quorums(&self) -> Vec<BTreeSet<NodeId>> {
         self.net.quorums.lock().unwrap().clone()
+    }
+
+    fn is_responding(&self) -> bool {
+        self.net.down.lock().unwrap().is_empty()
     }
 
     fn members(&self) -> BTreeSet<NodeId> {
@@ -52,11 +58,19 @@ impl BlobGroup for Member {
                 _ => "complete",
             };
             *self.net.asked.lock().unwrap().entry(kind).or_default() += 1;
+            let transfer_time = *self.net.transfer_time.lock().unwrap();
+            if kind == "get" && !transfer_time.is_zero() {
+                tokio::time::sleep(transfer_time).await;
+            }
             let down = self.net.down.lock().unwrap().clone();
             let other = self.net.nodes.lock().unwrap().get(&node).cloned();
             match other {
                 Some(other) if !down.contains(&node) && !down.contains(&self.this) => {
-                    let answer = tokio::time::timeout(limit, other.serve_peer(self.this, request)).await;
+                    let answer = tokio::time::timeout(
+                        limit.min(windlass_raft::peers::HANDLER_TIMEOUT),
+                        other.serve_peer(self.this, request),
+                    )
+                    .await;
                     answer.unwrap_or_else(|_| Err("time".into())).map_err(LinkError::Refused)
                 }
                 _ => Err(LinkError::Unreachable("it is down".into())),
@@ -184,6 +198,16 @@ async fn without_a_majority_the_missing_nodes_are_named() {
     // During a membership change, both voter sets need a majority.
     fleet.vote(&[&[1, 2, 3], &[1, 4, 5]]);
     assert!(matches!(fleet.at(1).replicate([&lease]).await, Err(BundleError::NoQuorum(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_fetch_outlives_its_requests_and_is_not_repeated() {
+    let fleet = Fleet::new(&[1, 2]);
+    *fleet.net.transfer_time.lock().unwrap() = Duration::from_secs(50);
+    let (digest, lease) = fleet.at(1).put(&[config("large", 5 << 19)]).unwrap();
+    fleet.at(1).replicate([&lease]).await.unwrap();
+    assert!(fleet.has(2, &digest));
+    assert_eq!((fleet.asked("hold"), fleet.asked("get")), (3, 3), "2.5 MiB are three responses");
 }
 
 #[tokio::test]
