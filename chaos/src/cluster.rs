@@ -7,7 +7,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `group`, `programs` | start, join, kill, pause and restart hub processes |
-//! | `links` | UDP proxies that drop, delay, duplicate, reorder or block datagrams per (sender, receiver) |
+//! | `links` | UDP proxies that drop, delay, duplicate, reorder, rate-limit or block datagrams per (sender, receiver) |
 //! | `api`, `register`, `workload` | API clients that retry as real clients do |
 //! | `history`, `linearizable` | the recorded client operations and their linearizability check |
 //! | `agent` | join tokens, and agents as processes or tasks |

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use windlass_chaos::cluster::{
     group::{GroupOptions, Network},
     kill::{KillOptions, kill},
-    scenarios::Scenario,
+    scenarios::{Scenario, SlowLinksOptions},
 };
 use windlass_chaos::load::{
     commit::{self, CommitOptions},
@@ -37,6 +37,11 @@ fn a_paused_leader_resumes_without_harm() -> Result<()> {
 #[test]
 fn a_partitioned_leader_serves_no_consistent_reads_or_writes() -> Result<()> {
     run(Scenario::LeaderPartitioned)
+}
+
+#[test]
+fn slow_links_neither_stop_replication_nor_unseat_the_leader() -> Result<()> {
+    run(Scenario::SlowLinks(SlowLinksOptions { long: short_or_long(false, true), heartbeat: 250 }))
 }
 
 #[test]

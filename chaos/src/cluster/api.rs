@@ -96,10 +96,18 @@ impl HubAccess {
     /// # Errors
     /// Fails if TLS cannot be set up.
     pub fn connect(&self) -> Result<Api> {
+        self.connect_with_timeout(REQUEST_TIMEOUT)
+    }
+
+    /// Creates a client whose requests may take up to `timeout`.
+    ///
+    /// # Errors
+    /// Fails if TLS cannot be set up.
+    pub fn connect_with_timeout(&self, timeout: Duration) -> Result<Api> {
         let client = Client::builder()
             .tls_certs_only(self.inner.roots.clone())
             .connect_timeout(REQUEST_TIMEOUT)
-            .timeout(REQUEST_TIMEOUT)
+            .timeout(timeout)
             .build()
             .context("failed to create the HTTP client")?;
         Ok(Api { access: self.clone(), client })

@@ -175,6 +175,12 @@ impl Delivery {
         git(&self.repository, &["commit", "--quiet", "--allow-empty", "-m", color])
     }
 
+    /// Adds a manifest to the next commit.
+    pub fn add_manifest(&self, name: &str, manifest: &Value) -> Result<()> {
+        std::fs::write(self.repository.join(format!("{name}.yaml")), manifest.to_string())
+            .context("failed to write a manifest")
+    }
+
     /// Creates an Application for `site` and waits until it is Synced and Healthy with the given color.
     pub async fn deliver(&self, group: &Group, site: &Site, color: &str) -> Result<()> {
         let application = json!({

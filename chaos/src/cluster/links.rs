@@ -1,5 +1,5 @@
-//! Network faults between hubs: a UDP proxy in front of each hub's peer port drops, delays, duplicates, reorders and
-//! blocks datagrams per (sender, receiver).
+//! Network faults between hubs: a UDP proxy in front of each hub's peer port drops, delays, duplicates, reorders,
+//! rate-limits and blocks datagrams per (sender, receiver).
 //!
 //! ```text
 //! hub 1 ──► front of hub 2 ──► back (one per flow) ──► peer port of hub 2
@@ -40,6 +40,10 @@ use self::{
 const FLOWS_MAX: usize = 64;
 /// The receive buffer size, which fits the largest UDP datagram.
 const DATAGRAM_BYTES_MAX: usize = 65_536;
+/// The size of the IPv4 and UDP headers of a datagram.
+const HEADER_BYTES: u64 = 28;
+/// The length of a rate-limited link's queue, above which datagrams are dropped. Routers with deep buffers reach it.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The faults applied to datagrams in one direction of a link. The default forwards everything immediately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,11 +59,20 @@ pub struct LinkFaults {
     pub delay_min: Duration,
     /// The maximum delay of a datagram. Varying delays also reorder datagrams.
     pub delay_max: Duration,
+    /// The rate of the link, or `None` for no limit.
+    pub bits_per_second: Option<u64>,
 }
 
 impl LinkFaults {
-    pub const BLOCKED: Self =
-        Self { blocked: true, lost: 0, doubled: 0, reordered: 0, delay_min: Duration::ZERO, delay_max: Duration::ZERO };
+    pub const BLOCKED: Self = Self {
+        blocked: true,
+        lost: 0,
+        doubled: 0,
+        reordered: 0,
+        delay_min: Duration::ZERO,
+        delay_max: Duration::ZERO,
+        bits_per_second: None,
+    };
 }
 
 /// Datagram counters, summed over all proxies.
@@ -86,6 +99,8 @@ pub struct Links {
 struct ProxyState {
     /// The faults of each link, keyed by the zero-based (sender, receiver) hub indices.
     faults: Mutex<BTreeMap<(usize, usize), LinkFaults>>,
+    /// The time at which each rate-limited link has sent its queue.
+    free_at: Mutex<BTreeMap<(usize, usize), Instant>>,
     random: Mutex<Random>,
     owners: Mutex<PortOwners>,
     delays: DelayLine,
@@ -109,6 +124,7 @@ impl Links {
         let delays = DelayLine::start(&tracker, stop.clone());
         let shared = Arc::new(ProxyState {
             faults: Mutex::default(),
+            free_at: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
             owners: Mutex::new(PortOwners::new(peer_ports)),
             delays,
@@ -300,11 +316,14 @@ impl ProxyState {
             let copies = if random.chance_per_mille(weather.doubled) { 2 } else { 1 };
             (lost, copies, [delay(&weather, &mut random), delay(&weather, &mut random)])
         };
-        if lost {
+        let now = Instant::now();
+        let queued =
+            weather.bits_per_second.map_or(Some(Duration::ZERO), |rate| self.enqueue(pair, rate, datagram, now));
+        let (Some(queued), false) = (queued, lost) else {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
-        }
-        for delay in delays.into_iter().take(copies) {
+        };
+        for delay in delays.into_iter().take(copies).map(|delay| delay + queued) {
             let sent = if delay.is_zero() {
                 let sent = match to {
                     Some(to) => socket.try_send_to(datagram, to),
@@ -313,11 +332,23 @@ impl ProxyState {
                 sent.is_ok()
             } else {
                 let bytes = datagram.to_vec();
-                self.delays.push(DelayedDatagram { due: Instant::now() + delay, socket: Arc::clone(socket), to, bytes })
+                self.delays.push(DelayedDatagram { due: now + delay, socket: Arc::clone(socket), to, bytes })
             };
             let counter = if sent { &self.forwarded } else { &self.dropped };
             counter.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// Returns the time until a link with this rate has sent the datagram, or `None` if its queue is full.
+    fn enqueue(&self, pair: (usize, usize), bits_per_second: u64, datagram: &[u8], now: Instant) -> Option<Duration> {
+        let mut links = lock(&self.free_at);
+        let free_at = links.entry(pair).or_insert(now);
+        if *free_at > now + QUEUE_TIME_MAX {
+            return None;
+        }
+        let bits = (u64::try_from(datagram.len()).ok()? + HEADER_BYTES) * 8;
+        *free_at = now.max(*free_at) + Duration::from_micros(bits * 1_000_000 / bits_per_second.max(1));
+        Some(*free_at - now)
     }
 }
 

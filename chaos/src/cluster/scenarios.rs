@@ -9,12 +9,14 @@ mod fleet;
 mod leader;
 mod members;
 mod network;
+mod regions;
 
 use std::time::Duration;
 
 use anyhow::Result;
 use clap::Subcommand;
 
+pub use self::regions::SlowLinksOptions;
 use super::group::{GroupOptions, Network};
 use crate::cli::examples;
 
@@ -63,6 +65,9 @@ pub enum Scenario {
     /// Drop 30 % of datagrams, delay, duplicate and reorder others, and check that writes continue
     #[command(after_help = examples(&[("Run with three hubs", "cluster rough-links")]))]
     RoughLinks,
+    /// Limit the links to 2 Mbit/s, 150 ms and 1 % loss, and check that large writes and backlogs cause no election
+    #[command(after_help = examples(&[("Also send a snapshot and large manifests", "cluster slow-links --long")]))]
+    SlowLinks(SlowLinksOptions),
     /// Shift the leader's clock by an hour each way and check that the leader, writes and agent are unaffected
     #[command(after_help = examples(&[("Run with three hubs", "cluster clock-jump")]))]
     ClockJump,
@@ -80,7 +85,8 @@ impl Scenario {
             | Self::OneWayPartition
             | Self::AgentMoves
             | Self::Revocation
-            | Self::RoughLinks => Network::Proxied,
+            | Self::RoughLinks
+            | Self::SlowLinks(_) => Network::Proxied,
             Self::LeaderKilled
             | Self::LeaderPaused
             | Self::SlowDiskLeader
@@ -103,6 +109,7 @@ impl Scenario {
             Self::LeaderPartitioned => network::leader_partitioned(options).await,
             Self::OneWayPartition => network::one_way(options).await,
             Self::RoughLinks => network::rough(options).await,
+            Self::SlowLinks(slow) => Box::pin(regions::slow_links(options, slow)).await,
             Self::SlowDiskLeader => disks::slow_leader(options).await,
             Self::SlowDiskFollower => disks::slow_follower(options).await,
             Self::FullDisk => disks::full(options).await,

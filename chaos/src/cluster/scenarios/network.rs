@@ -77,6 +77,7 @@ const ROUGH: LinkFaults = LinkFaults {
     reordered: 100,
     delay_min: Duration::from_millis(1),
     delay_max: Duration::from_millis(20),
+    bits_per_second: None,
 };
 const ROUGH_TIME: Duration = Duration::from_secs(10);
 
