@@ -4,6 +4,7 @@
 //! then carries out the [`plan`], and waits until the new agents have connected.
 
 mod contexts;
+mod lease;
 mod plan;
 mod target;
 #[cfg(test)]
@@ -199,7 +200,12 @@ impl Installer<'_> {
         if let Some(action) = &candidate.excluded {
             return Err(action.clone());
         }
-        let facts = async { TargetCluster::connect(&self.kubeconfig, &candidate.context).await?.inspect(now()).await };
+        let facts = async {
+            TargetCluster::connect(&self.kubeconfig, &candidate.context)
+                .await?
+                .inspect(now(), self.options.reinstall)
+                .await
+        };
         Box::pin(facts).await.map_err(|error| Action::Fail(format!("{error:#}")))
     }
 
@@ -260,7 +266,7 @@ impl Installer<'_> {
         if target.apply_agent(&manifests, &token, facts).await? {
             return Ok(());
         }
-        if !self.clusters.contains_key(name) && target.inspect(now()).await?.agent_name() != Some(name) {
+        if !self.clusters.contains_key(name) && target.inspect(now(), false).await?.agent_name() != Some(name) {
             let version = ClusterRef::new(&cluster).metadata().resource_version();
             let options = json!({"kind": "DeleteOptions", "apiVersion": "v1",
                 "preconditions": {"uid": uid, "resourceVersion": version}});

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use windlass_formats::{json, percent, time::Millis, yaml};
 use windlass_model::{ids::Digest, manifest, resource::ClusterMode, views::ClusterRef};
 
+use super::lease::{self, LEASE_AGE_MAX};
 use crate::{
     client::{ApiError, Client},
     command::cluster::join::Join,
@@ -31,8 +32,6 @@ const LEASE_CLUSTER_ANNOTATION: &str = "windlass.io/cluster-uid";
 const TOKEN_DIGEST_ANNOTATION: &str = "windlass.io/token-digest";
 /// The key of the token Secret with the hub's JoinToken response, which a repeated command can use again.
 const RESPONSE_KEY: &str = "join-token.json";
-/// The age after which a Lease no longer indicates a running agent. It allows for clocks that differ.
-const LEASE_AGE_MAX: Millis = Millis::from_secs(300);
 /// The time limit for each request to a cluster, and for its credential plugin.
 const REQUEST_SECONDS: u64 = 30;
 
@@ -89,7 +88,8 @@ impl TargetCluster {
         client.map(Self).map_err(|error| anyhow!("cannot use the context: {}", error.root_cause()))
     }
 
-    pub(super) async fn inspect(&self, now: Millis) -> Result<TargetFacts> {
+    /// Reads the facts about the cluster. With `reinstall`, it waits until a Lease that is no longer renewed has expired.
+    pub(super) async fn inspect(&self, now: Millis, reinstall: bool) -> Result<TargetFacts> {
         let system = self.find("/api/v1/namespaces/kube-system").await?;
         let system = system.context("the context is not a Kubernetes cluster: it has no namespace kube-system")?;
         let mut facts =
@@ -114,16 +114,11 @@ impl TargetCluster {
         }
         let leases = format!("/apis/coordination.k8s.io/v1/leases?{AGENT_SELECTOR}");
         let leases = self.0.get(&leases).await.map_err(describe)?;
-        for lease in view::items(&leases, &["items"]).filter(|lease| is_current(lease, now)) {
+        for lease in view::items(&leases, &["items"]).filter(|lease| lease::is_current(lease, now)) {
             let uid = manifest::annotation(lease, LEASE_CLUSTER_ANNOTATION).unwrap_or_default();
             facts.enrolled_uids.insert(uid.to_owned());
             if !facts.has_agent() {
-                let holder = json::text(lease, &["spec", "holderIdentity"]);
-                let (name, seconds) = (view::qualified(lease), LEASE_AGE_MAX.as_secs());
-                facts.foreign_agent = Some(format!(
-                    "the agent {holder} has renewed the Lease {name} within the last {seconds} s (if that agent is \
-                     gone, delete the Lease)"
-                ));
+                facts.foreign_agent = self.agent_of_lease(lease, reinstall).await?;
             }
         }
         facts.enrolled_uids.remove("");
@@ -138,6 +133,25 @@ impl TargetCluster {
             facts.secret_version = Some(json::text(&secret, &["metadata", "resourceVersion"]).to_owned());
         }
         Ok(facts)
+    }
+
+    /// Describes the agent that holds a current Lease, unless `reinstall` is set and that agent has stopped.
+    async fn agent_of_lease(&self, lease: &Value, reinstall: bool) -> Result<Option<String>> {
+        let (holder, name) = (lease::holder(lease), view::qualified(lease));
+        if !reinstall {
+            let seconds = LEASE_AGE_MAX.as_secs();
+            return Ok(Some(format!(
+                "the agent {holder} has renewed the Lease {name} within the last {seconds} s (if that agent is gone, \
+                 pass --reinstall)"
+            )));
+        }
+        let path = format!(
+            "/apis/coordination.k8s.io/v1/namespaces/{}/leases/{}",
+            percent::encode(json::text(lease, &["metadata", "namespace"])),
+            percent::encode(manifest::name(lease))
+        );
+        let is_running = lease::is_being_renewed(lease, lease::READ_INTERVAL, || self.find(&path)).await?;
+        Ok(is_running.then(|| format!("the agent {holder} is running and renews the Lease {name}")))
     }
 
     /// Applies the agent's manifests except for the token Secret and the Deployment. They are the same for every name.
@@ -223,13 +237,6 @@ fn secret_path(namespace: &str, name: &str) -> String {
 
 fn json_entry(secret: &Value, key: &str) -> Option<Value> {
     serde_json::from_slice(&STANDARD.decode(json::text(secret, &["data", key])).ok()?).ok()
-}
-
-/// Returns whether a Lease has a holder that renewed it recently.
-fn is_current(lease: &Value, now: Millis) -> bool {
-    let renewed = Millis::parse_rfc3339(json::text(lease, &["spec", "renewTime"]));
-    !json::text(lease, &["spec", "holderIdentity"]).is_empty()
-        && renewed.is_none_or(|renewed| now.since(renewed) < LEASE_AGE_MAX)
 }
 
 /// Describes a failed request to a cluster. The messages of [`ApiError`] give advice about hubs.
