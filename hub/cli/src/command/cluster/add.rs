@@ -162,6 +162,9 @@ async fn show(client: &Client, name: &str, verb: &str, options: TokenOptions, ou
     let expires = json::text(&token, &["status", "expirationTimestamp"]);
     output
         .print_message(format!("cluster '{name}' {verb}; the join token can enrol one agent and expires at {expires}"));
+    if let Some(warning) = join.address_warning() {
+        output.print_message(warning);
+    }
     if let Some(format) = options.output {
         return output.document(format, &token);
     }

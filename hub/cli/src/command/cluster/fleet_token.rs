@@ -186,8 +186,12 @@ async fn create(client: &Client, options: Create, output: &mut Output) -> Result
     if let Some(format) = options.output {
         return output.document(format, &token);
     }
+    let join = Join::of(name, &token)?;
+    if let Some(warning) = join.address_warning() {
+        output.print_message(warning);
+    }
     output.print_message("run this command at each site, with a different --cluster-name:");
-    output.line(Join::of(name, &token)?.fleet_command())
+    output.line(join.fleet_command())
 }
 
 fn row(token: &Value) -> Vec<String> {

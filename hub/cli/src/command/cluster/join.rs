@@ -65,6 +65,21 @@ impl<'a> Join<'a> {
         })
     }
 
+    /// Returns a warning if all hub addresses are names of Kubernetes Services, which other clusters cannot resolve.
+    pub(super) fn address_warning(&self) -> Option<String> {
+        let is_service = |hub: &&str| {
+            let host = hub.rsplit_once(':').map_or(*hub, |(host, _)| host);
+            host.ends_with(".svc") || host.ends_with(".svc.cluster.local")
+        };
+        self.hubs.iter().all(is_service).then(|| {
+            format!(
+                "warning: an agent can reach {} only from the Kubernetes cluster that the hubs run in; for another \
+                 cluster, set agents.addresses in the hubs' Helm chart or pass --hub HOST:PORT",
+                self.hubs.join(", ")
+            )
+        })
+    }
+
     /// Returns the shell command that starts the agent.
     pub(super) fn command(&self) -> String {
         format!(
@@ -190,6 +205,19 @@ mod tests {
         assert_eq!(rules(ClusterMode::Observe), reading);
         assert!(rules(ClusterMode::Manage).to_string().contains("escalate"));
         assert_eq!(template(ClusterMode::Manage), TEMPLATE);
+    }
+
+    #[test]
+    fn addresses_that_only_the_hubs_cluster_resolves_cause_a_warning() {
+        for (hubs, warns) in [
+            (json!(["hub-agents.windlass.svc:7443"]), true),
+            (json!(["hub-agents.windlass.svc.cluster.local:7443", "hub-0.hub-peers.windlass.svc:7443"]), true),
+            (json!(["hub-agents.windlass.svc:7443", "hub.example.com:7443"]), false),
+            (json!(["hub.eu.svc.example.com:7443"]), false),
+        ] {
+            let token = json!({"status": {"hubs": hubs}});
+            assert_eq!(Join::of("eu-1", &token).unwrap().address_warning().is_some(), warns, "{token}");
+        }
     }
 
     #[test]
