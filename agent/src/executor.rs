@@ -9,6 +9,7 @@ mod conflicting_fields;
 mod decryption;
 mod dependencies;
 mod interest;
+mod last_statuses;
 mod loading;
 mod local_hold;
 mod memory;
@@ -299,7 +300,7 @@ impl Executor {
             if let Some(tombstone) = tombstone.last() {
                 // The assignment arrived together with its tombstone, and the agent stopped before it found the
                 // objects.
-                self.search_for(UntrackedDeletion { tombstone, assignment: Some(record.assignment) });
+                self.search_for(tombstone, Some(record.assignment));
                 continue;
             }
             self.insert(record.assignment, resume);
@@ -473,7 +474,7 @@ impl Executor {
         if rules.orphans != self.rules.orphans {
             self.orphans.due = Millis(0);
         }
-        self.rules = rules;
+        self.replace_rules(rules);
         self.timetables_cover = Range::default();
         if is_customized_otherwise {
             let customizations = Arc::new(Customizations::new(&self.rules.settings));
@@ -490,14 +491,6 @@ impl Executor {
             self.dirty.insert(key.clone());
         }
         self.scan_for_orphans();
-    }
-
-    /// Drops the last known statuses that the hub included in the rules. They apply only to the assignments that
-    /// arrived with those rules, some of which may still be downloading.
-    fn clear_last_statuses(&mut self) {
-        let downloading: BTreeSet<String> = self.downloading.keys().map(ToString::to_string).collect();
-        let arrived = self.rules.applications.iter_mut().filter(|(name, _)| !downloading.contains(*name));
-        arrived.for_each(|(_, rules)| rules.last = None);
     }
 
     fn uids(&self, application: &NamespacedName) -> Vec<String> {
@@ -590,7 +583,7 @@ impl Executor {
             slot.retry_bundles();
             self.dirty.insert(key);
         } else if memory == CheckpointHistory::Lost {
-            self.search_for(UntrackedDeletion { tombstone, assignment });
+            self.search_for(tombstone, assignment);
         } else {
             if tombstone.cascade != Cascade::Orphan {
                 tracing::debug!(application = %key.0, "the deleted Application was never deployed by this agent; nothing to delete");

@@ -12,7 +12,9 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     deletion_cause::{DeletionOrigin, StepApproval},
     ids::{Digest, NamespacedName},
+    manifest::ResourceKey,
     permitted::Permitted,
+    status::{ResourceStatus, SyncStatus},
     windows::SyncWindowSchedule,
 };
 
@@ -194,6 +196,47 @@ pub struct LastReportedStatus {
     /// Whether all unhealthy resources were already unhealthy before `applied` was synced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_sick_before: bool,
+    /// The resources in the report. Older hubs send none.
+    #[serde(skip_serializing_if = "ReportedResources::is_empty")]
+    pub resources: ReportedResources,
+}
+
+/// The resources that an agent reported for an Application. They tell the agent where to look; the tracking annotation
+/// of each live resource still determines its owner.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ReportedResources {
+    /// The resources that were in the manifests.
+    pub desired: Vec<ResourceKey>,
+    /// The resources that had left the manifests, and were not pruned.
+    pub extraneous: Vec<ResourceKey>,
+}
+
+impl ReportedResources {
+    /// Returns the resources of a status, without hooks and without the resources that the agent could not compare.
+    #[must_use]
+    pub fn of(resources: &[ResourceStatus]) -> Self {
+        let known = resources.iter().filter(|resource| !resource.hook && resource.status != SyncStatus::Unknown);
+        let keys = |is_extraneous: bool| -> Vec<ResourceKey> {
+            known
+                .clone()
+                .filter(|resource| resource.requires_pruning == is_extraneous)
+                .map(ResourceStatus::key)
+                .collect()
+        };
+        Self { desired: keys(false), extraneous: keys(true) }
+    }
+
+    /// Returns whether no resource is listed.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.desired.is_empty() && self.extraneous.is_empty()
+    }
+
+    /// Returns the keys of all listed resources.
+    pub fn keys(&self) -> impl Iterator<Item = &ResourceKey> {
+        self.desired.iter().chain(&self.extraneous)
+    }
 }
 
 /// The identity that an Application's syncs impersonate.

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::time::sleep;
 use windlass_engine::{Metadata as _, ResumePoint, prepare::owner_label, resume::InventoryItem, tracking};
-use windlass_model::manifest::OWNER_LABEL;
+use windlass_model::manifest::{OWNER_LABEL, ResourceKey};
 use windlass_protocol::message::{Assignment, Tombstone};
 
 use super::{DISCOVERY_RETRY, Executor, TaskResult, slot::Slot};
@@ -26,6 +26,8 @@ pub(super) struct UntrackedDeletion {
     /// The hub's copy of the assignment, with its deletion policy and the manifests of its deletion hooks. Older hubs
     /// do not send it.
     pub(super) assignment: Option<Assignment>,
+    /// The resources in the Application's last status report, if the hub has returned it.
+    pub(super) reported: Vec<ResourceKey>,
 }
 
 impl UntrackedDeletion {
@@ -40,13 +42,15 @@ impl UntrackedDeletion {
 impl Executor {
     /// Queues a search for a deleted Application's remaining objects. The deletion is not reported as complete before
     /// then.
-    pub(super) fn search_for(&mut self, mut forgotten: UntrackedDeletion) {
-        let (application, uid) = (&forgotten.tombstone.application, &forgotten.tombstone.uid);
+    pub(super) fn search_for(&mut self, tombstone: Tombstone, assignment: Option<Assignment>) {
+        let (application, uid) = (&tombstone.application, &tombstone.uid);
         let is_same =
             |known: &mut UntrackedDeletion| known.tombstone.application == *application && known.tombstone.uid == *uid;
         let known = self.forgotten.extract_if(.., is_same).last();
-        forgotten.assignment = forgotten.assignment.or_else(|| known?.assignment);
-        self.forgotten.push(forgotten);
+        let (known_assignment, known_keys) = known.map(|known| (known.assignment, known.reported)).unwrap_or_default();
+        let last = self.rules.of(application, uid).last;
+        let reported = last.map_or(known_keys, |last| last.resources.keys().cloned().collect());
+        self.forgotten.push(UntrackedDeletion { tombstone, assignment: assignment.or(known_assignment), reported });
         self.search();
     }
 
@@ -89,7 +93,7 @@ impl Executor {
         self.forgotten.retain(|known| !forgotten.contains(known));
         for deletion in forgotten {
             let items = found.remove(&deletion.tracking_name()).unwrap_or_default();
-            let UntrackedDeletion { tombstone, assignment } = deletion;
+            let UntrackedDeletion { tombstone, assignment, .. } = deletion;
             // If a newer assignment has the same name, it has taken over the objects.
             if items.is_empty() || !self.uids(&tombstone.application).is_empty() {
                 self.forget((tombstone.application, tombstone.uid));

@@ -12,6 +12,7 @@ pub(crate) mod modes;
 mod origins;
 mod orphans;
 pub mod redaction;
+pub mod reported_resources;
 mod same_repository;
 pub(crate) mod sops;
 pub mod terminal;
@@ -186,6 +187,7 @@ impl CommonRules {
                 applied: receipt.applied.filter(|_| !is_moved),
                 operation,
                 was_sick_before,
+                ..LastReportedStatus::default()
             }));
         }
         rules.document()

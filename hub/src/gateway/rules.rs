@@ -1,12 +1,22 @@
 //! Builds the rules document for each agent, with settings such as sync windows. The part that all clusters share is
 //! cached.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
-use windlass_decide::rules::CommonRules;
+use tokio::time::timeout;
+use windlass_decide::rules::{
+    CommonRules,
+    reported_resources::{RecallDocument, last_reports},
+};
 use windlass_hub_core::State;
-use windlass_hub_state::calendar;
-use windlass_protocol::rules::RulesDocument;
+use windlass_hub_state::{blobs::Bundles, calendar};
+use windlass_protocol::rules::{ReportedResources, RulesDocument};
+
+/// The time allowed for reading the last status reports of a cluster. The agent waits for its desired state meanwhile.
+const REPORTS_DEADLINE: Duration = Duration::from_secs(10);
 
 /// A cache of the agent rules that all clusters share. It is rebuilt when the relevant state changes.
 #[derive(Debug, Default)]
@@ -22,11 +32,32 @@ impl RulesCache {
         document.inspect_err(|error| tracing::error!(cluster, %error, "cannot send updated project and hub settings to the agent; the agent keeps the previous settings")).ok()
     }
 
-    /// Returns the rules document including each Application's last reported sync, for an agent that has no local
-    /// state. Falls back to the plain document if that is too large.
-    pub(super) fn recalling(&self, state: &State, cluster: &str) -> Option<RulesDocument> {
+    /// Returns the rules document including each Application's last reported sync and resources, for an agent that has
+    /// no local state. Falls back to the plain document if that is too large.
+    pub(super) async fn recalling(&self, bundles: &Bundles, state: &State, cluster: &str) -> Option<RulesDocument> {
         let document = self.common(state).document_with_last_reports(state, cluster, calendar::moment(state));
-        document.ok().or_else(|| self.document(state, cluster))
+        let Ok(document) = document else { return self.document(state, cluster) };
+        let reports = last_reports(state, cluster);
+        if reports.is_empty() {
+            return Some(document);
+        }
+        let (mut document, mut omitted) = (RecallDocument::new(document), reports.len());
+        let add_resources = async {
+            for report in &reports {
+                let Some(detail) = bundles.fetch_detail(report.detail).await else { continue };
+                omitted -= usize::from(document.add(report, ReportedResources::of(&detail.resources)));
+            }
+        };
+        let is_late = timeout(REPORTS_DEADLINE, add_resources).await.is_err();
+        if is_late || omitted > 0 {
+            tracing::warn!(
+                cluster,
+                omitted,
+                "cannot return the resource lists of some Applications to an agent without a checkpoint, because they \
+                 are missing or too large; the agent may overlook their resources that were removed from Git"
+            );
+        }
+        Some(document.finish())
     }
 
     fn common(&self, state: &State) -> Arc<CommonRules> {

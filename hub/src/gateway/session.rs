@@ -417,7 +417,7 @@ impl Session {
         let state = self.gateway.replica.state();
         // Rules go first and come from the same state, so that the agent never starts an Application that they restrict.
         if generation == Generation::ZERO {
-            if let Some(rules) = self.gateway.rules.recalling(&state, &self.cluster) {
+            if let Some(rules) = self.gateway.rules.recalling(&self.gateway.bundles, &state, &self.cluster).await {
                 self.machine.handle_rules(&rules);
             }
         } else {

@@ -9,6 +9,9 @@ use windlass_model::{ids::Epoch, manifest::ResourceKey};
 use super::{live_cache::LiveCache, record::Record, view::View};
 use crate::neighbours::may_hold_data;
 
+/// The epoch of a hub that has never been restored.
+const FIRST_EPOCH: Epoch = Epoch(1);
+
 /// Records the epoch of the current assignment. If it has changed, the resources that may contain data are protected.
 pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
     if epoch == Epoch::ZERO || record.epoch == Some(epoch) {
@@ -18,10 +21,21 @@ pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
     record.save_if(!inventory.is_empty());
     let record = record.edit_lazily();
     if record.epoch.replace(epoch).is_some() {
-        // Whether a StatefulSet deletes its claims is known only once it has been read.
-        let keys = inventory.keys().filter(|key| may_hold_data(key) || key.kind == "StatefulSet");
-        record.kept_after_restore = keys.cloned().collect();
+        record.kept_after_restore = inventory.keys().filter(|key| needs_protection(key)).cloned().collect();
     }
+}
+
+/// Protects the resources with data that were `extraneous` before the agent lost its checkpoint, if the hub has ever
+/// been restored. The lost record may have protected them.
+pub(super) fn recall_kept(record: &mut Record, extraneous: &[ResourceKey]) {
+    if record.epoch.is_some_and(|epoch| epoch > FIRST_EPOCH) {
+        record.edit().kept_after_restore.extend(extraneous.iter().filter(|key| needs_protection(key)).cloned());
+    }
+}
+
+fn needs_protection(key: &ResourceKey) -> bool {
+    // Whether a StatefulSet deletes its claims is known only once it has been read.
+    may_hold_data(key) || key.kind == "StatefulSet"
 }
 
 /// Ends the protection of resources that the released bundle contains, or that the Application no longer has.

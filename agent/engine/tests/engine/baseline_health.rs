@@ -116,7 +116,12 @@ fn after_a_lost_disk_exemptions_need_the_hubs_confirmation() {
         let status = driver.status();
         driver.disk = None;
         driver.restart();
-        let last = LastReportedStatus { applied: status.applied, operation: status.operation, was_sick_before };
+        let last = LastReportedStatus {
+            applied: status.applied,
+            operation: status.operation,
+            was_sick_before,
+            ..Default::default()
+        };
         driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });
         driver.run(MINUTE);
         assert_eq!(driver.charged().0, health);

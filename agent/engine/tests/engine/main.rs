@@ -15,6 +15,7 @@ mod hooks;
 mod hub_restore;
 mod lifecycle;
 mod local_hold;
+mod lost_checkpoint;
 mod min_ready;
 mod observe_mode;
 mod operations;

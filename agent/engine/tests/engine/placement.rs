@@ -162,7 +162,7 @@ fn a_placement_is_synced_after_a_lost_disk_if_the_hub_has_no_applied_bundle() {
     let status = driver.status();
     driver.disk = None;
     driver.restart();
-    let last = LastReportedStatus { applied: status.applied, operation: status.operation, was_sick_before: false };
+    let last = LastReportedStatus { applied: status.applied, operation: status.operation, ..Default::default() };
     driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });
     driver.run(MINUTE);
     assert!(driver.is_verified() && driver.namespaces_with("ConfigMap").contains(&"two"));

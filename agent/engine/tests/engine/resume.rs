@@ -165,7 +165,7 @@ fn forget(driver: &mut Driver) {
 
 fn forget_under(driver: &mut Driver, rules: ApplicationRules) {
     let status = driver.status();
-    let last = LastReportedStatus { was_sick_before: false, applied: status.applied, operation: status.operation };
+    let last = LastReportedStatus { applied: status.applied, operation: status.operation, ..Default::default() };
     driver.disk = None;
     driver.restart();
     driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..rules });

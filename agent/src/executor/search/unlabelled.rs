@@ -1,4 +1,5 @@
-//! Finds the objects of a deleted Application that lack the owner label, by the names in its manifests.
+//! Finds the objects of a deleted Application that lack the owner label, by the names in its manifests and its
+//! last status report.
 //!
 //! An Application that was already in sync when Windlass took it over has labelled nothing, so a search by label alone
 //! would leave its objects behind.
@@ -19,7 +20,8 @@ use crate::{
     cluster::{ClusterError, ClusterPort, Discovery, Target},
 };
 
-/// Returns `found`, extended by the objects that appear in an Application's manifests and have its tracking annotation.
+/// Returns `found`, extended by the objects that appear in an Application's manifests or last report, and have its
+/// tracking annotation.
 pub(super) async fn complete(
     port: &dyn ClusterPort,
     discovery: &Discovery,
@@ -31,7 +33,7 @@ pub(super) async fn complete(
         let Some(assignment) = &forgotten.assignment else { continue };
         let items = found.entry(assignment.tracking_name.clone()).or_default();
         let mut seen: BTreeSet<ResourceKey> = items.iter().map(|item| item.key.clone()).collect();
-        for key in rendered_keys(checkpoint, assignment).await {
+        for key in rendered_keys(checkpoint, assignment).await.into_iter().chain(forgotten.reported.clone()) {
             let Some(target) = locate(discovery, assignment, key) else { continue };
             if !seen.insert(target.key()) {
                 continue;

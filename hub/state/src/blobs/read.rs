@@ -9,7 +9,7 @@ use std::{
 use serde_json::Value;
 use windlass_hub_core::State;
 use windlass_model::ids::Digest;
-use windlass_protocol::message::{DeltaBase, ResourceRef};
+use windlass_protocol::message::{DeltaBase, Detail, ResourceRef};
 use windlass_store::blobs::BlobDigest;
 
 use super::{BundleError, Bundles, blocking, fetch::distinct};
@@ -38,6 +38,19 @@ impl Bundles {
             return None;
         };
         String::from_utf8(content.to_vec()).ok()
+    }
+
+    /// Returns an agent's detailed status report, or `None` if it is invalid or no reachable hub has it.
+    pub async fn fetch_detail(&self, digest: Digest) -> Option<Detail> {
+        let read = || {
+            let this = self.clone();
+            blocking(move || Ok(this.detail_text(&digest).map(|text| serde_json::from_str::<Detail>(&text).ok())))
+        };
+        if let Some(detail) = read().await.ok()? {
+            return detail;
+        }
+        self.recover(vec![digest]).await;
+        read().await.ok()??
     }
 
     /// Returns the manifests of a bundle with Secrets decrypted. Missing blobs are fetched from other hubs.

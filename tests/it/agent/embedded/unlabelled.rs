@@ -2,8 +2,10 @@
 //! removed.
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::json;
+use reqwest::Method;
+use serde_json::{Value, json};
 use windlass_agent::cluster::EmbeddedCluster;
+use windlass_chaos::cluster::fleet::{APPLICATIONS, Delivery};
 use windlass_engine::{DryRun, Propagation};
 use windlass_formats::json;
 use windlass_model::{
@@ -11,10 +13,13 @@ use windlass_model::{
     status::SyncStatus::{self, OutOfSync, Synced},
 };
 use windlass_protocol::message::{AssignmentPolicy, Cascade};
-use windlass_tests::{Workdir, scenario};
+use windlass_tests::{WAIT_DEADLINE, Workdir, scenario};
 
 use super::{FakeHub, FakeHubState, automated, config_map, has_value, key_of, lose_checkpoint, value_of};
-use crate::{agent::lifecycle::manual, fleet::AgentTask};
+use crate::{
+    agent::lifecycle::manual,
+    fleet::{AgentTask, group},
+};
 
 /// An agent with the Application `shop`, whose ConfigMap `one` was deployed by Argo CD and is in sync.
 struct Takeover {
@@ -124,5 +129,52 @@ fn a_cascading_delete_completes_with_and_without_the_checkpoint() -> Result<()> 
             agent.stop().await?;
         }
         Ok(())
+    })
+}
+
+/// Uses a real hub, which returns the resources of the agent's last report.
+#[test]
+fn an_object_that_left_git_while_the_checkpoint_was_lost_is_not_forgotten() -> Result<()> {
+    scenario(async {
+        let (hub, cluster) = (group(1).await?, EmbeddedCluster::new(30));
+        let (repository, data) = (hub.folder().join("repository"), hub.folder().join("agent"));
+        let delivery = Delivery::new(&hub, "blue")?;
+        delivery.add_manifest("one", &config_map("one", "a"))?;
+        delivery.commit("blue")?;
+        deploy_as_argo(&cluster, "a")?;
+        let config = hub.add_cluster("east", &[]).await?.agent_config(&data);
+        let agent = AgentTask::start_on(config.clone(), &cluster);
+        let application = json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
+            "metadata": {"name": "shop", "namespace": "argocd"},
+            "spec": {
+                "project": "default", "destination": {"name": "east", "namespace": "default"},
+                "source": {"repoURL": format!("file://{}", repository.display()), "path": ".", "targetRevision": "main"},
+            },
+        });
+        hub.request_until_accepted(Method::POST, APPLICATIONS, Some(&application)).await?;
+        let path = format!("{APPLICATIONS}/shop");
+        let has_one = |status: &'static str| {
+            move |application: &Value| {
+                let resources = application["status"]["resources"].as_array().context("no resources")?;
+                let is_listed = resources.iter().any(|it| it["name"] == "one" && it["status"] == status);
+                is_listed.then_some(()).with_context(|| format!("the ConfigMap is not {status}"))
+            }
+        };
+        hub.wait_for_object(WAIT_DEADLINE, &path, has_one("Synced")).await?;
+
+        agent.stop().await?;
+        lose_checkpoint(&data)?;
+        std::fs::remove_file(repository.join("one.yaml"))?;
+        delivery.commit("blue")?;
+        let is_rendered = |list: &Value| {
+            list["items"].as_array().filter(|items| items.len() == 1).map(drop).context("the commit is not rendered")
+        };
+        hub.wait_for_object(WAIT_DEADLINE, &format!("{path}/manifests"), is_rendered).await?;
+        let agent = AgentTask::start_on(config, &cluster);
+        hub.wait_for_object(WAIT_DEADLINE, &path, has_one("OutOfSync")).await?;
+        let live = cluster.with(|cluster| cluster.get(&key_of("one")).cloned()).context("the ConfigMap is missing")?;
+        ensure!(!live.to_string().contains("windlass"), "{live}");
+        agent.stop().await
     })
 }

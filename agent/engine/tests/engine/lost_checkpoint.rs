@@ -1,0 +1,127 @@
+//! Tests that an agent without a checkpoint finds its own resources again, and no others.
+
+use proptest::prelude::*;
+use serde_json::{Value, json};
+use windlass_engine::DryRun;
+use windlass_formats::time::Millis;
+use windlass_model::{
+    ids::Epoch,
+    manifest::{ResourceKey, TRACKING_ANNOTATION},
+    status::SyncStatus,
+};
+use windlass_protocol::{
+    message::Automated,
+    rules::{ApplicationRules, LastReportedStatus, ReportedResources},
+};
+
+use crate::{driver::*, rollback::claim};
+
+const LONG: Millis = Millis(600_000);
+const CLAIM: &str = "PersistentVolumeClaim";
+
+/// Restarts the agent with nothing but its last status report. `meanwhile` runs while no agent does.
+fn lose_checkpoint(driver: &mut Driver, epoch: u64, meanwhile: impl FnOnce(&mut Driver)) {
+    let status = driver.status();
+    let resources = ReportedResources::of(&status.resources);
+    let last =
+        LastReportedStatus { applied: status.applied, operation: status.operation, resources, ..Default::default() };
+    meanwhile(driver);
+    driver.disk = None;
+    driver.restart();
+    driver.reconciler.handle_epoch(Epoch(epoch));
+    driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });
+    driver.writes();
+    driver.run(LONG);
+}
+
+fn manifest(index: usize) -> Value {
+    let name = format!("object-{index}");
+    match index % 3 {
+        0 => config(&name, "1"),
+        1 => claim(&name, "1Gi"),
+        _ => deployment(&name, "web:1"),
+    }
+}
+
+/// The change to one resource while the agent is away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Stays,
+    LeavesGit,
+    /// The resource leaves Git, and another Application takes it over.
+    Moves,
+    /// The resource leaves Git, and a user removes its tracking annotation.
+    IsUntracked,
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn only_own_resources_that_left_git_are_pruned(
+        fates in prop::collection::vec(
+            prop::sample::select(vec![Fate::Stays, Fate::LeavesGit, Fate::Moves, Fate::IsUntracked]),
+            1..5,
+        ),
+    ) {
+        let mut driver = Driver::new(Some(Automated { allow_empty: true, ..ALL }));
+        driver.release(&(0..fates.len()).map(manifest).collect::<Vec<_>>());
+        driver.run(LONG);
+        let key_of = |driver: &Driver, index: usize| -> Option<ResourceKey> {
+            let (name, kind) = (format!("object-{index}"), manifest(index)["kind"].clone());
+            driver.live(kind.as_str()?, &name).map(|live| ResourceKey::of(live))
+        };
+        lose_checkpoint(&mut driver, 1, |driver| {
+            for (index, fate) in fates.iter().enumerate() {
+                let key = key_of(driver, index).unwrap();
+                let tracking = match fate {
+                    Fate::Stays | Fate::LeavesGit => continue,
+                    Fate::Moves => json!(format!("other:{}/{}:default/{}", key.group, key.kind, key.name)),
+                    Fate::IsUntracked => Value::Null,
+                };
+                let patch = json!({"metadata": {"annotations": {TRACKING_ANNOTATION: tracking}}});
+                driver.cluster.patch(&key, &patch, "kubectl").unwrap();
+            }
+            let staying = (0..fates.len()).filter(|index| fates[*index] == Fate::Stays);
+            driver.release(&staying.map(manifest).collect::<Vec<_>>());
+        });
+        for (index, fate) in fates.iter().enumerate() {
+            prop_assert_eq!(key_of(&driver, index).is_none(), *fate == Fate::LeavesGit, "{:?}", driver.log);
+        }
+        prop_assert_eq!(driver.status().sync, SyncStatus::Synced);
+    }
+}
+
+#[test]
+fn a_lost_checkpoint_alone_writes_nothing_and_claims_no_unreported_resource() {
+    let mut driver = Driver::new(Some(ALL));
+    let mut leftover = annotated(claim("old", "1Gi"), TRACKING_ANNOTATION, "shop:/PersistentVolumeClaim:default/old");
+    leftover["metadata"]["namespace"] = json!("default");
+    driver.cluster.apply(&leftover, "argocd-controller", DryRun::No).unwrap();
+    // The agent watches only the kinds that its Applications use.
+    while driver.cluster.poll_change().is_some() {}
+    driver.release(&[config("a", "1")]);
+    driver.run(LONG);
+    lose_checkpoint(&mut driver, 1, |_| {});
+    assert_eq!(driver.writes(), [""; 0]);
+    assert_eq!(driver.status().sync, SyncStatus::Synced);
+}
+
+#[test]
+fn a_claim_that_was_kept_after_a_restore_stays_until_a_user_prunes_it() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.reconciler.handle_epoch(Epoch(1));
+    driver.release(&[claim("orders", "1Gi"), config("a", "2")]);
+    driver.run(LONG);
+    driver.release(&[config("a", "1")]);
+    driver.reconciler.handle_epoch(Epoch(2));
+    driver.run(LONG);
+    for _ in 0..2 {
+        lose_checkpoint(&mut driver, 2, |_| {});
+        assert!(driver.live(CLAIM, "orders").is_some());
+        assert_eq!(driver.status().sync, SyncStatus::OutOfSync);
+    }
+    driver.sync(|operation| operation.prune = true);
+    driver.run(LONG);
+    assert!(driver.live(CLAIM, "orders").is_none());
+}
