@@ -99,6 +99,7 @@ async fn assemble(
         Some(template) => Writer::new(name, position).with_pod_template(template),
         None => Writer::new(name, position),
     });
+    writer.update(|writer, _| writer.handle_stamp(checkpoint.stamp()));
     let mut lease = lease_port.map(|port| LeaseKeeper::new(port, config.namespace.clone(), writer.clone()));
     let ungated = Arc::clone(&port);
     // From here on, every write except to the Lease and the identity Secret requires a write permit.

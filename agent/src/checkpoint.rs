@@ -12,6 +12,7 @@ mod import;
 mod journal;
 mod key;
 mod partial;
+mod stamp;
 mod store;
 
 use std::{
@@ -21,7 +22,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use windlass_engine::{Packed, ResumePoint};
+use windlass_engine::{Packed, ResumePoint, writer::stamp::CheckpointStamp};
 use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
 use windlass_protocol::{
     codec,
@@ -32,6 +33,7 @@ use windlass_protocol::{
 
 use self::{
     blobs::BlobFiles,
+    stamp::{StampChange, StampParts},
     store::{ScannedRecord, Store},
 };
 pub(crate) use self::{
@@ -55,6 +57,7 @@ pub(crate) struct Checkpoint {
 struct Inner {
     store: Store,
     blobs: BlobFiles,
+    stamp: Mutex<StampParts>,
     /// The bundles that are being downloaded but that no record names yet.
     pinned_bundles: Mutex<BTreeSet<Digest>>,
     /// Shared by all disk work in progress, so that [`Checkpoint::discard`] can wait for it.
@@ -71,6 +74,7 @@ pub(crate) struct RestoredState {
     pub position: Position,
     /// The version of which only some assignments are stored, or zero if no download is unfinished.
     pub partial_position: Position,
+    pub stamp: CheckpointStamp,
     /// The Applications whose assignments of `partial_position` are not stored yet.
     pub downloading: BTreeMap<NamespacedName, DownloadingApplication>,
     pub assignments: Vec<AssignmentRecord>,
@@ -141,6 +145,8 @@ pub(crate) enum CheckpointError {
         /// The check that failed.
         reason: String,
     },
+    #[error("the operating system provides no random numbers")]
+    NoRandomness,
     /// The blocking task was cancelled because the process is shutting down.
     #[error("the agent is shutting down")]
     Stopping,
@@ -162,7 +168,11 @@ impl Checkpoint {
         // The store's lock keeps a second process from creating another key.
         let key = key.map_or_else(|| CheckpointKey::in_folder(folder), Ok)?;
         let blobs = BlobFiles::open(&folder.join("blobs"), key)?;
-        Ok(Self { inner: Arc::new(Inner { store, blobs, pinned_bundles: Mutex::default(), work: Arc::default() }) })
+        let inner =
+            Inner { store, blobs, stamp: Mutex::default(), pinned_bundles: Mutex::default(), work: Arc::default() };
+        let checkpoint = Self { inner: Arc::new(inner) };
+        checkpoint.load_stamp()?;
+        Ok(checkpoint)
     }
 
     /// Runs `work` on a blocking thread, so that disk I/O does not stall async tasks.
@@ -187,7 +197,7 @@ impl Checkpoint {
     /// # Errors
     /// Fails if the database cannot be read.
     pub(crate) fn restore(&self) -> Result<RestoredState, CheckpointError> {
-        let mut restored = RestoredState::default();
+        let mut restored = RestoredState { stamp: self.stamp(), ..RestoredState::default() };
         let mut damaged = 0_usize;
         let mut forget = |key: &str, error: &CheckpointError| -> Result<(), CheckpointError> {
             tracing::warn!(record = key, %error, "a record of the agent's checkpoint (the desired state on its disk) is damaged; \
@@ -246,14 +256,15 @@ impl Checkpoint {
     /// # Errors
     /// Fails if a write fails or a manifest of the change is missing. No part of the change is then stored.
     pub(crate) fn accept(&self, change: &DesiredChange) -> Result<BTreeSet<NamespacedName>, CheckpointError> {
-        self.accept_with(change, Vec::new())
+        self.accept_with(change, Vec::new(), None)
     }
 
-    /// Like [`Self::accept`], but writes `batch` together with the change.
+    /// Like [`Self::accept`], but writes `batch` together with the change. `rules` are those in `batch`, if any.
     fn accept_with(
         &self,
         change: &DesiredChange,
         mut batch: Vec<(String, Option<Vec<u8>>)>,
+        rules: Option<&ClusterRules>,
     ) -> Result<BTreeSet<NamespacedName>, CheckpointError> {
         self.inner.blobs.sync()?;
         if let Some(missing) = change.content.iter().find(|digest| !self.inner.blobs.contains(**digest)) {
@@ -279,7 +290,8 @@ impl Checkpoint {
             let record = StoredAssignment::V1 { assignment: assignment.clone(), orphaned: true };
             batch.push((assignment_key(&assignment.application), Some(encode(&record)?)));
         }
-        self.commit(&batch)?;
+        let is_downloading = Some(!change.downloading.is_empty());
+        self.commit_desired(batch, StampChange { rules, is_downloading, is_discard: false })?;
         self.pinned_bundles().clear();
         Ok(orphans.into_iter().map(|assignment| assignment.application).collect())
     }
@@ -326,7 +338,8 @@ impl Checkpoint {
     /// Fails if parsing or writing fails. The previous rules then remain stored.
     pub(crate) fn save_rules(&self, document: &RulesDocument) -> Result<ClusterRules, CheckpointError> {
         let rules = read_rules(document)?;
-        self.commit(&[(RULES.to_owned(), Some(document.content.to_vec()))])?;
+        let batch = vec![(RULES.to_owned(), Some(document.content.to_vec()))];
+        self.commit_desired(batch, StampChange { rules: Some(&rules), ..StampChange::default() })?;
         Ok(rules)
     }
 

@@ -115,8 +115,9 @@ impl TermRunner {
             generation = position.generation.0,
             "starting from the checkpoint"
         );
+        // The last term may have ended between storing a change and reporting it to the writer.
+        self.writer.update(|writer, _| writer.handle_stamp(restored.stamp));
         if !restored.is_empty() {
-            // The last term may have ended between storing a change and reporting it to the writer.
             let newest = restored.newest_position();
             self.writer.update(|writer, _| writer.handle_accepted((newest.epoch, newest.generation)));
         }

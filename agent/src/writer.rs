@@ -15,7 +15,7 @@ pub(crate) mod readiness;
 use std::time::Duration;
 
 use tokio::{sync::watch, time::Instant};
-use windlass_engine::writer::{Role, WriteBlock, Writer};
+use windlass_engine::writer::{Position, Role, WriteBlock, Writer, stamp::CheckpointStamp};
 use windlass_formats::time::Millis;
 
 pub(crate) use self::{
@@ -49,6 +49,14 @@ impl SharedWriter {
     /// returns.
     pub(crate) fn update(&self, update: impl FnOnce(&mut Writer, Millis)) {
         self.state.send_modify(|writer| update(writer, self.now()));
+    }
+
+    /// Records a stored change of assignments. Call this before the executor receives the change.
+    pub(crate) fn note_accepted(&self, position: Position, stamp: CheckpointStamp) {
+        self.update(|writer, _| {
+            writer.handle_stamp(stamp);
+            writer.handle_accepted(position);
+        });
     }
 
     pub(crate) fn role(&self) -> Role {

@@ -6,8 +6,8 @@
 //! Invariants of [`Writer::permit`]:
 //!
 //! 1. Of the processes that use the Lease, at most one has a permit at any time.
-//! 2. A process never has a permit while its checkpoint is older than the position in the Lease. It records a newer position in
-//!    the Lease before it writes from that position.
+//! 2. A process never has a permit while its checkpoint may be older than the one in the Lease ([`stamp`]). It records
+//!    each change of assignments or rules in the Lease before it writes from that change.
 //! 3. A revoked or removed process has no permit until its identity is valid again. A superseded process has none until it gets
 //!    the Lease from another process, or a hub reports that the other process is gone.
 //! 4. A checkpoint that missed the work of another process is discarded, never continued: it would repeat finished operations
@@ -18,6 +18,7 @@
 //! All times are readings of this process's monotonic clock. No timestamp of another machine is compared with them.
 
 pub mod lease;
+pub mod stamp;
 pub mod trial;
 
 use windlass_formats::time::Millis;
@@ -26,6 +27,7 @@ use windlass_protocol::message::Occupancy;
 
 use self::{
     lease::{LeaseState, ObservedRenewal},
+    stamp::{CheckpointStamp, CheckpointVersion},
     trial::Trial,
 };
 
@@ -104,6 +106,10 @@ pub struct Writer {
     recorded: Position,
     /// The newest desired-state version in the local checkpoint.
     position: Position,
+    /// The stamp that was last seen in the Lease.
+    recorded_stamp: Option<CheckpointStamp>,
+    /// The stamp of the local checkpoint.
+    stamp: CheckpointStamp,
     /// The desired-state version up to which the checkpoint has missed no work of another process. `None` while the
     /// checkpoint is empty.
     continuous_to: Option<Position>,
@@ -136,6 +142,8 @@ impl Writer {
             denied_since: None,
             recorded: Position::default(),
             position: checkpoint.unwrap_or_default(),
+            recorded_stamp: None,
+            stamp: CheckpointStamp::default(),
             continuous_to: checkpoint,
             must_discard: false,
             has_reached_hub: false,
@@ -165,7 +173,7 @@ impl Writer {
     ///
     /// # Errors
     /// The reason why the write must not start or continue.
-    pub fn permit(&self, decided_at: Position, now: Millis) -> Result<Option<Millis>, WriteBlock> {
+    pub fn permit(&self, decided_at: CheckpointVersion, now: Millis) -> Result<Option<Millis>, WriteBlock> {
         if self.role() != Role::Active {
             return Err(WriteBlock::NotActive);
         }
@@ -182,16 +190,10 @@ impl Writer {
         if self.position < self.recorded {
             return Err(WriteBlock::Behind { checkpoint: self.position, lease: self.recorded });
         }
-        if until.is_some() && decided_at > self.recorded {
+        if until.is_some() && !self.is_recorded(decided_at) {
             return Err(WriteBlock::NotRecorded);
         }
         Ok(until)
-    }
-
-    /// Returns the newest desired-state version in the checkpoint.
-    #[must_use]
-    pub const fn position(&self) -> Position {
-        self.position
     }
 
     /// Returns the uid of the Cluster, once the identity is known.

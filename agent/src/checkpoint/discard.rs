@@ -1,6 +1,8 @@
 //! Clears a checkpoint that may be outdated, so that the agent does not apply it.
 
-use super::{Checkpoint, CheckpointError, POSITION, RULES};
+use windlass_protocol::rules::ClusterRules;
+
+use super::{Checkpoint, CheckpointError, POSITION, RULES, stamp::StampChange};
 
 /// The keys, or the prefixes of the keys, of all records about desired state and its progress.
 const DESIRED_STATE: [&str; 6] = [POSITION, RULES, "download/", "assignment/", "tombstone/", "resume/"];
@@ -21,7 +23,11 @@ impl Checkpoint {
             for prefix in DESIRED_STATE {
                 batch.extend(checkpoint.inner.store.scan(prefix)?.into_iter().map(|scanned| (scanned.key, None)));
             }
-            checkpoint.commit(&batch)
+            let rules = ClusterRules::default();
+            checkpoint.commit_desired(
+                batch,
+                StampChange { rules: Some(&rules), is_downloading: Some(false), is_discard: true },
+            )
         })
         .await
     }

@@ -28,7 +28,7 @@ use super::{
 /// The key of the record with the newest position of which only some assignments are stored.
 pub(super) const NEWEST_POSITION: &str = "download/position";
 /// The key of the record with the waiting Applications.
-const WAITING: &str = "download/applications";
+pub(super) const WAITING: &str = "download/applications";
 
 /// The waiting Applications, each with its namespace and new bundles.
 #[derive(Debug, Serialize, Deserialize)]

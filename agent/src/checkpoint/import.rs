@@ -69,7 +69,8 @@ impl Checkpoint {
             (CONFIRMED.to_owned(), Some(encode(&StoredConfirmations::V1(confirmed))?)),
             (LAST_IMPORT.to_owned(), Some(encode(&StoredImport::V1(record))?)),
         ];
-        Ok((parsed, self.accept_with(change, records)?))
+        let orphaned = self.accept_with(change, records, Some(&parsed))?;
+        Ok((parsed, orphaned))
     }
 
     /// Returns the intact blobs that the desired state references, and keeps them for exports based on this report.

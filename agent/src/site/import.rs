@@ -155,7 +155,7 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
         let stopped = || format!("export {order} was stored, but the agent is not applying it");
         let term = site.active_term().await.with_context(stopped)?;
         running.resume_sessions_at(position);
-        running.writer.update(|writer, _| writer.handle_accepted((position.epoch, position.generation)));
+        running.writer.note_accepted((position.epoch, position.generation), site.checkpoint.stamp());
         for command in [Command::Rules(Box::new(rules)), Command::Desired(Box::new(change), orphaned)] {
             term.commands.send(command).await.ok().with_context(stopped)?;
         }

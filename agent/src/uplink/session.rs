@@ -365,7 +365,7 @@ impl Session<'_> {
         if is_complete {
             self.uplink.position = position;
         }
-        self.uplink.writer.update(|writer, _| writer.handle_accepted((position.epoch, position.generation)));
+        self.uplink.writer.note_accepted((position.epoch, position.generation), self.uplink.checkpoint.stamp());
         tracing::info!(
             epoch = position.epoch.0,
             generation = position.generation.0,
@@ -388,7 +388,11 @@ impl Session<'_> {
     /// Stores new cluster rules and then passes them to the executor. Rules that this version cannot parse are ignored.
     async fn follow(&self, document: RulesDocument) -> anyhow::Result<()> {
         match self.uplink.checkpoint.run(move |disk| disk.save_rules(&document)).await {
-            Ok(rules) => self.command(Command::Rules(Box::new(rules))).await,
+            Ok(rules) => {
+                let stamp = self.uplink.checkpoint.stamp();
+                self.uplink.writer.update(|writer, _| writer.handle_stamp(stamp));
+                self.command(Command::Rules(Box::new(rules))).await
+            }
             Err(error @ CheckpointError::Damaged { .. }) => {
                 tracing::error!(%error, "cannot parse the cluster's settings from the hub, so the previous settings remain in \
                      effect; upgrade the agent");

@@ -41,7 +41,7 @@ impl GatedCluster {
     /// before it is polled.
     async fn guard<T>(&self, request: impl Future<Output = Result<T, ClusterError>>) -> Result<T, ClusterError> {
         let mut changes = self.writer.state.subscribe();
-        let decided_at = self.writer.read(|writer, _| writer.position());
+        let decided_at = self.writer.read(|writer, _| writer.version());
         let permit = || self.writer.read(|writer, now| writer.permit(decided_at, now));
         let give_up = Instant::now() + PERMIT_WAIT;
         while let Err(block) = permit() {

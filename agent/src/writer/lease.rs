@@ -210,7 +210,7 @@ impl LeaseKeeper {
     fn notice(&self, target: &Target, error: Option<&ClusterError>) -> Option<LeaseNotice> {
         let lease = format!("{}/{}", target.namespace, target.name);
         let cause: String = error.map(ToString::to_string).unwrap_or_default().chars().take(ERROR_CHARS_MAX).collect();
-        self.writer.read(|writer, now| match writer.permit(writer.position(), now) {
+        self.writer.read(|writer, now| match writer.permit(writer.version(), now) {
             Err(block @ WriteBlock::LeaseUnconfirmed) => {
                 Some((WRITES_BLOCKED, format!("{} {lease}: {cause}", describe(block))))
             }

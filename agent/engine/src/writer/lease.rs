@@ -6,7 +6,7 @@
 
 use windlass_formats::time::Millis;
 
-use super::{Admission, Deferral, Position, Role, Writer};
+use super::{Admission, Deferral, Position, Role, Writer, stamp::CheckpointStamp};
 
 /// A standby takes over after this long without a renewal. Of the 20 s allowed for a failover, this leaves 7 s to
 /// connect and fetch.
@@ -30,6 +30,8 @@ pub struct LeaseRecord {
     pub duration: Millis,
     /// The newest desired state that any holder may have written from.
     pub position: Position,
+    /// The checkpoint with that state. It is `None` if a holder that predates stamps has had the Lease since.
+    pub stamp: Option<CheckpointStamp>,
     /// Whether the holder cannot write until a hub sends it newer desired state.
     pub is_holder_behind: bool,
     /// A standby that requests the Lease from the holder.
@@ -97,6 +99,7 @@ impl Writer {
             renewed: timestamp.to_owned(),
             duration: LEASE_DURATION,
             position: self.recorded.max(self.position),
+            stamp: self.stamp_to_record(),
             is_holder_behind: self.role() == Role::Active && self.position < self.recorded,
             successor: None,
             pod_template: self.trial.as_ref().map(|trial| trial.template.clone()),
@@ -117,6 +120,7 @@ impl Writer {
         if record.holder.is_none() || record.holder != self.name {
             return;
         }
+        self.recorded_stamp = record.stamp;
         if !matches!(self.lease, LeaseState::Held { .. }) {
             if self.admission != Admission::Revoked && self.role() != Role::Active {
                 self.admission = Admission::Pending;
@@ -176,7 +180,8 @@ impl Writer {
     /// Returns whether the Lease must be written before its next regular renewal.
     #[must_use]
     pub fn is_lease_outdated(&self) -> bool {
-        self.is_lease_holder() && (self.position > self.recorded || self.role() == Role::Stopped)
+        let has_changed = self.position > self.recorded || self.stamp_to_record() != self.recorded_stamp;
+        self.is_lease_holder() && (has_changed || self.role() == Role::Stopped)
     }
 
     pub(super) fn holds_lease(&self, now: Millis) -> bool {
@@ -211,6 +216,7 @@ impl Writer {
         let other = found.cluster.clone().filter(|uid| Some(uid) != self.cluster.as_ref());
         if other.is_none() {
             self.recorded = self.recorded.max(found.position);
+            self.recorded_stamp = found.stamp;
         } else if other != self.other_cluster {
             // One of the two Clusters was removed, and only a hub knows which.
             self.must_discard |= self.continuous_to.is_some();
@@ -233,10 +239,6 @@ impl Writer {
 
     fn sees_live_holder(&self, now: Millis) -> bool {
         self.sighting.as_ref().is_some_and(|seen| now < seen.expires)
-    }
-
-    fn has_missed_work(&self) -> bool {
-        self.continuous_to.is_some_and(|position| position < self.recorded)
     }
 
     /// Returns whether this process could do work that the holder cannot: reach a hub, heal from a current checkpoint, or

@@ -1,8 +1,10 @@
 //! Tests of the writer: single rules, and the invariants under generated schedules of several processes.
 
+mod stamp;
 mod trial;
 
 use proptest::prelude::*;
+use windlass_model::ids::Digest;
 
 use super::{
     lease::{LEASE_DURATION, LeaseRecord, PERMIT_DURATION},
@@ -15,12 +17,23 @@ fn at(generation: u64) -> Position {
     (Epoch(1), Generation(generation))
 }
 
+/// The desired state in a checkpoint, as the test sees it. Each part is a counter of the hub's changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Content {
+    /// The generation of a large Application, whose download can lag behind the position.
+    large: u64,
+    /// The number of times that a pause was started or ended. Two versions with the same parity are equal.
+    rules: u64,
+}
+
 /// A simulated agent process, with its in-memory and on-disk state.
 struct Process {
     writer: Writer,
     /// The difference between its clock and that of the test.
     offset: u64,
     checkpoint: Option<Position>,
+    content: Content,
+    stamp: CheckpointStamp,
     /// The newest position that the checkpoint had while it had missed no other process.
     worked_to: Option<Position>,
     /// A write in progress: the content, the version that it is bound to, and the time of the plan.
@@ -38,6 +51,9 @@ struct World {
     generation: u64,
     /// The newest position that any process had a permit for.
     written: Position,
+    rules: u64,
+    /// The newest content that any process had a permit for.
+    written_content: Content,
 }
 
 impl Process {
@@ -45,7 +61,19 @@ impl Process {
         let mut writer = Writer::new(Some(format!("agent-{index}")), checkpoint);
         writer.handle_identity("uid", "east");
         let offset = u64::try_from(index).unwrap() * 3_600_000;
-        Self { writer, offset, checkpoint, worked_to: checkpoint, planned: None, is_revoked: false, template: None }
+        let stamp = CheckpointStamp { lineage: offset, ..CheckpointStamp::default() };
+        writer.handle_stamp(stamp);
+        Self {
+            writer,
+            offset,
+            checkpoint,
+            content: Content::default(),
+            stamp,
+            worked_to: checkpoint,
+            planned: None,
+            is_revoked: false,
+            template: None,
+        }
     }
 
     fn with_template(mut self, template: Option<&'static str>) -> Self {
@@ -64,7 +92,16 @@ impl World {
     fn with_templates(templates: [Option<&'static str>; PROCESSES]) -> Self {
         let processes =
             (0..PROCESSES).map(|index| Process::start(index, None).with_template(templates[index])).collect();
-        Self { processes, lease: None, version: 0, now: 0, generation: 1, written: Position::default() }
+        Self {
+            processes,
+            lease: None,
+            version: 0,
+            now: 0,
+            generation: 1,
+            written: Position::default(),
+            rules: 0,
+            written_content: Content::default(),
+        }
     }
 
     fn clock(&self, index: usize) -> Millis {
@@ -99,6 +136,7 @@ impl World {
         let process = &mut self.processes[index];
         if process.writer.must_discard() {
             (process.checkpoint, process.worked_to) = (None, None);
+            (process.content, process.stamp.lineage) = (Content::default(), process.stamp.lineage + 1);
             process.writer.handle_discarded();
         }
     }
@@ -111,8 +149,23 @@ impl World {
 
     /// Simulates a hub that accepts an active process and sends it the current desired state.
     fn fetch(&mut self, index: usize) {
+        self.download(index, true);
+    }
+
+    /// Stores the current rules and generation. The large Application is left out unless the download `is_complete`.
+    fn download(&mut self, index: usize, is_complete: bool) {
         let (position, process) = (at(self.generation), &mut self.processes[index]);
         if process.writer.role() == Role::Active {
+            // An empty checkpoint has no older version of the large Application to write.
+            let large =
+                if is_complete || process.checkpoint.is_none() { self.generation } else { process.content.large };
+            let content = Content { large, rules: self.rules };
+            if (process.checkpoint, process.content) != (Some(position), content) {
+                process.stamp.revision += 1;
+            }
+            process.content = content;
+            process.stamp.content = (large == self.generation).then(|| Digest::of(&(self.rules % 2).to_le_bytes()));
+            process.writer.handle_stamp(process.stamp);
             process.writer.handle_admitted();
             process.writer.handle_accepted(position);
             process.checkpoint = Some(position);
@@ -128,7 +181,7 @@ impl World {
 
     fn permit(&self, index: usize) -> Result<Option<Millis>, WriteBlock> {
         let writer = &self.processes[index].writer;
-        writer.permit(writer.position(), self.clock(index))
+        writer.permit(writer.version(), self.clock(index))
     }
 
     fn writers(&self) -> Vec<usize> {
@@ -146,11 +199,17 @@ impl World {
     }
 
     fn restart(&mut self, index: usize) {
-        let Process { checkpoint, worked_to, is_revoked, template, .. } = self.processes[index];
+        let Process { checkpoint, content, stamp, worked_to, is_revoked, template, .. } = self.processes[index];
         // A checkpoint does not store that it fetched ahead of the Lease, so that knowledge ends with the process.
         let worked_to = worked_to.max(checkpoint);
-        self.processes[index] =
-            Process { worked_to, is_revoked, ..Process::start(index, checkpoint).with_template(template) };
+        self.processes[index] = Process {
+            content,
+            stamp,
+            worked_to,
+            is_revoked,
+            ..Process::start(index, checkpoint).with_template(template)
+        };
+        self.writer(index).handle_stamp(stamp);
         if is_revoked {
             self.writer(index).handle_revoked();
         }
@@ -178,6 +237,8 @@ impl World {
                 self.write(index, false);
                 self.restart(index);
             }
+            29..=31 => self.download(index, false),
+            32 | 33 => self.rules += 1,
             _ if index > 0 => {
                 self.processes[index].is_revoked = true;
                 self.writer(index).handle_revoked();
@@ -195,6 +256,10 @@ impl World {
             let Some(position) = process.checkpoint else { continue };
             assert!(position >= self.written, "a write from {position:?} follows one from {:?}", self.written);
             assert!(process.worked_to >= Some(self.written), "the checkpoint has missed another process's work");
+            let (own, written) = (process.content, self.written_content);
+            assert!(own.large >= written.large, "a write from {own:?} follows one from {written:?}");
+            assert!(own.rules >= written.rules || own.rules % 2 == written.rules % 2, "{own:?} follows {written:?}");
+            self.written_content = own;
             (self.written, process.worked_to) = (position, Some(position));
         }
     }
@@ -205,7 +270,7 @@ proptest! {
 
     #[test]
     fn one_process_writes_and_never_from_older_state(
-        steps in prop::collection::vec((0..PROCESSES, 0..30_u8, 0..15_000_u64), 0..200),
+        steps in prop::collection::vec((0..PROCESSES, 0..35_u8, 0..15_000_u64), 0..200),
         templates in prop::array::uniform3(prop::sample::select(vec![None, Some("old"), Some("new")])),
     ) {
         let mut world = World::with_templates(templates);
@@ -253,10 +318,11 @@ fn a_deleted_lease_does_not_admit_the_standby() {
 fn a_position_is_recorded_before_it_is_written_from() {
     let mut world = World::new();
     world.activate(0);
+    let before = world.writer(0).version();
     world.generation = 2;
     world.fetch(0);
     assert_eq!(world.permit(0), Err(WriteBlock::NotRecorded));
-    assert!(world.processes[0].writer.permit(at(1), world.clock(0)).is_ok(), "a write in flight continues");
+    assert!(world.processes[0].writer.permit(before, world.clock(0)).is_ok(), "a write in flight continues");
     assert!(world.writer(0).is_lease_outdated());
     world.renew(0);
     assert_eq!(world.writers(), [0]);
