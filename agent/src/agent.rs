@@ -3,14 +3,17 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 use windlass_engine::writer::Writer;
 use windlass_metrics::MetricsListener;
 use windlass_transport::endpoint::{Dialer, TcpFallback, Tuning};
 
 use crate::{
-    checkpoint::Checkpoint,
+    checkpoint::{Checkpoint, CheckpointError, DISK_RETRY},
     clock::SharedTime,
     cluster::{self, ClusterPort, EmbeddedCluster, SecretStore},
     config::{ClusterConfig, Config, IdentityStore},
@@ -84,22 +87,12 @@ async fn assemble(
     shutdown: CancellationToken,
 ) -> anyhow::Result<()> {
     let listener = config.listen_metrics.map(MetricsListener::bind).transpose()?;
-    let Some(checkpoint) = shutdown.run_until_cancelled(open_checkpoint(&config, &place)).await.transpose()? else {
+    let Some(checkpoint) = shutdown.run_until_cancelled(open_with_space(&config, &place)).await.transpose()? else {
         return Ok(());
     };
-    let restored = checkpoint.run(Checkpoint::restore).await;
-    let restored = restored.context("cannot load the agent's checkpoint (the desired state on its disk)")?;
-    let newest = restored.newest_position();
-    let position = (!restored.is_empty()).then_some((newest.epoch, newest.generation));
-    drop(restored);
     remember_storage(&config);
     let place = Arc::new(place);
-    let name = lease_port.is_some().then(|| holder_name(&config.data)).transpose()?;
-    let writer = SharedWriter::new(match config.pod_template_hash.clone() {
-        Some(template) => Writer::new(name, position).with_pod_template(template),
-        None => Writer::new(name, position),
-    });
-    writer.update(|writer, _| writer.handle_stamp(checkpoint.stamp()));
+    let writer = initial_writer(&config, &checkpoint, lease_port.is_some()).await?;
     let mut lease = lease_port.map(|port| LeaseKeeper::new(port, config.namespace.clone(), writer.clone()));
     let ungated = Arc::clone(&port);
     // From here on, every write except to the Lease and the identity Secret requires a write permit.
@@ -123,7 +116,8 @@ async fn assemble(
     let terms = TermRunner { config, port, checkpoint, identity: place, writer: writer.clone(), time, hold, current };
     let limits = terms.config.limits.clone();
     let connection = (!terms.config.air_gapped).then(|| uplink.metrics());
-    let metrics = AgentExporter { limits, port: ungated, uplink: connection, term: terms.current.subscribe() };
+    let (term, disk_error) = (terms.current.subscribe(), terms.checkpoint.disk_error());
+    let metrics = AgentExporter { limits, port: ungated, uplink: connection, term, disk_error };
     let keep_lease = async {
         match &mut lease {
             Some(lease) => lease.run().await,
@@ -137,8 +131,9 @@ async fn assemble(
         never = keep_lease => match never {},
         Err(error) = terms.run() => Err(error),
         Err(error) = uplink.run_unless_paused(&dialer, terms.current.subscribe(), &pause) => Err(error),
+        Err(error) = terms.checkpoint.keep_writable() => Err(error.into()),
         never = control::serve(&site) => match never {},
-        never = readiness::publish(&terms.config.data, &writer) => match never {},
+        never = readiness::publish(&terms.config.data, &writer, terms.checkpoint.disk_error()) => match never {},
         never = metrics.serve(listener) => match never {},
     };
     if let Some(lease) = &lease {
@@ -147,4 +142,35 @@ async fn assemble(
     let _ = timeout(CLOSE_TIMEOUT, dialer.wait_idle()).await;
     tracing::info!("agent stopped");
     result
+}
+
+/// Opens the checkpoint, and waits while the disk is too full for that. If the agent exited instead, its supervisor
+/// could delay the next attempt by minutes.
+async fn open_with_space(config: &Config, place: &IdentityStorage) -> anyhow::Result<Checkpoint> {
+    let mut is_logged = false;
+    loop {
+        match open_checkpoint(config, place).await {
+            Err(error) if error.downcast_ref().is_some_and(CheckpointError::is_disk_full) => {
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::error!(error = format!("{error:#}"), "the agent's disk is full; waiting for free space");
+                }
+                sleep(DISK_RETRY).await;
+            }
+            opened => return opened,
+        }
+    }
+}
+
+/// Returns the writer state of a process that starts with this checkpoint.
+async fn initial_writer(config: &Config, checkpoint: &Checkpoint, has_lease: bool) -> anyhow::Result<SharedWriter> {
+    let restored = checkpoint.run(Checkpoint::restore).await;
+    let restored = restored.context("cannot load the agent's checkpoint (the desired state on its disk)")?;
+    let newest = restored.newest_position();
+    let position = (!restored.is_empty()).then_some((newest.epoch, newest.generation));
+    let mut writer = Writer::new(has_lease.then(|| holder_name(&config.data)).transpose()?, position);
+    writer.handle_stamp(restored.stamp);
+    Ok(SharedWriter::new(match config.pod_template_hash.clone() {
+        Some(template) => writer.with_pod_template(template),
+        None => writer,
+    }))
 }

@@ -12,6 +12,7 @@ mod import;
 mod journal;
 mod key;
 mod partial;
+mod recovery;
 mod stamp;
 mod store;
 
@@ -40,6 +41,7 @@ pub(crate) use self::{
     import::ImportRecord,
     journal::LastReport,
     key::{CheckpointKey, external_key},
+    recovery::DISK_RETRY,
 };
 
 /// The directory of the database, inside the data directory.
@@ -58,6 +60,8 @@ struct Inner {
     store: Store,
     blobs: BlobFiles,
     stamp: Mutex<StampParts>,
+    /// The first disk failure since the checkpoint last worked.
+    disk_error: tokio::sync::watch::Sender<Option<String>>,
     /// The bundles that are being downloaded but that no record names yet.
     pinned_bundles: Mutex<BTreeSet<Digest>>,
     /// Shared by all disk work in progress, so that [`Checkpoint::discard`] can wait for it.
@@ -145,6 +149,9 @@ pub(crate) enum CheckpointError {
         /// The check that failed.
         reason: String,
     },
+    /// The database was closed after a failed write, and this process cannot open it again.
+    #[error("cannot reopen the agent's checkpoint database after a failed write: {0}; restart the agent")]
+    NeedsRestart(String),
     #[error("the operating system provides no random numbers")]
     NoRandomness,
     /// The blocking task was cancelled because the process is shutting down.
@@ -168,8 +175,14 @@ impl Checkpoint {
         // The store's lock keeps a second process from creating another key.
         let key = key.map_or_else(|| CheckpointKey::in_folder(folder), Ok)?;
         let blobs = BlobFiles::open(&folder.join("blobs"), key)?;
-        let inner =
-            Inner { store, blobs, stamp: Mutex::default(), pinned_bundles: Mutex::default(), work: Arc::default() };
+        let inner = Inner {
+            store,
+            blobs,
+            stamp: Mutex::default(),
+            disk_error: Default::default(),
+            pinned_bundles: Mutex::default(),
+            work: Arc::default(),
+        };
         let checkpoint = Self { inner: Arc::new(inner) };
         checkpoint.load_stamp()?;
         Ok(checkpoint)
@@ -187,7 +200,7 @@ impl Checkpoint {
         let in_progress = Arc::clone(&self.inner.work).read_owned().await;
         let work = move || {
             let _in_progress = in_progress;
-            work(&checkpoint)
+            work(&checkpoint).inspect_err(|error| checkpoint.note_error(error))
         };
         tokio::task::spawn_blocking(work).await.map_err(|_| CheckpointError::Stopping)?
     }
@@ -383,7 +396,7 @@ impl Checkpoint {
     /// # Errors
     /// Fails if the write fails.
     pub(crate) fn put_blob(&self, digest: Digest, content: &[u8]) -> Result<(), CheckpointError> {
-        self.inner.blobs.put(digest, content)
+        self.inner.blobs.put(digest, content).inspect_err(|error| self.note_error(error))
     }
 
     /// Returns the blob with this digest, or `None` if it is missing or damaged. A damaged blob is removed.

@@ -19,6 +19,7 @@
 //! |---|---|
 //! | whether a check passes | `checks.rs` only queries; the leader calls `hub/rollout/src/checks.rs` |
 //! | which blob is the base of a delta | `checkpoint/download.rs`, verified by `hub/state/src/blobs/read.rs` |
+//! | when the checkpoint can be written again after a disk failure | `checkpoint/recovery.rs` |
 //! | which objects are watched | `executor/watches.rs` |
 //! | whether an Application fits into the agent's memory | `executor/memory.rs` |
 //! | which clock the agent uses for the time of day | `clock/source.rs` |

@@ -40,7 +40,8 @@ async fn agent() -> anyhow::Result<()> {
         return Ok(());
     }
     if checks_ready {
-        let reason = "it is not running, has not had a session with a hub yet, or its identity is revoked; see its log";
+        let reason = "it is not running, has not had a session with a hub yet, cannot write to its disk, or its \
+                      identity is revoked; see its log";
         anyhow::ensure!(
             is_ready(&config.data),
             "the agent with data directory {} is not ready: {reason}",

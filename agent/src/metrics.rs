@@ -15,6 +15,7 @@ pub(crate) struct AgentExporter {
     /// `None` for an air-gapped agent, for which a missing connection is no problem.
     pub(crate) uplink: Option<Arc<UplinkMetrics>>,
     pub(crate) term: watch::Receiver<Option<Term>>,
+    pub(crate) disk_error: watch::Receiver<Option<String>>,
 }
 
 impl AgentExporter {
@@ -60,6 +61,8 @@ impl Exporter for AgentExporter {
         let version = [("version", env!("CARGO_PKG_VERSION"))];
         out.gauges("windlass_agent_info", "Information about this agent.")?.add(&version, true)?;
         out.gauge("windlass_agent_active", "Whether this process is the active agent.", executor.is_some())?;
+        let is_writable = self.disk_error.borrow().is_none();
+        out.gauge("windlass_agent_checkpoint_writable", "Whether the agent can write its checkpoint.", is_writable)?;
         self.uplink.iter().try_for_each(|uplink| uplink.write(out))?;
         executor.map_or(Ok(()), |executor| self.write_executor(out, &executor))
     }

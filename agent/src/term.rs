@@ -84,7 +84,13 @@ impl TermRunner {
                 tracing::error!(error, "cannot tell whether updates are on hold at this site; retrying");
                 sleep(HOLD_RETRY).await;
             } else {
+                let was_failing = self.checkpoint.disk_error().borrow().is_some();
                 let restored = self.checkpoint.run(Checkpoint::restore).await;
+                if was_failing && restored.is_err() {
+                    // The database is closed after a failed write.
+                    self.checkpoint.until_writable().await;
+                    continue;
+                }
                 self.serve(restored.context("cannot load the agent's checkpoint (the desired state on its disk)")?)
                     .await?;
             }

@@ -70,8 +70,6 @@ pub(crate) struct Uplink {
     revocation: Option<Revocation>,
     /// The most recently read cluster facts, such as the Kubernetes version.
     facts: Option<serde_json::Value>,
-    /// The last error in storing data from the hub. It is reported to the hub in the next session.
-    disk_error: Option<String>,
     /// The public age key, once it has been read.
     recipient: Option<String>,
     metrics: Arc<UplinkMetrics>,
@@ -103,6 +101,8 @@ enum NextAttempt {
     Reset,
     /// Connect to another hub immediately.
     Leave,
+    /// Reconnect when the checkpoint can be written again. Another hub would send the same data.
+    AwaitDisk,
 }
 
 impl Uplink {
@@ -130,7 +130,6 @@ impl Uplink {
             has_proven_key: false,
             revocation: None,
             facts: None,
-            disk_error: None,
             recipient: None,
             metrics: Arc::default(),
         }
@@ -238,6 +237,7 @@ impl Uplink {
                     NextAttempt::Wait => continue,
                     NextAttempt::Again => prefer = Some(hub),
                     NextAttempt::Reset => backoff.reset(),
+                    NextAttempt::AwaitDisk => drop(timeout(DISK_PAUSE, self.checkpoint.until_writable()).await),
                     NextAttempt::Leave => {
                         backoff.reset();
                         if hubs.len() == 1 || !leaving.may_reconnect_now(Instant::now()) {
@@ -296,10 +296,8 @@ impl Uplink {
             }
             SessionEnd::Failed { error, connected } => {
                 tracing::warn!(hub, error = format!("{error:#}"), "the connection to the hub failed; retrying");
-                if let Some(CheckpointError::Store { .. }) = error.downcast_ref() {
-                    // Another hub would send the same data, which would fail in the same way.
-                    self.disk_error = Some(format!("{error:#}"));
-                    return NextAttempt::Wait;
+                if is_disk_failure(&error) {
+                    return NextAttempt::AwaitDisk;
                 }
                 if matches!(error.downcast_ref(), Some(RecordError::Replaced)) {
                     self.reload_identity(record).await;
@@ -428,6 +426,11 @@ fn is_timeout(error: &anyhow::Error) -> bool {
     close_reason(error) == Some(&Closed::TimedOut)
 }
 
+/// Returns whether a session failed because of the agent's own disk.
+fn is_disk_failure(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(CheckpointError::is_disk_failure)
+}
+
 fn close_reason(error: &anyhow::Error) -> Option<&Closed> {
     error.chain().find_map(|cause| cause.downcast_ref::<Closed>())
 }
@@ -445,6 +448,8 @@ async fn connect(dialer: &Dialer, hub: &str, record: &IdentityRecord, within: Du
 /// The range of the random increment above the newest known incarnation number. It keeps two standbys with slow clocks
 /// from choosing the same number.
 const INCARNATION_SPREAD: u64 = 1_000;
+/// The pause between sessions while the checkpoint cannot be written. It is long enough for a standby to take over.
+const DISK_PAUSE: Duration = Duration::from_secs(30);
 /// The timeout for storing a new incarnation number.
 const STORE_DEADLINE: Duration = Duration::from_secs(2);
 /// The time allowed for a hub to send its hello message after the handshake, on a fast link.

@@ -293,6 +293,9 @@ pub enum FailureReason {
     /// The API server is unreachable, overloaded or too slow. The request is retried with backoff, and the object does
     /// not count as failed.
     Unavailable,
+    /// The agent's disk did not store the resume point. Unlike any other failure of [`Work::Persist`], this does not
+    /// stop self-heal.
+    Disk,
 }
 
 impl FailureReason {

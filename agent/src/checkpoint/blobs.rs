@@ -85,6 +85,27 @@ impl BlobFiles {
         self.keep(&mut self.contents()).map_err(|error| self.failed("cannot flush the manifest cache to disk", error))
     }
 
+    /// Checks that the disk accepts a file of this size.
+    pub(super) fn probe(&self, bytes: usize) -> Result<(), CheckpointError> {
+        // The extension makes the next start remove the file after a crash.
+        let path = self.folder.join("probe.new");
+        let written = fs::write(&path, vec![1; bytes]).and_then(|()| File::open(&path)?.sync_all());
+        let removed = fs::remove_file(&path);
+        written.and(removed).map_err(|error| self.failed("cannot write to the manifest cache", error))
+    }
+
+    /// Removes the blobs that are not durable yet, as a restart would. They may be the reason why the disk is full.
+    pub(super) fn discard_unsynced(&self) {
+        let mut contents = self.contents();
+        let Some((number, _)) = contents.unsynced.take() else { return };
+        contents.locations.retain(|_, place| place.file != number);
+        contents.last = None;
+        // An interrupted compaction has moved blobs to that file, and their originals still exist.
+        if let Ok(found) = self.find() {
+            *contents = found;
+        }
+    }
+
     /// Returns the directory of partly received blobs, which is next to this one.
     pub(super) fn partial_files(&self) -> PartialFiles<'_> {
         PartialFiles { folder: self.folder.with_file_name("partial"), key: &self.key }

@@ -3,12 +3,16 @@
 //! A value is split into chunks of at most 4,000 bytes, because sled moves larger pages to files that it never syncs.
 //! sled's `flush` alone is not durable on Linux either, so the database file is also synced. `flush_async` is never
 //! called, because it deadlocks under load.
+//!
+//! After one failed write, sled rejects all later ones, and its memory shows records that are not on the disk. The store
+//! therefore closes the database until [`Store::reopen`]. Invariant: this process never reads a batch that has failed.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, TryLockError},
     io::ErrorKind,
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use super::CheckpointError;
@@ -19,6 +23,9 @@ const CHUNK: usize = 4_000;
 const SEPARATOR: u8 = 0;
 /// The size of the checksum and length that precede a record.
 const HEADER: usize = 16 + 8;
+const WRITE_FAILED: &str = "cannot write the checkpoint";
+/// The start of sled's message for a database that is in use. That error has no type of its own.
+const LOCKED: &str = "could not acquire lock";
 
 /// One result of a prefix scan. Each record has its own `Result`, so a damaged record does not hide the others.
 #[derive(Debug)]
@@ -30,9 +37,62 @@ pub(super) struct ScannedRecord<T> {
 /// A durable key-value store with string keys.
 #[derive(Debug)]
 pub(super) struct Store {
-    database: sled::Db,
-    file: File,
+    /// The locked directory. It keeps other processes out while the database is closed.
+    _lock: File,
+    state: Mutex<StoreState>,
     path: PathBuf,
+    cache_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+struct StoreState {
+    /// The database, or `None` from a failed write until it is reopened.
+    open: Option<Arc<Database>>,
+    /// The error of the write that closed the database.
+    cause: String,
+    /// The batches that revert the failed ones, oldest first. A batch can reach the disk although its sync has failed.
+    undo: Vec<sled::Batch>,
+    /// The size of the failed batches.
+    rejected_bytes: usize,
+}
+
+#[derive(Debug)]
+struct Database {
+    tree: sled::Db,
+    file: File,
+}
+
+impl Database {
+    fn new(tree: sled::Db, path: &Path) -> sled::Result<Self> {
+        Ok(Self { tree, file: File::options().read(true).write(true).open(path.join("db"))? })
+    }
+
+    fn write(&self, batch: sled::Batch) -> sled::Result<()> {
+        self.tree.apply_batch(batch)?;
+        self.tree.flush()?;
+        Ok(self.file.sync_data()?)
+    }
+
+    /// Writes records durably, and adds their previous content to `undo`.
+    fn commit(&self, records: &[(String, Option<Vec<u8>>)], undo: &mut sled::Batch) -> sled::Result<()> {
+        let (mut batch, mut previous) = (sled::Batch::default(), sled::Batch::default());
+        for (key, record) in records {
+            let chunks: Vec<Vec<u8>> = record.as_deref().map(to_checksummed_chunks).unwrap_or_default();
+            for (number, chunk) in chunks.iter().enumerate() {
+                batch.insert(chunk_key(key, number), chunk.as_slice());
+                previous.remove(chunk_key(key, number));
+            }
+            for old in self.tree.scan_prefix(chunk_prefix(key)) {
+                let (old, content) = old?;
+                if chunk_number(&old).is_none_or(|number| number >= chunks.len()) {
+                    batch.remove(old.clone());
+                }
+                previous.insert(old, content);
+            }
+        }
+        *undo = previous;
+        self.write(batch)
+    }
 }
 
 impl Store {
@@ -48,13 +108,8 @@ impl Store {
                 error.into(),
             )
         })?;
-        let config = sled::Config::new()
-            .path(path)
-            .cache_capacity(cache_bytes)
-            .mode(sled::Mode::LowSpace)
-            // Each commit syncs explicitly.
-            .flush_every_ms(None);
-        let database = match open_with_retries(&config) {
+        let open = || with_lock_retries(|| Ok((lock_directory(path)?, configuration(path, cache_bytes).open()?)));
+        let opened = match open() {
             Err(error) if is_damage(&error) => {
                 // Starting empty is safe: the hub resends the desired state, and live objects are read from the
                 // cluster.
@@ -63,49 +118,73 @@ impl Store {
                      desired state from the hub");
                 let moved = remove(&aside).and_then(|()| fs::rename(path, &aside)).and_then(|()| make_private(path));
                 moved.map_err(|error| failed("cannot rename the agent's damaged checkpoint database", error.into()))?;
-                open_with_retries(&config)
+                open()
             }
             opened => opened,
         };
-        let database = database.map_err(|error| {
+        let (lock, tree) = opened.map_err(|error| {
             failed(
                 "cannot open the agent's checkpoint database; check that no other agent uses the same \
                  data directory",
-                error.into(),
+                source_of(error),
             )
         })?;
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .open(path.join("db"))
-            .map_err(|error| failed("cannot open the file of the agent's checkpoint database", error.into()))?;
-        Ok(Self { database, file, path: path.to_owned() })
+        let database = Database::new(tree, path)
+            .map_err(|error| failed("cannot open the file of the agent's checkpoint database", source_of(error)))?;
+        let state = Mutex::new(StoreState { open: Some(Arc::new(database)), ..StoreState::default() });
+        Ok(Self { _lock: lock, state, path: path.to_owned(), cache_bytes })
     }
 
     /// Writes records in one atomic batch, which is durable on return. A value of `None` removes the record.
     pub(super) fn commit(&self, records: &[(String, Option<Vec<u8>>)]) -> Result<(), CheckpointError> {
-        let mut batch = sled::Batch::default();
-        for (key, record) in records {
-            let chunks: Vec<Vec<u8>> = record.as_deref().map(to_checksummed_chunks).unwrap_or_default();
-            for (number, chunk) in chunks.iter().enumerate() {
-                batch.insert(chunk_key(key, number), chunk.as_slice());
-            }
-            for old in self.database.scan_prefix(chunk_prefix(key)).keys() {
-                let old = old.map_err(|error| self.failed("cannot read the checkpoint", error))?;
-                let number = chunk_number(&old);
-                if number.is_none_or(|number| number >= chunks.len()) {
-                    batch.remove(old);
-                }
-            }
+        // This reference keeps sled's lock, so the database cannot be reopened before `undo` is registered.
+        let (database, mut undo) = (self.database()?, sled::Batch::default());
+        database.commit(records, &mut undo).map_err(|error| {
+            let mut state = self.state();
+            (state.open, state.cause) = (None, error.to_string());
+            state.undo.push(undo);
+            state.rejected_bytes +=
+                records.iter().filter_map(|(_, record)| record.as_ref()).map(Vec::len).sum::<usize>();
+            self.failed(WRITE_FAILED, error)
+        })
+    }
+
+    /// Returns the size of the batches that have failed since the database was last opened.
+    pub(super) fn rejected_bytes(&self) -> usize {
+        self.state().rejected_bytes
+    }
+
+    /// Opens the database again if a failed write has closed it, with the content from before that write.
+    ///
+    /// # Errors
+    /// Returns [`CheckpointError::NeedsRestart`] if the database is damaged or still locked. Only a new process may
+    /// replace it, because the running executor relies on its content.
+    pub(super) fn reopen(&self) -> Result<(), CheckpointError> {
+        if self.state().open.is_some() {
+            return Ok(());
         }
-        self.database.apply_batch(batch).map_err(|error| self.failed("cannot write the checkpoint", error))?;
-        self.database.flush().map_err(|error| self.failed("cannot write the checkpoint", error))?;
-        self.file.sync_data().map_err(|error| self.failed("cannot sync the checkpoint", error))
+        let reopen = || -> sled::Result<Database> {
+            let database = Database::new(configuration(&self.path, self.cache_bytes).open()?, &self.path)?;
+            let undo = self.state().undo.clone();
+            undo.into_iter().rev().try_for_each(|batch| database.write(batch))?;
+            Ok(database)
+        };
+        match reopen() {
+            Ok(database) => {
+                *self.state() = StoreState { open: Some(Arc::new(database)), ..StoreState::default() };
+                Ok(())
+            }
+            Err(error) if is_damage(&error) || is_locked(&error) => {
+                Err(CheckpointError::NeedsRestart(error.to_string()))
+            }
+            Err(error) => Err(self.failed(WRITE_FAILED, error)),
+        }
     }
 
     pub(super) fn read(&self, key: &str) -> Result<Option<Vec<u8>>, CheckpointError> {
         let mut whole = Vec::new();
-        for chunk in self.database.scan_prefix(chunk_prefix(key)).values() {
+        let database = self.database()?;
+        for chunk in database.tree.scan_prefix(chunk_prefix(key)).values() {
             whole.extend_from_slice(&chunk.map_err(|error| self.failed("cannot read the checkpoint", error))?);
         }
         if whole.is_empty() { Ok(None) } else { verify_record(key, &whole).map(Some) }
@@ -114,7 +193,8 @@ impl Store {
     /// Returns all records whose keys start with `prefix`, sorted by key. Each record is verified separately.
     pub(super) fn scan(&self, prefix: &str) -> Result<Vec<ScannedRecord<Vec<u8>>>, CheckpointError> {
         let mut records: Vec<(String, Vec<u8>)> = Vec::new();
-        for entry in self.database.scan_prefix(prefix) {
+        let database = self.database()?;
+        for entry in database.tree.scan_prefix(prefix) {
             let (key, chunk) = entry.map_err(|error| self.failed("cannot read the checkpoint", error))?;
             let name = key.split(|byte| *byte == SEPARATOR).next().unwrap_or_default();
             let name = String::from_utf8_lossy(name).into_owned();
@@ -130,13 +210,48 @@ impl Store {
         Ok(checked.collect())
     }
 
-    fn failed(
-        &self,
-        what: &'static str,
-        source: impl Into<Box<dyn std::error::Error + Send + Sync>>,
-    ) -> CheckpointError {
-        CheckpointError::Store { what, path: self.path.clone(), source: source.into() }
+    fn database(&self) -> Result<Arc<Database>, CheckpointError> {
+        let state = self.state();
+        state.open.clone().ok_or_else(|| CheckpointError::Store {
+            what: WRITE_FAILED,
+            path: self.path.clone(),
+            source: state.cause.clone().into(),
+        })
     }
+
+    fn state(&self) -> MutexGuard<'_, StoreState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn failed(&self, what: &'static str, error: sled::Error) -> CheckpointError {
+        CheckpointError::Store { what, path: self.path.clone(), source: source_of(error) }
+    }
+}
+
+fn configuration(path: &Path, cache_bytes: u64) -> sled::Config {
+    // Each commit syncs explicitly.
+    sled::Config::new().path(path).cache_capacity(cache_bytes).mode(sled::Mode::LowSpace).flush_every_ms(None)
+}
+
+/// Returns the error as a source. sled's own type would hide the kind of an I/O error.
+fn source_of(error: sled::Error) -> Box<dyn std::error::Error + Send + Sync> {
+    match error {
+        sled::Error::Io(error) => error.into(),
+        error => error.into(),
+    }
+}
+
+/// Locks a directory until the result is dropped. On a file system that cannot lock directories, only sled's lock applies.
+fn lock_directory(path: &Path) -> std::io::Result<File> {
+    let directory = File::open(path)?;
+    match directory.try_lock() {
+        Err(TryLockError::WouldBlock) => Err(std::io::Error::other(format!("{LOCKED} on {}", path.display()))),
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(directory),
+    }
+}
+
+fn is_locked(error: &sled::Error) -> bool {
+    matches!(error, sled::Error::Io(error) if error.to_string().contains(LOCKED))
 }
 
 /// Returns whether the error means that the database files are corrupt, so that retrying cannot help.
@@ -162,17 +277,15 @@ fn remove(folder: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Opens the database, retrying while it is locked. The previous agent process may still be shutting down.
-fn open_with_retries(config: &sled::Config) -> sled::Result<sled::Db> {
+/// Repeats `open` while the database is locked. The previous agent process may still be shutting down.
+fn with_lock_retries<T>(open: impl Fn() -> sled::Result<T>) -> sled::Result<T> {
     for _ in 1..LOCK_ATTEMPTS {
-        match config.open() {
-            Err(sled::Error::Io(error)) if error.to_string().contains("could not acquire lock") => {
-                std::thread::sleep(LOCK_WAIT);
-            }
+        match open() {
+            Err(error) if is_locked(&error) => std::thread::sleep(LOCK_WAIT),
             opened => return opened,
         }
     }
-    config.open()
+    open()
 }
 
 /// The number of attempts to lock the database. They span 10 s, so that the previous process has time to exit.
@@ -225,9 +338,56 @@ fn chunk_number(key: &[u8]) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs::Permissions, os::unix::fs::PermissionsExt as _};
+    use std::{collections::BTreeMap, fs::Permissions, os::unix::fs::PermissionsExt as _};
+
+    use proptest::prelude::*;
 
     use super::*;
+
+    impl Store {
+        /// Makes the next write fail after its batch has reached the file. A device file cannot be synced.
+        pub(in crate::checkpoint) fn fail_next_write(&self) {
+            if let Some(database) = &mut self.state().open {
+                Arc::get_mut(database).unwrap().file = File::open("/dev/null").unwrap();
+            }
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 10, failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn exactly_the_successful_batches_are_stored(
+            batches in prop::collection::vec(
+                (prop::collection::btree_map("[abc]", prop::option::of(0..10_000_usize), 1..3), any::<bool>()),
+                1..8,
+            ),
+        ) {
+            let folder = tempfile::tempdir().unwrap();
+            let (store, mut expected) = (Store::open(folder.path(), 1 << 20).unwrap(), BTreeMap::new());
+            for (fill, (sizes, fails)) in (0_u8..).zip(batches) {
+                let batch: Vec<_> = sizes.into_iter().map(|(key, size)| (key, size.map(|it| vec![fill; it]))).collect();
+                if fails {
+                    store.fail_next_write();
+                    prop_assert!(store.commit(&batch).is_err() && store.read("a").is_err());
+                    prop_assert!(lock_directory(folder.path()).is_err(), "another process could take over");
+                    retry_while_locked(|| store.reopen());
+                } else {
+                    store.commit(&batch).unwrap();
+                    expected.extend(batch);
+                }
+                for key in ["a", "b", "c"] {
+                    prop_assert_eq!(store.read(key).unwrap(), expected.get(key).cloned().flatten());
+                }
+            }
+        }
+    }
+
+    /// Repeats `reopen` while sled's threads still use the closed database.
+    fn retry_while_locked(reopen: impl Fn() -> Result<(), CheckpointError>) {
+        let locked = |error: CheckpointError| sled::Error::Io(std::io::Error::other(error.to_string()));
+        with_lock_retries(|| reopen().map_err(locked)).unwrap();
+    }
 
     #[test]
     fn records_of_any_size_can_be_read_back() {
@@ -275,9 +435,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::open(folder.path(), 1 << 20).unwrap();
         store.commit(&[("a".into(), Some(vec![1, 2, 3]))]).unwrap();
-        let mut chunk = store.database.get(chunk_key("a", 0)).unwrap().unwrap().to_vec();
+        let mut chunk = store.database().unwrap().tree.get(chunk_key("a", 0)).unwrap().unwrap().to_vec();
         *chunk.last_mut().unwrap() ^= 1;
-        store.database.insert(chunk_key("a", 0), chunk).unwrap();
+        store.database().unwrap().tree.insert(chunk_key("a", 0), chunk).unwrap();
         assert!(store.read("a").unwrap_err().to_string().contains("checksum"));
     }
 }

@@ -404,7 +404,7 @@ fn translate(failure: Failure) -> ClusterError {
     let (code, reason) = match failure.reason {
         FailureReason::Invalid => (422, "Invalid"),
         FailureReason::Rejected | FailureReason::NotYet | FailureReason::Postponed => (403, "Forbidden"),
-        FailureReason::Internal => (500, "InternalError"),
+        FailureReason::Internal | FailureReason::Disk => (500, "InternalError"),
         FailureReason::NoMatch | FailureReason::NotFound => (404, "NotFound"),
         FailureReason::AlreadyExists => (409, "AlreadyExists"),
         FailureReason::Conflict => (409, "Conflict"),

@@ -293,8 +293,11 @@ impl Executor {
             let outcome = match saved {
                 Ok(()) => Outcome::Done,
                 Err(error) => {
-                    tracing::error!(application = %key.0, %error, "cannot save the Application's sync progress to the agent's disk");
-                    Outcome::Failed(Failure::new(FailureReason::Unavailable, error.to_string()))
+                    // The checkpoint logs a disk failure once, and not for every retry of every Application.
+                    if !error.is_disk_failure() {
+                        tracing::error!(application = %key.0, %error, "cannot save the Application's sync progress to the agent's disk");
+                    }
+                    Outcome::Failed(Failure::new(FailureReason::Disk, error.with_cause()))
                 }
             };
             TaskResult::Outcome { key, action: id, outcome }

@@ -8,7 +8,11 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use windlass_airgap::report::SiteReport;
 use windlass_formats::json::{self, Json};
-use windlass_model::{ids::Digest, site::LOCAL_HOLD, status::API_SERVER_ERROR};
+use windlass_model::{
+    ids::Digest,
+    site::LOCAL_HOLD,
+    status::{API_SERVER_ERROR, DISK_ERROR},
+};
 use windlass_protocol::{message::Receipt, site_status::SiteInventory};
 
 use super::{SigningIdentity, Site};
@@ -88,6 +92,10 @@ async fn with_agent_facts(site: &Site, term: Option<&Term>, mut facts: Value) ->
     }
     if let Some(error) = term.and_then(|term| term.shared.cluster_outage.borrow().clone()) {
         json::set(&mut facts, &[API_SERVER_ERROR], error.into());
+    }
+    let disk_error = site.checkpoint.disk_error().borrow().clone();
+    if let Some(error) = disk_error {
+        json::set(&mut facts, &[DISK_ERROR], error.into());
     }
     if let Some(hold) = site.hold.load().await? {
         json::set(&mut facts, &[LOCAL_HOLD], json!(hold));

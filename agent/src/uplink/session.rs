@@ -3,6 +3,7 @@
 //! The protocol's state machine determines the order of events, and this module performs its network and disk actions.
 //! Status reports are sent by a separate task, so a large report never delays the hub's messages.
 
+mod disk_failure;
 mod download;
 
 use std::{sync::Arc, time::Duration};
@@ -32,7 +33,7 @@ use windlass_transport::{
 };
 
 use self::download::ProgressReport;
-use super::{HELLO_DEADLINE, SOFTWARE, SessionEnd, Uplink, uploads::Uploads};
+use super::{HELLO_DEADLINE, SOFTWARE, SessionEnd, Uplink, is_disk_failure, uploads::Uploads};
 use crate::{
     ask::RequestHandler,
     checkpoint::{Checkpoint, CheckpointError, Position},
@@ -137,13 +138,7 @@ pub(super) async fn run(
         renewal: Instant::now(),
         progress: ProgressReport::default(),
     };
-    let ended = match session.drive(&mut control.1, blobs.1, receipts.1).await {
-        Ok(ended) => ended,
-        Err(error) => {
-            let refusal = timeout(LAST_FRAME_WAIT, last_frame(&mut control.1)).await.ok().flatten();
-            refusal.unwrap_or(SessionEnd::Failed { error, connected: session.connected })
-        }
-    };
+    let ended = session.run_to_end(&mut control.1, blobs.1, receipts.1).await;
     connection.close(CloseCode::DONE, "session ended");
     ended
 }
@@ -171,14 +166,36 @@ pub(super) async fn open(connection: &Connection, kind: StreamOpen) -> anyhow::R
 }
 
 impl Session<'_> {
-    async fn drive(
+    async fn run_to_end(
         &mut self,
         control: &mut FrameReceiver,
         mut blobs: FrameReceiver,
         mut receipts: FrameReceiver,
+    ) -> SessionEnd {
+        let driven = match self.resume_download().await {
+            Ok(()) => self.drive(control, &mut blobs, &mut receipts).await,
+            Err(error) => Err(error),
+        };
+        let error = match driven {
+            Ok(ended) => return ended,
+            Err(error) => error,
+        };
+        if is_disk_failure(&error)
+            && let Ok(Some(ended)) = Box::pin(self.report_disk_failure(control)).await
+        {
+            return ended;
+        }
+        let refusal = timeout(LAST_FRAME_WAIT, last_frame(control)).await.ok().flatten();
+        refusal.unwrap_or(SessionEnd::Failed { error, connected: self.connected })
+    }
+
+    async fn drive(
+        &mut self,
+        control: &mut FrameReceiver,
+        blobs: &mut FrameReceiver,
+        receipts: &mut FrameReceiver,
     ) -> anyhow::Result<SessionEnd> {
-        self.resume_download().await?;
-        let clock = Clock::start();
+        let (clock, mut disk_error) = (Clock::start(), self.uplink.checkpoint.disk_error());
         let shared = Arc::clone(&self.uplink.shared);
         let hello_timeout = self.connection.scaled_timeout(HELLO_DEADLINE);
         let hello_by = Instant::now() + hello_timeout;
@@ -200,6 +217,7 @@ impl Session<'_> {
             tokio::select! {
                 Ok(()) = notice.changed(), if facts_known => self.send_facts().await?,
                 Ok(()) = holds.changed(), if facts_known => self.send_facts().await?,
+                Ok(()) = disk_error.changed(), if facts_known => self.send_facts().await?,
                 Ok(()) = modes.changed(), if facts_known => self.send_facts().await?,
                 () = shared.repair.notified() => return self.end_for_repair().await,
                 frame = control.recv::<HubControl>() => {
@@ -238,7 +256,7 @@ impl Session<'_> {
                     self.send_facts().await?;
                 }
                 () = sleep_until(self.renewal), if self.connected => {
-                    self.check_periodically(asked).await?;
+                    self.check_periodically().await?;
                     if facts_known && asked.elapsed() >= FACTS_PERIOD {
                         // New CRDs may have been installed.
                         (asked, facts_known) = (Instant::now(), false);
@@ -256,12 +274,10 @@ impl Session<'_> {
         Ok(SessionEnd::Repair)
     }
 
-    /// Updates the cluster facts and renews the certificate if necessary. The facts were last read at `facts_read_at`.
-    async fn check_periodically(&mut self, facts_read_at: Instant) -> anyhow::Result<()> {
+    /// Updates the cluster facts and renews the certificate if necessary.
+    async fn check_periodically(&mut self) -> anyhow::Result<()> {
         self.renewal = Instant::now() + RENEWAL_CHECK;
-        // The disk has recovered: a failed write would have ended this session by now.
-        let has_recovered = facts_read_at.elapsed() >= RENEWAL_CHECK && self.uplink.disk_error.take().is_some();
-        self.update_facts(has_recovered).await?;
+        self.update_facts().await?;
         self.renew_when_due().await
     }
 
@@ -299,10 +315,6 @@ impl Session<'_> {
                     self.time.connected(&agreed);
                     self.uplink.has_proven_key = false;
                     self.uplink.writer.update(|writer, _| writer.handle_admitted());
-                    if self.uplink.disk_error.is_some() {
-                        // Report the disk error now, because it may end this session too.
-                        self.send_facts().await?;
-                    }
                     let Uplink { port, commands, shared, config, .. } = &self.uplink;
                     let answers =
                         RequestHandler::new(Arc::clone(port), commands.clone(), Arc::clone(shared), config.allow_exec);
@@ -379,9 +391,6 @@ impl Session<'_> {
         if is_complete {
             self.report_progress().await?;
         }
-        if self.uplink.disk_error.take().is_some() {
-            self.send_facts().await?;
-        }
         Ok(())
     }
 
@@ -416,12 +425,12 @@ impl Session<'_> {
 
     async fn follow_time(&mut self, now: Millis) -> anyhow::Result<()> {
         self.time.record(now);
-        self.update_facts(false).await
+        self.update_facts().await
     }
 
-    /// Resends the cluster facts if `has_changed` is true or the clock skew has changed.
-    async fn update_facts(&mut self, has_changed: bool) -> anyhow::Result<()> {
-        if has_changed || self.time.has_new_skew() { self.send_facts().await } else { Ok(()) }
+    /// Resends the cluster facts if the clock skew has changed.
+    async fn update_facts(&mut self) -> anyhow::Result<()> {
+        if self.time.has_new_skew() { self.send_facts().await } else { Ok(()) }
     }
 
     /// Sends the cluster facts to the hub, with the agent's version, errors and trusted roots. The hub uses the roots
@@ -449,7 +458,7 @@ impl Session<'_> {
         if let Some((name, message)) = &*self.uplink.writer.notice.borrow() {
             json::set(&mut facts, &[*name], message.as_str().into());
         }
-        if let Some(error) = &self.uplink.disk_error {
+        if let Some(error) = &*self.uplink.checkpoint.disk_error().borrow() {
             json::set(&mut facts, &[DISK_ERROR], error.as_str().into());
         }
         if let Some((identity, bundle)) = self.record.identity()? {

@@ -9,6 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tokio::sync::watch;
+
 use super::SharedWriter;
 
 /// The file that exists while the agent is Ready.
@@ -20,13 +22,20 @@ pub fn is_ready(data: &Path) -> bool {
     File::open(data.join(FILE)).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Keeps the file up to date, and removes it when dropped.
-pub(crate) async fn publish(data: &Path, writer: &SharedWriter) -> Infallible {
+/// Keeps the file up to date, and removes it when dropped. An agent with a `disk_error` is not Ready.
+pub(crate) async fn publish(
+    data: &Path,
+    writer: &SharedWriter,
+    mut disk_error: watch::Receiver<Option<String>>,
+) -> Infallible {
     let mut file = ReadyFile { path: data.join(FILE), locked: None };
     loop {
         let is_ready = writer.read(|writer, _| writer.is_ready());
-        file.set(is_ready);
-        writer.until(|writer| writer.is_ready() != is_ready).await;
+        file.set(disk_error.borrow_and_update().is_none() && is_ready);
+        tokio::select! {
+            () = writer.until(|writer| writer.is_ready() != is_ready) => {}
+            Ok(()) = disk_error.changed() => {}
+        }
     }
 }
 

@@ -104,6 +104,11 @@ fn an_unreachable_api_server_is_reported_and_retried() -> Result<()> {
     })
 }
 
+async fn has_readiness(data: &Path, expected: bool) -> Result<()> {
+    let is_reached = async || Ok((windlass_agent::is_ready(data) == expected).then_some(()));
+    wait_until(WAIT_DEADLINE, format!("the readiness to be {expected}"), is_reached).await
+}
+
 #[test]
 fn a_disk_write_failure_is_reported() -> Result<()> {
     scenario(async {
@@ -121,10 +126,15 @@ fn a_disk_write_failure_is_reported() -> Result<()> {
         let second = world.assign("shop", &[config_map("one", "b")], automated());
         world.wait_for_error_fact(DISK_ERROR, Some("cannot write")).await?;
         ensure!(value_of(&cluster, "one").as_deref() == Some("a"));
+        has_readiness(folder.path(), false).await?;
+        ensure!(!windlass_agent::is_hung(folder.path()));
+        cluster.with(|cluster| cluster.delete(&key_of("one"), None, Propagation::Background))?;
+        has_value(&cluster, "one", "a").await?;
         std::fs::remove_file(&blobs)?;
         std::fs::rename(&aside, &blobs)?;
         world.receipt("shop", "the second sync", |receipt| receipt.applied == Some(second.digest)).await?;
         world.wait_for_error_fact(DISK_ERROR, None).await?;
+        has_readiness(folder.path(), true).await?;
         agent.stop().await
     })
 }

@@ -201,11 +201,12 @@ impl Operations {
         // Only a user's request is reported as Terminating. Hubs treat that phase as a request, and would terminate the
         // next operation too.
         let is_terminated = running.stop == Some(StopReason::Terminated);
+        let wait = record.disk_wait().or_else(|| schedule.unavailable_message(inputs.polled_at));
         Some(OperationReport {
             id: requested_id(&running.cause),
             bundle: running.bundle.digest,
             phase: if is_terminated { OperationPhase::Terminating } else { OperationPhase::Running },
-            message: schedule.unavailable_message(inputs.polled_at).unwrap_or_else(|| self.progress()),
+            message: wait.unwrap_or_else(|| self.progress()),
             started_at: running.started_at,
             finished_at: None,
             retries: running.retries,

@@ -92,19 +92,12 @@ impl Reconciler {
 
     /// Returns the next action that may start now. Call this repeatedly until it returns `None`.
     pub fn poll_action(&mut self, now: Millis) -> Option<Action> {
-        self.schedule.begin_poll();
-        self.inputs.polled_at = now;
-        self.record.take_blank();
-        self.pruning.note_rules(&self.inputs, now);
-        if !self.record.is_rolled_back_at_site() {
-            self.site.follow_release(&self.inputs, &mut self.record);
-            self.inputs.rules.way_back = self.site.rollback_target(&self.record);
-        }
+        self.begin_poll(now);
         // Other Applications need even a skipped Application's manifests to decide whether they may prune.
         self.update_comparisons();
         if self.is_skipped() {
             // The outcomes of earlier actions must still be saved.
-            return if self.record.is_changed() && !self.schedule.is_persisting() { self.persist(now) } else { None };
+            return if self.record.is_save_due() && !self.schedule.is_persisting() { self.persist(now) } else { None };
         }
         if self.restarts.expire(&self.inputs, &mut self.record) {
             self.history.forget_release();
@@ -114,10 +107,13 @@ impl Reconciler {
             if self.schedule.is_persisting() {
                 return None;
             }
-            if self.record.is_changed()
+            if self.record.is_save_due()
                 || (self.record.has_unsaved_operation() && self.operations.may_change_something())
             {
-                return self.persist(now);
+                let write = self.persist(now);
+                if write.is_some() || !self.record.has_disk_error() {
+                    return write;
+                }
             }
             if let Some(action) = self.poll_observe(now) {
                 return Some(action);
@@ -125,6 +121,7 @@ impl Reconciler {
             if self.schedule.in_flight().len() >= self.inputs.environment.settings.concurrency
                 || self.inputs.awaits_time_of_day()
                 || self.schedule.awaits_api_server(now)
+                || self.record.disk_wait().is_some()
             {
                 return None;
             }
@@ -134,12 +131,18 @@ impl Reconciler {
                 }
                 continue;
             }
-            if let Some(action) = self.runner().poll_finalizer_removal(now) {
+            // A hook keeps its finalizer until its result is saved.
+            if !self.record.has_disk_error()
+                && let Some(action) = self.runner().poll_finalizer_removal(now)
+            {
                 return Some(action);
             }
             if !self.record.is_deleting() {
                 self.history.update_baseline(view_of!(self), &mut self.record);
                 self.decider().decide(now);
+                if self.record.disk_wait().is_some() {
+                    return None;
+                }
             } else if !self.inputs.is_on_hold {
                 match self.deleter()?.poll(now) {
                     DeletionStep::Act(action) => return Some(action),
@@ -156,6 +159,18 @@ impl Reconciler {
         }
         self.schedule.wake(now);
         None
+    }
+
+    /// Passes the time and the current inputs to the parts that follow them at every poll.
+    fn begin_poll(&mut self, now: Millis) {
+        self.schedule.begin_poll();
+        self.inputs.polled_at = now;
+        self.record.take_blank();
+        self.pruning.note_rules(&self.inputs, now);
+        if !self.record.is_rolled_back_at_site() {
+            self.site.follow_release(&self.inputs, &mut self.record);
+            self.inputs.rules.way_back = self.site.rollback_target(&self.record);
+        }
     }
 
     /// Returns the time at which [`Self::poll_action`] must be called again if no other event occurs.
@@ -187,8 +202,11 @@ impl Reconciler {
         let settings = &self.inputs.environment.settings;
         let Some(purpose) = self.schedule.complete(action, &outcome, settings, now) else { return };
         match purpose {
-            Purpose::Persist if matches!(outcome, Outcome::Failed(_)) => self.record.retry_save(now),
-            Purpose::Persist | Purpose::Refresh => {}
+            Purpose::Persist => {
+                let failure = if let Outcome::Failed(failure) = outcome { Some(failure) } else { None };
+                self.record.settle_save(failure, now);
+            }
+            Purpose::Refresh => {}
             Purpose::Observe(kind) => match outcome {
                 Outcome::Observed(objects) => {
                     self.cache.observed(&kind, action, objects, &self.inputs.assessment(&self.operations));

@@ -1,7 +1,7 @@
 //! The state of one Application that survives a restart, and the decision when to save it.
 //!
 //! Invariant: the resume point changes only through methods that state whether the change must be saved before the next
-//! action starts.
+//! action starts. Only a self-heal continues while the disk rejects that write, because repeating it is harmless.
 
 use std::{mem, ops::Deref};
 
@@ -10,7 +10,10 @@ use windlass_model::ids::Digest;
 use windlass_protocol::message::Operation as RequestedOperation;
 
 use super::schedule::Schedule;
-use crate::resume::{Cause, DeletionStage, ResumePoint, RunningPoint, StopReason};
+use crate::{
+    action::{Failure, FailureReason},
+    resume::{Cause, DeletionStage, ResumePoint, RunningPoint, StopReason},
+};
 
 /// The retry interval after the resume point could not be saved.
 const PERSIST_RETRY: Millis = Millis(1_000);
@@ -25,6 +28,8 @@ pub(super) struct Record {
     has_unsaved_operation: bool,
     /// The earliest time of the next write, after one has failed.
     retry_at: Millis,
+    /// The error of the last write, if the disk rejected it. The point is then unsaved, whatever `is_changed` is.
+    disk_error: Option<String>,
     /// Whether the reconciler started without a resume point and has not been polled yet.
     is_blank: bool,
 }
@@ -42,7 +47,7 @@ impl Record {
     pub(super) fn new(point: Option<ResumePoint>, uid: &str) -> Self {
         let is_blank = point.is_none();
         let point = point.unwrap_or_else(|| ResumePoint { uid: uid.to_owned(), ..ResumePoint::default() });
-        Self { point, is_changed: false, has_unsaved_operation: false, retry_at: Millis(0), is_blank }
+        Self { point, is_changed: false, has_unsaved_operation: false, retry_at: Millis(0), disk_error: None, is_blank }
     }
 
     /// Returns whether the hub's last report may still replace the record. It may not after this call.
@@ -94,22 +99,45 @@ impl Record {
 
     /// Returns whether every change that requires a write has reached the disk.
     pub(super) fn is_saved(&self, schedule: &Schedule) -> bool {
-        !self.is_changed && !schedule.is_persisting()
+        !self.is_save_due() && !schedule.is_persisting()
+    }
+
+    /// Returns whether the point has changes that require a write, including those that the disk has rejected.
+    pub(super) const fn is_save_due(&self) -> bool {
+        self.is_changed || self.disk_error.is_some()
+    }
+
+    /// Returns whether the last write was rejected by the disk.
+    pub(super) const fn has_disk_error(&self) -> bool {
+        self.disk_error.is_some()
+    }
+
+    /// Returns the message for an operation or deletion that cannot continue until the disk accepts writes again.
+    pub(super) fn disk_wait(&self) -> Option<String> {
+        let is_idle_or_healing = self.running.as_ref().is_none_or(|running| matches!(running.cause, Cause::Heal(_)));
+        let error = self.disk_error.as_ref().filter(|_| self.is_deleting() || !is_idle_or_healing)?;
+        Some(format!("waiting for the agent's disk: {error}"))
     }
 
     /// Returns whether a write may start now. If so, the caller must start it.
     pub(super) fn begin_save(&mut self, schedule: &mut Schedule, now: Millis) -> bool {
-        if now < self.retry_at {
+        let is_due = now >= self.retry_at;
+        if !is_due {
             schedule.wake(self.retry_at);
-            return false;
         }
-        (self.is_changed, self.has_unsaved_operation) = (false, false);
-        true
+        // After a disk error, the retry saves these changes too.
+        if is_due || self.has_disk_error() {
+            (self.is_changed, self.has_unsaved_operation) = (false, false);
+        }
+        is_due
     }
 
-    /// Repeats a failed write after a delay.
-    pub(super) fn retry_save(&mut self, now: Millis) {
-        (self.is_changed, self.retry_at) = (true, now.plus(PERSIST_RETRY));
+    /// Records the result of a write. A failed one is repeated after a delay.
+    pub(super) fn settle_save(&mut self, failure: Option<Failure>, now: Millis) {
+        if failure.is_some() {
+            (self.is_changed, self.retry_at) = (true, now.plus(PERSIST_RETRY));
+        }
+        self.disk_error = failure.filter(|failure| failure.reason == FailureReason::Disk).map(|it| it.message);
     }
 
     /// Stops the running operation early, unless it is already stopping.

@@ -102,7 +102,10 @@ impl Reporter<'_> {
                 DeletionProgress::Pending(_) | DeletionProgress::Failing(_) if self.view.inputs.is_on_hold => {
                     DeletionProgress::Failing(format!("deletion is paused because {ON_HOLD}"))
                 }
-                state => state.clone(),
+                state @ (DeletionProgress::Pending(_) | DeletionProgress::Failing(_)) => {
+                    self.record.disk_wait().map_or_else(|| state.clone(), DeletionProgress::Failing)
+                }
+                DeletionProgress::Done => DeletionProgress::Done,
             }),
         }
     }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::{Value, json};
 use windlass_engine::{
     DryRun, Environment, Failure, FailureReason, LiveChange, Outcome, Reconciler, ResumePoint, StatusView, Work,
-    hook::RUN_ANNOTATION, sim::SimulatedCluster, tracking,
+    hook::RUN_ANNOTATION, resume::Cause, sim::SimulatedCluster, tracking,
 };
 use windlass_formats::time::Millis;
 use windlass_model::{
@@ -25,6 +25,10 @@ pub(crate) struct Driver {
     pub(crate) now: Millis,
     /// The last resume point that was saved.
     pub(crate) disk: Option<ResumePoint>,
+    /// The reason with which saving the resume point fails, if it does.
+    pub(crate) save_failure: Option<FailureReason>,
+    /// Whether the last attempt to save the resume point failed.
+    is_unsaved: bool,
     pub(crate) bundles: BTreeMap<Digest, Vec<Value>>,
     /// The writes that reached the API server, such as `apply apps/Deployment shop/web`.
     pub(crate) log: Vec<String>,
@@ -85,6 +89,8 @@ impl Driver {
             assignment,
             now: Millis(1_000),
             disk: None,
+            save_failure: None,
+            is_unsaved: false,
             bundles: BTreeMap::new(),
             log: Vec::new(),
             tried: Vec::new(),
@@ -233,6 +239,11 @@ impl Driver {
         }
         self.check(&action.work);
         if let Work::Persist(point) = &action.work {
+            self.is_unsaved = self.save_failure.is_some();
+            if let Some(reason) = self.save_failure {
+                self.reconciler.handle_outcome(action.id, Outcome::Failed(Failure::new(reason, "no space")), self.now);
+                return true;
+            }
             // Round-trip through JSON, as the agent stores it.
             let text = serde_json::to_string(point).unwrap();
             self.disk = Some(serde_json::from_str(&text).unwrap());
@@ -263,7 +274,12 @@ impl Driver {
 
     /// Asserts the invariants that apply to every write and deletion.
     fn check(&self, work: &Work) {
-        let point = self.disk.clone().unwrap_or_default();
+        let mut point = self.disk.clone().unwrap_or_default();
+        if self.is_unsaved && matches!(work, Work::Apply(_) | Work::Delete { .. } | Work::Untrack { .. }) {
+            point = self.reconciler.resume_point();
+            let cause = point.running.as_ref().map(|running| &running.cause);
+            assert!(matches!(cause, Some(Cause::Heal(_))), "{cause:?} writes although its progress is not saved");
+        }
         match work {
             Work::Delete { key, uid, .. } => {
                 let inventory = self.reconciler.resume_point().inventory;

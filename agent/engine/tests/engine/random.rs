@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use windlass_engine::{DryRun, Propagation, tracking};
+use windlass_engine::{DryRun, FailureReason, Propagation, tracking};
 use windlass_formats::time::Millis;
 use windlass_model::{manifest::ResourceKey, status::SyncStatus};
 use windlass_protocol::message::RetryPolicy;
@@ -22,6 +22,7 @@ enum Event {
     Accept(u8),
     Down,
     Up,
+    DiskFull(bool),
     Sync,
     Wait(u16),
 }
@@ -37,6 +38,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => (0..6_u8).prop_map(Event::Accept),
         1 => Just(Event::Down),
         1 => Just(Event::Up),
+        2 => any::<bool>().prop_map(Event::DiskFull),
         1 => Just(Event::Sync),
         4 => (1..5_000_u16).prop_map(Event::Wait),
     ]
@@ -90,6 +92,7 @@ fn happen(driver: &mut Driver, event: &Event) {
         Event::Accept(index) => driver.cluster.faults.accept("ConfigMap", &name(*index)),
         Event::Down => driver.cluster.faults.down = Some("connection refused".to_owned()),
         Event::Up => driver.cluster.faults.down = None,
+        Event::DiskFull(is_full) => driver.save_failure = is_full.then_some(FailureReason::Disk),
         Event::Sync => driver.sync(|operation| operation.prune = true),
         Event::Wait(millis) => driver.run(Millis(u64::from(*millis))),
     }
@@ -109,7 +112,7 @@ proptest! {
         // Remove all faults and release a final bundle.
         driver.cluster.faults.down = None;
         driver.cluster.faults.rejections.clear();
-        driver.crash_at = None;
+        (driver.crash_at, driver.save_failure) = (None, None);
         driver.run(Millis(600_000));
         driver.release(&[config("final", "1"), deployment("object-2", "web:9")]);
         driver.run(Millis(900_000));

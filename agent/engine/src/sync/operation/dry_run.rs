@@ -203,7 +203,7 @@ impl Runner<'_> {
                 operation.trial.open.insert(index);
             }
             // These errors do not show that the real write will fail.
-            FailureReason::Invalid | FailureReason::AlreadyExists | FailureReason::Conflict => {}
+            FailureReason::Invalid | FailureReason::AlreadyExists | FailureReason::Conflict | FailureReason::Disk => {}
             FailureReason::Rejected
             | FailureReason::NotYet
             | FailureReason::Postponed

@@ -134,7 +134,7 @@ impl Runner<'_> {
             self.cache.invalidate(&task.key);
         }
         match failure.reason {
-            FailureReason::Unavailable => {
+            FailureReason::Unavailable | FailureReason::Disk => {
                 task.state = TaskState::Pending;
                 task.message = failure.message;
             }
