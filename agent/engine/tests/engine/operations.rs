@@ -424,6 +424,27 @@ fn a_dry_run_reports_the_result_for_each_resource() {
 }
 
 #[test]
+fn a_dry_run_reports_the_ignored_fields_that_a_sync_overwrites() {
+    for (option, verb) in [("false", "configured"), ("true", "unchanged")] {
+        let mut driver = Driver::new(Some(ALL));
+        driver.assignment.policy.ignore_differences =
+            vec![json!({"group": "apps", "kind": "Deployment", "jsonPointers": ["/spec/replicas"]}).into()];
+        driver.assignment.policy.sync_options = vec![format!("RespectIgnoreDifferences={option}")];
+        driver.release(&[deployment("web", "web:1"), deployment("side", "side:1")]);
+        driver.run(SECOND);
+        let key = ResourceKey::of(driver.live("Deployment", "web").unwrap());
+        driver.cluster.patch(&key, &json!({"spec": {"replicas": 9}}), "hpa").unwrap();
+        driver.run(SECOND);
+        driver.sync(|operation| operation.dry_run = true);
+        driver.run(SECOND);
+        let lines = driver.status().sync_result;
+        let message = |name: &str| &*lines.iter().find(|line| line.name == name).unwrap().message;
+        assert_eq!(message("web"), format!("deployment.apps/web {verb} (dry run)"));
+        assert_eq!(message("side"), "deployment.apps/side unchanged (dry run)");
+    }
+}
+
+#[test]
 fn operations_can_be_terminated() {
     let mut driver = Driver::new(None);
     driver.release(&[deployment("web", "bad:1"), wave(config("late", "1"), 1)]);

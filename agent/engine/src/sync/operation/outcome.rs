@@ -12,6 +12,7 @@ use crate::{
     diff,
     discovery::GroupKind,
     metadata::Metadata as _,
+    normalize,
     order::Phase,
     packed::Packed,
     retries,
@@ -43,7 +44,8 @@ impl Runner<'_> {
             return;
         };
         match outcome {
-            Outcome::Applied(_) if dry_run => {
+            Outcome::Applied(predicted) if dry_run => {
+                task.changes |= self.overwrites_ignored_fields(&task, &predicted);
                 task.state = TaskState::Done;
                 task.message = format!("{} {} (dry run)", resource_name(&task.key), dry_run_verb(&task));
             }
@@ -208,6 +210,13 @@ impl Runner<'_> {
             task.wave = last_wave;
         }
         self.wait(task, message, now);
+    }
+
+    /// Returns whether the result of a dry run differs from a live object that has ignored fields. The comparison omits
+    /// those fields, but a sync without `RespectIgnoreDifferences` writes them.
+    fn overwrites_ignored_fields(&self, task: &Task, predicted: &Packed) -> bool {
+        let live = self.cache.object(&task.key).filter(|_| !self.bundles.ignore_rules().of(&task.key).is_empty());
+        live.is_some_and(|live| normalize::stable(&live.parse()) != normalize::stable(&predicted.parse()))
     }
 
     /// Returns whether this operation changes the CRD of a kind.
