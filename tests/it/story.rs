@@ -16,6 +16,7 @@ fn random_play_breaks_no_promise() -> Result<()> {
         seed: 1,
         duration: Duration::from_secs(short_or_long(180, 720)),
         episode: None,
+        hubs: 1,
         keeps_going: false,
         kinds: Vec::new(),
         ignored: Vec::new(),

@@ -12,14 +12,15 @@ use anyhow::Result;
 use windlass_test_support::Random;
 
 pub(crate) use self::{
-    policies::set_policy,
+    policies::{set_policy, with_safeguards},
     repair::{continue_repair, repair},
     rollouts::explain_newest,
 };
 use crate::{blueprint::Layout, world::World};
 
 /// The ordinary work of every episode, without which no rollout would start or finish.
-pub(crate) static ORDINARY: [&Kind; 3] = [&commits::GOOD_IMAGE, &rollouts::APPROVE, RELEASE];
+/// A kind that is listed several times is played more often.
+pub(crate) static ORDINARY: [&Kind; 6] = [&commits::GOOD_IMAGE, &rollouts::APPROVE, RELEASE, RELEASE, RELEASE, RELEASE];
 /// The kind that takes a change all the way to production.
 pub(crate) const RELEASE: &Kind = &rollouts::RELEASE;
 
@@ -39,7 +40,7 @@ pub(crate) struct Kind {
 pub(crate) enum Role {
     /// The kind changes what the clusters must run.
     Change,
-    /// The kind starts or ends a condition that stops deployments.
+    /// The kind starts a condition that stops deployments or deletions, and ends it when it is played again.
     Obstacle,
     /// The kind deploys, undoes or deletes at a user's request.
     Intervention,

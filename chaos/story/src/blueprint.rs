@@ -4,6 +4,8 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use crate::stores::Store;
+
 /// The cluster of the first step. Its tenant has the same name.
 pub(crate) const STAGING: &str = "staging";
 /// The production cluster whose tenant is never removed alone, so that every shared change has a production step.
@@ -14,6 +16,10 @@ pub(crate) const FIRST_CLUSTERS: [&str; 3] = [STAGING, EAST, "west"];
 pub(crate) const BROKEN: &str = "-broken";
 /// The suffix of an image that becomes ready only in the cluster [`STAGING`].
 pub(crate) const BROKEN_IN_PRODUCTION: &str = "-broken-in-production";
+/// The suffix of an image that becomes ready everywhere except in the cluster `west`.
+pub(crate) const BROKEN_IN_WEST: &str = "-broken-in-west";
+/// The suffix of an image that becomes ready, but fails the check of its cluster.
+pub(crate) const BROKEN_FOR_USERS: &str = "-broken-for-users";
 
 /// The way in which the Applications of the shop are created and get their policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +44,18 @@ pub(crate) struct Layout {
     pub(crate) has_parent: bool,
     /// Whether each Application depends on a database Application in its cluster.
     pub(crate) has_database: bool,
+    /// Whether the chart runs its main image in a `PreSync` hook, which fails if the image is broken.
+    pub(crate) has_hook: bool,
+    /// Whether there are [stores](crate::stores).
+    pub(crate) has_stores: bool,
 }
 
 impl Layout {
+    /// Returns the layout with all optional Applications and resources.
+    pub(crate) const fn complete(shape: Shape, has_parent: bool) -> Self {
+        Self { shape, has_parent, has_database: true, has_hook: true, has_stores: true }
+    }
+
     /// Returns whether the tenants are listed in Git. Otherwise, each cluster with a label is a tenant.
     pub(crate) const fn lists_tenants(self) -> bool {
         match self.shape {
@@ -60,6 +75,8 @@ pub(crate) struct Blueprint {
     /// The content of the chart's ConfigMap.
     pub(crate) settings: Option<String>,
     pub(crate) database: String,
+    /// The store whose manifests contain the volume.
+    pub(crate) volume_owner: Store,
     /// The content of a file that no Application reads.
     pub(crate) notes: u64,
     pub(crate) is_renderable: bool,
@@ -104,6 +121,7 @@ pub(crate) enum Field {
     Claim,
     Settings,
     Database,
+    Volume,
 }
 
 impl Field {
@@ -120,6 +138,7 @@ impl Field {
             Self::Claim => "data",
             Self::Settings => "settings",
             Self::Database => "database",
+            Self::Volume => "volume",
         }
     }
 
@@ -170,6 +189,7 @@ impl Blueprint {
             has_claim: true,
             settings: Some("settings:0".to_owned()),
             database: "database:0".to_owned(),
+            volume_owner: Store::FIRST_OWNER,
             notes: 0,
             is_renderable: true,
             has_sets: true,
@@ -200,6 +220,7 @@ impl Blueprint {
             Field::Claim => self.has_claim.then(|| "present".to_owned()),
             Field::Settings => self.settings.clone(),
             Field::Database => Some(self.database.clone()),
+            Field::Volume => Some("present".to_owned()),
         }
     }
 
@@ -231,7 +252,9 @@ impl Blueprint {
 
 /// Returns whether `image` never becomes ready in `cluster`.
 pub(crate) fn is_broken(image: &str, cluster: &str) -> bool {
-    image.ends_with(BROKEN) || (image.ends_with(BROKEN_IN_PRODUCTION) && cluster != STAGING)
+    image.ends_with(BROKEN)
+        || (image.ends_with(BROKEN_IN_PRODUCTION) && cluster != STAGING)
+        || (image.ends_with(BROKEN_IN_WEST) && cluster == "west")
 }
 
 /// Returns the name of a tenant's Application.

@@ -3,7 +3,10 @@
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::Result;
-use clap::{Args, builder::PossibleValuesParser};
+use clap::{
+    Args,
+    builder::{PossibleValuesParser, RangedU64ValueParser},
+};
 use windlass_test_host::Programs;
 
 use crate::{Options, Report, actions, play, promises::PROMISES};
@@ -22,7 +25,10 @@ pub struct Arguments {
     /// Directory with windlass, windlass-hub and windlass-agent [default: WINDLASS_BIN_DIR, or that of this binary]
     #[arg(long, value_name = "DIR")]
     binaries: Option<PathBuf>,
-    /// Start the next episode after a broken promise, instead of stopping
+    /// Number of hubs
+    #[arg(long, default_value_t = 1, value_parser = RangedU64ValueParser::<usize>::new().range(1..=7))]
+    hubs: usize,
+    /// Continue after a broken promise, instead of stopping
     #[arg(long)]
     keep_going: bool,
     /// Play only these kinds of actions (comma-separated), in addition to commits of good images and approvals
@@ -58,6 +64,7 @@ fn perform(arguments: &Arguments) -> Result<Report> {
         seed: arguments.seed,
         duration: Duration::from_secs(arguments.seconds),
         episode: arguments.episode,
+        hubs: arguments.hubs,
         keeps_going: arguments.keep_going,
         kinds: arguments.kinds.clone(),
         ignored: arguments.ignore.clone(),

@@ -10,7 +10,7 @@ use crate::{
     blueprint::Blueprint,
     history::{Condition, Event, REPAIR},
     manifests::Policy,
-    promises::{PROMISES, Record, Timing, is_converged},
+    promises::{PROMISES, Promise, Record, Timing, Violation, is_converged},
     script::Script,
     world::World,
 };
@@ -23,15 +23,25 @@ const CONVERGENCE_DEADLINE: Duration = Duration::from_secs(240);
 /// The longest waits after an action, in seconds. Short waits let actions overlap, and long ones let rollouts fail.
 const REST_SECONDS: [u64; 8] = [0, 0, 3, 8, 8, 20, 20, 20];
 /// The step deadline during the actions. No promise relies on a healthy change meeting it.
-const DEADLINE_SECONDS: u64 = 12;
+const DEADLINE_SECONDS: u64 = 10;
 
 /// The result of an episode.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     /// The kinds of the actions that could be played.
     pub(crate) played: Vec<&'static str>,
-    /// The description of a broken promise, and the history of the affected Applications.
-    pub(crate) failure: Option<(String, String)>,
+    /// The description of each broken promise.
+    pub(crate) failures: Vec<String>,
+    /// The history of the Applications that the failures affect.
+    pub(crate) history: String,
+}
+
+/// The promises that an episode has broken so far.
+#[derive(Debug, Default)]
+struct Failures {
+    found: Vec<(&'static Promise, Violation)>,
+    /// The moment of the last failure. No earlier change in a cluster is reported again.
+    moment: usize,
 }
 
 /// Plays `script`, but starts no action after `end`.
@@ -40,13 +50,18 @@ pub(crate) fn play(options: &Options, script: &Script, end: Option<Instant>) -> 
     let mut first = Blueprint::first();
     (first.spec.prunes, first.spec.heals) = (random.chance(70), random.chance(80));
     first.spec.ignores_replicas = random.chance(20);
-    let mut world = World::start(&options.programs, script.layout, first, options.is_verbose)?;
+    let mut world = World::start(options, script.layout, first)?;
     let mut played = Vec::new();
     let result = install(&mut world, &mut random).and_then(|()| act(options, script, end, &mut world, &mut played));
-    if result.is_err() {
-        eprintln!("{}", world.history.describe(&[]));
-    }
-    Ok(Outcome { played, failure: result? })
+    let found = result.inspect_err(|_| eprintln!("{}", world.history.describe(&[])))?.found;
+    let history = match found.as_slice() {
+        [] => String::new(),
+        [(_, violation)] => world.history.describe(&violation.tenants),
+        _ => world.history.describe(&[]),
+    };
+    let failures =
+        found.iter().map(|(promise, it)| format!("{}: {}\n  promise: {}", promise.name, it.message, promise.rule));
+    Ok(Outcome { played, failures: failures.collect(), history })
 }
 
 fn install(world: &mut World, random: &mut Random) -> Result<()> {
@@ -55,12 +70,8 @@ fn install(world: &mut World, random: &mut Random) -> Result<()> {
         ensure!(start.elapsed() < CONVERGENCE_DEADLINE, "the first version was not deployed");
         world.tick()?;
     }
-    let (needs_approval, has_canary) = (random.chance(80), random.chance(15));
-    actions::set_policy(
-        world,
-        Policy { needs_approval, has_canary, deadline_seconds: DEADLINE_SECONDS, ..Policy::patient() },
-    )
-    .map(drop)
+    let policy = Policy { needs_approval: random.chance(80), deadline_seconds: DEADLINE_SECONDS, ..Policy::patient() };
+    actions::set_policy(world, actions::with_safeguards(policy, random, 20)).map(drop)
 }
 
 fn act(
@@ -69,7 +80,8 @@ fn act(
     end: Option<Instant>,
     world: &mut World,
     played: &mut Vec<&'static str>,
-) -> Result<Option<(String, String)>> {
+) -> Result<Failures> {
+    let mut failures = Failures::default();
     for (kind, seed) in script.actions.iter().take_while(|_| end.is_none_or(|end| Instant::now() < end)) {
         let mut random = Random::new(*seed);
         let (rest, explains) = (Duration::from_secs(*random.pick(&REST_SECONDS)), random.chance(15));
@@ -86,43 +98,51 @@ fn act(
         }
         // An action without a rest overlaps with the next one, which may cancel what the system owes.
         let deadline = (!rest.is_zero()).then_some(OBLIGATION_DEADLINE);
-        if let Some(failure) = check(options, world, deadline, World::tick)? {
-            return Ok(Some(failure));
+        failures.check(options, world, deadline, World::tick)?;
+        if !options.keeps_going && !failures.found.is_empty() {
+            break;
         }
     }
-    world.record(Event::Action(REPAIR));
-    actions::repair(world)?;
-    check(options, world, Some(CONVERGENCE_DEADLINE), actions::continue_repair)
+    if failures.found.is_empty() {
+        world.record(Event::Action(REPAIR));
+        actions::repair(world)?;
+        failures.check(options, world, Some(CONVERGENCE_DEADLINE), actions::continue_repair)?;
+    }
+    Ok(failures)
 }
 
-/// Returns the first broken promise. While the system owes something, calls `wait` until `deadline` has elapsed.
-fn check(
-    options: &Options,
-    world: &mut World,
-    deadline: Option<Duration>,
-    wait: fn(&mut World) -> Result<()>,
-) -> Result<Option<(String, String)>> {
-    let start = Instant::now();
-    loop {
-        ensure_running(world)?;
-        let record = Record::new(&world.history);
-        let first_broken = |timing: Timing| {
-            let checked =
-                PROMISES.iter().filter(|it| it.timing == timing && !options.ignored.iter().any(|name| name == it.name));
-            checked.into_iter().find_map(|promise| Some((promise, (promise.check)(&record)?)))
-        };
-        let broken = match (first_broken(Timing::Always), deadline.zip(first_broken(Timing::Eventually))) {
-            (Some(broken), _) => broken,
-            (None, Some((deadline, broken))) if start.elapsed() >= deadline => broken,
-            (None, None) => return Ok(None),
-            (None, Some(_)) => {
-                wait(world)?;
-                continue;
+impl Failures {
+    /// Adds the first new violation. While the system owes something, calls `wait` until `deadline` has elapsed.
+    fn check(
+        &mut self,
+        options: &Options,
+        world: &mut World,
+        deadline: Option<Duration>,
+        wait: fn(&mut World) -> Result<()>,
+    ) -> Result<()> {
+        let start = Instant::now();
+        loop {
+            ensure_running(world)?;
+            let record = Record::new(&world.history, self.moment);
+            let first_broken = |timing: Timing| {
+                let checked = PROMISES
+                    .iter()
+                    .filter(|it| it.timing == timing && !options.ignored.iter().any(|name| name == it.name));
+                let mut broken = checked.filter_map(|promise| Some((promise, (promise.check)(&record)?)));
+                broken.find(|(_, violation)| self.found.iter().all(|(_, known)| known.message != violation.message))
+            };
+            match (first_broken(Timing::Always), deadline.zip(first_broken(Timing::Eventually))) {
+                (Some(broken), _) => self.found.push(broken),
+                (None, Some((deadline, broken))) if start.elapsed() >= deadline => self.found.push(broken),
+                (None, None) => return Ok(()),
+                (None, Some(_)) => {
+                    wait(world)?;
+                    continue;
+                }
             }
-        };
-        let (promise, violation) = broken;
-        let summary = format!("{}: {}\n  promise: {}", promise.name, violation.message, promise.rule);
-        return Ok(Some((summary, world.history.describe(&violation.tenants))));
+            self.moment = world.history.now();
+            return Ok(());
+        }
     }
 }
 
@@ -134,5 +154,5 @@ fn ensure_running(world: &mut World) -> Result<()> {
         .iter_mut()
         .filter(|(name, _)| is_connected(name))
         .try_for_each(|(_, site)| site.agent.ensure_running())?;
-    world.hub.process.ensure_running()
+    world.hub.members.iter_mut().try_for_each(|(process, _)| process.ensure_running())
 }

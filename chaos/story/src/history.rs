@@ -50,6 +50,11 @@ pub(crate) enum Event {
         slot: Slot,
         image: String,
     },
+    /// A hook has run an image in the namespace of the slot.
+    HookRan {
+        slot: Slot,
+        image: String,
+    },
     /// The API shows a new status for an Application, or no longer lists it.
     Application(String, Option<ApplicationView>),
     Rollout(String, Option<RolloutView>),
@@ -132,6 +137,10 @@ pub(crate) enum Condition {
     ApprovalRequired,
     WindowClosed,
     Canary,
+    /// Every step has a check.
+    Checked,
+    /// Every step has `maxFailures: 1`.
+    Tolerant,
     /// All rollouts of the shop are paused.
     Frozen,
 }

@@ -1,4 +1,4 @@
-//! A hub process, with a client for its API and a way to run the CLI against it.
+//! The hub processes, with a client for their API and a way to run the CLI against them.
 
 use std::{
     fs,
@@ -13,6 +13,8 @@ use reqwest::{Certificate, Client, Method};
 use serde_json::Value;
 use windlass_test_host::{Process, Programs, START_DEADLINE, Workdir, free_port, wait_until};
 
+use crate::views::{items, text};
+
 pub(crate) const APPLICATIONS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/applications";
 pub(crate) const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
 pub(crate) const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
@@ -20,9 +22,11 @@ pub(crate) const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 /// The time after which a request or a command counts as hanging. Commands that wait get shorter timeouts of their own.
 const HANG_DEADLINE: Duration = Duration::from_secs(120);
 
+/// The hubs. All requests of the story go to the first one.
 #[derive(Debug)]
 pub(crate) struct Hub {
-    pub(crate) process: Process,
+    /// The process and the address of each hub.
+    pub(crate) members: Vec<(Process, String)>,
     pub(crate) address: String,
     client: Client,
     token: String,
@@ -30,24 +34,45 @@ pub(crate) struct Hub {
     home: PathBuf,
 }
 
-impl Hub {
-    pub(crate) async fn start(programs: &Programs, directory: &Workdir) -> Result<Self> {
-        let (address, data) = (format!("127.0.0.1:{}", free_port()?), directory.join("hub"));
+/// The configuration file and the addresses of a hub.
+struct HubSettings {
+    config: PathBuf,
+    address: String,
+    peer_address: String,
+}
+
+impl HubSettings {
+    fn write(directory: &Workdir, name: &str) -> Result<Self> {
+        let (address, peer_address) = (format!("127.0.0.1:{}", free_port()?), format!("127.0.0.1:{}", free_port()?));
+        let (data, key) = (directory.join(name), directory.join("operator.key"));
         let settings = format!(
-            "data = {data:?}\nlisten_agents = {address:?}\nlisten_api = {address:?}\nadvertise = [{address:?}]\n\
-             listen_peers = \"127.0.0.1:0\"\nagent_silence_seconds = 20\n[git]\npoll_seconds = 1\njitter_seconds = 0\n"
+            "data = {data:?}\noperator_key_file = {key:?}\nlisten_agents = {address:?}\nlisten_api = {address:?}\n\
+             advertise = [{address:?}]\nlisten_peers = {peer_address:?}\nadvertise_peers = {peer_address:?}\n\
+             agent_silence_seconds = 20\n[git]\npoll_seconds = 1\njitter_seconds = 0\n"
         );
-        let (config, program) = (directory.write("hub.toml", settings)?, programs.path("windlass-hub")?);
-        let command = |subcommand: &str| {
+        Ok(Self { config: directory.write(format!("{name}.toml"), settings)?, address, peer_address })
+    }
+}
+
+impl Hub {
+    pub(crate) async fn start(programs: &Programs, directory: &Workdir, count: usize) -> Result<Self> {
+        let (first, program) = (HubSettings::write(directory, "hub")?, programs.path("windlass-hub")?);
+        let command = |settings: &HubSettings, arguments: &[&str]| {
             let mut command = Command::new(&program);
-            command.arg(subcommand).arg("--config").arg(&config).env("HOME", directory.path());
+            command.args(arguments).arg("--config").arg(&settings.config).env("HOME", directory.path());
             command
         };
-        let init = command("init").output().context("failed to run windlass-hub")?;
-        ensure!(init.status.success(), "windlass-hub init failed: {}", String::from_utf8_lossy(&init.stderr));
-        let process = Process::start("hub", directory.path(), command("serve"))?;
+        let run = |subcommand: &str| {
+            let result = command(&first, &[subcommand]).output().context("failed to run windlass-hub")?;
+            let errors = String::from_utf8_lossy(&result.stderr);
+            ensure!(result.status.success(), "windlass-hub {subcommand} failed: {errors}");
+            Ok(String::from_utf8_lossy(&result.stdout).into_owned())
+        };
+        run("init")?;
+        let members =
+            vec![(Process::start("hub", directory.path(), command(&first, &["serve"]))?, first.address.clone())];
         let kubeconfig = wait_until(START_DEADLINE, "the hub's kubeconfig", async || {
-            Ok(Some(fs::read_to_string(data.join("admin.kubeconfig"))?))
+            Ok(Some(fs::read_to_string(directory.join("hub/admin.kubeconfig"))?))
         })
         .await?;
         let field = |name: &str| {
@@ -59,13 +84,47 @@ impl Hub {
         let roots = Certificate::from_pem_bundle(&STANDARD.decode(field("certificate-authority-data:")?)?)?;
         let client = Client::builder().tls_certs_only(roots).no_proxy().timeout(HANG_DEADLINE).build()?;
         let (token, cli, home) = (field("token:")?.to_owned(), programs.path("windlass")?, directory.path().to_owned());
-        let hub = Self { process, address, client, token, cli, home };
-        hub.wait_until_ready().await?;
+        let mut hub = Self { members, address: first.address.clone(), client, token, cli, home };
+        hub.wait_for_leader().await?;
+        for name in (2..=count).map(|number| format!("hub-{number}")) {
+            let (settings, output) = (HubSettings::write(directory, &name)?, run("token")?);
+            let token = output.split_whitespace().last().context("windlass-hub token printed nothing")?;
+            let serve = command(&settings, &["serve", "--join", &first.peer_address, "--token", token]);
+            hub.members.push((Process::start(&name, directory.path(), serve)?, settings.address));
+            hub.wait_for_leader().await?;
+        }
         Ok(hub)
     }
 
-    pub(crate) async fn wait_until_ready(&self) -> Result<()> {
-        wait_until(START_DEADLINE, "the hub", async || self.get("/readyz").await.map(|_| Some(()))).await
+    /// Waits until all hubs are ready and are voters. Returns the index of the leader.
+    async fn wait_for_leader(&self) -> Result<usize> {
+        wait_until(START_DEADLINE, "the hubs", async || {
+            let mut leader = None;
+            for (index, (_, address)) in self.members.iter().enumerate() {
+                let get = async |path| self.send_to(address, Method::GET, path, "", &Value::Null).await;
+                get("/readyz").await?;
+                let status = get("/hub/status").await?;
+                if text(&status, "/status/role") == "Leader"
+                    && items(&status, "/status/voters").len() == self.members.len()
+                {
+                    leader = Some(index);
+                }
+            }
+            Ok(leader)
+        })
+        .await
+    }
+
+    /// Kills the leader, starts it again, and waits for the election.
+    pub(crate) async fn restart_leader(&mut self) -> Result<()> {
+        let leader = self.wait_for_leader().await?;
+        self.members.get_mut(leader).context("unknown hub")?.0.restart()?;
+        self.wait_for_leader().await.map(drop)
+    }
+
+    /// Returns the last lines of each hub's log.
+    pub(crate) fn log_tails(&self) -> String {
+        self.members.iter().map(|(process, _)| process.tail() + "\n").collect()
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Value> {
@@ -82,7 +141,7 @@ impl Hub {
 
     /// Creates or updates a namespaced object with a server-side apply.
     pub(crate) async fn apply(&self, object: &Value) -> Result<Value> {
-        let field = |pointer| crate::views::text(object, pointer);
+        let field = |pointer| text(object, pointer);
         let plural = field("/kind").to_lowercase().replace("policy", "policie") + "s";
         let path = format!(
             "/apis/{}/namespaces/argocd/{plural}/{}?fieldManager=story&force=true&fieldValidation=Strict",
@@ -93,8 +152,11 @@ impl Hub {
     }
 
     async fn send(&self, method: Method, path: &str, content_type: &str, body: &Value) -> Result<Value> {
-        let mut request =
-            self.client.request(method, format!("https://{}{path}", self.address)).bearer_auth(&self.token);
+        self.send_to(&self.address, method, path, content_type, body).await
+    }
+
+    async fn send_to(&self, hub: &str, method: Method, path: &str, content_type: &str, body: &Value) -> Result<Value> {
+        let mut request = self.client.request(method, format!("https://{hub}{path}")).bearer_auth(&self.token);
         if !body.is_null() {
             request = request.header("Content-Type", content_type).body(body.to_string());
         }

@@ -28,7 +28,7 @@ use tokio::{net::TcpListener, time::sleep};
 use self::store::{Key, Refusal, Store, Write};
 use crate::history::Recorder;
 
-/// The time that a Deployment takes to become ready or to fail.
+/// The time that a Deployment takes to become ready or to fail, and that a hook runs.
 const START_DELAY: Duration = Duration::from_millis(300);
 /// The lifetime of a watch whose request sets no timeout.
 const WATCH_SECONDS: u64 = 300;
@@ -64,9 +64,13 @@ impl Kubernetes {
         Ok(cluster)
     }
 
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
     pub(crate) fn kubeconfig(&self) -> String {
         json!({"apiVersion": "v1", "kind": "Config", "current-context": "simulated",
-            "clusters": [{"name": "simulated", "cluster": {"server": format!("http://{}", self.address)}}],
+            "clusters": [{"name": "simulated", "cluster": {"server": self.url()}}],
             "users": [{"name": "agent", "user": {}}],
             "contexts": [{"name": "simulated", "context": {"cluster": "simulated", "user": "agent"}}]})
         .to_string()
@@ -86,7 +90,7 @@ impl Kubernetes {
 
     async fn run_controller(self, key: Key) {
         sleep(START_DELAY).await;
-        self.store().update_deployment_status(&key);
+        if key.plural == "pods" { self.store().finish_hook(&key) } else { self.store().update_deployment_status(&key) }
     }
 
     /// Streams the changes after the request's `resourceVersion`.
@@ -117,6 +121,9 @@ async fn respond(
     if let Some(document) = discovery(uri.path()) {
         return Json(document).into_response();
     }
+    if uri.path() == "/healthz" {
+        return if cluster.store().serves_users() { StatusCode::OK } else { StatusCode::BAD_GATEWAY }.into_response();
+    }
     let Some(mut key) = route(uri.path()) else { return refuse(Refusal::NotFound) };
     let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let is_apply = headers.get(CONTENT_TYPE).is_some_and(|it| it.as_bytes().starts_with(b"application/apply-patch"));
@@ -138,7 +145,7 @@ async fn respond(
         Method::DELETE => cluster.store().delete(&key, &body, is_dry_run),
         _ => Err(Refusal::Invalid),
     };
-    if key.plural == "deployments" && !key.name.is_empty() {
+    if matches!(key.plural.as_str(), "deployments" | "pods") && !key.name.is_empty() {
         tokio::spawn(cluster.run_controller(key));
     }
     result.map_or_else(refuse, |object| Json(object).into_response())

@@ -21,6 +21,7 @@ mod manifests;
 mod promises;
 mod repository;
 mod script;
+mod stores;
 mod views;
 mod world;
 
@@ -45,7 +46,8 @@ pub struct Options {
     pub duration: Duration,
     /// The only episode to play, to its end.
     pub episode: Option<usize>,
-    /// Whether a broken promise ends only its episode, instead of the story.
+    pub hubs: usize,
+    /// Whether the story continues after a broken promise.
     pub keeps_going: bool,
     /// The names of the only kinds of actions to add to the ordinary work. An empty list allows all.
     pub kinds: Vec<String>,
@@ -68,7 +70,7 @@ impl fmt::Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}", self.coverage)?;
         self.failures.iter().try_for_each(|failure| writeln!(formatter, "{failure}"))?;
-        write!(formatter, "{} episodes, {} broke a promise", self.episodes, self.failures.len())
+        write!(formatter, "{} episodes, {} broken promises", self.episodes, self.failures.len())
     }
 }
 
@@ -80,7 +82,9 @@ pub fn play(options: &Options) -> Result<Report> {
     let end = options.episode.is_none().then(|| Instant::now() + options.duration);
     let mut report = Report::default();
     let lists = [("kinds", &options.kinds), ("ignore", &options.ignored)].into_iter().filter(|(_, it)| !it.is_empty());
-    let flags: String = lists.map(|(flag, names)| format!(" --{flag} {}", names.join(","))).collect();
+    let mut flags: String = lists.map(|(flag, names)| format!(" --{flag} {}", names.join(","))).collect();
+    flags.extend((options.hubs > 1).then(|| format!(" --hubs {}", options.hubs)));
+    flags.extend(options.keeps_going.then_some(" --keep-going"));
     for (number, script) in
         Scripts::new(options.seed, options.kinds.clone()).enumerate().skip(options.episode.unwrap_or_default())
     {
@@ -89,9 +93,10 @@ pub fn play(options: &Options) -> Result<Report> {
         report.episodes += 1;
         report.coverage.add(&outcome.played);
         eprintln!("episode {number}: {:?}: {} actions", script.layout, outcome.played.len());
-        if let Some((summary, history)) = outcome.failure {
+        eprint!("{}", outcome.history);
+        for summary in outcome.failures {
             let failure = format!("FAILED: {summary}\n  repeat: {repeat}");
-            eprintln!("{history}{failure}");
+            eprintln!("{failure}");
             report.failures.push(failure);
         }
         if end.is_none_or(|end| Instant::now() >= end) || !(options.keeps_going || report.failures.is_empty()) {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::blueprint::{Blueprint, Layout, STAGING, Shape, Spec, application};
 
-const ARGO: &str = "argoproj.io/v1alpha1";
+pub(crate) const ARGO: &str = "argoproj.io/v1alpha1";
 const POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
 const LOCAL_SERVER: &str = "https://kubernetes.default.svc";
 
@@ -19,6 +19,8 @@ pub(crate) struct Policy {
     pub(crate) needs_approval: bool,
     pub(crate) is_window_closed: bool,
     pub(crate) has_canary: bool,
+    pub(crate) has_check: bool,
+    pub(crate) max_failures: u64,
     pub(crate) deadline_seconds: u64,
     /// Further fields of the spec.
     pub(crate) defaults: Value,
@@ -31,6 +33,8 @@ impl Policy {
             needs_approval: false,
             is_window_closed: false,
             has_canary: false,
+            has_check: false,
+            max_failures: 0,
             deadline_seconds: 300,
             defaults: json!({}),
         }
@@ -62,15 +66,13 @@ impl Manifests {
             ("hub/notes.txt".to_owned(), json!("The parent deploys this directory.")),
             ("notes.txt".to_owned(), json!(blueprint.notes)),
         ];
-        let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"},
-            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}});
-        let settings = |value| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}, "data": {"value": value}});
         let templates = [
             ("web", Some(deployment("web", &blueprint.web, blueprint.replicas))),
             ("side", Some(deployment("side", "{{ .Values.side }}", 1))),
             ("own", Some(deployment("own", "{{ .Values.own }}", 1))),
-            ("claim", blueprint.has_claim.then_some(claim)),
-            ("settings", blueprint.settings.as_ref().map(settings)),
+            ("claim", blueprint.has_claim.then(|| claim("data"))),
+            ("hook", self.layout.has_hook.then(|| hook(&blueprint.web))),
+            ("settings", blueprint.settings.as_ref().map(|value| config_map("settings", value))),
             ("typo", (!blueprint.is_renderable).then(|| json!("{{ unknown }}"))),
         ];
         objects
@@ -84,6 +86,7 @@ impl Manifests {
         if self.layout.has_parent {
             objects.extend(self.specs(blueprint).into_iter().map(|(name, spec)| (format!("hub/{name}.yaml"), spec)));
         }
+        objects.extend(self.store_files(blueprint));
         objects.into_iter().map(|(path, object)| (path, format!("{object:#}\n"))).collect()
     }
 
@@ -116,12 +119,8 @@ impl Manifests {
     }
 
     fn set(&self, name: &str, generator: &Value, template: &Value) -> (String, Value) {
-        let mut set = json!({"apiVersion": ARGO, "kind": "ApplicationSet", "metadata": {"name": name, "namespace": "argocd",
-            "annotations": {"windlass.io/deletion-budget": "unlimited", "windlass.io/undelete-hold": "2s"}},
-            "spec": {"generators": [generator], "template": template}});
-        if !self.uses_project_policy() {
-            merge(&mut set, &json!({"metadata": {"annotations": {POLICY_ANNOTATION: "careful"}}}));
-        }
+        let set = application_set(name, generator, template);
+        let mut set = if self.uses_project_policy() { set } else { with_policy(set) };
         if self.layout.shape == Shape::RollingSync {
             let steps = ["staging", "production"]
                 .map(|ring| json!({"matchExpressions": [{"key": "ring", "operator": "In", "values": [ring]}]}));
@@ -169,6 +168,8 @@ impl Manifests {
         steps.extend(policy.has_canary.then(|| gated(json!({"name": "canary", "take": 1}))));
         steps.push(gated(json!({"name": "production"})));
         let mut spec = json!({"minReady": "1s", "deadline": format!("{}s", policy.deadline_seconds)});
+        let checks = policy.has_check.then(|| json!([{"name": "smoke", "endpoint": "shop", "path": "/healthz"}]));
+        merge(&mut spec, &json!({"checks": checks, "maxFailures": policy.max_failures}));
         merge(&mut spec, &policy.defaults);
         merge(
             &mut spec,
@@ -190,24 +191,43 @@ impl Manifests {
         merged(open_project("shop"), &json!({"metadata": {"annotations": annotations}, "spec": spec}))
     }
 
-    /// Returns the objects that never change: the parent, the databases and their project.
+    /// Returns the objects that never change: the parents, the databases, the ApplicationSets of the stores and their project.
     pub(crate) fn platform(&self) -> Vec<Value> {
         let annotations = json!({"windlass.io/child-projects": "shop", "windlass.io/allow-dependants": "shop"});
         let project = merged(open_project("platform"), &json!({"metadata": {"annotations": annotations}}));
-        let source = |path: &str| json!({"repoURL": self.url, "targetRevision": "main", "path": path});
         let databases = json!({"apiVersion": ARGO, "kind": "ApplicationSet",
             "metadata": {"name": "database", "namespace": "argocd", "annotations": {POLICY_ANNOTATION: "careful"}},
             "spec": {"generators": [{"clusters": {}}], "template": {"metadata": {"name": "database-{{name}}"},
-                "spec": {"project": "platform", "source": source("database"),
+                "spec": {"project": "platform", "source": self.source("database"),
                     "destination": {"name": "{{name}}", "namespace": "database-0"},
                     "syncPolicy": {"automated": {"selfHeal": true}, "syncOptions": ["CreateNamespace=true"]}}}}});
-        let parent = json!({"apiVersion": ARGO, "kind": "Application", "metadata": {"name": "parent", "namespace": "argocd"},
-            "spec": {"project": "platform", "source": source("hub"),
-                "destination": {"server": LOCAL_SERVER, "namespace": "argocd"},
-                "syncPolicy": {"automated": {"prune": true, "selfHeal": true, "allowEmpty": true}}}});
-        let optional = [self.layout.has_database.then_some(databases), self.layout.has_parent.then_some(parent)];
-        std::iter::once(project).chain(optional.into_iter().flatten()).collect()
+        let optional = [
+            self.layout.has_database.then_some(databases),
+            self.layout.has_parent.then(|| self.parent("parent", "hub")),
+        ];
+        std::iter::once(project).chain(optional.into_iter().flatten()).chain(self.store_owners()).collect()
     }
+
+    pub(crate) fn parent(&self, name: &str, path: &str) -> Value {
+        json!({"apiVersion": ARGO, "kind": "Application", "metadata": {"name": name, "namespace": "argocd"},
+            "spec": {"project": "platform", "source": self.source(path),
+                "destination": {"server": LOCAL_SERVER, "namespace": "argocd"},
+                "syncPolicy": {"automated": {"prune": true, "selfHeal": true, "allowEmpty": true}}}})
+    }
+
+    pub(crate) fn source(&self, path: &str) -> Value {
+        json!({"repoURL": self.url, "targetRevision": "main", "path": path})
+    }
+}
+
+pub(crate) fn application_set(name: &str, generator: &Value, template: &Value) -> Value {
+    json!({"apiVersion": ARGO, "kind": "ApplicationSet", "metadata": {"name": name, "namespace": "argocd",
+        "annotations": {"windlass.io/deletion-budget": "unlimited", "windlass.io/undelete-hold": "2s"}},
+        "spec": {"generators": [generator], "template": template}})
+}
+
+pub(crate) fn with_policy(set: Value) -> Value {
+    merged(set, &json!({"metadata": {"annotations": {POLICY_ANNOTATION: "careful"}}}))
 }
 
 /// Returns the environment that a cluster has when it is added.
@@ -247,6 +267,21 @@ fn deployment(name: &str, image: &str, replicas: u64) -> Value {
     json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
         "spec": {"replicas": replicas, "selector": {"matchLabels": {"app": name}},
             "template": {"metadata": {"labels": {"app": name}}, "spec": {"containers": [{"name": "main", "image": image}]}}}})
+}
+
+pub(crate) fn claim(name: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}})
+}
+
+pub(crate) fn config_map(name: &str, value: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": value}})
+}
+
+fn hook(image: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "Pod",
+        "metadata": {"name": "migration", "annotations": {"argocd.argoproj.io/hook": "PreSync"}},
+        "spec": {"restartPolicy": "Never", "containers": [{"name": "main", "image": image}]}})
 }
 
 /// Returns a cron schedule whose next time is three or four days away.

@@ -9,10 +9,12 @@ mod approval;
 mod blame;
 mod canary;
 mod cancelled_deletion;
+mod checks;
 mod commands;
 mod convergence;
 mod data;
 mod dependency;
+mod deployments;
 mod direction;
 mod dry_run;
 mod evidence;
@@ -21,6 +23,7 @@ mod example;
 mod freeze;
 mod gated_healing;
 mod healing;
+mod hooks;
 mod moves;
 mod observed_deletion;
 mod operations;
@@ -31,6 +34,8 @@ mod rollback_preview;
 mod rollout_diff;
 mod status;
 mod succeeded;
+mod tolerance;
+mod volume;
 
 use self::moves::Move;
 pub(crate) use self::{advice::recommended_command, convergence::is_converged};
@@ -40,16 +45,21 @@ pub(crate) const PROMISES: &[Promise] = &[
     direction::PROMISE,
     approval::PROMISE,
     evidence::PROMISE,
+    checks::PROMISE,
+    hooks::PROMISE,
     canary::PROMISE,
     freeze::PROMISE,
     dependency::PROMISE,
     data::PROMISE,
+    volume::PROMISE,
     cancelled_deletion::PROMISE,
     observed_deletion::PROMISE,
     quarantine::PROMISE,
     blame::PROMISE,
+    tolerance::PROMISE,
     rollback::PROMISE,
     app_rollback::PROMISE,
+    deployments::PROMISE,
     healing::PROMISE,
     gated_healing::PROMISE,
     status::PROMISE,
@@ -106,16 +116,19 @@ impl Violation {
 pub(crate) struct Record<'a> {
     history: &'a History,
     moves: Vec<Move>,
+    /// The moment before which no move is checked against the gates.
+    start: usize,
 }
 
 impl<'a> Record<'a> {
-    pub(crate) fn new(history: &'a History) -> Self {
-        Self { history, moves: moves::find(history) }
+    pub(crate) fn new(history: &'a History, start: usize) -> Self {
+        Self { history, moves: moves::find(history), start }
     }
 
     /// Returns the moves that only a rollout can have caused, each with the oldest version that explains it.
     fn gated_moves(&self) -> impl Iterator<Item = (&Move, usize)> {
-        self.moves.iter().filter(|it| !it.is_return && !it.is_manual).filter_map(|it| Some((it, it.version?)))
+        let gated = self.moves.iter().filter(|it| it.moment >= self.start && !it.is_return && !it.is_manual);
+        gated.filter_map(|it| Some((it, it.version?)))
     }
 }
 
@@ -137,7 +150,7 @@ mod tests {
     fn violation(promise: &Promise, is_planted: bool) -> Option<Violation> {
         let mut example = Example::converged();
         (promise.example)(&mut example, is_planted);
-        (promise.check)(&Record::new(&example.history))
+        (promise.check)(&Record::new(&example.history, 0))
     }
 
     #[test]

@@ -1,9 +1,13 @@
 //! Chooses the layout and the actions of each episode from the seed, and counts the pairs of kinds that have met.
 //!
-//! An episode uses only a few kinds, so that they meet often and in many orders. It prefers kinds that have not met in
-//! earlier episodes. The choice does not depend on what happened in them, so that an episode can be repeated alone.
+//! An episode uses only a few kinds, so that they meet often and in many orders. Most episodes take them from a theme,
+//! and all add kinds that have not met in earlier episodes. The choice does not depend on what happened in those, so that
+//! an episode can be repeated alone.
 
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use windlass_test_support::Random;
 
@@ -16,12 +20,20 @@ use crate::{
 const ACTIONS: usize = 25;
 /// Two actions have met if they are at most this many actions apart.
 const DISTANCE: usize = 5;
-/// The roles of the kinds that every episode adds to the ordinary work.
+/// The groups of kinds that act on the same things, which episodes use in turn. A kind that is listed twice is played
+/// more often. The number of themes has no divisor in common with that of the shapes, so that each meets each.
+const THEMES: [&[&str]; 4] = [
+    &["rollback", "rollback", "other-edit", "old-version", "helm-value", "sync-window"],
+    &["broken-image", "add-tenant", "pause-cluster", "observe-cluster"],
+    &["remove-file", "prune-switch", "remove-tenant", "disconnect", "pause", "move-volume", "move-application"],
+    &[],
+];
+/// The roles of the kinds in an episode without a theme.
 const ROLES: [Role; 5] = [Role::Change, Role::Obstacle, Role::Intervention, Role::Change, Role::Obstacle];
-/// The numbers of further kinds, of any role, that an episode can have.
-const FURTHER_KINDS: [usize; 4] = [1, 2, 3, 8];
-/// The share of ordinary work in an episode's actions, in percent.
-const ORDINARY_PERCENT: usize = 35;
+/// The largest number of further kinds in an episode. The number starts at one, and grows with each round of the themes.
+const FURTHER_KINDS_MAX: usize = 8;
+/// The numbers of actions for which an obstacle can last. Most are short, because little else happens meanwhile.
+const OBSTACLE_LENGTHS: [usize; 6] = [1, 1, 2, 2, 3, 8];
 
 const SHAPES: [Shape; 5] =
     [Shape::TenantFiles, Shape::Clusters, Shape::Children, Shape::SetPerEnvironment, Shape::RollingSync];
@@ -41,7 +53,11 @@ pub(crate) struct Script {
 pub(crate) struct Scripts {
     random: Random,
     planned: Coverage,
-    shape: usize,
+    /// The number of times that the second kind has directly followed the first.
+    successions: BTreeMap<(&'static str, &'static str), usize>,
+    episodes: usize,
+    /// The index of the first episode's shape and theme.
+    offset: usize,
     /// The kinds that the user has chosen. If there are any, no other kinds are added to the ordinary work.
     chosen: Vec<String>,
 }
@@ -49,24 +65,62 @@ pub(crate) struct Scripts {
 impl Scripts {
     pub(crate) fn new(seed: u64, chosen: Vec<String>) -> Self {
         let mut random = Random::new(seed);
-        Self { shape: random.below(SHAPES.len()), random, planned: Coverage::default(), chosen }
+        let offset = random.below(SHAPES.len() * THEMES.len());
+        Self { random, planned: Coverage::default(), successions: BTreeMap::new(), episodes: 0, offset, chosen }
     }
 
     /// Returns the kinds that an episode adds to the ordinary work.
-    fn choose_kinds(&mut self, layout: Layout) -> Vec<&'static Kind> {
-        let mut candidates: Vec<&Kind> = actions::kinds().filter(|kind| (kind.fits)(layout)).collect();
+    fn choose_kinds(&mut self, layout: Layout, theme: &[&str]) -> Vec<&'static Kind> {
+        let candidates: Vec<&Kind> = actions::kinds().filter(|kind| (kind.fits)(layout)).collect();
+        let named = |name: &str| candidates.iter().copied().find(|kind| kind.name == name);
         if !self.chosen.is_empty() {
-            candidates.retain(|kind| self.chosen.iter().any(|name| name == kind.name));
-            return candidates;
+            return self.chosen.iter().filter_map(|name| named(name)).collect();
         }
-        let mut focus = Vec::new();
-        let further = std::iter::repeat_n(None, *self.random.pick(&FURTHER_KINDS));
-        for role in ROLES.into_iter().map(Some).chain(further) {
-            let suitable = candidates.iter().copied().filter(|kind| role.is_none_or(|role| kind.role == role));
-            focus.extend(self.least_met(&Vec::from_iter(suitable), &focus));
-            candidates.retain(|kind| focus.iter().all(|it| it.name != kind.name));
+        let mut focus = Vec::from_iter(theme.iter().filter_map(|name| named(name)));
+        let further = std::iter::repeat_n(None, FURTHER_KINDS_MAX.min(1 + self.episodes / THEMES.len()));
+        for role in ROLES.into_iter().filter(|_| theme.is_empty()).map(Some).chain(further) {
+            let is_new = |kind: &&Kind| focus.iter().all(|it| it.name != kind.name);
+            let suitable =
+                candidates.iter().copied().filter(is_new).filter(|it| role.is_none_or(|role| it.role == role));
+            let kind = self.least_met(&Vec::from_iter(suitable), &focus);
+            focus.extend(kind);
         }
         focus
+    }
+
+    /// Returns the actions of an episode. The first is a release, so that there is something to roll back.
+    fn arrange(&mut self, focus: &[&'static Kind]) -> Vec<&'static Kind> {
+        let (mut kinds, mut previous) = (vec![actions::RELEASE], actions::RELEASE.name);
+        // The obstacles that have started, each with the index of the action that ends it.
+        let mut obstacles: Vec<(&Kind, usize)> = Vec::new();
+        while kinds.len() < ACTIONS {
+            if let Some(due) = obstacles.iter().position(|(_, end)| *end <= kinds.len()) {
+                kinds.push(obstacles.remove(due).0);
+                previous = "";
+                continue;
+            }
+            let is_possible = |kind: &&Kind| obstacles.iter().all(|(started, _)| started.name != kind.name);
+            let candidates = Vec::from_iter(focus.iter().chain(&actions::ORDINARY).copied().filter(is_possible));
+            let kind = self.rarest_successor(previous, &candidates);
+            kinds.push(kind);
+            previous = kind.name;
+            if kind.role == Role::Obstacle {
+                obstacles.push((kind, kinds.len() + self.random.pick(&OBSTACLE_LENGTHS)));
+            }
+        }
+        kinds
+    }
+
+    /// Returns the candidate that has followed `previous` least often, for the number of times that it is listed.
+    fn rarest_successor(&mut self, previous: &'static str, candidates: &[&'static Kind]) -> &'static Kind {
+        let scored = candidates.iter().map(|kind| {
+            let listed = candidates.iter().filter(|it| it.name == kind.name).count();
+            let count = self.successions.get(&(previous, kind.name)).copied().unwrap_or_default();
+            ((count / listed, self.random.next_u64()), *kind)
+        });
+        let kind = scored.min_by_key(|(score, _)| *score).map_or(actions::RELEASE, |(_, kind)| kind);
+        *self.successions.entry((previous, kind.name)).or_default() += 1;
+        kind
     }
 
     /// Returns the candidate that has not met most of `others`. Ties are broken randomly.
@@ -83,29 +137,16 @@ impl Iterator for Scripts {
     type Item = Script;
 
     fn next(&mut self) -> Option<Script> {
-        self.shape = (self.shape + 1) % SHAPES.len();
-        let shape = *SHAPES.get(self.shape)?;
+        let turn = self.offset + self.episodes;
+        let (shape, theme) = (*SHAPES.get(turn % SHAPES.len())?, THEMES.get(turn % THEMES.len())?);
         let has_parent = self.random.chance(50) || shape == Shape::Children;
-        let layout = Layout { shape, has_parent, has_database: self.random.chance(20) };
-        let focus = self.choose_kinds(layout);
-        let mut kinds: Vec<&'static Kind> = Vec::new();
-        for _ in 0..ACTIONS {
-            let recent = kinds.get(kinds.len().saturating_sub(DISTANCE)..)?;
-            let kind = if recent.last().is_some_and(|last| last.role == Role::Obstacle) {
-                // An obstacle that the next action ends again would obstruct nothing.
-                let obstructed =
-                    focus.iter().copied().filter(|it| matches!(it.role, Role::Change | Role::Intervention));
-                *self.random.pick(&Vec::from_iter(obstructed.chain([actions::RELEASE])))
-            } else if focus.is_empty() || self.random.chance(ORDINARY_PERCENT) {
-                *self.random.pick(&actions::ORDINARY)
-            } else if self.random.chance(50) {
-                self.least_met(&focus, recent)?
-            } else {
-                *self.random.pick(&focus)
-            };
-            self.planned.add_pairs(kind.name, recent.iter().map(|other| other.name));
-            kinds.push(kind);
-        }
+        let (has_database, has_hook) = (self.random.chance(20), self.random.chance(20));
+        let layout = Layout { shape, has_parent, has_database, has_hook, has_stores: false };
+        let focus = self.choose_kinds(Layout { has_stores: true, ..layout }, theme);
+        let layout = Layout { has_stores: focus.iter().any(|kind| !(kind.fits)(layout)), ..layout };
+        let kinds = self.arrange(&focus);
+        self.planned.add(&Vec::from_iter(kinds.iter().map(|kind| kind.name)));
+        self.episodes += 1;
         let actions = kinds.into_iter().map(|kind| (kind, self.random.next_u64())).collect();
         Some(Script { layout, seed: self.random.next_u64(), actions })
     }
@@ -138,8 +179,7 @@ impl Coverage {
     /// Returns each kind with the later kinds that it has not met, although one layout allows both.
     fn missing(&self) -> Vec<(&'static str, Vec<&'static str>)> {
         let can_meet = |one: &Kind, other: &Kind| {
-            let layout = |shape: Shape, has_parent: bool| Layout { shape, has_parent, has_database: true };
-            let mut layouts = SHAPES.into_iter().flat_map(|shape| [layout(shape, true), layout(shape, false)]);
+            let mut layouts = SHAPES.into_iter().flat_map(|shape| [true, false].map(|it| Layout::complete(shape, it)));
             layouts.any(|layout| (one.fits)(layout) && (other.fits)(layout))
         };
         let rows = actions::kinds().enumerate().map(|(index, kind)| {
@@ -181,6 +221,12 @@ mod tests {
         let mut scripts = Scripts::new(1, Vec::new());
         scripts.nth(500);
         assert_eq!(scripts.planned.missing(), []);
+    }
+
+    #[test]
+    fn themes_name_existing_kinds() {
+        let unknown = THEMES.concat().into_iter().filter(|name| actions::kinds().all(|kind| kind.name != *name));
+        assert_eq!(Vec::from_iter(unknown), [""; 0]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::blueprint::tenant_of;
+use crate::{blueprint::tenant_of, stores};
 
 /// Returns the string at a JSON pointer, or an empty string.
 pub(crate) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
@@ -30,6 +30,8 @@ pub(crate) struct ApplicationView {
     pub(crate) operation: String,
     pub(crate) is_dry_run: bool,
     pub(crate) is_deleting: bool,
+    /// The Helm value in the newest entry of `status.history`.
+    pub(crate) deployed_side: Option<String>,
     pub(crate) waits_for_dependency: bool,
     pub(crate) conditions: Vec<String>,
 }
@@ -51,6 +53,8 @@ impl ApplicationView {
             operation: field("/status/operationState/phase"),
             is_dry_run: object.pointer("/status/operationState/operation/sync/dryRun") == Some(&Value::Bool(true)),
             is_deleting: object.pointer("/metadata/deletionTimestamp").is_some(),
+            deployed_side: (items(object, "/status/history").last())
+                .and_then(|entry| Some(entry.pointer("/source/helm/valuesObject/side")?.as_str()?.to_owned())),
             waits_for_dependency: items(object, "/status/dependencies")
                 .iter()
                 .any(|it| text(it, "/state") == "Waiting"),
@@ -123,6 +127,6 @@ impl RolloutView {
     }
 
     pub(crate) fn is_of_shop(&self) -> bool {
-        self.owner != "database"
+        self.owner != "database" && !self.owner.starts_with(stores::PREFIX)
     }
 }

@@ -13,6 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 use windlass_test_host::{Process, Programs, START_DEADLINE, Workdir, wait_until};
 
 use crate::{
+    Options,
     blueprint::{Blueprint, FIRST_CLUSTERS, Layout},
     history::{Condition, Event, History, Recorder, Request, Verb, Version},
     hub::{APPLICATIONS, CLUSTERS, Hub, ROLLOUTS},
@@ -28,7 +29,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// The time after which a version is assumed to start no rollout. This affects only the pace of the story.
 const NOTICE_TIME: Duration = Duration::from_secs(4);
 /// The time without any event after which a running rollout is assumed to be blocked. It exceeds the step deadline.
-const BLOCKED_TIME: Duration = Duration::from_secs(15);
+const BLOCKED_TIME: Duration = Duration::from_secs(12);
 
 /// A cluster and its agent.
 #[derive(Debug)]
@@ -60,13 +61,13 @@ pub(crate) struct World {
 
 impl World {
     /// Starts the processes and publishes the first version.
-    pub(crate) fn start(programs: &Programs, layout: Layout, first: Blueprint, is_verbose: bool) -> Result<Self> {
+    pub(crate) fn start(options: &Options, layout: Layout, first: Blueprint) -> Result<Self> {
         let directory = Workdir::new("story")?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let repository = Repository::create(&directory)?;
         let mut world = Self {
             sites: BTreeMap::new(),
-            hub: runtime.block_on(Hub::start(programs, &directory))?,
+            hub: runtime.block_on(Hub::start(&options.programs, &directory, options.hubs))?,
             runtime,
             manifests: Manifests { layout, url: repository.url.clone() },
             blueprint: Blueprint { has_sets: false, tenants: BTreeMap::new(), ..first.clone() },
@@ -76,9 +77,9 @@ impl World {
             history: History::new(layout),
             recorder: Recorder::new(),
             repository,
-            programs: programs.clone(),
+            programs: options.programs.clone(),
             edits: 0,
-            is_verbose,
+            is_verbose: options.is_verbose,
             directory,
         };
         FIRST_CLUSTERS.into_iter().try_for_each(|name| world.add_cluster(name))?;
@@ -106,6 +107,7 @@ impl World {
         command.env_clear().env("WINDLASS_AGENT_TOKEN", text(&join, "/status/token"));
         command.args(["--hub", &self.hub.address, "--root-pin", text(&join, "/status/rootPin")]);
         command.arg("--kubeconfig").arg(self.directory.write(format!("{name}.kubeconfig"), cluster.kubeconfig())?);
+        command.args(["--endpoint", &format!("shop={}", cluster.url())]);
         command.arg("--data").arg(self.directory.join(format!("agent-{name}")));
         let agent = Process::start(&format!("agent-{name}"), self.directory.path(), command)?;
         self.sites.insert(name.to_owned(), Site { agent, cluster });
@@ -268,7 +270,7 @@ impl World {
 
     /// Reads the Rollouts and Applications, and records those that have changed.
     pub(crate) fn observe(&mut self) -> Result<()> {
-        let list = |path| self.runtime.block_on(self.hub.get(path)).with_context(|| self.hub.process.tail());
+        let list = |path| self.runtime.block_on(self.hub.get(path)).with_context(|| self.hub.log_tails());
         let (rollouts, applications, now) = (list(ROLLOUTS)?, list(APPLICATIONS)?, self.history.now());
         for (name, view) in changes(&self.history.rollouts(now), &rollouts, RolloutView::of) {
             self.recorder.record(Event::Rollout(name, view));
@@ -308,7 +310,9 @@ impl World {
             let published = self.history.published(self.history.version_at(now));
             let is_noticed = self.recorder.elapsed() >= self.history.time(published) + NOTICE_TIME
                 || self.history.rollouts(now).keys().any(|name| self.history.first_seen(name) > published);
-            let enough = if self.rollouts(RolloutView::is_moving).is_empty() { POLL_PAUSE } else { BLOCKED_TIME };
+            let is_busy = !self.rollouts(RolloutView::is_moving).is_empty()
+                || self.history.tenants(now).values().any(|it| it.is_deleting || it.operation == "Running");
+            let enough = if is_busy { BLOCKED_TIME } else { POLL_PAUSE };
             if is_noticed && self.quiet_time() >= enough {
                 break;
             }

@@ -125,7 +125,6 @@ fn restart_agent(world: &mut World, random: &mut Random) -> Result<bool> {
 }
 
 fn restart_hub(world: &mut World, _: &mut Random) -> Result<bool> {
-    world.record(Event::Restarted("the hub".to_owned()));
-    world.hub.process.restart()?;
-    world.runtime.block_on(world.hub.wait_until_ready()).map(|()| true)
+    world.record(Event::Restarted("the leading hub".to_owned()));
+    world.runtime.block_on(world.hub.restart_leader()).map(|()| true)
 }

@@ -1,39 +1,57 @@
-//! Commits to the chart and to the list of tenants.
+//! Commits to the chart, to the list of tenants and to the stores.
 
 use anyhow::Result;
 use windlass_test_support::Random;
 
 use super::{Kind, pick_tenant};
 use crate::{
-    blueprint::{BROKEN, BROKEN_IN_PRODUCTION, Blueprint, EAST, Layout, STAGING, Tenant},
+    blueprint::{
+        BROKEN, BROKEN_FOR_USERS, BROKEN_IN_PRODUCTION, BROKEN_IN_WEST, Blueprint, EAST, Layout, STAGING, Tenant,
+    },
+    stores::Store,
     world::World,
 };
 
 /// The number of tenants beyond which none is added.
 const TENANTS_MAX: usize = 5;
 
-pub(super) const GOOD_IMAGE: Kind = Kind::new("good-image", |world, _| set_image(world, ""));
+pub(super) const GOOD_IMAGE: Kind = Kind::new("good-image", set_good_image);
 
 pub(super) const KINDS: &[Kind] = &[
     GOOD_IMAGE,
-    Kind::change("broken-image", |world, random| {
-        set_image(world, random.pick::<&str>(&[BROKEN, BROKEN_IN_PRODUCTION]))
-    }),
+    Kind::change("broken-image", set_broken_image),
     Kind::change("other-edit", edit_other_part),
     Kind::change("remove-file", remove_file),
     Kind::change("revert", |world, _| restore(world, 1)),
-    Kind::change("old-version", |world, random| restore(world, 2 + random.below(8))),
+    Kind::change("old-version", |world, random| restore(world, 2 + random.below(5))),
     Kind::new("harmless-commit", commit_nothing_deployable),
     Kind::change("tenant-image", set_tenant_image).only_if(Layout::lists_tenants),
     Kind::change("add-tenant", add_tenant).only_if(Layout::lists_tenants),
     Kind::change("remove-tenant", remove_tenant),
     Kind::change("prune-sets", prune_sets).only_if(|layout| layout.has_parent),
     Kind::change("database-image", set_database_image).only_if(|layout| layout.has_database),
+    Kind::change("move-volume", move_volume).only_if(|layout| layout.has_stores),
+    Kind::change("move-application", move_store).only_if(|layout| layout.has_stores && !layout.has_parent),
 ];
 
-fn set_image(world: &mut World, suffix: &str) -> Result<bool> {
+/// Changes the main image. Without `prune`, the commit often also removes or adds the ConfigMap, which leaves it behind.
+fn set_good_image(world: &mut World, random: &mut Random) -> Result<bool> {
     world.edit(|next, number| {
-        next.web = format!("web:{number}{suffix}");
+        next.web = format!("web:{number}");
+        if !next.spec.prunes && random.chance(60) {
+            next.settings = next.settings.is_none().then(|| format!("settings:{number}"));
+        }
+        format!("{} with the settings {:?}", next.web, next.settings)
+    })
+}
+
+/// Commits a broken image, preferably one that only the policy's check or `maxFailures` can deal with.
+fn set_broken_image(world: &mut World, random: &mut Random) -> Result<bool> {
+    let mut suffixes = vec![BROKEN, BROKEN_IN_PRODUCTION, BROKEN_IN_WEST];
+    suffixes.extend([BROKEN_FOR_USERS; 3].into_iter().filter(|_| world.policy.has_check));
+    suffixes.extend([BROKEN_IN_WEST; 2].into_iter().filter(|_| world.policy.max_failures > 0));
+    world.edit(|next, number| {
+        next.web = format!("web:{number}{}", random.pick(&suffixes));
         next.web.clone()
     })
 }
@@ -145,5 +163,26 @@ fn set_database_image(world: &mut World, random: &mut Random) -> Result<bool> {
         next.database = format!("database:{number}{}", if random.chance(25) { BROKEN } else { "" });
         next.web = format!("web:{number}");
         format!("{} and {}", next.database, next.web)
+    })
+}
+
+/// Moves the volume to a permanent store or to a new one. The commit also removes an old owner that is not permanent.
+fn move_volume(world: &mut World, random: &mut Random) -> Result<bool> {
+    world.edit(|next, number| {
+        let new = [0, 1].map(|group| Store { number: Store::FIRST_OWNER.number + number, group });
+        let others = Vec::from_iter(Store::PERMANENT.into_iter().chain(new).filter(|it| *it != next.volume_owner));
+        next.volume_owner = *random.pick(&others);
+        format!("move the volume to {:?}", next.volume_owner)
+    })
+}
+
+/// Moves the volume's owner to the other ApplicationSet. A permanent store passes the volume on instead.
+fn move_store(world: &mut World, random: &mut Random) -> Result<bool> {
+    if Store::PERMANENT.contains(&world.blueprint.volume_owner) {
+        return move_volume(world, random);
+    }
+    world.edit(|next, _| {
+        next.volume_owner.group ^= 1;
+        format!("move the Application of {:?}", next.volume_owner)
     })
 }

@@ -30,6 +30,8 @@ pub(crate) fn set_policy(world: &mut World, policy: Policy) -> Result<bool> {
     let conditions = [
         (Condition::ApprovalRequired, policy.needs_approval),
         (Condition::WindowClosed, policy.is_window_closed),
+        (Condition::Checked, policy.has_check),
+        (Condition::Tolerant, policy.max_failures > 0),
         (Condition::Canary, policy.has_canary && world.layout().shape != Shape::RollingSync),
     ];
     world.policy = policy;
@@ -46,7 +48,13 @@ pub(super) fn set_project(world: &mut World, project: Project) -> Result<bool> {
     world.change(&conditions, |world| world.apply(&world.manifests.project(&world.project)))
 }
 
-/// Changes the canary step and the settings that are not gates.
+/// Returns the policy with a canary step, a check and `maxFailures`, each with a probability of `percent` in 100.
+pub(crate) fn with_safeguards(policy: Policy, random: &mut Random, percent: usize) -> Policy {
+    let (has_canary, has_check) = (random.chance(percent), random.chance(percent));
+    Policy { has_canary, has_check, max_failures: random.chance(percent).into(), ..policy }
+}
+
+/// Changes the settings other than the approval and the window.
 fn change_pace(world: &mut World, random: &mut Random) -> Result<bool> {
     let choices = [
         json!({}),
@@ -56,7 +64,7 @@ fn change_pace(world: &mut World, random: &mut Random) -> Result<bool> {
         json!({"unreachable": "wait"}),
     ];
     let defaults = random.pick(&choices).clone();
-    set_policy(world, Policy { has_canary: random.chance(50), defaults, ..world.policy.clone() })
+    set_policy(world, with_safeguards(Policy { defaults, ..world.policy.clone() }, random, 50))
 }
 
 /// Adds a deny window for one tenant, or removes it.

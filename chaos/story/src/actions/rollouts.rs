@@ -18,8 +18,8 @@ use crate::{
 const APPROVAL_WAIT: Duration = Duration::from_secs(8);
 /// The longest time that a user follows a step of a release.
 const RELEASE_WAIT: Duration = Duration::from_secs(18);
-/// The number of approvals that a release can need: for two steps of the shop and of its database.
-const APPROVALS_MAX: usize = 4;
+/// The number of approvals that a release can need: for two steps of the shop, of its database and of the stores.
+const APPROVALS_MAX: usize = 6;
 
 pub(super) const APPROVE: Kind = Kind::new("approve", approve);
 
@@ -49,13 +49,13 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new("inspect-rollout", inspect),
 ];
 
-/// Approves a waiting rollout, usually the newest, and sometimes reads its diff first.
+/// Approves a waiting rollout, the newest or the oldest, and sometimes reads its diff first.
 fn approve(world: &mut World, random: &mut Random) -> Result<bool> {
     if world.rollouts(RolloutView::awaits_approval).is_empty() && world.policy.needs_approval {
         world.rest(APPROVAL_WAIT)?;
     }
     let waiting = world.rollouts(RolloutView::awaits_approval);
-    let chosen = if random.chance(70) { waiting.last() } else { waiting.first() };
+    let chosen = if random.chance(50) { waiting.last() } else { waiting.first() };
     let Some((name, _)) = chosen else { return Ok(false) };
     if random.chance(60) {
         return world.approve(name);
@@ -64,9 +64,10 @@ fn approve(world: &mut World, random: &mut Random) -> Result<bool> {
     world.decide(Verb::Approve, name, &[])
 }
 
-/// Gives the newest version all its approvals. Commits a good image first if no rollout is unfinished.
+/// Gives the newest version all its approvals. Commits a good image first, unless a rollout is in progress.
 fn release(world: &mut World, random: &mut Random) -> Result<bool> {
-    if world.rollouts(|view| !view.is_finished()).is_empty() {
+    world.rest(APPROVAL_WAIT)?;
+    if world.rollouts(|view| view.is_moving() || view.awaits_approval()).is_empty() {
         (GOOD_IMAGE.play)(world, random)?;
     }
     for _ in 0..APPROVALS_MAX {

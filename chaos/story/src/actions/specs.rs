@@ -23,7 +23,7 @@ pub(super) const KINDS: &[Kind] = &[
         edit(world, |spec, number| spec.side = format!("side:{number}{}", if random.chance(15) { BROKEN } else { "" }))
     }),
     Kind::change("destination", |world, _| edit(world, |spec, number| spec.namespace = number)),
-    Kind::change("prune-switch", |world, _| edit(world, |spec, _| spec.prunes = !spec.prunes)),
+    Kind::obstacle("prune-switch", |world, _| edit(world, |spec, _| spec.prunes = !spec.prunes)),
     Kind::change("heal-switch", switch_healing),
     Kind::new("other-field", edit_other_field),
 ];

@@ -42,6 +42,7 @@ impl Entry {
                 format!("    cluster {slot} = {}{suffix}", value.as_deref().unwrap_or("deleted"))
             }
             Event::Ready { slot, image } => format!("    cluster {slot} is ready with {image}"),
+            Event::HookRan { slot, image } => format!("    cluster {slot} ran its hook with {image}"),
             Event::Application(name, Some(view)) => format!(
                 "    app {name}: {} at {:.7}, {}, sync {}{} {}",
                 view.sync,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::{
-    blueprint::{Field, Slot, is_broken},
+    blueprint::{BROKEN_FOR_USERS, Field, Slot, is_broken},
     history::{Event, Recorder},
     manifests::{merge, merged},
     views::{number, text},
@@ -162,6 +162,21 @@ impl Store {
         self.commit(key, "MODIFIED", merged(object, &json!({"status": status})));
     }
 
+    /// Ends a new Pod, which fails if its image is broken.
+    pub(super) fn finish_hook(&mut self, key: &Key) {
+        let Some(pod) = self.get(key).ok().filter(|pod| pod.get("status").is_none()) else { return };
+        let Some(slot) = Slot::within(&self.cluster, &key.namespace, Field::Web) else { return };
+        let image = text(&pod, "/spec/containers/0/image").to_owned();
+        let phase = if is_broken(&image, &self.cluster) { "Failed" } else { "Succeeded" };
+        self.recorder.record(Event::HookRan { slot, image });
+        self.commit(key, "MODIFIED", merged(pod, &json!({"status": {"phase": phase}})));
+    }
+
+    /// Returns the result of the cluster's check.
+    pub(super) fn serves_users(&self) -> bool {
+        !self.objects.values().any(|object| text(object, IMAGE).ends_with(BROKEN_FOR_USERS))
+    }
+
     fn initial_fields(&self, key: &Key) -> Value {
         let phase = match key.plural.as_str() {
             "persistentvolumeclaims" => Some("Bound"),
@@ -188,7 +203,10 @@ impl Store {
     }
 
     fn slots(&self, key: &Key) -> impl Iterator<Item = Slot> {
-        let fields = Field::OF_SHOP.into_iter().chain([Field::Database]).filter(|field| field.object() == key.name);
+        let fields = Field::OF_SHOP
+            .into_iter()
+            .chain([Field::Database, Field::Volume])
+            .filter(|field| field.object() == key.name);
         fields.filter_map(|field| Slot::within(&self.cluster, &key.namespace, field))
     }
 
@@ -198,7 +216,7 @@ impl Store {
             let read = |object: &Value| match slot.field {
                 Field::Web | Field::Side | Field::Own | Field::Database => text(object, IMAGE).to_owned(),
                 Field::Replicas => number(object, "/spec/replicas").to_string(),
-                Field::Claim => "present".to_owned(),
+                Field::Claim | Field::Volume => "present".to_owned(),
                 Field::Settings => text(object, "/data/value").to_owned(),
             };
             let value = new.map(read);

@@ -68,7 +68,7 @@ pub(crate) fn recommended_command(output: &str) -> Option<&str> {
 
 fn waits_for_user(history: &History, rollout: &RolloutView, moment: usize) -> bool {
     let (rollouts, tenants) = (history.rollouts(moment), history.tenants(moment));
-    let databases = || rollouts.values().filter(|it| !it.is_of_shop() && !it.is_finished());
+    let databases = || rollouts.values().filter(|it| it.owner == "database" && !it.is_finished());
     let awaits_database = rollout.is_moving()
         && rollout.step == "production"
         && databases().all(|it| it.awaits_approval())

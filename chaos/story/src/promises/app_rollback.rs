@@ -1,4 +1,4 @@
-//! Checks that the history of an Application describes what was deployed.
+//! Checks that `app rollback` deploys nothing new.
 
 use super::{Promise, Record, Timing, Violation};
 use crate::history::Request;

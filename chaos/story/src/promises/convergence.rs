@@ -1,9 +1,12 @@
 //! Checks that the fleet converges at the end of an episode.
 
+use std::collections::BTreeMap;
+
 use super::{Promise, Record, Timing, Violation};
 use crate::{
     blueprint::{Field, Slot},
     history::{Event, History, REPAIR},
+    stores::{self, Store},
 };
 
 pub(super) const PROMISE: Promise = Promise {
@@ -49,6 +52,13 @@ fn difference(history: &History, moment: usize) -> Option<String> {
         tenants.iter().find(|(_, it)| it.health != "Healthy" || it.is_deleting || it.operation == "Running")
     {
         return Some(format!("{tenant} is {}, sync {}: {}", view.health, view.operation, view.conditions.join("; ")));
+    }
+    let stores = Store::all(blueprint).into_iter().filter(|_| history.layout.has_stores);
+    let wanted = BTreeMap::from_iter(stores.map(|store| (store.name(), "Synced")));
+    let found = history.applications(moment).into_iter().filter(|(name, _)| name.starts_with(stores::PREFIX));
+    let found = BTreeMap::from_iter(found.map(|(name, view)| (name.to_owned(), view.sync.as_str())));
+    if found != wanted {
+        return Some(format!("the stores are {found:?}"));
     }
     let databases =
         blueprint.tenants.values().filter(|_| history.layout.has_database).map(|it| Slot::database(&it.cluster));

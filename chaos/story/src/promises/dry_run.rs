@@ -1,6 +1,6 @@
 //! Checks that `app sync --dry-run` equals what then happens. A dry run that writes breaks the promises about gates.
 
-use super::{Promise, Record, Timing, Violation, was_removed};
+use super::{Promise, Record, Timing, Violation};
 use crate::{
     history::{Event, Request},
     views::{items, text},
@@ -24,9 +24,7 @@ fn check(record: &Record<'_>) -> Option<Violation> {
         let is_interrupted = history.between(dry.began, real.began).any(|event| {
             matches!(event, Event::Action(_)) || matches!(event, Event::Wrote { slot, .. } if slot.tenant == *tenant)
         });
-        // An Application that is created again is first rendered from the rollout that it catches up with.
-        let is_recreated = was_removed(history, Some(tenant), dry.began, dry.began);
-        if dry.request != Request::DryRun(tenant.clone()) || !dry.has_succeeded() || is_interrupted || is_recreated {
+        if dry.request != Request::DryRun(tenant.clone()) || !dry.has_succeeded() || is_interrupted {
             return None;
         }
         let application: Value = serde_json::from_str(&dry.output).ok()?;

@@ -18,7 +18,13 @@ pub(super) struct Example {
 impl Example {
     /// Returns a history in which the first version has been installed.
     pub(super) fn converged() -> Self {
-        let layout = Layout { shape: Shape::TenantFiles, has_parent: true, has_database: false };
+        let layout = Layout {
+            shape: Shape::TenantFiles,
+            has_parent: true,
+            has_database: false,
+            has_hook: false,
+            has_stores: false,
+        };
         let (mut story, first) = (Self { history: History::new(layout), time: Duration::ZERO }, Blueprint::first());
         story.commit(|_| {});
         for slot in first.slots() {
@@ -122,6 +128,6 @@ impl Example {
     }
 }
 
-fn slot(tenant: &str, field: Field) -> Slot {
+pub(super) fn slot(tenant: &str, field: Field) -> Slot {
     Slot { cluster: tenant.to_owned(), tenant: tenant.to_owned(), namespace: 0, field }
 }

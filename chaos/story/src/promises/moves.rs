@@ -67,7 +67,7 @@ pub(super) fn find(history: &History) -> Vec<Move> {
     let (mut moves, mut is_installed) = (Vec::new(), false);
     for (moment, event) in history.before(history.now()) {
         match event {
-            Event::Wrote { slot, value, is_sync: true } if slot.field != Field::Database => {
+            Event::Wrote { slot, value, is_sync: true } if Field::OF_SHOP.contains(&slot.field) => {
                 moves.extend(search.write(moment, slot, value.as_ref()).filter(|_| is_installed));
             }
             Event::Rollout(name, Some(view)) if view.has_succeeded() => search.succeed(moment, name, view),
@@ -180,7 +180,7 @@ fn is_deleted_by_user(history: &History, moment: usize, slot: &Slot) -> bool {
 }
 
 /// Returns the newest version that a manual sync of the tenant can have deployed before `moment`.
-fn synced_version(history: &History, moment: usize, tenant: &str) -> Option<usize> {
+pub(super) fn synced_version(history: &History, moment: usize, tenant: &str) -> Option<usize> {
     let syncs =
         history.commands_between(0, moment).filter(|command| command.request == Request::Sync(tenant.to_owned()));
     let ends = syncs.map(|command| {
