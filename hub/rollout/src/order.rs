@@ -6,6 +6,7 @@
 //! A step waits only for a rank (a position among the project's steps) below that of everything that its own rollout
 //! has yet to deploy. The ranks along a chain of waits therefore fall, and no cycle can form.
 
+mod index;
 mod progress;
 
 use std::{
@@ -17,7 +18,10 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::ids::NamespacedName;
 
-use self::progress::{CommitState, Progress};
+use self::{
+    index::RankIndex,
+    progress::{CommitState, Progress},
+};
 use crate::{Input, Member, MemberState, PinnedRevision, Render, Rollout, RolloutId, Scope, ScopeId, Step};
 
 /// One of the scopes that a project's policy orders.
@@ -102,8 +106,12 @@ pub struct Order {
     steps: Vec<Step>,
     scopes: Vec<ScopeId>,
     places: BTreeMap<NamespacedName, OrderPlace>,
-    /// The progress of each rank, for each index of `scopes`.
-    progress: BTreeMap<(usize, usize), Progress>,
+    /// The progress of all scopes in each rank.
+    progress: BTreeMap<usize, RankIndex>,
+    /// For each scope, the ranks that could select one of its Applications.
+    ranks: BTreeMap<ScopeId, BTreeSet<usize>>,
+    /// The policy steps that select an Application of any scope.
+    origins: BTreeSet<usize>,
     /// For each dependency that a dependant is waiting for, the lowest rank of such a dependant.
     awaited: BTreeMap<NamespacedName, usize>,
 }
@@ -135,7 +143,9 @@ impl Order {
         let mut order = Self { steps, ..Self::default() };
         for (index, peer) in peers.into_iter().enumerate() {
             let mut ranks: BTreeMap<usize, Vec<&PeerApplication<'_>>> = BTreeMap::new();
+            let mut selected = BTreeSet::new();
             for application in &peer.applications {
+                selected.extend(application.selection.iter().copied());
                 let last = peer.scope.track(application.name).map(|track| track.last).unwrap_or_default();
                 let step = peer.scope.rollout(last).zip(peer.scope.member(last, application.name));
                 let Some(rank) = order.rank(&application.selection, step.map(|(it, member)| (&**it, member.step)))
@@ -150,7 +160,11 @@ impl Order {
                 let (selection, revisions) = (application.selection.clone(), Arc::clone(&application.revisions));
                 order.places.insert(application.name.clone(), OrderPlace { scope: index, selection, revisions });
             }
-            order.progress.extend(ranks.into_iter().map(|(rank, all)| ((rank, index), Progress::of(&peer, &all))));
+            for (rank, all) in ranks {
+                order.progress.entry(rank).or_default().add(index, Progress::of(&peer, &all));
+            }
+            order.origins.extend(selected.iter().filter_map(|rank| order.steps.get(*rank)).map(|step| step.origin));
+            order.ranks.insert(peer.id.clone(), selected);
             order.scopes.push(peer.id.clone());
         }
         order
@@ -158,14 +172,12 @@ impl Order {
 
     /// Returns the policy steps that select an Application of any scope.
     pub(crate) fn origins(&self) -> BTreeSet<usize> {
-        let ranks = self.places.values().flat_map(|place| &place.selection);
-        ranks.filter_map(|rank| self.steps.get(*rank)).map(|step| step.origin).collect()
+        self.origins.clone()
     }
 
     /// Returns whether an awaited step still selects an Application of its scope.
     pub(crate) fn has_step(&self, awaited: &AwaitedStep) -> bool {
-        let places = self.places.values().filter(|place| self.scopes.get(place.scope) == Some(&awaited.scope));
-        let mut steps = places.flat_map(|place| &place.selection).filter_map(|rank| self.steps.get(*rank));
+        let mut steps = self.ranks.get(&awaited.scope).into_iter().flatten().filter_map(|rank| self.steps.get(*rank));
         steps.any(|step| step.name == awaited.step)
     }
 
@@ -209,7 +221,7 @@ impl Order {
         }
         let awaited = changes.iter().filter_map(|(order, change)| order.awaited_step(change, lowest));
         let is_overtaken = |(order, change): &(&Self, StepChange<'_>)| {
-            change.is_outdated && order.before(change, lowest).any(|(_, progress)| progress.has_left_out(change))
+            change.is_outdated && order.progress.range(..lowest).any(|(_, index)| index.has_left_out(change))
         };
         match awaited.max_by_key(|awaited| awaited.state) {
             Some(awaited) if awaited.state > PeerState::Gathering => Precedence::Awaits(awaited),
@@ -218,21 +230,11 @@ impl Order {
         }
     }
 
-    /// Returns the progress of the other scopes in the steps before `rank`.
-    fn before(
-        &self,
-        change: &StepChange<'_>,
-        rank: usize,
-    ) -> impl DoubleEndedIterator<Item = (&(usize, usize), &Progress)> {
-        let own = change.scope;
-        self.progress.range(..(rank, 0)).filter(move |((_, scope), _)| *scope != own)
-    }
-
     /// Returns the earliest of the steps before `rank` that have the most serious reason not to have passed.
     fn awaited_step(&self, change: &StepChange<'_>, rank: usize) -> Option<AwaitedStep> {
-        let unpassed = self.before(change, rank).rev().filter_map(|(key, it)| Some((key, it.obstacle(change)?)));
-        let ((rank, scope), (state, rollout)) = unpassed.max_by_key(|(_, (state, _))| *state)?;
-        let (scope, step) = (self.scopes.get(*scope)?.clone(), self.steps.get(*rank)?.name.clone());
+        let unpassed = self.progress.range(..rank).rev().filter_map(|(rank, it)| Some((rank, it.obstacle(change)?)));
+        let (rank, (scope, (state, rollout))) = unpassed.max_by_key(|(_, (_, (state, _)))| *state)?;
+        let (scope, step) = (self.scopes.get(scope)?.clone(), self.steps.get(*rank)?.name.clone());
         Some(AwaitedStep { scope, step, rollout, state, since: Millis(0) })
     }
 }

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Peer, PeerApplication, PeerState, StepChange};
+use super::{Peer, PeerApplication, PeerState};
 use crate::{
     Input, MemberState, Outcome, PinnedRevision, Render, RolloutId, Scope, Stage, Track, Version, Wait,
     commits::CommitRecord,
 };
 
 /// The reason why a step has not passed, and the rollout that contains or blocks the change.
-type Obstacle = (PeerState, Option<RolloutId>);
+pub(super) type Obstacle = (PeerState, Option<RolloutId>);
 
 /// The result of one commit for one Application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,14 +26,14 @@ pub(super) enum CommitState {
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// The different histories of the Applications. Usually the same commits change all of them.
-    histories: BTreeSet<Vec<(u64, CommitState)>>,
+    pub(super) histories: BTreeSet<Vec<(u64, CommitState)>>,
     /// The inputs that an Application is to get, and that none has passed the step with.
-    untested: BTreeMap<Input, Obstacle>,
+    pub(super) untested: BTreeMap<Input, Obstacle>,
     /// The inputs of Applications without a render. Whatever replaces them is untested.
-    unrendered: BTreeMap<Input, Obstacle>,
-    revisions: BTreeSet<PinnedRevision>,
+    pub(super) unrendered: BTreeMap<Input, Obstacle>,
+    pub(super) revisions: BTreeSet<PinnedRevision>,
     /// Set if the ledger or the planner does not know the newest change yet.
-    delay: Option<PeerState>,
+    pub(super) delay: Option<PeerState>,
 }
 
 impl Progress {
@@ -105,31 +105,17 @@ impl Progress {
         newest
     }
 
-    /// Returns the most serious reason why the step has not passed with a change, if it has not.
-    pub(super) fn obstacle(&self, change: &StepChange<'_>) -> Option<Obstacle> {
-        let states = || self.histories.iter().flat_map(|history| change.states(history));
+    /// Returns the reasons why the step has not passed with each commit. A commit may appear more than once.
+    pub(super) fn unpassed_commits(&self) -> impl Iterator<Item = (u64, Obstacle)> + '_ {
+        let states = || self.histories.iter().flatten().copied();
         let verified = states().filter(|(_, state)| matches!(state, CommitState::Passed | CommitState::LeftOut));
         let verified: BTreeSet<u64> = verified.map(|(commit, _)| commit).collect();
-        let of_commits = states().filter_map(|(commit, state)| match state {
+        states().filter_map(move |(commit, state)| match state {
             CommitState::Passed | CommitState::LeftOut => None,
-            CommitState::Missed(rollout) => (!verified.contains(&commit)).then_some((PeerState::Untested, rollout)),
-            CommitState::Unpassed(obstacle) => Some(obstacle),
-        });
-        let untested = change.new_inputs.iter().filter_map(|input| self.untested.get(input));
-        let unrendered = change.old_inputs.iter().filter_map(|input| self.unrendered.get(input));
-        let is_elsewhere = |own: &PinnedRevision| {
-            change.revisions.iter().any(|other| {
-                (&own.repository, &own.reference) == (&other.repository, &other.reference) && own != *other
-            })
-        };
-        let delay = self.delay.max(self.revisions.iter().any(is_elsewhere).then_some(PeerState::Rendering));
-        of_commits.chain(untested.chain(unrendered).copied()).chain(delay.map(|state| (state, None))).max()
-    }
-
-    /// Returns whether an Application has passed the step only with commits that are newer than those of a change.
-    pub(super) fn has_left_out(&self, change: &StepChange<'_>) -> bool {
-        let mut newest = self.histories.iter().filter_map(|history| change.states(history).next_back());
-        newest.any(|(_, state)| state == CommitState::LeftOut)
+            CommitState::Missed(_) if verified.contains(&commit) => None,
+            CommitState::Missed(rollout) => Some((commit, (PeerState::Untested, rollout))),
+            CommitState::Unpassed(obstacle) => Some((commit, obstacle)),
+        })
     }
 }
 
