@@ -50,6 +50,16 @@ pub trait Fleet {
     /// Returns the Applications whose deletion must pass the gates, each with the commit that dropped it.
     fn removals(&self) -> BTreeMap<NamespacedName, String>;
 
+    /// Returns whether every ApplicationSet and parent that could take a dropped Application over has been evaluated.
+    fn knows_claims(&self) -> bool {
+        true
+    }
+
+    /// Returns whether the tracks already have the gates that [`Self::plan`] would return now.
+    fn are_gates_recorded(&self) -> bool {
+        false
+    }
+
     /// Returns whether an Application is gone, or its deletion has begun.
     fn is_deleted(&self, application: &NamespacedName) -> bool {
         !self.applications().contains_key(application)

@@ -62,7 +62,7 @@ pub use self::{
         DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, RENDER_WAIT_MAX, Transition, WAITING_MAX,
         decide, preview,
     },
-    removal::{Removal, RemovalRelease, StepRef},
+    removal::{GateHistory, Removal, RemovalGates, RemovalRelease},
     rollout::{
         Cause, DecisionRecord, Halt, IdleReason, IdleStep, Outcome, Pause, Rollout, RolloutExtension, RolloutId, Stage,
         StepRun, Unverified, Wait,

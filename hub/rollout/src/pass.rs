@@ -177,7 +177,7 @@ impl<'a> Pass<'a> {
         self.finish_rollbacks();
         self.update_guards();
         self.forget_finished();
-        self.record_steps();
+        self.record_gates();
     }
 
     fn finish(self) -> Decided {

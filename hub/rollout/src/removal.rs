@@ -13,9 +13,9 @@
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
-use windlass_model::ids::NamespacedName;
+use windlass_model::{ids::NamespacedName, resource::StepWindow};
 
-use crate::{Member, MemberState, RolloutId, Scope, Step, Track};
+use crate::{Member, MemberState, RolloutId, Rules, Scope, Step, Track};
 
 /// The deletion that an Application's ApplicationSet or parent is waiting to carry out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,24 +44,82 @@ pub struct RemovalRelease {
     pub approved_by: Option<String>,
 }
 
-/// The identity of a step, by which it is found again in a later plan.
+/// The gates that a step has for a deletion.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct StepRef {
-    pub name: String,
-    /// The index of the policy step that the step comes from.
-    pub origin: usize,
+#[serde(default, rename_all = "camelCase")]
+pub struct RemovalGates {
+    /// The name of the step.
+    pub step: String,
+    pub needs_approval: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window: Option<StepWindow>,
 }
 
-impl StepRef {
-    pub(crate) fn of(step: &Step) -> Self {
-        Self { name: step.name.clone(), origin: step.origin }
+impl RemovalGates {
+    /// Returns `None` if the step lets a deletion begin at once.
+    pub(crate) fn of(step: &Step) -> Option<Self> {
+        let (needs_approval, window) = (step.rules.needs_approval_to_delete(), step.rules.window.clone());
+        (needs_approval || window.is_some()).then(|| Self { step: step.name.clone(), needs_approval, window })
     }
 
-    /// Returns the index of the step with this name, or else of the last one from the same policy step.
-    pub(crate) fn find_in(&self, steps: &[Step]) -> Option<usize> {
-        let named = steps.iter().rposition(|step| step.name == self.name);
-        named.or_else(|| steps.iter().rposition(|step| step.origin == self.origin))
+    /// Returns the gates of both. A step can have only one window, so an approval replaces the older of two.
+    fn and(self, newer: Self) -> Self {
+        let has_two = self.window.is_some() && newer.window.is_some() && self.window != newer.window;
+        Self {
+            step: if self.needs_approval && !newer.needs_approval { self.step } else { newer.step },
+            needs_approval: self.needs_approval || newer.needs_approval || has_two,
+            window: newer.window.or(self.window),
+        }
+    }
+
+    /// Returns whether a step with these rules has all of the gates.
+    pub(crate) fn are_in(&self, rules: &Rules) -> bool {
+        (!self.needs_approval || rules.needs_approval_to_delete())
+            && (self.window.is_none() || self.window == rules.window)
+    }
+
+    pub(crate) fn add_to(&self, rules: &mut Rules) {
+        let has_two = self.window.is_some() && rules.window.is_some() && self.window != rules.window;
+        rules.approval |= (self.needs_approval || has_two) && !rules.is_manual();
+        rules.window = rules.window.take().or_else(|| self.window.clone());
+    }
+}
+
+/// The gates that an Application has had since its last completed rollout. Its deletion must pass all of them, because
+/// one edit of labels or of a policy can both drop the Application and move it to another step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct GateHistory {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    current: Option<Box<RemovalGates>>,
+    /// The gates that have been replaced, with the scope's newest rollout when that last happened.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    earlier: Option<(Box<RemovalGates>, RolloutId)>,
+}
+
+impl GateHistory {
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.current.is_none() && self.earlier.is_none()
+    }
+
+    /// Returns the history with the gates that the Application has now, or `None` if they are already recorded.
+    pub(crate) fn with(&self, current: Option<RemovalGates>, newest: RolloutId) -> Option<Self> {
+        (current.as_ref() != self.current.as_deref()).then(|| Self {
+            current: current.map(Box::new),
+            earlier: self.all().map(|gates| (Box::new(gates), newest)),
+        })
+    }
+
+    /// Returns the history without the gates that were replaced before the rollout `completed` started, if it has any.
+    pub(crate) fn since(&self, completed: RolloutId) -> Option<Self> {
+        let is_outdated = self.earlier.as_ref().is_some_and(|(_, newest)| *newest < completed);
+        is_outdated.then(|| Self { current: self.current.clone(), earlier: None })
+    }
+
+    pub(crate) fn all(&self) -> Option<RemovalGates> {
+        let earlier = self.earlier.as_ref().map(|(gates, _)| &**gates);
+        earlier.into_iter().chain(self.current.as_deref()).cloned().reduce(RemovalGates::and)
     }
 }
 

@@ -33,6 +33,12 @@ impl Rules {
         self.max_update.is_some_and(|most| most.of(1) == 0)
     }
 
+    /// Returns whether a deletion needs a user. A step that updates nothing automatically deletes nothing automatically.
+    #[must_use]
+    pub fn needs_approval_to_delete(&self) -> bool {
+        self.approval || self.is_manual()
+    }
+
     /// Adds the gates of another policy to a step of `size` Applications. No gate is ever removed.
     pub fn tighten(&mut self, other: &Self, size: usize) {
         // A step can have only one window, so two different windows require an approval instead.

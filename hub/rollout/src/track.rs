@@ -51,9 +51,9 @@ pub struct TrackExtension {
     /// Set while the Application's deletion waits for its gates, and until the Application is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removal: Option<crate::Removal>,
-    /// The Application's step, while no stored rollout shows it. Its deletion must pass the gates of that step.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub step: Option<crate::StepRef>,
+    /// The gates that the Application's deletion must pass.
+    #[serde(skip_serializing_if = "crate::GateHistory::is_empty")]
+    pub gates: crate::GateHistory,
     /// Whether a user requested the rollback that restored the running version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_rolled_back_by_user: bool,

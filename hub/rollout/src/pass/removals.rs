@@ -10,8 +10,8 @@ use windlass_protocol::message::BundleRef;
 
 use super::{EventKind, Pass, RENDER_WAIT_MAX};
 use crate::{
-    Action, Cause, Member, MemberState, Outcome, Removal, RemovalRelease, Rollout, RolloutId, Rules, Stage, Step,
-    StepRef, Version, Wait, Write,
+    Action, Cause, Member, MemberState, Outcome, Removal, RemovalGates, RemovalRelease, Rollout, RolloutId, Rules,
+    Stage, Step, Version, Wait, Write,
 };
 
 /// The Applications that one rollout is going to delete.
@@ -96,6 +96,7 @@ impl Pass<'_> {
                     };
                     Some(new)
                 }
+                None if !self.fleet.knows_claims() && self.now < removal.since.plus(RENDER_WAIT_MAX) => continue,
                 None if started.is_empty() && self.awaits_renders(&removal) => continue,
                 None => {
                     let is_same =
@@ -126,10 +127,12 @@ impl Pass<'_> {
 
     /// Adds deletions to a rollout that has just started, or starts one if `target` is `None` or lacks their steps.
     fn add_removals(&mut self, target: Option<RolloutId>, names: &[NamespacedName]) {
-        let Some(plan) = self.fleet.plan(names) else { return };
+        let Some(mut plan) = self.fleet.plan(names) else { return };
         let (joined, mut own) = (target.and_then(|id| Some((id, self.rollout(id)?))), None);
-        for (name, selection) in names.iter().zip(&plan.selections) {
-            let Some((step, home)) = self.removal_step(name, &plan.steps, selection) else { continue };
+        let selected = names.iter().zip(&plan.selections);
+        let homes: Vec<_> = selected.map(|(name, it)| self.place_removal(name, &mut plan.steps, it)).collect();
+        for (name, step) in names.iter().zip(homes) {
+            let Some((step, home)) = step.and_then(|step| Some((step, plan.steps.get(step)?))) else { continue };
             let Some(version) = self.absent_version(name) else { continue };
             let place = joined.as_ref().and_then(|(id, rollout)| {
                 let is_same = |it: &Step| it.name == home.name && it.rules == home.rules;
@@ -156,47 +159,39 @@ impl Pass<'_> {
         id
     }
 
-    /// Records the step of each deployed Application that no stored rollout shows in its step. A later change of labels
-    /// does not replace the record, because the same change may be about to drop the Application.
-    pub(super) fn record_steps(&mut self) {
-        let (mut unknown, mut shown) = (Names::new(), Names::new());
-        for (name, track) in self.scope.tracks().filter(|(_, track)| track.running().is_some() && !track.is_leaving()) {
-            let is_shown = self.scope.rollout(track.last).is_some_and(|rollout| !rollout.is_emergency());
-            match (is_shown, track.extension.step.is_some()) {
-                (true, true) => shown.push(name.clone()),
-                (false, false) if self.facts(name).is_some_and(|facts| facts.is_governed) => unknown.push(name.clone()),
-                _ => {}
+    /// Records the gates of each Application's step. The earlier gates end when the Application has completed a rollout
+    /// without them.
+    pub(super) fn record_gates(&mut self) {
+        let (fleet, newest) = (self.fleet, self.scope.header().newest);
+        let mut names = Names::new();
+        if !fleet.are_gates_recorded() {
+            let governed = fleet.applications().iter().filter(|(_, facts)| facts.is_governed);
+            names.extend(governed.map(|(name, _)| name.clone()));
+        }
+        let plan = (!names.is_empty()).then(|| fleet.plan(&names)).flatten().unwrap_or_default();
+        for (name, selection) in names.iter().zip(&plan.selections) {
+            let current = own_step(&plan.steps, selection).and_then(|index| RemovalGates::of(plan.steps.get(index)?));
+            if let Some(gates) = self.scope.track(name).and_then(|track| track.extension.gates.with(current, newest)) {
+                self.edit_track(name, |track| track.extension.gates = gates);
             }
         }
-        for name in &shown {
-            self.edit_track(name, |track| track.extension.step = None);
-        }
-        let Some(plan) = (!unknown.is_empty()).then(|| self.fleet.plan(&unknown)).flatten() else { return };
-        for (name, selection) in unknown.iter().zip(&plan.selections) {
-            let step = own_step(&plan.steps, selection).and_then(|index| plan.steps.get(index));
-            self.edit_track(name, |track| track.extension.step = step.map(StepRef::of));
+        for (name, track) in self.scope.clone().tracks().filter(|(_, track)| !track.is_leaving()) {
+            if let Some(gates) = track.settled().and_then(|entry| track.extension.gates.since(entry.rollout)) {
+                self.edit_track(name, |track| track.extension.gates = gates);
+            }
         }
     }
 
-    /// Returns the step of a deletion. A change of labels can both drop an Application and move it to another step, so
-    /// its earlier step applies unless the current one has stricter gates.
-    fn removal_step<'s>(
-        &self,
-        application: &NamespacedName,
-        steps: &'s [Step],
-        selection: &[usize],
-    ) -> Option<(usize, &'s Step)> {
-        // An emergency merges the steps of its members.
-        let earlier =
-            self.scope.rollouts().rev().filter(|(_, rollout)| !rollout.is_emergency()).find_map(|(id, rollout)| {
-                let member = self.scope.removal(id, application).or_else(|| self.scope.member(id, application))?;
-                rollout.steps.get(*member.selection.last()?)
-            });
-        let recorded = self.scope.track(application).and_then(|track| track.extension.step.clone());
-        let earlier = recorded.into_iter().chain(earlier.map(StepRef::of)).filter_map(|step| step.find_in(steps));
-        let candidates = own_step(steps, selection).into_iter().chain(earlier);
-        let candidates = candidates.filter_map(|index| Some((index, steps.get(index)?)));
-        candidates.max_by_key(|(_, step)| (needs_approval(&step.rules), step.rules.window.is_some()))
+    /// Returns the step of a deletion, and adds the recorded gates that it lacks. That is the Application's own step,
+    /// unless it lacks a gate of an earlier step that still exists.
+    fn place_removal(&self, application: &NamespacedName, steps: &mut [Step], selection: &[usize]) -> Option<usize> {
+        let own = own_step(steps, selection)?;
+        let (step, recorded) = (steps.get(own)?, &self.scope.track(application)?.extension.gates);
+        let gates = recorded.with(RemovalGates::of(step), RolloutId::default()).as_ref().unwrap_or(recorded).all();
+        let Some(gates) = gates.filter(|gates| !gates.are_in(&step.rules)) else { return Some(own) };
+        let index = steps.iter().rposition(|step| step.name == gates.step).unwrap_or(own);
+        gates.add_to(&mut steps.get_mut(index)?.rules);
+        Some(index)
     }
 
     /// Returns the version in which an Application no longer exists. It names the manifests that it deletes.
@@ -230,7 +225,7 @@ impl Pass<'_> {
         if rollout.run.is_promoted || !self.scope.removals(id).any(|(_, member)| is_due(member)) {
             return None;
         }
-        if needs_approval(rules) && !rollout.run.is_approved {
+        if rules.needs_approval_to_delete() && !rollout.run.is_approved {
             return Some(Wait::Approval);
         }
         rules.window.as_ref().is_some_and(|window| !self.fleet.is_open(window)).then_some(Wait::Window)
@@ -312,9 +307,4 @@ fn own_step(steps: &[Step], selection: &[usize]) -> Option<usize> {
 const fn is_stopped(rollout: &Rollout) -> bool {
     matches!(rollout.stage, Stage::Ended(Outcome::Aborted(_)))
         || !matches!(rollout.rollback_cause(), None | Some(Cause::Revert(_)))
-}
-
-/// Returns whether a deletion needs a user. A step that updates nothing automatically deletes nothing automatically.
-fn needs_approval(rules: &Rules) -> bool {
-    rules.approval || rules.is_manual()
 }
