@@ -151,7 +151,15 @@ impl World {
             let run = generate_again(&key.name, &spec.value, &clusters, &NoSources, &limits, &settled);
             let random = &mut self.time.random;
             let new_uid = || uuid_v4(random.bytes16());
-            let plan = planner::sets::plan(state, key, set, &spec.value, &run, wall, new_uid);
+            let plan = planner::sets::plan(
+                state,
+                (key, set),
+                &planner::sets::Moves::default(),
+                &spec.value,
+                &run,
+                wall,
+                new_uid,
+            );
             // Proposals return no result here, so a run counts as committed once it has nothing left to write.
             let is_committed = plan.first.is_empty() && plan.writes.is_empty();
             let outcome = match (plan.is_applied, is_committed) {

@@ -64,21 +64,33 @@ impl<'a> RemovalGate<'a> {
     /// Returns the Applications that would be deleted with an object, and whose deletion needs a rollout.
     #[must_use]
     pub fn gated_with(&self, key: &ObjectKey, dependents: Dependents) -> Vec<NamespacedName> {
-        if dependents == Dependents::Kept && key.kind == Kind::ApplicationSet {
-            return Vec::new();
-        }
-        let (mut gated, mut seen, mut open) = (Vec::new(), BTreeSet::new(), vec![key]);
+        let deleted = self.deleted_with(key, dependents, |_| false).into_iter();
+        let gated = deleted.filter(|key| key.kind == Kind::Application && self.is_gated(&key.name));
+        gated.map(|key| key.name).collect()
+    }
+
+    /// Returns an object and the Applications and ApplicationSets that would be deleted with it. An object for which
+    /// `stays` is true is left out, together with those that it would take along.
+    pub(crate) fn deleted_with(
+        &self,
+        key: &ObjectKey,
+        dependents: Dependents,
+        mut stays: impl FnMut(&ObjectKey) -> bool,
+    ) -> Vec<ObjectKey> {
+        let (mut deleted, mut seen, mut open) = (Vec::new(), BTreeSet::new(), vec![key]);
+        let keeps_applications = dependents == Dependents::Kept && key.kind == Kind::ApplicationSet;
         // Tracking annotations can form a cycle.
         while let Some(key) = open.pop() {
-            let Some(record) = self.state.object(key).filter(|it| !it.deleting && seen.insert(key)) else { continue };
-            if key.kind == Kind::ApplicationSet {
+            let record = self.state.object(key).filter(|it| !it.deleting && seen.insert(key) && !stays(key));
+            let Some(record) = record else { continue };
+            if key.kind == Kind::ApplicationSet && !keeps_applications {
                 open.extend(self.state.applications_owned_by(&record.uid, &key.name.namespace).map(|(key, _)| key));
             } else if key.kind == Kind::Application {
-                gated.extend(self.is_gated(&key.name).then(|| key.name.clone()));
                 open.extend(self.deleted_children(&key.name, record));
             }
+            deleted.push(key.clone());
         }
-        gated
+        deleted
     }
 
     /// Returns whether the deletion of an Application needs a rollout.
@@ -123,8 +135,7 @@ impl<'a> RemovalGate<'a> {
     fn deleted_children(&self, parent: &NamespacedName, record: &ObjectRecord) -> Vec<&'a ObjectKey> {
         let state = self.state;
         let is_parent = state.assignment(parent).is_some_and(|it| it.cluster == app_of_apps::CLUSTER);
-        let cascades = || manifest::finalizers(&record.value()).iter().any(|it| it.starts_with(RESOURCES_FINALIZER));
-        if !is_parent || !cascades() {
+        if !is_parent || !deletes_resources(record) {
             return Vec::new();
         }
         let children = self.children.get_or_init(|| {
@@ -153,18 +164,40 @@ impl<'a> RemovalGate<'a> {
     }
 }
 
+/// Returns whether the deletion of an Application by its owner also deletes its resources.
+pub(crate) fn deletes_resources(record: &ObjectRecord) -> bool {
+    manifest::finalizers(&record.value()).iter().any(|it| it.starts_with(RESOURCES_FINALIZER))
+}
+
 /// Returns whether an Application may have resources. One that was never synced can have those of another tool.
 fn has_resources(record: &AssignmentRecord) -> bool {
     let is_found = |health: HealthStatus| !matches!(health, HealthStatus::Missing | HealthStatus::Unknown);
     record.released.is_some() || record.receipt.as_ref().is_some_and(|receipt| is_found(receipt.health))
 }
 
-/// Returns the reason why a deletion waits, for the ApplicationSet or parent that requests it.
+/// Returns whether an ApplicationSet has adopted an object, so that a parent that prunes it must only stop tracking it.
 #[must_use]
-pub fn waiting_message(application: &NamespacedName, others: usize) -> String {
+pub fn is_adopted(state: &State, key: &ObjectKey) -> bool {
+    let record = state.object(key).filter(|it| key.kind == Kind::Application && it.owner_flags().has_application_set);
+    record.is_some_and(|record| {
+        let mut sets = state.objects(Kind::ApplicationSet, Some(&key.name.namespace));
+        sets.any(|(_, set)| !set.deleting && record.owners.contains(&set.uid))
+    })
+}
+
+/// Returns the reason why a dropped Application still exists, for the ApplicationSet or parent that dropped it.
+#[must_use]
+pub fn waiting_message(state: &State, application: &NamespacedName, others: usize) -> String {
     let more = if others > 0 { format!(" and {others} more") } else { String::new() };
-    format!(
-        "the deletion of Application {application}{more} waits for a rollout: run `windlass app get {application}` for \
-         details"
-    )
+    if state.ledger().track(application).is_some_and(|(.., track)| track.is_leaving()) {
+        format!(
+            "the deletion of Application {application}{more} waits for a rollout: run `windlass app get {application}` \
+             for details"
+        )
+    } else {
+        format!(
+            "keeping Application {application}{more} until the ApplicationSet or parent that now contains it has taken \
+             it over, or else until a rollout has released its deletion"
+        )
+    }
 }

@@ -23,6 +23,7 @@ mod rollbacks;
 mod rule_limits;
 mod sites;
 mod view;
+mod wanted_removals;
 
 pub(crate) use self::{
     agents::{add_agent_rules, has_no_attributed_failure, site_rules},
@@ -40,8 +41,8 @@ pub use self::{
     outlook::Outlook,
     rollbacks::{ApplicationNames, RollbackGroup, RollbackPreview, RollbackStatus, StepRollback},
     view::{PendingChange, RequestOutcome, RolloutView},
+    wanted_removals::WantedRemovals,
 };
-pub use crate::removal_gate::RemovalGate;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -79,7 +79,15 @@ impl Hub {
             uids += 1;
             uuid_v4([uids, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1])
         };
-        let plan = sets::plan(&self.state, key, &record, &spec, &result.into(), Millis::from_secs(1_000), new_uid);
+        let plan = sets::plan(
+            &self.state,
+            (key, &record),
+            &sets::Moves::default(),
+            &spec,
+            &result.into(),
+            Millis::from_secs(1_000),
+            new_uid,
+        );
         let count = plan.writes.len();
         self.apply(Command::Write { writes: plan.writes });
         count
@@ -95,7 +103,7 @@ impl Hub {
         let clusters = Applications::cluster_views(&self.state);
         let run = generate_again(&key.name, &spec, &clusters, &NoSources, &GenerateLimits::default(), settled);
         let wall = Millis::from_secs(1_000);
-        let plan = sets::plan(&self.state, key, record, &spec, &run, wall, String::new);
+        let plan = sets::plan(&self.state, (key, record), &sets::Moves::default(), &spec, &run, wall, String::new);
         assert_eq!(plan.writes, []);
         (run.result.unwrap().len(), plan.settled)
     }
@@ -171,7 +179,15 @@ fn an_invalid_application_is_kept_and_does_not_block_others() {
     let record = hub.state.object(&set).unwrap().clone();
     let parsed = parse::<ApplicationSetSpec>("spec", &record.value()["spec"]).unwrap().value;
     let run = generate_again(&set.name, &parsed, &[], &NoSources, &GenerateLimits::default(), &BTreeMap::new());
-    let plan = sets::plan(&hub.state, &set, &record, &parsed, &run, Millis::from_secs(1_000), String::new);
+    let plan = sets::plan(
+        &hub.state,
+        (&set, &record),
+        &sets::Moves::default(),
+        &parsed,
+        &run,
+        Millis::from_secs(1_000),
+        String::new,
+    );
     let changed: Vec<&str> = plan
         .writes
         .iter()

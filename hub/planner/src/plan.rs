@@ -5,6 +5,7 @@
 //! full pass plans every Application, in case a change was missed.
 
 mod applications;
+mod claims;
 mod cluster_secrets;
 mod data_moves;
 mod joining;
@@ -32,7 +33,10 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use windlass_decide::planner::{ApplicationIndex, ClusterCache, Renders, RevisionSweep, tracker::Tracker};
+use windlass_decide::{
+    planner::{ApplicationIndex, ClusterCache, Renders, RevisionSweep, tracker::Tracker},
+    rollouts::WantedRemovals,
+};
 use windlass_generate::GenerateLimits;
 use windlass_hub_core::{Command, Effect, ObjectKey};
 use windlass_hub_state::{replica::Replica, repositories::Repositories, sealing::Sealer};
@@ -95,6 +99,7 @@ pub struct Planner {
     /// retried until the next full pass.
     unrendered: BTreeMap<NamespacedName, String>,
     pending_prunes: BTreeMap<NamespacedName, data_moves::PendingPrune>,
+    removals: WantedRemovals,
     published: Sender<Renders>,
 }
 
@@ -139,6 +144,7 @@ impl Planner {
             cluster_secrets: BTreeMap::new(),
             unrendered: BTreeMap::new(),
             pending_prunes: BTreeMap::new(),
+            removals: WantedRemovals::default(),
             published: Sender::default(),
         }
     }

@@ -3,10 +3,11 @@
 //! The engine records a prune that the gate blocks, and finishes the sync without it. The rollout controller reads that
 //! record, and the prune is carried out here once the rollouts have released it.
 
-use windlass_decide::removal_gate::{Dependents, RemovalGate, waiting_message};
+use windlass_decide::removal_gate::{Dependents, RemovalGate, is_adopted, waiting_message};
 use windlass_engine::{
     Failure, FailureReason, Outcome, Propagation, Reconciler,
     hook::{self, Role},
+    tracking::untracking_patch,
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::State;
@@ -37,7 +38,7 @@ pub(super) fn refusal(
              the object manually"
         )
     } else {
-        waiting_message(&obstacle, 0)
+        waiting_message(state, &obstacle, 0)
     };
     (hook::role(&state.object(&key)?.value()) == Role::Resource)
         .then(|| Failure::new(FailureReason::Postponed, message))
@@ -45,33 +46,40 @@ pub(super) fn refusal(
 
 /// Carries out the postponed prunes that are released. Returns the parent's condition for the others.
 pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now: Millis) -> Option<Condition> {
-    let (mut released, mut waiting) = (Vec::new(), Vec::new());
+    let state = port.replica.state();
+    let (mut due, mut waiting) = (Vec::new(), Vec::new());
     {
-        let state = port.replica.state();
         let gate = RemovalGate::new(&state);
         for prune in parent.postponed_prunes().iter().filter(|_| !parent.is_ending()) {
-            match port::object_key(&prune.key).ok().and_then(|key| gate.obstacle(&key, prune.into())) {
+            let key = port::object_key(&prune.key).ok().filter(|key| !is_adopted(&state, key));
+            match key.and_then(|key| gate.obstacle(&key, prune.into())) {
                 Some(obstacle) => waiting.push(obstacle),
-                None if parent.may_resume_prune(prune, now) => released.push(prune),
+                None if parent.may_resume_prune(prune, now) => due.push(prune),
                 None => {}
             }
         }
     }
-    let mut message = waiting.first().map(|first| waiting_message(first, waiting.len() - 1));
-    for prune in released {
-        if let Outcome::Failed(failure) = carry_out(port, parent, prune).await {
+    let mut message = waiting.first().map(|first| waiting_message(&state, first, waiting.len() - 1));
+    for prune in due {
+        if let Outcome::Failed(failure) = carry_out(port, &state, parent, prune).await {
             message = Some(format!("failed to prune {}: {}", prune.key, failure.message));
         }
     }
     message.map(|message| Condition::new(conditions::DELETION_PENDING, message))
 }
 
-async fn carry_out(port: &HubApiAdapter, parent: &Reconciler, prune: &PostponedPrune) -> Outcome {
+/// Deletes a child, or only stops tracking it if an ApplicationSet has adopted it. `state` is the one that the gate read.
+async fn carry_out(port: &HubApiAdapter, state: &State, parent: &Reconciler, prune: &PostponedPrune) -> Outcome {
+    let assignment = parent.assignment();
+    if port::object_key(&prune.key).is_ok_and(|key| is_adopted(state, &key)) {
+        let patch = |live: &serde_json::Value| untracking_patch(live, &assignment.tracking_name);
+        return port.patch(&assignment.application, &prune.key, Some(&prune.uid), patch).await;
+    }
     let propagation = if prune.keeps_dependents { Propagation::Orphan } else { Propagation::Foreground };
     let unknown = || DeletionCause::new(DeletionReason::Prune, DeletionOrigin::default());
     let mut cause = prune.cause.as_deref().cloned().unwrap_or_else(unknown);
     let child = port::object_key(&prune.key).ok().filter(|key| key.kind == Kind::Application);
-    let approval = child.and_then(|key| port.replica.state().removal_approval(&key.name));
+    let approval = child.and_then(|key| state.removal_approval(&key.name));
     cause.origin.approval = approval.or(cause.origin.approval);
-    port.delete(&parent.assignment().application, &prune.key, Some(&prune.uid), propagation, &cause).await
+    port.delete(&assignment.application, &prune.key, Some(&prune.uid), propagation, &cause).await
 }

@@ -9,6 +9,7 @@ use windlass_hub_core::{
     Command, Envelope, ObjectKey, ObjectRecord, State,
     app_of_apps::DEPTH_MAX,
     command::{Part, Write},
+    ownership::by_set,
 };
 use windlass_model::{
     ids::{NamespacedName, RequestId},
@@ -19,6 +20,7 @@ use super::{Finding, ProblemType};
 use crate::{
     adoption,
     planner::{owners, regeneration, sets},
+    removal_gate::{Dependents, RemovalGate},
     validate::{Scope, prune, validate},
     wording,
 };
@@ -36,6 +38,8 @@ pub struct Draft {
     serial: u128,
     /// The objects that commands have changed since [`Self::take_changed`].
     changed: BTreeSet<ObjectKey>,
+    /// The Applications that another ApplicationSet than their owner generates, each with that ApplicationSet.
+    claims: BTreeMap<ObjectKey, ObjectKey>,
 }
 
 /// The result of applying a generator run to a [`Draft`].
@@ -49,7 +53,7 @@ pub struct SetChanges {
 impl Draft {
     #[must_use]
     pub fn of(live: &State) -> Self {
-        Self { state: live.clone(), serial: 0, changed: BTreeSet::new() }
+        Self { state: live.clone(), serial: 0, changed: BTreeSet::new(), claims: BTreeMap::new() }
     }
 
     #[must_use]
@@ -128,6 +132,7 @@ impl Draft {
         if record.parent(self.state.control_namespace()) != Some(parent) {
             return Ok(());
         }
+        self.hand_over(key)?;
         self.write(vec![Write::Delete { key: key.clone() }])?;
         if key.kind != Kind::ApplicationSet {
             return Ok(());
@@ -144,6 +149,27 @@ impl Draft {
         let left = members.filter(|(_, member)| !member.deleting);
         let deletions = left.map(|(key, _)| Write::Delete { key: key.clone() }).collect();
         self.write(deletions)
+    }
+
+    /// Gives the claimed Applications below an object to their new owners, if a gate leaves time for that.
+    fn hand_over(&mut self, pruned: &ObjectKey) -> Result<(), String> {
+        let gate = RemovalGate::new(&self.state);
+        if gate.obstacle(pruned, Dependents::Deleted).is_none() {
+            return Ok(());
+        }
+        let leaving = BTreeSet::from_iter(gate.deleted_with(pruned, Dependents::Deleted, |_| false));
+        let adopt = |key: &ObjectKey| {
+            let record = self.state.object(key).filter(|it| *key != *pruned && it.owner_flags().has_application_set)?;
+            let owner = self.claims.get(key).cloned().or_else(|| sets::new_parent(&self.state, record));
+            let owner = owner.filter(|owner| !leaving.contains(owner))?;
+            let is_set = owner.kind == Kind::ApplicationSet;
+            let references = if is_set { by_set(&owner, &self.state.object(&owner)?.uid) } else { json!([]) };
+            let mut value = record.value();
+            json::set(&mut value, &["metadata", "ownerReferences"], references);
+            Some(Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None })
+        };
+        let writes = leaving.iter().filter_map(adopt).collect();
+        self.write(writes)
     }
 
     /// Applies a generator run. If the deletion safeguard blocks it, reports that and continues as if it were approved.
@@ -181,6 +207,8 @@ impl Draft {
         });
         let is_adopting = plan.writes.len() > plan.written.len()
             || plan.first.iter().any(|command| matches!(command, Command::Undelete { .. }));
+        self.claims.retain(|_, set| *set != *key);
+        self.claims.extend(plan.claimed.into_iter().map(|application| (application, key.clone())));
         changes.has_conflicts = !plan.taken.is_empty();
         plan.first.into_iter().try_for_each(|command| self.apply(command))?;
         self.write(plan.writes)?;

@@ -194,7 +194,12 @@ impl PlanBuilder {
                     if shown.steps.iter().all(|known| known.name != step.name) {
                         shown.steps.push(empty_step(step, false));
                     }
-                    shown.steps.iter_mut().filter(|it| it.name == step.name).take(1).for_each(|it| it.deletions += 1);
+                    if let Some(known) = shown.steps.iter_mut().find(|it| it.name == step.name) {
+                        known.deletions += 1;
+                        let mut missing = empty_step(step, false).gates;
+                        missing.retain(|gate| !known.gates.contains(gate));
+                        known.gates.extend(missing);
+                    }
                     assigned.insert(name.to_string(), step.name.clone());
                 }
             }
@@ -237,7 +242,7 @@ fn describe_steps(
 
 fn empty_step(Step { name, rules, .. }: &Step, deploys: bool) -> PlanStep {
     let mut gates = Vec::new();
-    gates.extend(rules.approval.then(|| "approval".to_owned()));
+    gates.extend((rules.approval || (!deploys && rules.needs_approval_to_delete())).then(|| "approval".to_owned()));
     gates.extend((deploys && rules.is_manual()).then(|| "manual sync".to_owned()));
     gates.extend(rules.window.is_some().then(|| "window".to_owned()));
     if deploys {

@@ -54,7 +54,13 @@ fn edit(number: usize, value: usize) -> ApplicationChange {
     let map =
         |data: Value| vec![json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "m"}, "data": data})];
     let application = NamespacedName::new("argocd", name.as_str());
-    let change = PendingChange { application, step: String::new(), from: Some(Arc::clone(&version)), to: version };
+    let change = PendingChange {
+        application,
+        step: String::new(),
+        from: Some(Arc::clone(&version)),
+        to: version,
+        keeps_resources: false,
+    };
     let resources = changed_resources(map(json!({"own": number})), map(json!({"own": number, "new": value})), &[]);
     ApplicationChange { entry: entry(&name, &cluster, &[]), diff: Some((change, resources)) }
 }

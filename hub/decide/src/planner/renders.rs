@@ -2,6 +2,7 @@
 //!
 //! They exist only in the leader's memory. A new leader starts with none and renders every Application again.
 
+mod claims;
 mod consistency;
 mod results;
 
@@ -9,7 +10,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use rpds::RedBlackTreeMapSync;
 use windlass_hub_core::state::{ObjectKey, ObjectRecord, Owner, State};
-use windlass_model::{ids::NamespacedName, resource::Kind};
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    resource::Kind,
+};
 use windlass_rollout::{Inputs, PinnedRevision, Recipe, Render};
 
 pub use self::results::{ApplicationRender, SetOutcome, SetRender};
@@ -23,6 +27,10 @@ pub struct Renders {
     applications: RedBlackTreeMapSync<NamespacedName, ApplicationRender>,
     /// The ApplicationSets, keyed by UID.
     sets: RedBlackTreeMapSync<String, SetRender>,
+    /// For each parent, its target and the Applications and ApplicationSets in it.
+    children: RedBlackTreeMapSync<ObjectKey, (Digest, Vec<ObjectKey>)>,
+    /// Whether `children` covers the newest commit of every parent.
+    knows_children: bool,
     /// The revisions that were recorded last. Consecutive Applications usually have the same, and share this copy.
     last_revisions: Arc<[PinnedRevision]>,
     changes: u64,
@@ -71,24 +79,6 @@ impl Renders {
         let size = |pin: &PinnedRevision| pin.repository.len() + pin.reference.len() + pin.resolved.len();
         let bytes = spec.len() + revisions.iter().map(size).sum::<usize>();
         (bytes <= RECIPE_BYTES_MAX).then(|| Recipe { spec: spec.to_owned(), revisions })
-    }
-
-    /// Returns the Applications that ApplicationSets no longer generate, each with its UID and the generators' commit.
-    /// An Application that another ApplicationSet has adopted since the run is left out.
-    pub(crate) fn dropped<'a>(&'a self, state: &'a State) -> impl Iterator<Item = (ObjectKey, &'a str, &'a str)> {
-        self.sets.values().flat_map(move |set| {
-            let revision = set.revisions.first().map_or("", |pin| pin.resolved.as_str());
-            set.dropped.as_deref().unwrap_or_default().iter().filter_map(move |it| {
-                let key = ObjectKey::new(Kind::Application, set.key.name.namespace.as_str(), it.name.as_str());
-                let is_owned = state.object(&key)?.owners.contains(&set.uid);
-                is_owned.then_some((key, it.uid.as_str(), revision))
-            })
-        })
-    }
-
-    /// Returns whether [`Self::dropped`] covers the ApplicationSet with this UID.
-    pub(crate) fn knows_dropped(&self, set: &str) -> bool {
-        self.sets.get(set).is_some_and(|set| set.dropped.is_some())
     }
 
     /// Returns a counter that increases with every change, so that an unchanged value need not be published.
@@ -161,7 +151,7 @@ impl Renders {
     pub fn record_set(&mut self, state: &State, mut set: SetRender, outcome: SetOutcome) {
         set.state_revision = state.meta().revision;
         set.is_waiting = outcome == SetOutcome::Incomplete;
-        set.dropped = set.dropped.take().or_else(|| self.sets.get(&set.uid)?.dropped.clone());
+        self.attribute_dropped(state, &mut set);
         if outcome == SetOutcome::NotApplied {
             // The stored Applications are still those of an earlier run.
             set.spec = None;

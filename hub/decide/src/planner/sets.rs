@@ -2,10 +2,12 @@
 //!
 //! Nothing is changed if a generator fails. An invalid Application is reported and does not block the others. The whole
 //! run waits for an approval if it exceeds the deletion budget or a generator has become empty. Under a
-//! RolloutPolicy, a deletion reaches the budget only after its rollout has released it.
+//! RolloutPolicy, a deletion reaches the budget only after its rollout has released it, and an Application that moves to
+//! another owner is handed over without a deletion.
 
 pub mod capacity;
 mod content;
+mod moves;
 mod report;
 mod withdrawals;
 
@@ -29,6 +31,8 @@ use windlass_model::{
 };
 
 pub(super) use self::content::ApplicationBuilder;
+pub use self::moves::Moves;
+pub(crate) use self::moves::new_parent;
 use self::{report::SetReport, withdrawals::Withdrawals};
 use crate::{
     adoption, deletions,
@@ -57,6 +61,8 @@ pub struct SetPlan {
     pub written: BTreeMap<String, Digest>,
     /// The generated Applications that already exist and that this ApplicationSet may not adopt.
     pub taken: Vec<ObjectKey>,
+    /// The generated Applications that this ApplicationSet is adopting, or would adopt if their owner dropped them.
+    pub claimed: Vec<ObjectKey>,
     /// Whether the Applications match the run once the plan is committed. They do not if a generator failed or the
     /// changes need an approval.
     pub is_applied: bool,
@@ -69,14 +75,14 @@ pub struct SetPlan {
 /// is the time for conditions.
 pub fn plan(
     state: &State,
-    key: &ObjectKey,
-    set: &Arc<ObjectRecord>,
+    (key, set): (&ObjectKey, &Arc<ObjectRecord>),
+    moves: &Moves,
     spec: &ApplicationSetSpec,
     run: &GeneratorRun,
     wall: Millis,
     new_uid: impl FnMut() -> String,
 ) -> SetPlan {
-    plan_behind(Some(&RemovalGate::new(state)), state, (key, set), spec, run, wall, new_uid)
+    plan_behind(Some(&RemovalGate::new(state)), (state, moves), (key, set), spec, run, wall, new_uid)
 }
 
 /// Returns the report of a run whose deletions wait for a receiver of their resources. It accepts nothing,
@@ -103,12 +109,12 @@ pub(crate) fn plan_without_gates(
     wall: Millis,
     new_uid: impl FnMut() -> String,
 ) -> SetPlan {
-    plan_behind(None, state, (key, set), spec, run, wall, new_uid)
+    plan_behind(None, (state, &Moves::default()), (key, set), spec, run, wall, new_uid)
 }
 
 fn plan_behind(
     gate: Option<&RemovalGate<'_>>,
-    state: &State,
+    (state, moves): (&State, &Moves),
     (key, set): (&ObjectKey, &Arc<ObjectRecord>),
     spec: &ApplicationSetSpec,
     run: &GeneratorRun,
@@ -122,7 +128,7 @@ fn plan_behind(
         report.problems.push(denial);
         return SetPlan { report: report.writes(run), ..SetPlan::default() };
     }
-    let difference = Difference::of(state, (key, set), spec, (generated, run), new_uid);
+    let difference = Difference::of((state, moves), (key, set), spec, (generated, run), new_uid);
     let wanted = record_wanted(state, key, &difference.withdrawn);
     let dropped = difference.withdrawn.iter().filter(|change| change.body.is_none()).cloned().collect();
     let (mut withdrawn, mut obstacles) = (difference.withdrawn, Vec::new());
@@ -132,7 +138,7 @@ fn plan_behind(
         let obstacle = gate.and_then(|gate| gate.obstacle(&application, Dependents::Deleted));
         obstacle.map(|obstacle| obstacles.push(obstacle)).is_none()
     });
-    report.waiting = obstacles.first().map(|first| waiting_message(first, obstacles.len() - 1));
+    report.waiting = obstacles.first().map(|first| waiting_message(state, first, obstacles.len() - 1));
     let withdrawals = Withdrawals::new(state, key, set, withdrawn, report.emptied(counts));
     report.problems = difference.problems;
     if report.problems.len() > PROBLEMS_MAX {
@@ -149,7 +155,7 @@ fn plan_behind(
         rollout_uid: String::new(),
     }));
     plan.written = difference.written;
-    plan.taken = difference.taken;
+    (plan.taken, plan.claimed) = (difference.taken, difference.claimed);
     let made = difference.writes.iter().filter(|write| matches!(write, Write::Create { .. })).count();
     if let Some(why) = withdrawals.objection(made) {
         report.require_approval(why, withdrawals.approval());
@@ -180,13 +186,14 @@ struct Difference {
     regenerated: Vec<Undeletion>,
     problems: Vec<String>,
     taken: Vec<ObjectKey>,
+    claimed: Vec<ObjectKey>,
     settled: BTreeMap<Digest, String>,
     written: BTreeMap<String, Digest>,
 }
 
 impl Difference {
     fn of(
-        state: &State,
+        (state, moves): (&State, &Moves),
         (key, set): (&ObjectKey, &ObjectRecord),
         spec: &ApplicationSetSpec,
         (generated, run): (&[GeneratedApplication], &GeneratorRun),
@@ -205,16 +212,21 @@ impl Difference {
                     difference.writes.push(Write::Create { key: app, uid: new_uid(), body, sealed: None });
                     difference.written.insert(one.name.clone(), one.made_of);
                 }
+                Some(record) if moves.is_off_limits(key, &app.name, record.owners.contains(&set.uid)) => {}
                 Some(record) if can_be_adopted(state, &app, record, &content, one) => {
                     difference.regenerated.push(Undeletion { name: app.name.name, uid: String::new() });
                 }
                 Some(record) if !record.owners.contains(&set.uid) => {
-                    match adoption::check(&set_value, record, json::text(&one.spec, &["project"])) {
-                        Ok(()) => difference.writes.push(content.adopt(app, record)),
-                        Err(refused) => {
+                    let allowed = adoption::check(&set_value, record, json::text(&one.spec, &["project"]));
+                    let is_claimed = allowed.is_ok() || (!record.deleting && keeps_placement(record, &content, one));
+                    let is_moving = is_claimed && moves.new_owners.get(&app.name) == Some(key);
+                    difference.claimed.extend(is_claimed.then(|| app.clone()));
+                    match allowed {
+                        Err(refused) if !is_moving => {
                             difference.problems.push(format!("Application {} {refused}", app.name));
                             difference.taken.push(app);
                         }
+                        Ok(()) | Err(_) => difference.writes.push(content.adopt(app, record)),
                     }
                 }
                 Some(record) if record.deleting => {
@@ -233,18 +245,34 @@ impl Difference {
                 Some(_) => {}
             }
         }
-        if may_delete(sync) {
-            let made = generated.iter().map(|one| &one.name).chain(run.unchanged.values()).map(String::as_str);
-            // An Application that failed validation is still generated, so it must not be deleted.
-            let refused = run.refused.iter().filter_map(GenerateError::application);
-            let names: BTreeSet<&str> = made.chain(refused).collect();
-            let gone = state.applications_owned_by(&set.uid, &key.name.namespace).filter(|(app, record)| {
-                !record.deleting && !names.contains(app.name.name.as_str()) && !deletion_safeguard::is_undeleted(record)
-            });
-            let gone = gone.map(|(app, record)| (app.name.name.clone(), record.uid.clone()));
-            difference.withdrawn.extend(gone.map(|(name, uid)| Withdrawal { name, uid, body: None }));
+        let made = generated.iter().map(|one| &one.name).chain(run.unchanged.values()).map(String::as_str);
+        // An Application that failed validation is still generated, so it must not be deleted.
+        let refused = run.refused.iter().filter_map(GenerateError::application);
+        let names: BTreeSet<&str> = made.chain(refused).collect();
+        for (app, record) in state.applications_owned_by(&set.uid, &key.name.namespace) {
+            let is_dropped = may_delete(sync) && !names.contains(app.name.name.as_str());
+            let new_owner = moves.new_owners.get(&app.name);
+            let parent = (is_dropped || new_owner.is_some()).then(|| new_parent(state, record)).flatten();
+            if parent.is_some() && (is_dropped || parent.as_ref() == new_owner) {
+                difference.give_up(state, app, record);
+            } else if is_dropped && !record.deleting && !deletion_safeguard::is_undeleted(record) {
+                let (name, uid) = (app.name.name.clone(), record.uid.clone());
+                difference.withdrawn.push(Withdrawal { name, uid, body: None });
+            }
         }
         difference
+    }
+
+    /// Leaves an Application to the parent that has applied it. A deletion that has not been sent is cancelled first.
+    fn give_up(&mut self, state: &State, key: &ObjectKey, record: &ObjectRecord) {
+        if !record.deleting {
+            let mut value = record.value();
+            json::remove(&mut value, &["metadata", "ownerReferences"]);
+            let (key, body) = (key.clone(), value.to_string());
+            self.writes.push(Write::Replace { key, part: Part::Main, body, sealed: None });
+        } else if state.may_set_cancel(&key.name) {
+            self.regenerated.push(Undeletion { name: key.name.name.clone(), uid: String::new() });
+        }
     }
 
     /// Records an update or a move if `new` differs from the stored Application, and returns whether it does.
@@ -274,7 +302,11 @@ fn can_be_adopted(
     state.has(Feature::MovesBetweenSets)
         && record.deleting
         && state.may_set_cancel(&key.name)
-        && !deletion_safeguard::changes_placement(&record.value(), &content.application(wanted, None))
+        && keeps_placement(record, content, wanted)
+}
+
+fn keeps_placement(record: &ObjectRecord, content: &ApplicationBuilder<'_>, wanted: &GeneratedApplication) -> bool {
+    !deletion_safeguard::changes_placement(&record.value(), &content.application(wanted, None))
 }
 
 pub(super) const fn may_update(sync: ApplicationsSync) -> bool {

@@ -3,7 +3,11 @@
 mod dry_run;
 mod preview;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash, Hasher as _},
+    sync::Arc,
+};
 
 use serde_json::Value;
 use windlass_formats::time::Millis;
@@ -11,7 +15,7 @@ use windlass_hub_core::{
     applications::is_skipped,
     command::{self, Command},
     feature::Feature,
-    gating::PolicyIndex,
+    gating::{PolicyIndex, named_by},
     operations::has_rollback_request,
     state::{ObjectKey, ObjectRecord, Owner, State},
 };
@@ -29,7 +33,7 @@ use super::{
     fleet::{HubFleet, Surroundings},
     objects,
     orders::{Orders, ScopeMembers},
-    removals::WantedRemovals,
+    wanted_removals::WantedRemovals,
 };
 use crate::{
     planner::{self, Renders},
@@ -49,6 +53,11 @@ pub struct Controller {
     policies: PolicyIndex,
     /// The revision of the state that `applications` is up to date with.
     read_at: Option<StateRevision>,
+    /// The hash of the objects that determine the steps in all scopes, as of `read_at`.
+    selection_hash: u64,
+    /// The selection hashes of the scopes whose tracks have the current gates. Applying a policy in every pass would be
+    /// slow.
+    recorded_gates: BTreeSet<u64>,
 }
 
 #[derive(Debug)]
@@ -68,6 +77,8 @@ pub(super) struct ApplicationEntry {
     pub(super) owner: Option<ScopeId>,
     pub(super) is_skipped: bool,
     pub(super) has_rollback_request: bool,
+    /// The hash of the fields that determine the Application's step.
+    pub(super) selection_hash: u64,
 }
 
 /// The result of one pass. After doing any of this work, run another pass.
@@ -107,6 +118,8 @@ impl Controller {
             context: Vec::new(),
             policies: PolicyIndex::default(),
             read_at: None,
+            selection_hash: 0,
+            recorded_gates: BTreeSet::new(),
         }
     }
 
@@ -124,6 +137,7 @@ impl Controller {
         }
         if self.read_at.replace(state.meta().revision) != Some(state.meta().revision) {
             self.read_applications(state);
+            self.selection_hash = shared_selection_hash(state);
         }
         self.memory.removals.read(state, renders);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
@@ -132,7 +146,7 @@ impl Controller {
         let scopes = self.scopes(state);
         let orders = &Orders::of(state, &scopes);
         let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows, deadlocked, orders };
-        let mut is_joining = false;
+        let (mut is_joining, mut recorded_gates) = (false, BTreeSet::new());
         for (id, members) in scopes {
             if let Some(rest) = objects::remaining_parts(state, id) {
                 is_joining = true;
@@ -140,7 +154,17 @@ impl Controller {
                 continue;
             }
             let scope = state.ledger().scope(id).cloned().unwrap_or_default();
-            let Decided { transition, comparisons, joins } = decide(&scope, &HubFleet::new(hub, id, &members));
+            let mut fleet = HubFleet::new(hub, id, &members);
+            let selection = fleet.selection_hash(self.selection_hash, &members);
+            // Earlier state versions cannot store the gates.
+            fleet.are_gates_recorded =
+                self.recorded_gates.contains(&selection) || !state.has(Feature::LedgerExtensions);
+            let Decided { transition, comparisons, joins } = decide(&scope, &fleet);
+            if state.has(Feature::LedgerExtensions)
+                && (fleet.are_gates_recorded || (transition.is_none() && comparisons.is_empty()))
+            {
+                recorded_gates.insert(selection);
+            }
             is_joining |= !joins.is_empty() || scope.tracks().any(|(_, track)| track.is_joining);
             work.comparisons.extend(comparisons);
             let mut by_rollout: BTreeMap<RolloutId, BTreeMap<NamespacedName, String>> = BTreeMap::new();
@@ -162,6 +186,7 @@ impl Controller {
             };
             work.commands.extend(transition.map(|transition| objects::commands(hub, id, &scope, transition)));
         }
+        self.recorded_gates = recorded_gates;
         if !is_joining {
             self.memory.joins.clear();
         }
@@ -256,7 +281,10 @@ impl Controller {
             let is_read = owner.is_some() || state.is_tracked(&key.name);
             let (is_skipped, has_rollback_request) =
                 (is_read && (object.deleting || is_skipped(object)), is_read && has_rollback_request(object));
-            let entry = ApplicationEntry { object: Arc::clone(object), owner, is_skipped, has_rollback_request };
+            let policy = is_read.then(|| named_by(key, object));
+            let selection_hash = hash_of(&(&object.uid, &object.labels, object.project(), policy));
+            let object = Arc::clone(object);
+            let entry = ApplicationEntry { object, owner, is_skipped, has_rollback_request, selection_hash };
             self.applications.insert(key.name.clone(), entry);
         }
         if self.applications.len() > count {
@@ -265,6 +293,20 @@ impl Controller {
             });
         }
     }
+}
+
+fn hash_of(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// Returns a hash of the policies, of the objects that refer to them, and of the labels of clusters.
+fn shared_selection_hash(state: &State) -> u64 {
+    let kinds = [Kind::RolloutPolicy, Kind::AppProject, Kind::ApplicationSet];
+    let revisions = kinds.into_iter().flat_map(|kind| state.objects(kind, None)).map(|(_, it)| it.revision.0);
+    let clusters = state.objects(Kind::Cluster, None).map(|(_, it)| (&it.uid, &it.labels));
+    hash_of(&(revisions.collect::<Vec<_>>(), clusters.collect::<Vec<_>>()))
 }
 
 /// Returns whether the rules see an Application. While its deletion can be cancelled, it counts as paused, so that it

@@ -3,6 +3,7 @@
 use std::{
     cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     sync::Arc,
 };
 
@@ -35,6 +36,7 @@ use super::{
     orders::Orders,
     rule_limits,
     sites::site_facts,
+    wanted_removals::is_undecided,
 };
 use crate::{planner::Renders, windows};
 
@@ -62,6 +64,8 @@ pub(super) struct HubFleet<'a> {
     scope: &'a ScopeId,
     applications: BTreeMap<NamespacedName, Facts>,
     is_consistent: OnceCell<bool>,
+    /// Whether the tracks have the gates for the current [`Self::selection_hash`].
+    pub(super) are_gates_recorded: bool,
 }
 
 impl<'a> HubFleet<'a> {
@@ -78,7 +82,7 @@ impl<'a> HubFleet<'a> {
             let track = tracks.seek(name).map(|it| &**it).or_else(|| ledger.track(name).map(|(.., track)| track));
             ((*name).clone(), hub.facts(name, entry, track, &mut denied))
         });
-        Self { hub, scope, applications: facts.collect(), is_consistent: OnceCell::new() }
+        Self { hub, scope, applications: facts.collect(), is_consistent: OnceCell::new(), are_gates_recorded: false }
     }
 
     /// Returns the fleet as it will be once the planner has committed its results, and rendered nothing else.
@@ -103,12 +107,28 @@ impl<'a> HubFleet<'a> {
     /// Returns the labels of the Cluster that an Application's target goes to, and its own.
     pub(super) fn labels(&self, name: &NamespacedName) -> (&'a Labels, &'a Labels) {
         let state = self.hub.state;
-        let uid = match self.applications.get(name).map(|facts| &facts.render) {
-            Some(Render::Done(version)) => Some(&version.placement.cluster),
-            _ => state.assignment(name).map(|record| &record.cluster),
-        };
+        let uid = self.destination(name, self.applications.get(name));
         let cluster = uid.and_then(|uid| state.cluster(uid)).map_or("", |cluster| cluster.name.as_str());
         (labels_of(state, &ObjectKey::new(Kind::Cluster, "", cluster)), labels_of(state, &ObjectKey::application(name)))
+    }
+
+    /// Returns the UID of the cluster that an Application's target goes to.
+    fn destination<'f>(&'f self, name: &NamespacedName, facts: Option<&'f Facts>) -> Option<&'f String> {
+        match facts.map(|facts| &facts.render) {
+            Some(Render::Done(version)) => Some(&version.placement.cluster),
+            _ => self.hub.state.assignment(name).map(|record| &record.cluster),
+        }
+    }
+
+    /// Returns a hash of everything that determines the steps of the scope's Applications. `shared` covers the policies
+    /// and the labels of clusters.
+    pub(super) fn selection_hash(&self, shared: u64, members: &[(&NamespacedName, &ApplicationEntry)]) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (shared, &self.scope.kind, &self.scope.name, &self.scope.repository).hash(&mut hasher);
+        for ((name, facts), (_, entry)) in self.applications.iter().zip(members) {
+            (entry.selection_hash, facts.is_governed, self.destination(name, Some(facts))).hash(&mut hasher);
+        }
+        hasher.finish()
     }
 
     /// Returns the Applications that the planner renders for this scope.
@@ -423,9 +443,16 @@ impl Fleet for HubFleet<'_> {
         let own = wanted.iter().filter(|(name, _)| self.applications.contains_key(*name));
         let tracks = state.ledger().scope(self.scope).into_iter().flat_map(Scope::tracks);
         let recorded = tracks.filter_map(|(name, track)| Some((name, &track.extension.removal.as_ref()?.revision)));
-        let kept = recorded
-            .filter(|(name, _)| !wanted.contains_key(*name) && super::removals::is_undecided(state, renders, name));
+        let kept = recorded.filter(|(name, _)| !wanted.contains_key(*name) && is_undecided(state, renders, name));
         own.chain(kept).map(|(name, revision)| (name.clone(), revision.clone())).collect()
+    }
+
+    fn knows_claims(&self) -> bool {
+        !self.hub.memory.removals.lacks_claims
+    }
+
+    fn are_gates_recorded(&self) -> bool {
+        self.are_gates_recorded
     }
 
     fn is_deleted(&self, application: &NamespacedName) -> bool {

@@ -11,6 +11,8 @@ use windlass_rollout::{
     Action, Halt, Member, MemberState, Pause, Rollout, RolloutId, Scope, ScopeId, Stage, Version, refusal,
 };
 
+use crate::removal_gate::deletes_resources;
+
 /// The maximum number of members that are searched for one with an earlier revision.
 const COMPARED_MEMBERS_MAX: usize = 16;
 
@@ -32,14 +34,21 @@ pub struct PendingChange {
     /// The version that the Application runs, or `None` if it is new.
     pub from: Option<Arc<Version>>,
     pub to: Arc<Version>,
+    /// Whether the change deletes the Application and leaves its resources in the cluster.
+    pub keeps_resources: bool,
 }
 
 impl PendingChange {
     /// Returns the bundles before and after the change. A side on which the Application does not exist is `None`.
     #[must_use]
     pub fn bundles(&self) -> (Option<Digest>, Option<Digest>) {
-        let to = Some(self.to.bundle.digest).filter(|_| !self.to.extension.is_absent);
-        (self.from.as_ref().map(|from| from.bundle.digest), to)
+        let from = self.from.as_ref().map(|from| from.bundle.digest);
+        let to = if self.to.extension.is_absent {
+            from.filter(|_| self.keeps_resources)
+        } else {
+            Some(self.to.bundle.digest)
+        };
+        (from, to)
     }
 }
 
@@ -119,7 +128,10 @@ impl<'a> RolloutView<'a> {
                 .clone()
                 .filter(|to| self.scope.track(name).is_some_and(|track| to.extension.is_absent || !track.runs(to)))?;
             let from = self.scope.track(name)?.running().map(|entry| Arc::clone(&entry.version));
-            Some(PendingChange { application: name.clone(), step: self.step_name(member.step).to_owned(), from, to })
+            let (application, step) = (name.clone(), self.step_name(member.step).to_owned());
+            let object = self.state.object(&ObjectKey::application(name));
+            let keeps_resources = to.extension.is_absent && object.is_some_and(|it| !deletes_resources(it));
+            Some(PendingChange { application, step, from, to, keeps_resources })
         });
         changes.collect()
     }
@@ -132,7 +144,11 @@ impl<'a> RolloutView<'a> {
             let earlier = track.history.iter().rfind(|it| it.rollout < self.id && !it.version.is_same(version))?;
             Some(earlier.version.bundle.revision == version.bundle.revision)
         };
-        self.members().take(COMPARED_MEMBERS_MAX).find_map(is_same_revision).unwrap_or(false)
+        self.members().take(COMPARED_MEMBERS_MAX).find_map(is_same_revision).unwrap_or_else(|| {
+            let removal =
+                self.removals().next().and_then(|(name, _)| self.scope.track(name)?.extension.removal.as_ref());
+            self.members().next().is_none() && removal.is_some_and(|removal| removal.revision.is_empty())
+        })
     }
 
     /// Returns the object of the advice "fix or revert".

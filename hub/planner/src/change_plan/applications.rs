@@ -418,7 +418,13 @@ impl PlanRun {
                 before.push(old);
                 after.push(new);
             }
-            let change = PendingChange { application: key.name.clone(), step: String::new(), from: current, to };
+            let change = PendingChange {
+                application: key.name.clone(),
+                step: String::new(),
+                from: current,
+                to,
+                keeps_resources: false,
+            };
             (change, changed_resources(before, after, &self.masked))
         });
         Some(ApplicationChange { entry, diff })

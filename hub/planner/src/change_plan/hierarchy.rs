@@ -150,6 +150,16 @@ impl PlanRun {
             let sets = sets.filter(|(_, set)| is_global || matches!(sets::marks(&set.value()), [true, _]));
             sets.for_each(|(key, _)| followed.schedule(key.clone()));
         }
+        // An ApplicationSet gives up an Application that has moved to a parent.
+        let applied = changed.iter().filter_map(|key| draft.object(key));
+        let applied = applied.filter(|it| !it.owners.is_empty() && it.parent(draft.control_namespace()).is_some());
+        let owners: BTreeSet<&String> = applied.flat_map(|record| &record.owners).collect();
+        let sets = draft.objects(Kind::ApplicationSet, None).filter(|(_, set)| owners.contains(&set.uid));
+        for (key, _) in sets {
+            if followed.removed.iter().all(|(_, removed)| removed != key) {
+                followed.schedule(key.clone());
+            }
+        }
         changed.into_iter().for_each(|key| followed.schedule(key));
         let applications = Arc::new(self.repositories.applications(&draft));
         let has_new_settings = has_new_settings || followed.stage.has_new_settings;

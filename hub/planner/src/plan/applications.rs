@@ -60,6 +60,7 @@ impl Planner {
         let mut unplanned = self.defer_for_new_applications(&state, &applications, &mut wanted, repositories).await;
         unplanned.extend(self.defer_for_stale_references(&mut wanted, repositories).await);
         if wanted.is_empty() {
+            self.record_children(&unplanned).await;
             proposals::release(&self.replica, &self.renderer, &unplanned).await;
             return;
         }
@@ -70,6 +71,7 @@ impl Planner {
                     unplanned.remove(name);
                 }
             }
+            self.record_children(&unplanned).await;
             self.publish();
             proposals::release(&self.replica, &self.renderer, &unplanned).await;
         }

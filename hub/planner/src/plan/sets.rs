@@ -15,7 +15,7 @@ use windlass_decide::{
         receivers::{Awaited, Delay},
         references::SourceTypes as _,
         regeneration::{self, SetInputs, SharedInputs},
-        sets::{self, capacity},
+        sets::{self, Moves, capacity},
     },
 };
 use windlass_formats::json;
@@ -69,6 +69,10 @@ pub(super) struct SetCache {
     taken: Vec<ObjectKey>,
     /// The Applications that the last run no longer generated, until they are recorded with its result.
     dropped: Option<Vec<Withdrawal>>,
+    /// The Applications that the last run claimed, until they are recorded with its result.
+    claimed: Vec<ObjectKey>,
+    /// The moves of the current pass, if they involve this ApplicationSet.
+    moves: Arc<Moves>,
     /// The Applications that the last run wanted to delete, and the time at which a run first found them.
     deleting: Option<(Vec<ObjectKey>, Instant)>,
     /// The UID and generation of the ApplicationSet in the last run, and its outcome.
@@ -120,13 +124,22 @@ impl Planner {
         let known: BTreeSet<&ObjectKey> = sets.iter().map(|(key, _)| key).collect();
         self.sets.retain(|key, _| known.contains(key));
         let shared = SharedInputs::new(state, (&clusters, version), repositories.version);
+        let (moves, no_moves, mut state) = (self.moves(state), Arc::new(Moves::default()), Arc::clone(state));
         for (key, record) in &sets {
             let mut seen = self.sets.remove(key).unwrap_or_default();
+            let is_involved = moves.involve(key);
+            let own_moves = if is_involved { Arc::clone(&moves) } else { Arc::clone(&no_moves) };
+            seen.fingerprint.take_if(|_| own_moves != seen.moves);
+            seen.moves = own_moves;
             let owned = self.application_index.owned(&record.uid);
             let mut inputs =
                 shared.of_set(record, &seen.taken, seen.awaited_bytes.is_some_and(|bytes| self.has_room(bytes)));
             let clusters = inputs.own_clusters.take().map_or_else(|| Arc::clone(&clusters), Arc::new);
-            wrote |= self.plan_set(state, (key, record), (&clusters, &inputs, owned), &mut seen, repositories).await;
+            wrote |= self.plan_set(&state, (key, record), (&clusters, &inputs, owned), &mut seen, repositories).await;
+            if is_involved {
+                // The previous owner must not write an adopted Application as its own.
+                state = self.replica.state();
+            }
             self.sets.insert(key.clone(), seen);
         }
         self.providers.retain(&self.sets.values().flat_map(|seen| seen.requested.queries.keys()).collect());
@@ -188,7 +201,7 @@ impl Planner {
                 seen.awaited_bytes = self.reserve_room(key, &mut run);
                 let result = SetRender::of(key, record, &run, self.note_revisions(record, seen, &reader));
                 let (taken, outcome) = self.propose_set((state, repositories), (key, record), &spec, run, seen).await;
-                let result = result.dropping(seen.dropped.take());
+                let result = result.dropping(seen.dropped.take()).claiming(std::mem::take(&mut seen.claimed));
                 let outcome = if reader.is_incomplete() { SetOutcome::Incomplete } else { outcome };
                 seen.last_run = Some((record.uid.clone(), record.generation, outcome));
                 self.tracker.renders.record_set(&self.replica.state(), result, outcome);
@@ -257,14 +270,15 @@ impl Planner {
     ) -> (Option<(GeneratedApplications, u64)>, SetOutcome) {
         let wall = time_of_day(state);
         let (state, spec, set) = (Arc::clone(state), Arc::clone(spec), Arc::clone(record));
-        let (name, replica) = (key.clone(), self.replica.clone());
+        let (name, replica, moves) = (key.clone(), self.replica.clone(), Arc::clone(&cache.moves));
         // Comparing thousands of Applications is slow, so keep it off the threads that serve the API.
         let planning = tokio::task::spawn_blocking(move || {
             let new_uid = || replica.new_uid().unwrap_or_default();
-            (sets::plan(&state, &name, &set, &spec, &run, wall, new_uid), run)
+            (sets::plan(&state, (&name, &set), &moves, &spec, &run, wall, new_uid), run)
         });
         let Ok((mut plan, run)) = planning.await else { return (None, SetOutcome::Incomplete) };
         (cache.taken, cache.dropped) = (std::mem::take(&mut plan.taken), plan.dropped.take());
+        cache.claimed = std::mem::take(&mut plan.claimed);
         let mut made = GeneratedApplications::of(&self.application_index, key, record, &mut plan);
         // The precondition prevents deletions that are based on an outdated spec. A changed ApplicationSet is generated
         // again.

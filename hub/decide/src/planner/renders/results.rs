@@ -139,8 +139,11 @@ pub struct SetRender {
     pub(super) revisions: Vec<PinnedRevision>,
     /// The inputs of each generated Application, by name.
     pub(super) inputs: Arc<BTreeMap<String, Inputs>>,
-    /// The Applications that the ApplicationSet no longer generates, or `None` until its generators have succeeded.
-    pub(super) dropped: Option<Arc<[Withdrawal]>>,
+    /// The Applications that the ApplicationSet no longer generates, each with the commit that dropped it. It is `None`
+    /// until the generators have succeeded.
+    pub(super) dropped: Option<Arc<[(Withdrawal, String)]>>,
+    /// The generated Applications that have another owner, and that the ApplicationSet may adopt if that owner drops them.
+    pub(super) claimed: Arc<[ObjectKey]>,
     /// A state revision that contains the run's writes.
     pub(super) state_revision: StateRevision,
     pub(super) is_waiting: bool,
@@ -160,6 +163,7 @@ impl SetRender {
             revisions,
             inputs: Arc::new(inputs.collect()),
             dropped: None,
+            claimed: Arc::default(),
             state_revision: StateRevision::ZERO,
             is_waiting: false,
         }
@@ -168,6 +172,12 @@ impl SetRender {
     /// Returns the result with [`SetPlan::dropped`](crate::planner::sets::SetPlan::dropped).
     #[must_use]
     pub fn dropping(self, dropped: Option<Vec<Withdrawal>>) -> Self {
-        Self { dropped: dropped.map(Arc::from), ..self }
+        Self { dropped: dropped.map(|all| all.into_iter().map(|it| (it, String::new())).collect()), ..self }
+    }
+
+    /// Returns the result with [`SetPlan::claimed`](crate::planner::sets::SetPlan::claimed).
+    #[must_use]
+    pub fn claiming(self, claimed: Vec<ObjectKey>) -> Self {
+        Self { claimed: claimed.into(), ..self }
     }
 }

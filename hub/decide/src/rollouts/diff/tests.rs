@@ -21,7 +21,13 @@ fn version(cluster: &str, namespace: &str, labels: &[(&str, &str)]) -> Arc<Versi
 /// Returns the change of an Application whose cluster and namespace have its name.
 fn change(name: &str) -> PendingChange {
     let (application, version) = (NamespacedName::new("argocd", name), version(name, name, &[]));
-    PendingChange { application, step: "fleet".to_owned(), from: Some(Arc::clone(&version)), to: version }
+    PendingChange {
+        application,
+        step: "fleet".to_owned(),
+        from: Some(Arc::clone(&version)),
+        to: version,
+        keeps_resources: false,
+    }
 }
 
 fn config(tenant: &str, image: &str) -> Vec<Value> {

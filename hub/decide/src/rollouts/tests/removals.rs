@@ -1,10 +1,11 @@
 //! Tests of the gate for Applications that an ApplicationSet or a parent deletes.
 
-use std::collections::BTreeMap;
+mod moves;
+mod steps;
 
 use serde_json::{Value, json};
 use windlass_generate::{GeneratedApplication, GeneratorRun};
-use windlass_hub_core::{Command, ObjectKey, STATE_VERSION, app_of_apps, command::TargetChange};
+use windlass_hub_core::{Command, Envelope, ObjectKey, STATE_VERSION, app_of_apps, command::TargetChange};
 use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::TRACKING_ANNOTATION,
@@ -17,7 +18,7 @@ use crate::{
     explain::MemberProgress,
     planner::{SetOutcome, SetRender, sets},
     removal_gate::{Dependents, RemovalGate},
-    rollouts::RolloutView,
+    rollouts::{RolloutView, WantedRemovals},
     tests::apply::{at, change},
 };
 
@@ -28,29 +29,39 @@ fn fleet() -> ObjectKey {
 impl Site {
     /// Runs the ApplicationSet, whose generators return these Applications, and then the controller.
     fn generate(&mut self, names: &[&str]) {
-        let generated = |name: &&str| GeneratedApplication {
-            name: (*name).to_owned(),
-            namespace: "argocd".to_owned(),
-            labels: BTreeMap::new(),
-            annotations: BTreeMap::new(),
-            finalizers: Vec::new(),
-            spec: json!({}),
-            project: "default".to_owned(),
-            warnings: Vec::new(),
-            made_of: Digest::of(name.as_bytes()),
+        self.run_set(&fleet(), names);
+        self.run();
+    }
+
+    /// Runs an ApplicationSet whose generators return these Applications as they are stored.
+    fn run_set(&mut self, key: &ObjectKey, names: &[&str]) {
+        let generated = |name: &&str| {
+            let record = self.state().object(&ObjectKey::application(&app(name))).unwrap();
+            GeneratedApplication {
+                name: (*name).to_owned(),
+                namespace: "argocd".to_owned(),
+                labels: record.labels.clone(),
+                annotations: Default::default(),
+                finalizers: Vec::new(),
+                spec: record.value()["spec"].clone(),
+                project: "default".to_owned(),
+                warnings: Vec::new(),
+                made_of: Digest::of(name.as_bytes()),
+            }
         };
         let run = GeneratorRun::from(Ok(names.iter().map(generated).collect::<Vec<_>>()));
-        // The stored Applications are left as they are.
         let mut spec = ApplicationSetSpec::default();
         spec.sync_policy.get_or_insert_default().applications_sync = Some(ApplicationsSync::CreateDelete);
-        let set = self.state().object(&fleet()).unwrap().clone();
-        let plan = sets::plan(self.state(), &fleet(), &set, &spec, &run, self.hub.clock, String::new);
-        for command in plan.first.into_iter().chain([Command::Write { writes: plan.report }]) {
-            self.hub.apply(command).unwrap();
+        let (set, mut removals) = (self.state().object(key).unwrap().clone(), WantedRemovals::default());
+        removals.read(self.state(), &self.renders);
+        let plan = sets::plan(self.state(), (key, &set), removals.moves(), &spec, &run, self.hub.clock, String::new);
+        let writes = [plan.writes, plan.report].map(|writes| Command::Write { writes });
+        for command in plan.first.into_iter().chain(writes) {
+            let envelope = Envelope { subject: "hub".to_owned(), ..self.hub.envelope(command, Vec::new()) };
+            self.hub.state.apply(&envelope).result.unwrap();
         }
-        let render = SetRender::of(&fleet(), &set, &run, Vec::new()).dropping(plan.dropped);
+        let render = SetRender::of(key, &set, &run, Vec::new()).dropping(plan.dropped).claiming(plan.claimed);
         self.renders.record_set(&self.hub.state, render, SetOutcome::Applied);
-        self.run();
     }
 
     fn is_living(&self, name: &str) -> bool {
@@ -65,12 +76,16 @@ impl Site {
         format!("{} {}", at(found, "/status"), at(found, "/reason"))
     }
 
+    /// Adds an app-of-apps parent without children.
+    fn add_root(&mut self, name: &str, finalizers: &[&str]) {
+        self.hub.application(name, name, finalizers);
+        let change = TargetChange { cluster: Some(app_of_apps::CLUSTER.to_owned()), ..change(name, name, "r", true) };
+        self.hub.activate(app(&format!("{name}-1")), ObjectKey::application(&app(name)), change).unwrap();
+    }
+
     /// Adds an app-of-apps parent that manages the ApplicationSet.
     fn add_parent(&mut self, finalizers: &[&str]) {
-        self.hub.application("root", "root", finalizers);
-        let change =
-            TargetChange { cluster: Some(app_of_apps::CLUSTER.to_owned()), ..change("root", "root", "r", true) };
-        self.hub.activate(app("r"), ObjectKey::application(&app("root")), change).unwrap();
+        self.add_root("root", finalizers);
         self.edit(Kind::ApplicationSet, "fleet", |set| {
             set["metadata"]["annotations"][TRACKING_ANNOTATION] = json!("root:argoproj.io/ApplicationSet:argocd/fleet");
         });
@@ -117,6 +132,9 @@ fn a_tenant_that_is_removed_during_a_pause_stays_until_its_step_is_approved() {
     site.generate(&WITHOUT_D);
     assert!(site.is_living("d") && site.condition("d", DELETION_PENDING).contains("windlass rollout approve"));
     assert!(site.message().contains("the rollout deletes argocd/d"), "{}", site.message());
+    let kept = RolloutView::find(site.state(), &site.newest()).unwrap().pending_changes()[0].bundles();
+    assert!(kept.0.is_some() && kept.0 == kept.1, "without the finalizer, the resources stay");
+    site.edit(Kind::Application, "d", |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
     let changes = RolloutView::find(site.state(), &site.newest()).unwrap().pending_changes();
     let changes: Vec<_> =
         changes.iter().map(|it| (it.application.name.as_str(), it.step.as_str(), it.bundles().1)).collect();
@@ -171,14 +189,26 @@ fn a_deletion_stays_with_its_rollout_when_the_policy_is_removed() {
 }
 
 #[test]
-fn an_application_without_a_rollout_keeps_its_gates_when_new_labels_drop_it() {
-    let mut site = unlimited(STATE_VERSION);
-    site.edit(Kind::Application, "d", |it| it["metadata"]["labels"]["ring"] = json!("canary"));
-    site.run();
-    site.restart_from_snapshot();
-    site.generate(&WITHOUT_D);
-    site.generate(&WITHOUT_D);
-    assert!(site.is_living("d") && site.condition("d", DELETION_PENDING).contains("windlass rollout approve"));
+fn a_deletion_names_the_commit_with_which_a_parent_changed_the_application_set() {
+    for has_new_spec in [true, false] {
+        let mut site = unlimited(STATE_VERSION);
+        site.add_parent(&[]);
+        site.generate(&["a", "b", "c", "d"]);
+        let renders = site.renders.clone();
+        if has_new_spec {
+            site.edit(Kind::ApplicationSet, "fleet", |set| set["spec"]["generators"] = json!([{"list": {}}]));
+        }
+        site.renders = renders;
+        site.generate(&WITHOUT_D);
+        site.generate(&WITHOUT_D);
+        site.wait(130);
+        let commit = &site.state().assignment(&app("root")).unwrap().released.as_ref().unwrap().revision;
+        let cause = if has_new_spec { format!("Commit {commit} ") } else { "An edit ".to_owned() };
+        assert!(site.condition("d", DELETION_PENDING).starts_with(&cause), "{cause}");
+        let rollout = site.object(&site.newest());
+        assert_eq!(at(&rollout, "/spec/revision") == commit.as_str(), has_new_spec);
+        assert_eq!(at(&rollout, "/spec/cause") == "Commit", has_new_spec);
+    }
 }
 
 #[test]

@@ -73,7 +73,7 @@ impl Fleet {
             format!("uid-{uids}")
         };
         let run = GeneratorRun { counts: counts.to_vec(), ..Ok(generated.to_vec()).into() };
-        sets::plan(state, key, &set, &spec, &run, wall, new_uid)
+        sets::plan(state, (key, &set), &sets::Moves::default(), &spec, &run, wall, new_uid)
     }
 
     fn apply_as_hub(&mut self, command: Command) -> Result<Reply, Rejection> {
