@@ -19,6 +19,7 @@
 //! with `prune` deletes the resources that were added to it after the backup.
 
 mod channel;
+mod credentials;
 mod destination;
 mod error;
 mod on_demand;
@@ -56,6 +57,14 @@ use windlass_model::{
 use windlass_store::blobs::{BlobDigest, BlobLease};
 
 pub(crate) use self::restore::{FirstHub, take_over};
+pub use self::{
+    credentials::{BackupTokens, RestoredCredentials},
+    error::BackupError,
+    restore::{AdminAccess, RestoreSummary, restore},
+    s3::S3Error,
+    status::{BACKUP_OBJECT, overdue_since},
+    task::Backups,
+};
 use self::{
     destination::blocking,
     records::{End, Record, RecordReader, RecordWriter},
@@ -63,13 +72,6 @@ use self::{
 pub(crate) use self::{
     destination::{open_source, refuse_incomplete},
     on_demand::OnDemandBackups,
-};
-pub use self::{
-    error::BackupError,
-    restore::{AdminAccess, RestoreSummary, restore},
-    s3::S3Error,
-    status::{BACKUP_OBJECT, overdue_since},
-    task::Backups,
 };
 
 /// The maximum number of attempts to capture a state whose blobs are all present. Garbage collection can delete a blob

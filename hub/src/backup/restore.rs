@@ -1,7 +1,7 @@
 //! Restores a backup into an empty directory as the first hub of a new hub cluster.
 //!
 //! The new hub cluster has its own cluster ID, store and issuing key, and keeps the old trust domain and root CA. Its
-//! state is the backup's state after [`Command::RestoreSummary`], which raises the epoch, advances the revision past any that
+//! state is the backup's state after [`Command::Restored`], which raises the epoch, advances the revision past any that
 //! the old hubs can have issued, and makes this hub the only member.
 //!
 //! All files are built in a temporary subdirectory and then moved into place. The store is moved last, so `serve` never
@@ -15,19 +15,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use serde_json::{Value, json};
+use serde_json::json;
 use windlass_formats::{json, time::Millis};
-use windlass_hub_api::accounts::{ACCOUNTS_SECRET, ADMIN_ACCOUNT, AdminToken, new_accounts, token_hash};
+use windlass_hub_api::accounts::{ADMIN_ACCOUNT, AdminToken, new_accounts, token_hash};
 use windlass_hub_core::{
-    Command, Envelope, ObjectKey, State,
-    command::{HubAnnouncement, Part, Write},
+    Command, Envelope, State,
+    command::{HubAnnouncement, Write},
     snapshot, state,
 };
 use windlass_hub_state::{live::snapshot_source, sealing::Sealer, trust::Trust};
 use windlass_model::{
     backup::Header,
     ids::{Digest, Epoch, RequestId, StateRevision},
-    resource::Kind,
 };
 use windlass_raft::{Peer, write_initial_snapshot};
 use windlass_store::{
@@ -39,6 +38,7 @@ use windlass_transport::identity::RootPin;
 
 use super::{
     BackupError, StateHash,
+    credentials::{self, BackupTokens, RestoredCredentials},
     records::{End, Record, RecordReader},
 };
 use crate::{
@@ -70,6 +70,8 @@ pub struct RestoreSummary {
     pub missing: u64,
     /// The new admin token and the path of its kubeconfig, if a new token was requested.
     pub admin: Option<(AdminToken, PathBuf)>,
+    /// The credentials from the backup that are valid.
+    pub credentials: RestoredCredentials,
 }
 
 /// Whether a restore keeps the admin token from the backup or replaces it.
@@ -89,6 +91,7 @@ pub fn restore(
     sealer: &Arc<Sealer>,
     input: impl Read,
     access: AdminAccess,
+    tokens: BackupTokens,
     now: Millis,
 ) -> Result<RestoreSummary, BackupError> {
     check_target(config)?;
@@ -100,7 +103,7 @@ pub fn restore(
         clear(&config.data)?;
         disk::create_directory(&partial)?;
         let aside = Config { data: partial.clone(), ..config.clone() };
-        let restored = fill(&aside, sealer, reader, access, now)?;
+        let restored = fill(&aside, sealer, reader, access, tokens, now)?;
         publish(&config.data, &partial)?;
         Ok(restored)
     })();
@@ -183,6 +186,7 @@ fn fill<R: Read>(
     sealer: &Arc<Sealer>,
     reader: RecordReader<R>,
     access: AdminAccess,
+    tokens: BackupTokens,
     now: Millis,
 ) -> Result<RestoreSummary, BackupError> {
     let Content { header, mut state, end } = read(&config.data.join("blobs"), reader)?;
@@ -192,6 +196,14 @@ fn fill<R: Read>(
     let hub = announcement(config, Some(NODE), config.agent_addresses());
     let founder = FirstHub { identity, key: trust.issuer_digest(), hub: &hub, now };
     let admin = take_over(sealer, &mut state, founder, access)?;
+    let revokes = tokens == BackupTokens::Revoke;
+    if revokes {
+        for command in credentials::revocations(&state, sealer)? {
+            apply_command(sealer, &mut state, now, command)?;
+        }
+    }
+    let is_replaced = |account: &str| if account == ADMIN_ACCOUNT { admin.is_some() } else { revokes };
+    let credentials = RestoredCredentials::of(&state, sealer, is_replaced)?;
     let (epoch, revision) = (state.meta().epoch, state.meta().revision);
     let peer = Peer { name: hub.name, address: hub.address };
     write_initial_snapshot(&config.data.join("snapshots"), NODE, peer, snapshot_source(Arc::new(state)))?;
@@ -205,6 +217,7 @@ fn fill<R: Read>(
         blobs: end.blobs,
         missing: end.missing,
         admin: admin.map(|token| (token, PathBuf::new())),
+        credentials,
     })
 }
 
@@ -274,21 +287,7 @@ pub(crate) fn take_over(
     founder: FirstHub<'_>,
     access: AdminAccess,
 ) -> Result<Option<AdminToken>, BackupError> {
-    let apply = |state: &mut State, command: Command| -> Result<(), BackupError> {
-        let random = sealer.random()?;
-        let mut request = [0; 16];
-        request.iter_mut().zip(random).for_each(|(to, from)| *to = from);
-        let envelope = Envelope {
-            request: RequestId(request),
-            subject: "hub".to_owned(),
-            source: "restore".to_owned(),
-            proposed_at: founder.now,
-            preconditions: Vec::new(),
-            command,
-        };
-        state.apply(&envelope).result?;
-        Ok(())
-    };
+    let apply = |state: &mut State, command: Command| apply_command(sealer, state, founder.now, command);
     let known = windlass_hub_core::STATE_VERSION;
     let hub = state::HubRecord {
         store: *founder.identity.store.as_bytes(),
@@ -316,16 +315,27 @@ pub(crate) fn take_over(
 
 /// Returns the write that replaces the admin token and leaves other accounts unchanged.
 fn replace_admin_token(state: &State, sealer: &Sealer, token: &AdminToken) -> Result<Write, BackupError> {
-    let key = ObjectKey::new(Kind::Secret, state.control_namespace(), ACCOUNTS_SECRET);
-    let Some(record) = state.object(&key) else {
+    let Some(mut secret) = credentials::open_accounts(state, sealer)? else {
         let uid = Digest(sealer.random()?).to_string();
         return Ok(new_accounts(sealer, state.control_namespace(), uid, &[(ADMIN_ACCOUNT, token.expose())])?);
     };
-    let mut secret: Value = record.value();
-    if let Some(sealed) = &record.sealed {
-        sealer.join_secret(&mut secret, sealed)?;
-    }
     json::set(&mut secret, &["data", ADMIN_ACCOUNT], json!(token_hash(token.expose())));
-    let sealed = Some(sealer.split_secret(&mut secret)?);
-    Ok(Write::Replace { key, part: Part::Main, body: secret.to_string(), sealed })
+    credentials::replace_accounts(state, sealer, secret)
+}
+
+/// Applies a command to a state that no hub serves yet.
+fn apply_command(sealer: &Sealer, state: &mut State, now: Millis, command: Command) -> Result<(), BackupError> {
+    let random = sealer.random()?;
+    let mut request = [0; 16];
+    request.iter_mut().zip(random).for_each(|(to, from)| *to = from);
+    let envelope = Envelope {
+        request: RequestId(request),
+        subject: "hub".to_owned(),
+        source: "restore".to_owned(),
+        proposed_at: now,
+        preconditions: Vec::new(),
+        command,
+    };
+    state.apply(&envelope).result?;
+    Ok(())
 }

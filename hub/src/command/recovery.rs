@@ -8,9 +8,15 @@ use windlass_transport::clock::system_time;
 
 use crate::{
     admin_access::printable_token,
-    backup::{AdminAccess, open_source, refuse_incomplete, restore, verify},
+    backup::{AdminAccess, BackupTokens, open_source, refuse_incomplete, restore, verify},
     config::{Config, Flags, S3Credentials, S3Settings},
 };
+
+/// The warning that follows the list of restored credentials.
+const REVOCATION_ADVICE: &str = "Warning: any of them may have been revoked since the backup, and so may the backup's \
+    passwords and unexpired join tokens. To revoke the listed tokens and sessions, restore into an empty directory again \
+    with --revoke-tokens and --new-admin-token. To revoke an agent and its cluster's join tokens, run `windlass cluster \
+    rm NAME` before agents can connect.";
 
 /// The flags of `windlass-hub restore`.
 #[derive(Args, Debug)]
@@ -22,6 +28,9 @@ pub(super) struct RestoreFlags {
     /// Replace the token of the `admin` account and write a new kubeconfig. By default the old token stays valid.
     #[arg(long)]
     new_admin_token: bool,
+    /// Revoke the backup's API tokens, fleet tokens and sessions, and the primary tokens of all accounts but `admin`.
+    #[arg(long)]
+    revoke_tokens: bool,
     /// Restore a backup that is marked as incomplete. The hub renders the missing manifests again from Git.
     #[arg(long)]
     allow_incomplete: bool,
@@ -90,13 +99,14 @@ impl SourceFlags {
 /// Runs `windlass-hub restore`, and prints a summary and the next steps.
 pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow::Result<()> {
     let access = if flags.new_admin_token { AdminAccess::NewToken } else { AdminAccess::Keep };
+    let tokens = if flags.revoke_tokens { BackupTokens::Revoke } else { BackupTokens::Keep };
     let (settings, source) = (flags.source.s3(&config), flags.source.backup);
     let serve = super::serve_command(&config);
     let restoring = tokio::task::spawn_blocking(move || -> anyhow::Result<_> {
         let sealer = operator_key(&config.trust(), None)?;
         let input = open_source(&source, &settings)?;
         let input = if flags.allow_incomplete { input } else { refuse_incomplete(input)? };
-        Ok(restore(&config, &sealer, input, access, system_time())?)
+        Ok(restore(&config, &sealer, input, access, tokens, system_time())?)
     });
     let made = restoring.await??;
     let mut out = std::io::stdout().lock();
@@ -120,6 +130,7 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
             made.missing
         )?;
     }
+    writeln!(talk, "\nThese credentials from the backup are valid:\n{}\n{REVOCATION_ADVICE}", made.credentials)?;
     let (exclude_agents, page, start) = if std::env::var_os(crate::formation::STATEFUL_SET_VARIABLE).is_some() {
         let start = "This Pod's hub starts automatically, or its log shows the command that starts it.".to_owned();
         ("set the chart value agents.blocked", "Install on Kubernetes", start)

@@ -1,6 +1,7 @@
 //! The storage of accounts and credentials. This file defines the Secret with the hash of each account's primary token,
 //! which is the only credential in a new hub cluster.
 
+mod inventory;
 pub(crate) mod jwt;
 pub(crate) mod oidc;
 pub(crate) mod password;
@@ -20,7 +21,11 @@ use windlass_hub_core::{ObjectKey, command::Write};
 use windlass_hub_state::sealing::{SealError, Sealer};
 use windlass_model::{ids::Digest, resource::Kind};
 
-pub use self::{password::PasswordError, sweep::sweep};
+pub use self::{
+    inventory::{CredentialSecret, credential_secrets},
+    password::PasswordError,
+    sweep::sweep,
+};
 use self::{
     password::PasswordHash,
     settings::{SETTINGS_SECRET, account_key},

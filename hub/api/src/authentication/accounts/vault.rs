@@ -20,7 +20,7 @@ use windlass_hub_state::{
 use windlass_model::resource::Kind;
 
 /// The `type` of the Secrets that store tokens and sessions.
-const TYPE: &str = "windlass.io/credentials";
+pub(super) const TYPE: &str = "windlass.io/credentials";
 
 /// The store for tokens and sessions, backed by Secrets in the replicated state.
 #[derive(Clone)]
