@@ -108,7 +108,7 @@ impl Store {
                 error.into(),
             )
         })?;
-        let open = || with_lock_retries(|| Ok((lock_directory(path)?, configuration(path, cache_bytes).open()?)));
+        let open = || with_lock_retries(|| Ok((lock_directory(path)?, open_tree(path, cache_bytes)?)));
         let opened = match open() {
             Err(error) if is_damage(&error) => {
                 // Starting empty is safe: the hub resends the desired state, and live objects are read from the
@@ -164,7 +164,7 @@ impl Store {
             return Ok(());
         }
         let reopen = || -> sled::Result<Database> {
-            let database = Database::new(configuration(&self.path, self.cache_bytes).open()?, &self.path)?;
+            let database = Database::new(open_tree(&self.path, self.cache_bytes)?, &self.path)?;
             let undo = self.state().undo.clone();
             undo.into_iter().rev().try_for_each(|batch| database.write(batch))?;
             Ok(database)
@@ -228,9 +228,16 @@ impl Store {
     }
 }
 
-fn configuration(path: &Path, cache_bytes: u64) -> sled::Config {
+fn open_tree(path: &Path, cache_bytes: u64) -> sled::Result<sled::Db> {
+    // Opening writes a snapshot. sled would take the remains of a failed attempt for its newest, damaged snapshot.
+    for entry in fs::read_dir(path)? {
+        let file = entry?.path();
+        if file.extension().is_some_and(|extension| extension == "generating") {
+            fs::remove_file(file)?;
+        }
+    }
     // Each commit syncs explicitly.
-    sled::Config::new().path(path).cache_capacity(cache_bytes).mode(sled::Mode::LowSpace).flush_every_ms(None)
+    sled::Config::new().path(path).cache_capacity(cache_bytes).mode(sled::Mode::LowSpace).flush_every_ms(None).open()
 }
 
 /// Returns the error as a source. sled's own type would hide the kind of an I/O error.
@@ -428,6 +435,15 @@ mod tests {
         let store = Store::open(&path, 1 << 20).unwrap();
         assert_eq!(store.read("a").unwrap(), None);
         assert!(folder.path().join("state.damaged").join("conf").exists());
+    }
+
+    #[test]
+    fn a_snapshot_that_did_not_fit_on_the_disk_loses_no_record() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("state");
+        Store::open(&path, 1 << 20).unwrap().commit(&[("a".into(), Some(vec![1]))]).unwrap();
+        fs::write(path.join("snap.0000000000FFFFFF.generating"), "").unwrap();
+        assert_eq!(Store::open(&path, 1 << 20).unwrap().read("a").unwrap(), Some(vec![1]));
     }
 
     #[test]
