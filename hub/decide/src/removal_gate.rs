@@ -196,8 +196,8 @@ pub fn waiting_message(state: &State, application: &NamespacedName, others: usiz
         )
     } else {
         format!(
-            "keeping Application {application}{more} until the ApplicationSet or parent that now contains it has taken \
-             it over, or else until a rollout has released its deletion"
+            "keeping Application {application}{more} until a rollout has released its deletion or, if it has moved to \
+             another ApplicationSet or parent, until that has taken it over"
         )
     }
 }

@@ -28,11 +28,12 @@ pub(super) fn refusal(
     parent: &Reconciler,
     key: &ResourceKey,
     propagation: Propagation,
+    reason: DeletionReason,
 ) -> Option<Failure> {
     let key = port::object_key(key).ok().filter(|_| !parent.is_ending())?;
     let dependents = if propagation == Propagation::Orphan { Dependents::Kept } else { Dependents::Deleted };
     let obstacle = RemovalGate::new(state).obstacle(&key, dependents)?;
-    let message = if parent.has_own(&port::resource_key(&key)) {
+    let message = if reason == DeletionReason::HookReplacement {
         format!(
             "cannot delete and recreate {key}: a RolloutPolicy gates the deletion of Application {obstacle}. Delete \
              the object manually"

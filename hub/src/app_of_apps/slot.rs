@@ -247,8 +247,9 @@ impl ParentSync {
                 Outcome::Gone
             }
             Work::Apply(apply) => port.apply(&application, &apply).await,
-            Work::Delete { ref key, propagation, .. }
-                if let Some(failure) = removals::refusal(&port.replica.state(), &self.reconciler, key, propagation) =>
+            Work::Delete { ref key, propagation, ref cause, .. }
+                if let Some(failure) =
+                    removals::refusal(&port.replica.state(), &self.reconciler, key, propagation, cause.reason) =>
             {
                 Outcome::Failed(failure)
             }
