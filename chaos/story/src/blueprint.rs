@@ -2,9 +2,10 @@
 //!
 //! Every edit uses a value that no earlier edit has used, so a value in a cluster identifies the edit that it came from.
 
-use std::{collections::BTreeMap, fmt};
-
-use crate::stores::Store;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 /// The cluster of the first step. Its tenant has the same name.
 pub(crate) const STAGING: &str = "staging";
@@ -20,6 +21,9 @@ pub(crate) const BROKEN_IN_PRODUCTION: &str = "-broken-in-production";
 pub(crate) const BROKEN_IN_WEST: &str = "-broken-in-west";
 /// The suffix of an image that becomes ready, but fails the check of its cluster.
 pub(crate) const BROKEN_FOR_USERS: &str = "-broken-for-users";
+
+/// The prefix of the names of the stores and of their ApplicationSets.
+pub(crate) const STORE_PREFIX: &str = "store-";
 
 /// The way in which the Applications of the shop are created and get their policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +50,7 @@ pub(crate) struct Layout {
     pub(crate) has_database: bool,
     /// Whether the chart runs its main image in a `PreSync` hook, which fails if the image is broken.
     pub(crate) has_hook: bool,
-    /// Whether there are [stores](crate::stores).
+    /// Whether there are [stores](Store).
     pub(crate) has_stores: bool,
 }
 
@@ -109,6 +113,30 @@ pub(crate) struct Tenant {
     pub(crate) cluster: String,
     /// The image of a Deployment that only this tenant's settings determine.
     pub(crate) own: String,
+}
+
+/// One of the Applications next to the shop that pass one volume among themselves.
+///
+/// Each store belongs to a group. Under a parent, a group is a sync wave. Otherwise, it is an ApplicationSet with the
+/// shop's policy. Each group has one permanent store, and any other store exists only while it owns the volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Store {
+    pub(crate) number: u64,
+    /// The group, which is 0 or 1.
+    pub(crate) group: u64,
+}
+
+impl Store {
+    pub(crate) const PERMANENT: [Self; 2] = [Self { number: 0, group: 0 }, Self { number: 1, group: 1 }];
+    pub(crate) const FIRST_OWNER: Self = Self { number: 2, group: 0 };
+
+    pub(crate) fn all(blueprint: &Blueprint) -> BTreeSet<Self> {
+        Self::PERMANENT.into_iter().chain([blueprint.volume_owner]).collect()
+    }
+
+    pub(crate) fn name(self) -> String {
+        format!("{STORE_PREFIX}{}", self.number)
+    }
 }
 
 /// A value that the story follows in the clusters.

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use serde_json::json;
 use windlass_test_support::Random;
 
 use crate::{
@@ -23,7 +24,7 @@ const CONVERGENCE_DEADLINE: Duration = Duration::from_secs(240);
 /// The longest waits after an action, in seconds. Short waits let actions overlap, and long ones let rollouts fail.
 const REST_SECONDS: [u64; 8] = [0, 0, 3, 8, 8, 20, 20, 20];
 /// The step deadline during the actions. No promise relies on a healthy change meeting it.
-const DEADLINE_SECONDS: u64 = 10;
+const DEADLINE_SECONDS: u64 = 8;
 
 /// The result of an episode.
 #[derive(Debug)]
@@ -70,7 +71,9 @@ fn install(world: &mut World, random: &mut Random) -> Result<()> {
         ensure!(start.elapsed() < CONVERGENCE_DEADLINE, "the first version was not deployed");
         world.tick()?;
     }
-    let policy = Policy { needs_approval: random.chance(80), deadline_seconds: DEADLINE_SECONDS, ..Policy::patient() };
+    let defaults = json!({"minReady": random.pick(&["0s", "0s", "1s"])});
+    let policy =
+        Policy { defaults, needs_approval: random.chance(80), deadline_seconds: DEADLINE_SECONDS, ..Policy::patient() };
     actions::set_policy(world, actions::with_safeguards(policy, random, 20)).map(drop)
 }
 

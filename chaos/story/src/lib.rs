@@ -21,7 +21,6 @@ mod manifests;
 mod promises;
 mod repository;
 mod script;
-mod stores;
 mod views;
 mod world;
 

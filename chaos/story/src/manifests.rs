@@ -1,5 +1,7 @@
 //! Builds the files of the repository and the objects of the hub.
 
+mod stores;
+
 use std::{
     collections::BTreeMap,
     time::{SystemTime, UNIX_EPOCH},
@@ -9,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::blueprint::{Blueprint, Layout, STAGING, Shape, Spec, application};
 
-pub(crate) const ARGO: &str = "argoproj.io/v1alpha1";
+const ARGO: &str = "argoproj.io/v1alpha1";
 const POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
 const LOCAL_SERVER: &str = "https://kubernetes.default.svc";
 
@@ -208,25 +210,25 @@ impl Manifests {
         std::iter::once(project).chain(optional.into_iter().flatten()).chain(self.store_owners()).collect()
     }
 
-    pub(crate) fn parent(&self, name: &str, path: &str) -> Value {
+    fn parent(&self, name: &str, path: &str) -> Value {
         json!({"apiVersion": ARGO, "kind": "Application", "metadata": {"name": name, "namespace": "argocd"},
             "spec": {"project": "platform", "source": self.source(path),
                 "destination": {"server": LOCAL_SERVER, "namespace": "argocd"},
                 "syncPolicy": {"automated": {"prune": true, "selfHeal": true, "allowEmpty": true}}}})
     }
 
-    pub(crate) fn source(&self, path: &str) -> Value {
+    fn source(&self, path: &str) -> Value {
         json!({"repoURL": self.url, "targetRevision": "main", "path": path})
     }
 }
 
-pub(crate) fn application_set(name: &str, generator: &Value, template: &Value) -> Value {
+fn application_set(name: &str, generator: &Value, template: &Value) -> Value {
     json!({"apiVersion": ARGO, "kind": "ApplicationSet", "metadata": {"name": name, "namespace": "argocd",
         "annotations": {"windlass.io/deletion-budget": "unlimited", "windlass.io/undelete-hold": "2s"}},
         "spec": {"generators": [generator], "template": template}})
 }
 
-pub(crate) fn with_policy(set: Value) -> Value {
+fn with_policy(set: Value) -> Value {
     merged(set, &json!({"metadata": {"annotations": {POLICY_ANNOTATION: "careful"}}}))
 }
 
@@ -269,12 +271,12 @@ fn deployment(name: &str, image: &str, replicas: u64) -> Value {
             "template": {"metadata": {"labels": {"app": name}}, "spec": {"containers": [{"name": "main", "image": image}]}}}})
 }
 
-pub(crate) fn claim(name: &str) -> Value {
+fn claim(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": name},
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}})
 }
 
-pub(crate) fn config_map(name: &str, value: &str) -> Value {
+fn config_map(name: &str, value: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": value}})
 }
 

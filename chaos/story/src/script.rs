@@ -16,24 +16,33 @@ use crate::{
     blueprint::{Layout, Shape},
 };
 
-/// The number of actions in an episode.
+/// The number of actions after which an episode ends.
 const ACTIONS: usize = 25;
 /// Two actions have met if they are at most this many actions apart.
 const DISTANCE: usize = 5;
 /// The groups of kinds that act on the same things, which episodes use in turn. A kind that is listed twice is played
 /// more often. The number of themes has no divisor in common with that of the shapes, so that each meets each.
 const THEMES: [&[&str]; 4] = [
-    &["rollback", "rollback", "other-edit", "old-version", "helm-value", "sync-window"],
-    &["broken-image", "add-tenant", "pause-cluster", "observe-cluster"],
+    &["rollback", "rollback", "other-edit", "old-version", "helm-value", "sync-window", "sync-window"],
+    &["broken-image", "add-tenant", "add-tenant", "pause-cluster", "observe-cluster"],
     &["remove-file", "prune-switch", "remove-tenant", "disconnect", "pause", "move-volume", "move-application"],
     &[],
 ];
 /// The roles of the kinds in an episode without a theme.
-const ROLES: [Role; 5] = [Role::Change, Role::Obstacle, Role::Intervention, Role::Change, Role::Obstacle];
+const ROLES: [Role; 8] = [
+    Role::Change,
+    Role::Obstacle,
+    Role::Intervention,
+    Role::Other,
+    Role::Change,
+    Role::Obstacle,
+    Role::Intervention,
+    Role::Other,
+];
 /// The largest number of further kinds in an episode. The number starts at one, and grows with each round of the themes.
 const FURTHER_KINDS_MAX: usize = 8;
 /// The numbers of actions for which an obstacle can last. Most are short, because little else happens meanwhile.
-const OBSTACLE_LENGTHS: [usize; 6] = [1, 1, 2, 2, 3, 8];
+const OBSTACLE_LENGTHS: [usize; 6] = [1, 1, 1, 2, 2, 6];
 
 const SHAPES: [Shape; 5] =
     [Shape::TenantFiles, Shape::Clusters, Shape::Children, Shape::SetPerEnvironment, Shape::RollingSync];
@@ -95,13 +104,23 @@ impl Scripts {
         let mut obstacles: Vec<(&Kind, usize)> = Vec::new();
         while kinds.len() < ACTIONS {
             if let Some(due) = obstacles.iter().position(|(_, end)| *end <= kinds.len()) {
+                // Without approvals, few changes would get as far as the obstacle.
+                let is_released = kinds.last().is_some_and(|last| last.name == actions::RELEASE.name);
+                kinds.extend((!is_released && self.random.chance(70)).then_some(actions::RELEASE));
                 kinds.push(obstacles.remove(due).0);
                 previous = "";
                 continue;
             }
-            let is_possible = |kind: &&Kind| obstacles.iter().all(|(started, _)| started.name != kind.name);
-            let candidates = Vec::from_iter(focus.iter().chain(&actions::ORDINARY).copied().filter(is_possible));
-            let kind = self.rarest_successor(previous, &candidates);
+            let is_obstructed = obstacles.last().is_some_and(|(started, _)| started.name == previous);
+            let is_useful = |kind: &&Kind| match (kind.role, kind.name == actions::RELEASE.name) {
+                (_, true) => previous != kind.name,
+                (Role::Change | Role::Intervention, _) => true,
+                (Role::Obstacle | Role::Other, _) => {
+                    !is_obstructed && obstacles.iter().all(|(started, _)| started.name != kind.name)
+                }
+            };
+            let candidates = Vec::from_iter(focus.iter().chain(&actions::ORDINARY).copied().filter(is_useful));
+            let kind = self.rarest_successor(previous, &candidates, &kinds);
             kinds.push(kind);
             previous = kind.name;
             if kind.role == Role::Obstacle {
@@ -111,12 +130,20 @@ impl Scripts {
         kinds
     }
 
-    /// Returns the candidate that has followed `previous` least often, for the number of times that it is listed.
-    fn rarest_successor(&mut self, previous: &'static str, candidates: &[&'static Kind]) -> &'static Kind {
+    /// Returns the candidate that has followed `previous` least often, and then the one that is rarest in `played`. Both
+    /// counts are relative to the number of times that the candidate is listed.
+    fn rarest_successor(
+        &mut self,
+        previous: &'static str,
+        candidates: &[&'static Kind],
+        played: &[&Kind],
+    ) -> &'static Kind {
         let scored = candidates.iter().map(|kind| {
-            let listed = candidates.iter().filter(|it| it.name == kind.name).count();
-            let count = self.successions.get(&(previous, kind.name)).copied().unwrap_or_default();
-            ((count / listed, self.random.next_u64()), *kind)
+            let count = |kinds: &[&Kind]| kinds.iter().filter(|it| it.name == kind.name).count();
+            let followed = self.successions.get(&(previous, kind.name)).copied().unwrap_or_default();
+            let starts = count(played) / if kind.role == Role::Obstacle { 2 } else { 1 };
+            let counts = [followed, starts].map(|it| it / count(candidates));
+            ((counts, self.random.next_u64()), *kind)
         });
         let kind = scored.min_by_key(|(score, _)| *score).map_or(actions::RELEASE, |(_, kind)| kind);
         *self.successions.entry((previous, kind.name)).or_default() += 1;

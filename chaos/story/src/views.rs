@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::{blueprint::tenant_of, stores};
+use crate::blueprint::{STORE_PREFIX, tenant_of};
 
 /// Returns the string at a JSON pointer, or an empty string.
 pub(crate) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
@@ -123,10 +123,10 @@ impl RolloutView {
 
     /// Returns whether the rollout will change without a user.
     pub(crate) fn is_moving(&self) -> bool {
-        !self.is_finished() && !self.is_paused && matches!(self.waiting_for.as_str(), "" | "Health" | "Soak")
+        !self.is_finished() && !self.is_paused && matches!(self.waiting_for.as_str(), "" | "Health" | "Soak" | "Checks")
     }
 
     pub(crate) fn is_of_shop(&self) -> bool {
-        self.owner != "database" && !self.owner.starts_with(stores::PREFIX)
+        self.owner != "database" && !self.owner.starts_with(STORE_PREFIX)
     }
 }

@@ -25,11 +25,11 @@ use crate::{
 };
 
 /// The time between two reads of the API.
-const POLL_PAUSE: Duration = Duration::from_millis(500);
+const POLL_PAUSE: Duration = Duration::from_millis(300);
 /// The time after which a version is assumed to start no rollout. This affects only the pace of the story.
-const NOTICE_TIME: Duration = Duration::from_secs(4);
+const NOTICE_TIME: Duration = Duration::from_secs(2);
 /// The time without any event after which a running rollout is assumed to be blocked. It exceeds the step deadline.
-const BLOCKED_TIME: Duration = Duration::from_secs(12);
+const BLOCKED_TIME: Duration = Duration::from_secs(10);
 
 /// A cluster and its agent.
 #[derive(Debug)]

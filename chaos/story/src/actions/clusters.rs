@@ -37,9 +37,20 @@ fn switch(world: &mut World, random: &mut Random, condition: OfCluster, set: Set
     let names: Vec<String> = world.sites.keys().cloned().collect();
     match names.iter().find(|name| world.is_on(&condition((*name).clone()))) {
         Some(name) => set(world, name, false),
-        // Staging has only one cluster, so its conditions decide about a whole step.
-        None if random.chance(25) => set(world, STAGING, true),
-        None => set(world, random.pick::<String>(&names), true),
+        None => {
+            // Staging and production take turns. Staging has only one cluster, so its conditions affect a whole step.
+            let starts = world.history.between(0, world.history.now());
+            let last = starts
+                .filter_map(|event| {
+                    names
+                        .iter()
+                        .find(|name| matches!(event, Event::Switched(it, true) if *it == condition((*name).clone())))
+                })
+                .last();
+            let is_staging = last.map_or_else(|| random.chance(50), |last| last != STAGING);
+            let candidates = Vec::from_iter(names.iter().filter(|name| (*name == STAGING) == is_staging));
+            set(world, random.pick::<&String>(&candidates), true)
+        }
     }
 }
 

@@ -1,14 +1,16 @@
 //! Commits to the chart, to the list of tenants and to the stores.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::Result;
 use windlass_test_support::Random;
 
 use super::{Kind, pick_tenant};
 use crate::{
     blueprint::{
-        BROKEN, BROKEN_FOR_USERS, BROKEN_IN_PRODUCTION, BROKEN_IN_WEST, Blueprint, EAST, Layout, STAGING, Tenant,
+        BROKEN, BROKEN_FOR_USERS, BROKEN_IN_PRODUCTION, BROKEN_IN_WEST, Blueprint, EAST, Layout, STAGING, Store, Tenant,
     },
-    stores::Store,
+    history::{Event, Version},
     world::World,
 };
 
@@ -22,8 +24,8 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::change("broken-image", set_broken_image),
     Kind::change("other-edit", edit_other_part),
     Kind::change("remove-file", remove_file),
-    Kind::change("revert", |world, _| restore(world, 1)),
-    Kind::change("old-version", |world, random| restore(world, 2 + random.below(5))),
+    Kind::change("revert", revert),
+    Kind::change("old-version", restore_old_version),
     Kind::new("harmless-commit", commit_nothing_deployable),
     Kind::change("tenant-image", set_tenant_image).only_if(Layout::lists_tenants),
     Kind::change("add-tenant", add_tenant).only_if(Layout::lists_tenants),
@@ -34,10 +36,14 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::change("move-application", move_store).only_if(|layout| layout.has_stores && !layout.has_parent),
 ];
 
-/// Changes the main image. Without `prune`, the commit often also removes or adds the ConfigMap, which leaves it behind.
+/// Changes the main image, and fixes a broken Helm value.
+/// Without `prune`, the commit often also removes or adds the ConfigMap, which leaves it behind.
 fn set_good_image(world: &mut World, random: &mut Random) -> Result<bool> {
     world.edit(|next, number| {
         next.web = format!("web:{number}");
+        if next.spec.side.contains(BROKEN) {
+            next.spec.side = format!("side:{number}");
+        }
         if !next.spec.prunes && random.chance(60) {
             next.settings = next.settings.is_none().then(|| format!("settings:{number}"));
         }
@@ -79,13 +85,26 @@ fn remove_file(world: &mut World, random: &mut Random) -> Result<bool> {
     })
 }
 
-/// Puts the files back as they were `distance` commits ago.
-fn restore(world: &mut World, distance: usize) -> Result<bool> {
-    let mut commits: Vec<_> = world.history.versions.iter().map(|(_, version)| version).collect();
-    commits.dedup_by_key(|version| version.commit.clone());
-    let Some(old) = commits.get(commits.len().saturating_sub(distance + 1)).map(|old| (*old).clone()) else {
-        return Ok(false);
-    };
+/// Restores the files of the commit before the newest one.
+fn revert(world: &mut World, _: &mut Random) -> Result<bool> {
+    let mut versions = world.history.versions.iter().rev().map(|(_, version)| version);
+    let head = versions.next().map(|version| &version.commit);
+    let old = versions.find(|version| Some(&version.commit) != head).cloned();
+    old.map_or(Ok(false), |old| restore(world, old))
+}
+
+/// Restores the files of any earlier version, preferably one that the whole fleet has run and then replaced.
+fn restore_old_version(world: &mut World, random: &mut Random) -> Result<bool> {
+    let history = &world.history;
+    let calm = history.before(history.now()).filter(|(_, event)| matches!(event, Event::Converged));
+    let mut completed = BTreeSet::from_iter(calm.map(|(moment, _)| history.version_at(moment)));
+    completed.pop_last();
+    let completed = random.try_pick(&Vec::from_iter(completed)).copied().filter(|_| random.chance(70));
+    let old = history.versions.get(completed.unwrap_or_else(|| random.below(history.versions.len()))).cloned();
+    old.map_or(Ok(false), |(_, old)| restore(world, old))
+}
+
+fn restore(world: &mut World, old: Version) -> Result<bool> {
     let layout = world.layout();
     world.edit(|next, _| {
         let Blueprint { spec, tenants, has_sets, .. } = std::mem::replace(next, old.blueprint);
@@ -135,7 +154,7 @@ fn add_tenant(world: &mut World, random: &mut Random) -> Result<bool> {
 
 /// Removes a tenant's file or its cluster's label, or brings a removed tenant back.
 fn remove_tenant(world: &mut World, random: &mut Random) -> Result<bool> {
-    let mut known = std::collections::BTreeMap::new();
+    let mut known = BTreeMap::new();
     known.extend(world.history.versions.iter().flat_map(|(_, version)| version.blueprint.tenants.clone()));
     known.retain(|name, _| name != STAGING && name != EAST);
     let Some((name, tenant)) = random.try_pick(&Vec::from_iter(known)).cloned() else { return Ok(false) };

@@ -64,16 +64,19 @@ fn approve(world: &mut World, random: &mut Random) -> Result<bool> {
     world.decide(Verb::Approve, name, &[])
 }
 
-/// Gives the newest version all its approvals. Commits a good image first, unless a rollout is in progress.
+/// Gives the newest version all its approvals, often after approving the oldest waiting rollout.
+/// Commits a good image first, unless a rollout is in progress.
 fn release(world: &mut World, random: &mut Random) -> Result<bool> {
     world.rest(APPROVAL_WAIT)?;
     if world.rollouts(|view| view.is_moving() || view.awaits_approval()).is_empty() {
         (GOOD_IMAGE.play)(world, random)?;
     }
-    for _ in 0..APPROVALS_MAX {
+    for round in 0..APPROVALS_MAX {
         world.rest(RELEASE_WAIT)?;
-        let Some((name, _)) = world.rollouts(RolloutView::awaits_approval).pop() else { break };
-        world.approve(&name)?;
+        let waiting = world.rollouts(RolloutView::awaits_approval);
+        let chosen = if round == 0 && random.chance(70) { waiting.first() } else { waiting.last() };
+        let Some((name, _)) = chosen else { break };
+        world.approve(name)?;
     }
     Ok(true)
 }
@@ -83,7 +86,12 @@ fn roll_back(world: &mut World, random: &mut Random) -> Result<bool> {
     let is_undoable = |view: &RolloutView| {
         view.is_of_shop() && view.number > 1 && view.is_released && (view.has_succeeded() || !view.is_finished())
     };
-    let Some((name, _)) = world.rollouts(is_undoable).pop() else { return Ok(false) };
+    let is_new = |name: &String| {
+        world.history.commands.iter().all(|it| it.request != Request::Decide(Verb::Rollback, name.clone()))
+    };
+    let Some((name, _)) = world.rollouts(is_undoable).into_iter().rfind(|(name, _)| is_new(name)) else {
+        return Ok(false);
+    };
     if random.chance(30) {
         world.run(Request::PreviewRollback(name.clone()), &["rollout", "rollback", &name, "--dry-run"])?;
     }

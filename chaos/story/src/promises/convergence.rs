@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{Promise, Record, Timing, Violation};
 use crate::{
-    blueprint::{Field, Slot},
+    blueprint::{Field, STORE_PREFIX, Slot, Store},
     history::{Event, History, REPAIR},
-    stores::{self, Store},
 };
 
 pub(super) const PROMISE: Promise = Promise {
@@ -55,7 +54,7 @@ fn difference(history: &History, moment: usize) -> Option<String> {
     }
     let stores = Store::all(blueprint).into_iter().filter(|_| history.layout.has_stores);
     let wanted = BTreeMap::from_iter(stores.map(|store| (store.name(), "Synced")));
-    let found = history.applications(moment).into_iter().filter(|(name, _)| name.starts_with(stores::PREFIX));
+    let found = history.applications(moment).into_iter().filter(|(name, _)| name.starts_with(STORE_PREFIX));
     let found = BTreeMap::from_iter(found.map(|(name, view)| (name.to_owned(), view.sync.as_str())));
     if found != wanted {
         return Some(format!("the stores are {found:?}"));

@@ -1,10 +1,9 @@
 //! Checks that a user's rollback lasts.
 
-use super::{Promise, Record, Timing, Violation, was_removed};
-use super::{moves::Move, rollback::undone_image};
+use super::{Promise, Record, Timing, Violation, moves::Move, was_removed};
 use crate::{
     blueprint::Field,
-    history::{Request, Verb},
+    history::{Event, Request, Verb},
 };
 
 pub(super) const PROMISE: Promise = Promise {
@@ -19,9 +18,16 @@ pub(super) const PROMISE: Promise = Promise {
 fn check(record: &Record<'_>) -> Option<Violation> {
     let history = record.history;
     history.commands.iter().find_map(|command| {
-        let (image, version, _) = undone_image(history, command)?;
-        let is_web = |it: &&Move| it.slot.field == Field::Web && it.moment > command.began;
-        let undone = record.moves.iter().filter(is_web).filter(|it| it.from.as_ref() == Some(&image));
+        let Request::Decide(Verb::Rollback, name) = &command.request else { return None };
+        let rollout = *history.rollouts(command.began).get(name.as_str()).filter(|_| command.has_succeeded())?;
+        let version = history.version_of(&rollout.commit)?;
+        let image = &history.blueprint(version)?.web;
+        // An automatic rollback has another quarantine, which a change of the same object ends.
+        let has_failed = history.between(history.last_converged(command.began)?, history.now()).any(
+            |event| matches!(event, Event::Rollout(_, Some(view)) if !view.failed.is_empty() && !view.has_succeeded()),
+        );
+        let is_web = |it: &&Move| it.slot.field == Field::Web && it.moment > command.began && it.to.is_some();
+        let undone = record.moves.iter().filter(is_web).filter(|it| it.from.as_ref() == Some(image) && !has_failed);
         let again = undone.filter_map(|left| {
             record
                 .moves
@@ -35,7 +41,7 @@ fn check(record: &Record<'_>) -> Option<Violation> {
             Request::RollBack(tenant) => *tenant == found.slot.tenant,
             _ => false,
         });
-        let is_still_in_git = history.blueprints(version, found.moment).all(|(_, blueprint)| blueprint.web == image);
+        let is_still_in_git = history.blueprints(version, found.moment).all(|(_, blueprint)| blueprint.web == *image);
         let is_same_application = !was_removed(history, Some(&found.slot.tenant), command.began, found.moment);
         (is_still_in_git && is_same_application && !is_lifted)
             .then(|| found.violation(history, "although a user had rolled it back"))

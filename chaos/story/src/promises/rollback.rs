@@ -46,7 +46,7 @@ fn check(record: &Record<'_>) -> Option<Violation> {
 
 /// If `command` has rolled back the only rollout of a commit that introduced a main image, returns the image, the version
 /// of that commit, and the rollout's name.
-pub(super) fn undone_image<'a>(history: &History, command: &'a Command) -> Option<(String, usize, &'a str)> {
+fn undone_image<'a>(history: &History, command: &'a Command) -> Option<(String, usize, &'a str)> {
     let Request::Decide(Verb::Rollback, name) = &command.request else { return None };
     let rollouts = history.rollouts(command.began);
     let rollout = rollouts.get(name.as_str()).filter(|it| command.has_succeeded() && it.failed.is_empty())?;

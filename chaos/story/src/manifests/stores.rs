@@ -1,43 +1,13 @@
-//! The stores: Applications next to the shop that pass one volume among themselves.
-//!
-//! Each store belongs to a group. Under a parent, a group is a sync wave. Otherwise, it is an ApplicationSet with the
-//! shop's policy. Each group has one permanent store, and any other store exists only while it owns the volume.
-
-use std::collections::BTreeSet;
+//! Builds the manifests of the [stores](Store).
 
 use serde_json::{Value, json};
 
-use crate::{
-    blueprint::{Blueprint, EAST},
-    manifests::{ARGO, Manifests, application_set, claim, config_map, merged, with_policy},
-};
-
-/// The prefix of the names of the stores and of their ApplicationSets.
-pub(crate) const PREFIX: &str = "store-";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Store {
-    pub(crate) number: u64,
-    /// The group, which is 0 or 1.
-    pub(crate) group: u64,
-}
-
-impl Store {
-    pub(crate) const PERMANENT: [Self; 2] = [Self { number: 0, group: 0 }, Self { number: 1, group: 1 }];
-    pub(crate) const FIRST_OWNER: Self = Self { number: 2, group: 0 };
-
-    pub(crate) fn all(blueprint: &Blueprint) -> BTreeSet<Self> {
-        Self::PERMANENT.into_iter().chain([blueprint.volume_owner]).collect()
-    }
-
-    pub(crate) fn name(self) -> String {
-        format!("{PREFIX}{}", self.number)
-    }
-}
+use super::{ARGO, Manifests, application_set, claim, config_map, merged, with_policy};
+use crate::blueprint::{Blueprint, EAST, STORE_PREFIX, Store};
 
 impl Manifests {
     /// Returns the files of the stores, with their paths.
-    pub(crate) fn store_files(&self, blueprint: &Blueprint) -> Vec<(String, Value)> {
+    pub(super) fn store_files(&self, blueprint: &Blueprint) -> Vec<(String, Value)> {
         let mut files = Vec::new();
         for store in Store::all(blueprint).into_iter().filter(|_| self.layout.has_stores) {
             let (name, directory) = (store.name(), format!("stores/{}/{}", store.group, store.name()));
@@ -56,12 +26,12 @@ impl Manifests {
     }
 
     /// Returns the parent or the ApplicationSets of the stores.
-    pub(crate) fn store_owners(&self) -> Vec<Value> {
+    pub(super) fn store_owners(&self) -> Vec<Value> {
         let set = |store: Store| {
             let directories = [json!({"path": format!("stores/{}/*", store.group)})];
             let generator = json!({"git": {"repoURL": self.url, "revision": "main", "directories": directories}});
             let template = self.store_template("{{path.basename}}", "{{path}}");
-            with_policy(application_set(&format!("{PREFIX}set-{}", store.group), &generator, &template))
+            with_policy(application_set(&format!("{STORE_PREFIX}set-{}", store.group), &generator, &template))
         };
         match (self.layout.has_stores, self.layout.has_parent) {
             (false, _) => Vec::new(),
