@@ -16,8 +16,8 @@ use super::{
 const TRANSFER_BYTES_PER_SECOND: u128 = 16 << 10;
 /// The longest time without a heartbeat that a transfer excuses. A leader that still serves manifests may be stuck.
 const HEARTBEAT_DELAY_MAX: Duration = Duration::from_secs(10);
-/// Time after its start in which a follower waits for its leader to connect, which takes several round trips.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
+/// Time after its start in which a follower waits for its leader to connect. The leader may be trying another address.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Disables and enables this node's elections, once per `heartbeat` interval. Never returns.
 pub(super) async fn postpone_elections(raft: Raft, network: Arc<dyn PeerNetwork>, heartbeat: Duration) {

@@ -95,6 +95,7 @@ pub(super) struct Factory {
     pub(super) network: Arc<dyn PeerNetwork>,
     pub(super) cluster: [u8; 16],
     pub(super) node: NodeId,
+    pub(super) heartbeat: Duration,
 }
 
 impl Factory {
@@ -109,7 +110,7 @@ impl RaftNetworkFactory<Config> for Factory {
 
     async fn new_client(&mut self, target: NodeId, peer: &Peer) -> Client {
         let (link, envelope) = self.link(target, peer);
-        Client { appender: Appender::new(Arc::clone(&link), envelope), link, envelope }
+        Client { appender: Appender::new(Arc::clone(&link), envelope), link, envelope, heartbeat: self.heartbeat }
     }
 }
 
@@ -118,6 +119,7 @@ pub(super) struct Client {
     link: Arc<dyn PeerLink>,
     envelope: Envelope,
     appender: Appender,
+    heartbeat: Duration,
 }
 
 type RpcError<E = RaftError<NodeId>> = RPCError<NodeId, Peer, E>;
@@ -189,8 +191,11 @@ impl RaftNetwork<Config> for Client {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<NodeId>, SendError> {
+        // openraft sends no heartbeats to a follower that is receiving a snapshot.
+        let heartbeats = Appender::new(Arc::clone(&self.link), self.envelope).keep_alive(vote, self.heartbeat);
         tokio::select! {
             closed = cancel => Err(closed.into()),
+            newer = heartbeats => Ok(SnapshotResponse::new(newer)),
             sent = self.send(vote, snapshot, option.hard_ttl()) => sent.map(SnapshotResponse::new),
         }
     }

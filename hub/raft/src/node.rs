@@ -112,7 +112,12 @@ impl RaftNode {
             tokio::task::spawn_blocking(load).await.map_err(|error| StartError::Raft(error.to_string()))??;
         let snapshot = state.applied().map(|id| id.index);
         tracing::info!(node = identity.node, snapshot, "state restored");
-        let factory = Factory { network, cluster: *identity.cluster.as_bytes(), node: identity.node };
+        let factory = Factory {
+            network,
+            cluster: *identity.cluster.as_bytes(),
+            node: identity.node,
+            heartbeat: config.heartbeat,
+        };
         let raft = Raft::new(identity.node, Arc::new(settings), factory.clone(), log.clone(), state)
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?;

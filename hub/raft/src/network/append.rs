@@ -7,7 +7,10 @@
 use std::{iter, sync::Arc, time::Duration};
 
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
-use tokio::{task::JoinSet, time::Instant};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, sleep_until, timeout_at},
+};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{LinkError, PeerLink, decode_response, unexpected};
@@ -63,6 +66,19 @@ impl Appender {
             self.heartbeats.detach_all();
         }
         result
+    }
+
+    /// Sends a heartbeat once per `interval` until the follower reports a newer vote, and returns that vote.
+    pub(super) async fn keep_alive(mut self, vote: Vote, interval: Duration) -> Vote {
+        loop {
+            let next = Instant::now() + interval;
+            let request = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+            let response = timeout_at(next, self.append(request, interval)).await;
+            if let Ok(Ok(AppendEntriesResponse::HigherVote(newer))) = response {
+                return newer;
+            }
+            sleep_until(next).await;
+        }
     }
 
     async fn transfer_entries(

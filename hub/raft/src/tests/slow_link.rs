@@ -49,3 +49,43 @@ async fn the_leader_keeps_its_majority_during_a_long_transfer() {
         () = timeout => panic!("the leader lost its majority: {:?}", leader.status().borrow()),
     }
 }
+
+/// A snapshot gate that reports its first call and never completes, like a very slow transfer.
+#[derive(Default)]
+struct EndlessGate(tokio::sync::Notify);
+
+impl SnapshotGate for EndlessGate {
+    fn before_install(
+        &self,
+        _: NodeId,
+        _: BTreeSet<NodeId>,
+        _: OpenSnapshot,
+    ) -> futures::future::BoxFuture<'_, Result<(), String>> {
+        self.0.notify_one();
+        Box::pin(std::future::pending())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn heartbeats_continue_during_a_snapshot() {
+    let mut three = Three::start().await;
+    let leader = three.leader(&[1, 2, 3]).await;
+    let node = (1..=3).find(|node| *node != leader.identity().node).unwrap();
+    three.stop_node(node).await;
+    while leader.status().borrow().purged.is_none() {
+        leader.propose(vec![b'z'; 16 << 10]).await.unwrap();
+    }
+    // The follower starts no election, which would also make the leader contact it.
+    let directory = three.directories[usize::try_from(node - 1).unwrap()].path();
+    let patient = RaftConfig { election_min: PATIENCE * 2, election_max: PATIENCE * 3, ..config(directory) };
+    let (follower, _) = start(patient, three.network.of(node), node).await;
+    let gate = Arc::new(EndlessGate::default());
+    follower.gate_snapshots(Arc::clone(&gate) as _);
+    three.network.join(&follower);
+    windlass_test_support::soon(gate.0.notified()).await;
+    let blocked = std::time::Instant::now();
+    windlass_test_support::eventually(PATIENCE, "a heartbeat one second into the snapshot", async || {
+        follower.leader_contact().await.is_some_and(|age| age + Duration::from_secs(1) < blocked.elapsed())
+    })
+    .await;
+}
