@@ -30,6 +30,8 @@ fn a_commit_reaches_every_cluster() -> Result<()> {
             ("late poll of a sibling", Box::pin(late_poll::check_removed_child(&fleet))),
             ("late poll beside an ApplicationSet", Box::pin(late_poll::check_dropped_application(&fleet))),
             ("unsynced children", Box::pin(late_poll::check_unsynced_children(&fleet))),
+            ("unsynced parent", Box::pin(late_poll::check_unsynced_parent(&fleet))),
+            ("new namespace", Box::pin(late_poll::check_new_namespace(&fleet))),
             ("broken", Box::pin(broken::check(&fleet))),
             ("skipping", Box::pin(rules::check_skipping(&fleet))),
             ("consent", Box::pin(rules::check_consent(&fleet))),

@@ -30,6 +30,14 @@ pub struct DeletingApplication {
     pub is_requested: bool,
     /// Whether a user approved pruning for these manifests (`--approve-prune`).
     pub is_approved: bool,
+    /// Whether the resource is a StatefulSet that deletes its claims with it.
+    pub deletes_claims: bool,
+}
+
+impl DeletingApplication {
+    fn deletes_data(self, object: &ResourceKey) -> bool {
+        self.deletes_claims || may_hold_data(object)
+    }
 }
 
 /// Another Application on the same cluster, to which the resource may have moved.
@@ -121,7 +129,7 @@ pub fn check_moved<'a>(
     if let Some(why) = wait_for_new_application(object, leaver, newcomers) {
         return MoveCheck::Unknown(why);
     }
-    let holds_data = may_hold_data(object);
+    let holds_data = leaver.deletes_data(object);
     let is_held = |ignorance: &UnknownManifestsReason, is_here: bool| match (ignorance, leaver.deleting_for) {
         // The Application's directory may have been renamed, which moves all its resources.
         (UnknownManifestsReason::NeverRead, Some(_)) => is_here || holds_data,
@@ -172,7 +180,7 @@ fn wait_for_new_application<'a>(
 ) -> Option<String> {
     let is_early = match leaver.deleting_for {
         Some(ended) => ended < RENAME_GRACE,
-        None if may_hold_data(object) => leaver.unchanged_for < DATA_MOVE_GRACE,
+        None if leaver.deletes_data(object) => leaver.unchanged_for < DATA_MOVE_GRACE,
         None => !leaver.is_requested && leaver.unchanged_for < RENDER_ERROR_GRACE,
     };
     if is_early {
@@ -180,7 +188,7 @@ fn wait_for_new_application<'a>(
         return Some(String::new());
     }
     let is_near = |namespace: &str| object.namespace.is_empty() || namespace == object.namespace;
-    let is_held = leaver.deleting_for.is_some() || may_hold_data(object);
+    let is_held = leaver.deleting_for.is_some() || leaver.deletes_data(object);
     let (name, _) = newcomers.find(|(_, namespace)| is_held && is_near(namespace))?;
     Some(format!(
         "the resource may have moved to the new Application {name}, which is not rendered yet; fix or delete \
@@ -199,6 +207,12 @@ pub fn may_hold_data(object: &ResourceKey) -> bool {
             | ("apiextensions.k8s.io", "CustomResourceDefinition")
     );
     is_listed || !is_built_in
+}
+
+/// Returns whether deleting the resource may destroy data, if only its key is known. A StatefulSet can delete its claims.
+#[must_use]
+pub fn may_own_data(object: &ResourceKey) -> bool {
+    may_hold_data(object) || object.kind == "StatefulSet"
 }
 
 #[cfg(test)]

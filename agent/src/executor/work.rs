@@ -140,7 +140,7 @@ impl Executor {
                 self.perform(key, id, async move { acting.apply(apply, &budget).await });
             }
             Work::Delete { key: object, version, uid, propagation, cause } => {
-                let leaver = self.leaver(key);
+                let leaver = self.leaver(key, &object);
                 // An object that this Application deletes in order to recreate it, such as a hook, is not moving to
                 // another Application.
                 let is_own = self.slots.get(key).is_some_and(|slot| !slot.ending && slot.reconciler.has_own(&object));
@@ -208,13 +208,14 @@ impl Executor {
         check_moved(object, leaver, neighbours, newcomers)
     }
 
-    fn leaver(&self, key: &Key) -> DeletingApplication {
+    fn leaver(&self, key: &Key, object: &ResourceKey) -> DeletingApplication {
         let (slot, now) = (self.slots.get(key), self.clock.now());
         DeletingApplication {
             unchanged_for: slot.map(|slot| now.since(slot.assigned_at)).unwrap_or_default(),
             deleting_for: slot.and_then(|slot| slot.ending_since).map(|since| now.since(since)),
             is_requested: slot.is_some_and(|slot| slot.reconciler.is_deletion_requested()),
             is_approved: slot.is_some_and(|slot| slot.reconciler.has_prune_approval()),
+            deletes_claims: slot.is_some_and(|slot| slot.reconciler.deletes_claims(object)),
         }
     }
 

@@ -121,11 +121,6 @@ pub(super) async fn check_dropped_application(fleet: &Fleet) -> Result<()> {
     repository.remove("generated/dropped/map.yaml")?;
     repository.write("heir/claim.yaml", &claim)?;
     repository.commit_and_push("move the claim and drop its Application")?;
-    let is_waiting = |set: &Value| {
-        let mut conditions = set["status"]["conditions"].as_array().into_iter().flatten();
-        ensure!(conditions.any(|it| it["reason"] == conditions::DELETION_PENDING), "the deletion does not wait");
-        Ok(())
-    };
     fleet.hub.look.until("applicationsets", "argocd", "listed", is_waiting).await?;
 
     std::fs::remove_file(damaged)?;
@@ -181,6 +176,86 @@ pub(super) async fn check_unsynced_children(fleet: &Fleet) -> Result<()> {
     fleet.hub.look.until_gone("applications", "argocd", "wave-two").await?;
     fleet.hub.settled("wave-one", &third).await?;
     is_kept().await
+}
+
+/// Checks that data stays for a child of a parent without automated sync, when it leaves its giver's manifests and an
+/// ApplicationSet then drops the giver.
+pub(super) async fn check_unsynced_parent(fleet: &Fleet) -> Result<()> {
+    let repository = fleet.repository("lagging")?;
+    repository.write("volume/claim.yaml", &CLAIM.replace("namespace: giver, ", ""))?;
+    repository.write("empty/map.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: map}\n")?;
+    let mut child = fleet.application("lagging-child", &repository, "volume", automated(true, true))?;
+    child["spec"]["destination"]["namespace"] = json!("lagging-old");
+    repository.write("apps/child.json", &child.to_string())?;
+    let commit = repository.commit_and_push("first")?;
+    let mut spec = fleet.application("lagging-giver", &repository, "{{path}}", automated(true, true))?["spec"].take();
+    spec["destination"]["namespace"] = json!("{{namespace}}");
+    let set = |giver: Option<Value>| {
+        let other = json!({"name": "lagging-other", "path": "empty", "namespace": "lagging-other"});
+        let elements: Vec<Value> = giver.into_iter().chain([other]).collect();
+        json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
+            "metadata": {"name": "lagging", "namespace": "argocd", "annotations": {"windlass.io/undelete-hold": "0"}},
+            "spec": {"generators": [{"list": {"elements": elements}}], "template": {"metadata": {"name": "{{name}}"}, "spec": spec}},
+        })
+    };
+    let giver = |path: &str| Some(json!({"name": "lagging-giver", "path": path, "namespace": "lagging-old"}));
+    fleet.hub.apply(&set(giver("volume"))).await?;
+    fleet.hub.settled("lagging-giver", &commit).await?;
+    let look = &fleet.first()?.look;
+    let before = look.get("persistentvolumeclaims", "lagging-old", "data").await?;
+    let mut parent = fleet.application("lagging-parent", &repository, "apps", json!({}))?;
+    parent["spec"]["destination"] = json!({"server": "https://kubernetes.default.svc", "namespace": "argocd"});
+    fleet.hub.apply(&parent).await?;
+
+    fleet.hub.apply(&set(giver("empty"))).await?;
+    fleet.hub.until("lagging-giver", |application| is_pending(application, true)).await?;
+    fleet.hub.apply(&set(None)).await?;
+    fleet.hub.look.until("applicationsets", "argocd", "lagging", is_waiting).await?;
+
+    let (code, output) = fleet.hub.windlass(&["app", "sync", "lagging-parent"]).await?;
+    ensure!(code == 0, "{output}");
+    fleet.hub.look.until_gone("applications", "argocd", "lagging-giver").await?;
+    let after = look.get("persistentvolumeclaims", "lagging-old", "data").await?;
+    ensure!(after.pointer("/metadata/deletionTimestamp").is_none(), "the claim was deleted");
+    same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
+}
+
+/// Checks that data stays for a child of a parent without automated sync, when its giver gets another namespace.
+pub(super) async fn check_new_namespace(fleet: &Fleet) -> Result<()> {
+    let repository = fleet.repository("relocated")?;
+    repository.write("volume/claim.yaml", &CLAIM.replace("namespace: giver, ", ""))?;
+    let mut child = fleet.application("relocated-child", &repository, "volume", automated(true, true))?;
+    child["spec"]["destination"]["namespace"] = json!("relocated");
+    repository.write("apps/child.json", &child.to_string())?;
+    let commit = repository.commit_and_push("first")?;
+    fleet.hub.apply(&fleet.application("relocated", &repository, "volume", automated(true, true))?).await?;
+    fleet.hub.settled("relocated", &commit).await?;
+    let look = &fleet.first()?.look;
+    let before = look.get("persistentvolumeclaims", "relocated", "data").await?;
+    let mut parent = fleet.application("relocated-parent", &repository, "apps", json!({}))?;
+    parent["spec"]["destination"] = json!({"server": "https://kubernetes.default.svc", "namespace": "argocd"});
+    fleet.hub.apply(&parent).await?;
+
+    fleet.hub.patch("relocated", &json!({"spec": {"destination": {"namespace": "relocated-new"}}})).await?;
+    let is_skipped = |application: &Value| {
+        let results = application.pointer("/status/operationState/syncResult/resources").and_then(Value::as_array);
+        ensure!(results.into_iter().flatten().any(|it| it["skipReason"] == "MayHaveMoved"), "no prune is skipped");
+        Ok(())
+    };
+    fleet.hub.until("relocated", is_skipped).await?;
+    let (code, output) = fleet.hub.windlass(&["app", "sync", "relocated-parent"]).await?;
+    ensure!(code == 0, "{output}");
+    fleet.hub.until("relocated", |application| is_pending(application, false)).await?;
+    fleet.hub.settled("relocated-child", &commit).await?;
+    let after = look.get("persistentvolumeclaims", "relocated", "data").await?;
+    same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
+}
+
+fn is_waiting(set: &Value) -> Result<()> {
+    let mut conditions = set["status"]["conditions"].as_array().into_iter().flatten();
+    ensure!(conditions.any(|it| it["reason"] == conditions::DELETION_PENDING), "the deletion does not wait");
+    Ok(())
 }
 
 fn is_pending(application: &Value, expected: bool) -> Result<()> {

@@ -3,8 +3,13 @@
 use super::*;
 
 const MINUTE: Millis = Millis::from_secs(60);
-const ASKED: DeletingApplication =
-    DeletingApplication { unchanged_for: MINUTE, deleting_for: None, is_requested: true, is_approved: false };
+const ASKED: DeletingApplication = DeletingApplication {
+    unchanged_for: MINUTE,
+    deleting_for: None,
+    is_requested: true,
+    is_approved: false,
+    deletes_claims: false,
+};
 const UNASKED: DeletingApplication = DeletingApplication { is_requested: false, ..ASKED };
 
 fn ending(seconds: u64) -> DeletingApplication {
@@ -170,4 +175,14 @@ fn several_broken_applications_of_one_repository_are_siblings() {
     // The hub sends `first` to every other Application of the repository, and `second` to `first`.
     assert!(are_siblings(first, first, second) && are_siblings(first, second, first));
     assert!(!are_siblings(first, alone, "") && !are_siblings("", second, ""));
+}
+
+#[test]
+fn a_stateful_set_that_deletes_its_claims_waits_like_a_claim() {
+    let stateful_set = object("apps", "StatefulSet");
+    for deletes_claims in [false, true] {
+        let leaver = DeletingApplication { unchanged_for: Millis::from_secs(4), deletes_claims, ..UNASKED };
+        let check = check_moved(&stateful_set, leaver, std::iter::empty(), std::iter::empty());
+        assert_eq!(check != MoveCheck::No, deletes_claims);
+    }
 }

@@ -7,7 +7,7 @@
 use windlass_model::{ids::Epoch, manifest::ResourceKey};
 
 use super::{live_cache::LiveCache, record::Record, view::View};
-use crate::neighbours::may_hold_data;
+use crate::neighbours::may_own_data;
 
 /// The epoch of a hub that has never been restored.
 const FIRST_EPOCH: Epoch = Epoch(1);
@@ -21,7 +21,7 @@ pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
     record.save_if(!inventory.is_empty());
     let record = record.edit_lazily();
     if record.epoch.replace(epoch).is_some() {
-        record.kept_after_restore = inventory.keys().filter(|key| needs_protection(key)).cloned().collect();
+        record.kept_after_restore = inventory.keys().filter(|key| may_own_data(key)).cloned().collect();
     }
 }
 
@@ -29,13 +29,8 @@ pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
 /// been restored. The lost record may have protected them.
 pub(super) fn recall_kept(record: &mut Record, extraneous: &[ResourceKey]) {
     if record.epoch.is_some_and(|epoch| epoch > FIRST_EPOCH) {
-        record.edit().kept_after_restore.extend(extraneous.iter().filter(|key| needs_protection(key)).cloned());
+        record.edit().kept_after_restore.extend(extraneous.iter().filter(|key| may_own_data(key)).cloned());
     }
-}
-
-fn needs_protection(key: &ResourceKey) -> bool {
-    // Whether a StatefulSet deletes its claims is known only once it has been read.
-    may_hold_data(key) || key.kind == "StatefulSet"
 }
 
 /// Ends the protection of resources that the released bundle contains, or that the Application no longer has.

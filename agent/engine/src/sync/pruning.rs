@@ -11,7 +11,7 @@ use super::{
     compare::Comparison, hub_restore, inputs::Inputs, record::Record, rollback, schedule::Schedule, view::View,
 };
 use crate::{
-    neighbours::{DATA_MOVE_GRACE, may_hold_data},
+    neighbours::DATA_MOVE_GRACE,
     options::SyncOptions,
     prune::{self, DeletionPermission},
     tracking,
@@ -78,7 +78,7 @@ impl PruneGuard {
         let target = rollback::digest(view.inputs.assignment.target.as_ref());
         let newest = target.and_then(|target| view.bundles.comparison(target));
         let is_of_newest = target != rollback::digest(view.inputs.assignment.released.as_ref())
-            && may_hold_data(key)
+            && view.cache.may_contain_data(key)
             && newest.is_none_or(|newest| newest.desires(key));
         let has_grace = record.spared.contains(key) && !self.is_grace_over(view.inputs);
         is_of_newest || has_grace || (rollback::is_possible(view.inputs, record) && view.cache.may_contain_data(key))

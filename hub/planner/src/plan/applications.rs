@@ -18,7 +18,7 @@ use windlass_store::blobs::BlobLease;
 
 use super::{
     Planner,
-    data_moves::removes_data,
+    data_moves::{exposes_data, removes_data},
     proposals::{self, Proposals},
     tracked_refs::{Polled, snapshot},
 };
@@ -205,7 +205,8 @@ impl Planner {
             if self.tracker.is_paused(&outcome.name) {
                 proposals.keep(lease);
             } else if let Some((mut change, found)) = outcome.change.take() {
-                self.postpone_data_pruning(&outcome.record, &mut change, removes_data, started_at);
+                let removes_data = removes_data || exposes_data(&self.renderer, state, &change).await;
+                self.postpone_data_pruning((state, &outcome.record), &mut change, removes_data, started_at);
                 let to = if change.target.is_some() { &mut proposals } else { &mut failures };
                 to.add(&outcome.record, change, &found, lease).await;
             }

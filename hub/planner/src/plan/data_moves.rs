@@ -8,14 +8,15 @@ use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 use windlass_decide::planner::receivers::Awaited;
-use windlass_engine::neighbours::may_hold_data;
+use windlass_engine::neighbours::may_own_data;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, command::TargetChange};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::Kind,
-    status::{Condition, conditions},
+    status::{Condition, SyncStatus, conditions},
 };
+use windlass_protocol::message::AssignmentPolicy;
 
 use super::{Planner, receivers::ReceiverSearch};
 use crate::rendering::Renderer;
@@ -32,8 +33,12 @@ pub(super) struct PendingPrune {
     uid: String,
     /// The time at which the removal was found.
     since: Instant,
-    /// The Application's newest rendered bundle. Planning it again does not restart the wait.
+    /// The Application's newest rendered bundle. Planning it again with the same namespace does not restart the wait.
     bundle: Option<Digest>,
+    /// The destination namespace of that bundle.
+    namespace: String,
+    /// The destination namespace at the start of the wait, in which the data is.
+    earlier_namespace: String,
     /// `None` once the wait has ended.
     awaited: Option<Awaited>,
 }
@@ -43,17 +48,37 @@ pub(super) async fn removes_data(renderer: &Renderer, old: Option<Digest>, new: 
     let Some(old) = old.filter(|old| *old != new) else { return false };
     let indexes = renderer.indexes(vec![old, new]).await;
     let Some([old, new]) = indexes.as_deref() else { return true };
-    let kept: BTreeSet<_> = new.iter().map(|resource| &resource.key).filter(|key| may_hold_data(key)).collect();
-    old.iter().any(|resource| may_hold_data(&resource.key) && !kept.contains(&resource.key))
+    let kept: BTreeSet<_> = new.iter().map(|resource| &resource.key).filter(|key| may_own_data(key)).collect();
+    old.iter().any(|resource| may_own_data(&resource.key) && !kept.contains(&resource.key))
 }
 
 /// Returns whether one of these Applications may have data. Returns true if in doubt.
 pub(super) async fn have_data(renderer: &Renderer, state: &State, applications: &BTreeSet<ObjectKey>) -> bool {
+    // Such an Application still has data that has left its manifests.
+    if applications.iter().filter_map(|key| state.object(key)).any(|record| record.status_flags().has_pending_prune) {
+        return true;
+    }
     let assignments = applications.iter().filter_map(|key| state.assignment(&key.name));
     let bundles: BTreeSet<Digest> =
         assignments.flat_map(|known| known.released.iter().chain(&known.target)).map(|it| it.digest).collect();
     let indexes = renderer.indexes(bundles.into_iter().collect()).await;
-    indexes.is_none_or(|all| all.iter().any(|index| index.iter().any(|resource| may_hold_data(&resource.key))))
+    indexes.is_none_or(|all| all.iter().any(|index| index.iter().any(|resource| may_own_data(&resource.key))))
+}
+
+/// Returns whether a change lets an agent prune data although it removes no manifest: it selects another namespace, or turns
+/// on the pruning of resources that may have left Git earlier.
+pub(super) async fn exposes_data(renderer: &Renderer, state: &State, change: &TargetChange) -> bool {
+    let name = &change.application;
+    let known = state.assignment(name).filter(|known| known.uid == change.uid && change.target.is_some());
+    let Some(known) = known.filter(|known| known.released.is_some()) else { return false };
+    if known.namespace != change.namespace {
+        return have_data(renderer, state, &BTreeSet::from([ObjectKey::application(name)])).await;
+    }
+    let prunes = |policy: &AssignmentPolicy| policy.automated.is_some_and(|automated| automated.prune);
+    prunes(&change.policy)
+        && !prunes(&known.policy)
+        && known.receipt.as_ref().is_some_and(|receipt| receipt.sync == SyncStatus::OutOfSync)
+        && !prunes(&state.requested_policy(name, known))
 }
 
 /// Returns the children that a parent deletes by syncing its target. Returns all of them if the target cannot be read.
@@ -106,24 +131,37 @@ impl Planner {
     /// because a change replaces all conditions. `found_at` is shared by the changes of a group, which share their polls.
     pub(super) fn postpone_data_pruning(
         &mut self,
-        record: &ObjectRecord,
+        (state, record): (&State, &ObjectRecord),
         change: &mut TargetChange,
         removes_data: bool,
         found_at: Instant,
     ) {
         let (name, bundle) = (&change.application, change.target.as_ref().map(|target| target.digest));
-        let is_new = match self.pending_prunes.get(name).filter(|known| known.uid == record.uid) {
-            Some(known) => removes_data && known.bundle != bundle,
+        let known = self.pending_prunes.get(name).filter(|known| known.uid == record.uid);
+        let is_new = match known {
+            Some(known) => removes_data && (known.bundle != bundle || known.namespace != change.namespace),
             // An earlier leader may have set the condition.
             None => removes_data || record.status_flags().has_pending_prune,
         };
         if is_new {
-            // The receivers are searched only once this pass has committed its targets, which may add some.
-            let (uid, awaited) = (record.uid.clone(), Some(Awaited::Others));
-            self.pending_prunes.insert(name.clone(), PendingPrune { uid, since: found_at, bundle, awaited });
+            let earlier = known.filter(|known| known.awaited.is_some()).map(|known| &known.earlier_namespace);
+            let earlier = earlier.or_else(|| Some(&state.assignment(name)?.namespace));
+            let pending = PendingPrune {
+                uid: record.uid.clone(),
+                since: found_at,
+                bundle,
+                namespace: change.namespace.clone(),
+                earlier_namespace: earlier.cloned().unwrap_or_default(),
+                // The receivers are searched only once this pass has committed its targets, which may add some.
+                awaited: Some(Awaited::Others),
+            };
+            self.pending_prunes.insert(name.clone(), pending);
         }
         let Some(pending) = self.pending_prunes.get_mut(name).filter(|known| known.uid == record.uid) else { return };
-        pending.bundle = bundle.or(pending.bundle);
+        if bundle.is_some() {
+            pending.bundle = bundle;
+            pending.namespace.clone_from(&change.namespace);
+        }
         if let Some(awaited) = &pending.awaited {
             let message = format!("Resources that may contain data are not pruned until {awaited}");
             change.conditions.push(Condition::new(conditions::PRUNE_PENDING, message));
@@ -145,7 +183,11 @@ impl Planner {
         all.retain(|name, pending| {
             let record = state.object(&ObjectKey::application(name));
             record.filter(|record| record.uid == pending.uid && !record.deleting).is_some_and(|record| {
-                pending.awaited.is_some() || record.status_flags().has_pending_prune || !is_stored(name, pending)
+                // Until a rollout releases a new namespace, every render would otherwise start another wait.
+                let is_moving = pending.bundle.is_some()
+                    && state.assignment(name).is_some_and(|known| known.namespace != pending.namespace);
+                let is_waiting = pending.awaited.is_some() || record.status_flags().has_pending_prune;
+                is_waiting || is_moving || !is_stored(name, pending)
             })
         });
         for (name, pending) in &mut all {
@@ -154,7 +196,7 @@ impl Planner {
             }
             let mut givers = with_descendants(&state, removed_children(&renderer, &state, name).await);
             givers.insert(ObjectKey::application(name));
-            let awaited = search.awaited(&givers, pending.since).await;
+            let awaited = search.awaited(&givers, &pending.earlier_namespace, pending.since).await;
             let is_news = awaited.is_none() || pending.since.elapsed() >= NAMED_AFTER;
             if is_news && awaited != pending.awaited {
                 pending.awaited = awaited;

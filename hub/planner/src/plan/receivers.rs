@@ -51,10 +51,20 @@ impl<'a> ReceiverSearch<'a> {
         Self { state, applications, repositories, sources, renderer, tracker, sets, watches, unplanned, found }
     }
 
-    /// Returns the event that the data of `givers` waits for. Only polls that started at or after `since` count.
-    pub(super) async fn awaited(&mut self, givers: &BTreeSet<ObjectKey>, since: Instant) -> Option<Awaited> {
+    /// Returns the event that the data of `givers` waits for. Only polls that started at or after `since` count. The
+    /// data may also be in `earlier_namespace`, unless that is empty.
+    pub(super) async fn awaited(
+        &mut self,
+        givers: &BTreeSet<ObjectKey>,
+        earlier_namespace: &str,
+        since: Instant,
+    ) -> Option<Awaited> {
         let state = self.state;
-        let places: BTreeSet<Place> = givers.iter().flat_map(|giver| places_of(state, giver)).collect();
+        let mut places: BTreeSet<Place> = givers.iter().flat_map(|giver| places_of(state, giver)).collect();
+        let moved = places.iter().filter(|place| !place.namespace.is_empty() && !earlier_namespace.is_empty());
+        let moved: Vec<Place> =
+            moved.map(|it| Place { namespace: earlier_namespace.to_owned(), ..it.clone() }).collect();
+        places.extend(moved);
         // A parent can move the data of one child to another.
         let may_receive = |it: &&Receiver| matches!(it.delay, Delay::UnsyncedBy(_)) || !givers.contains(&it.key);
         let mut awaited = None;

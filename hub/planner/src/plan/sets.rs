@@ -336,7 +336,7 @@ impl Planner {
             return None;
         }
         givers.insert(set.clone());
-        let awaited = ReceiverSearch::new(self, &state, repositories).awaited(&givers, since).await;
+        let awaited = ReceiverSearch::new(self, &state, repositories).awaited(&givers, "", since).await;
         let awaited = awaited.or_else(|| (known.is_none() && changes_others).then_some(Awaited::Others))?;
         if since.elapsed() < EAGER_WAIT_MAX {
             self.watches.schedule_pass();

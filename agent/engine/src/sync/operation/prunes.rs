@@ -17,7 +17,6 @@ use super::{
 use crate::{
     action::{Propagation, Work},
     metadata::Metadata as _,
-    neighbours::may_hold_data,
     order::{self, Phase},
     packed::Packed,
     prune::{self, DeletionPermission},
@@ -95,7 +94,7 @@ impl Runner<'_> {
     /// Delays the task at `index` if it prunes data that may have moved to an Application whose manifests have not
     /// arrived. Skips the task if that takes long; an automated Application then prunes the resource later.
     pub(super) fn await_data_move(&mut self, operation: &mut Operation, index: usize, now: Millis) {
-        let is_due = |task: &&Task| task.is_prune() && may_hold_data(&task.key) && task.not_before <= now;
+        let is_due = |task: &&Task| task.is_prune() && self.cache.may_contain_data(&task.key) && task.not_before <= now;
         let Some(task) = operation.tasks().get(index).filter(is_due).filter(|_| !self.record.is_dry_run()) else {
             return;
         };

@@ -115,6 +115,12 @@ impl Reconciler {
         !is_denied && !is_stopped && !may_have_moved && postponed::is_wanted(view_of!(self), prune) == Some(true)
     }
 
+    /// Returns whether a resource is a StatefulSet that deletes its claims with it.
+    #[must_use]
+    pub fn deletes_claims(&self, key: &ResourceKey) -> bool {
+        self.cache.get(key).is_some_and(|live| live.facts.deletes_claims)
+    }
+
     /// Returns whether the Application itself is being deleted.
     #[must_use]
     pub fn is_ending(&self) -> bool {
