@@ -1,7 +1,8 @@
 //! Determines which Application owns a live object.
 //!
 //! Ownership comes from the tracking annotation, which is valid only if it names the object that carries it. If the
-//! annotation was removed, the UID in the inventory is used instead. The owner label is never evidence of ownership.
+//! annotation was removed, the UID in the inventory is used instead, unless the object has a controller. The owner label
+//! is never evidence of ownership.
 
 use serde_json::{Value, json};
 use windlass_formats::json;
@@ -49,6 +50,8 @@ pub fn owner(live: &impl Metadata, tracking_name: &str, known_uid: Option<&str>)
     match tracked_by(live) {
         Some(name) if name == tracking_name => Owner::Ours,
         Some(name) => Owner::Other(name.to_owned()),
+        // A controller, such as an ApplicationSet, has adopted the object and removed the annotation.
+        None if live.is_controlled() => Owner::Nobody,
         None if known_uid.is_some_and(|known| !known.is_empty() && known == uid(live)) => Owner::Ours,
         None => Owner::Nobody,
     }
@@ -130,6 +133,9 @@ mod tests {
         assert_eq!(owner(&tracked("shop:/ConfigMap:n/b"), "shop", None), Owner::Nobody);
         assert_eq!(owner(&tracked("nonsense"), "shop", Some("1")), Owner::Ours);
         assert_eq!(owner(&tracked("nonsense"), "shop", Some("2")), Owner::Nobody);
+        let mut adopted = tracked("");
+        json::set(&mut adopted, &["metadata", "ownerReferences"], json!([{"uid": "2", "controller": true}]));
+        assert_eq!(owner(&adopted, "shop", Some("1")), Owner::Nobody);
         let role = json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "system:x",
             "annotations": {TRACKING_ANNOTATION: "shop:rbac.authorization.k8s.io/ClusterRole:default/system:x"}}});
         assert_eq!(tracked_by(&role), Some("shop"));
