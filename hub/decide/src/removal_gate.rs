@@ -25,7 +25,7 @@ use windlass_model::{
 };
 
 /// The annotation with the sync options of one resource.
-const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
+pub(crate) const SYNC_OPTIONS: &str = "argocd.argoproj.io/sync-options";
 
 /// Decides which deletions must wait for a rollout. Build it once for many objects.
 #[derive(Debug)]
@@ -173,16 +173,6 @@ pub(crate) fn deletes_resources(record: &ObjectRecord) -> bool {
 fn has_resources(record: &AssignmentRecord) -> bool {
     let is_found = |health: HealthStatus| !matches!(health, HealthStatus::Missing | HealthStatus::Unknown);
     record.released.is_some() || record.receipt.as_ref().is_some_and(|receipt| is_found(receipt.health))
-}
-
-/// Returns whether an ApplicationSet has adopted an object, so that a parent that prunes it must only stop tracking it.
-#[must_use]
-pub fn is_adopted(state: &State, key: &ObjectKey) -> bool {
-    let record = state.object(key).filter(|it| key.kind == Kind::Application && it.owner_flags().has_application_set);
-    record.is_some_and(|record| {
-        let mut sets = state.objects(Kind::ApplicationSet, Some(&key.name.namespace));
-        sets.any(|(_, set)| !set.deleting && record.owners.contains(&set.uid))
-    })
 }
 
 /// Returns the reason why a dropped Application still exists, for the ApplicationSet or parent that dropped it.

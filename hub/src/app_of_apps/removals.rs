@@ -3,11 +3,10 @@
 //! The engine records a prune that the gate blocks, and finishes the sync without it. The rollout controller reads that
 //! record, and the prune is carried out here once the rollouts have released it.
 
-use windlass_decide::removal_gate::{Dependents, RemovalGate, is_adopted, waiting_message};
+use windlass_decide::removal_gate::{Dependents, RemovalGate, waiting_message};
 use windlass_engine::{
     Failure, FailureReason, Outcome, Propagation, Reconciler,
     hook::{self, Role},
-    tracking::untracking_patch,
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::State;
@@ -52,8 +51,7 @@ pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now
     {
         let gate = RemovalGate::new(&state);
         for prune in parent.postponed_prunes().iter().filter(|_| !parent.is_ending()) {
-            let key = port::object_key(&prune.key).ok().filter(|key| !is_adopted(&state, key));
-            match key.and_then(|key| gate.obstacle(&key, prune.into())) {
+            match port::object_key(&prune.key).ok().and_then(|key| gate.obstacle(&key, prune.into())) {
                 Some(obstacle) => waiting.push(obstacle),
                 None if parent.may_resume_prune(prune, now) => due.push(prune),
                 None => {}
@@ -69,18 +67,12 @@ pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now
     message.map(|message| Condition::new(conditions::DELETION_PENDING, message))
 }
 
-/// Deletes a child, or only stops tracking it if an ApplicationSet has adopted it. `state` is the one that the gate read.
 async fn carry_out(port: &HubApiAdapter, state: &State, parent: &Reconciler, prune: &PostponedPrune) -> Outcome {
-    let assignment = parent.assignment();
-    if port::object_key(&prune.key).is_ok_and(|key| is_adopted(state, &key)) {
-        let patch = |live: &serde_json::Value| untracking_patch(live, &assignment.tracking_name);
-        return port.patch(&assignment.application, &prune.key, Some(&prune.uid), patch).await;
-    }
     let propagation = if prune.keeps_dependents { Propagation::Orphan } else { Propagation::Foreground };
     let unknown = || DeletionCause::new(DeletionReason::Prune, DeletionOrigin::default());
     let mut cause = prune.cause.as_deref().cloned().unwrap_or_else(unknown);
     let child = port::object_key(&prune.key).ok().filter(|key| key.kind == Kind::Application);
     let approval = child.and_then(|key| state.removal_approval(&key.name));
     cause.origin.approval = approval.or(cause.origin.approval);
-    port.delete(&assignment.application, &prune.key, Some(&prune.uid), propagation, &cause).await
+    port.delete(&parent.assignment().application, &prune.key, Some(&prune.uid), propagation, &cause).await
 }

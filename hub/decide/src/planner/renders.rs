@@ -6,7 +6,10 @@ mod claims;
 mod consistency;
 mod results;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use rpds::RedBlackTreeMapSync;
 use windlass_hub_core::state::{ObjectKey, ObjectRecord, Owner, State};
@@ -28,7 +31,9 @@ pub struct Renders {
     /// The ApplicationSets, keyed by UID.
     sets: RedBlackTreeMapSync<String, SetRender>,
     /// For each parent, its target and the Applications and ApplicationSets in it.
-    children: RedBlackTreeMapSync<ObjectKey, (Digest, Vec<ObjectKey>)>,
+    children: RedBlackTreeMapSync<ObjectKey, (Digest, BTreeSet<ObjectKey>)>,
+    /// For each parent, the objects in `children` that it may not take over.
+    denied: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
     /// Whether `children` covers the newest commit of every parent.
     knows_children: bool,
     /// The revisions that were recorded last. Consecutive Applications usually have the same, and share this copy.

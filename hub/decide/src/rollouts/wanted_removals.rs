@@ -19,9 +19,8 @@ use windlass_model::{
 };
 
 use crate::{
-    access::hub_objects::check_hub_object,
     planner::{Renders, sets::Moves},
-    removal_gate::{Dependents, RemovalGate, is_adopted},
+    removal_gate::{Dependents, RemovalGate},
 };
 
 /// The deletions that must pass a rollout's gates, and the moves that replace such deletions.
@@ -52,28 +51,33 @@ impl WantedRemovals {
             let key = ObjectKey::new(kind, prune.key.namespace.as_str(), prune.key.name.as_str());
             Some((key, prune.uid.as_str(), prune.revision.as_str(), Dependents::from(prune)))
         });
-        let pruned = pruned.filter(|(key, ..)| !is_adopted(state, key));
         let dropped = renders.dropped(state).map(|(key, uid, revision)| (key, uid, revision, Dependents::Deleted));
         let is_current = |key: &ObjectKey, uid: &str| state.object(key).is_some_and(|record| record.uid == uid);
-        let roots: Vec<_> = dropped.chain(pruned).filter(|(key, uid, ..)| is_current(key, uid)).collect();
+        let requested = dropped.chain(pruned).filter(|(key, uid, ..)| is_current(key, uid));
+        let mut roots: Vec<_> =
+            requested.map(|(key, _, revision, dependents)| (key, Some(revision), dependents)).collect();
+        // A parent prunes an ApplicationSet only after its replacement is healthy, so the move must come first.
+        roots.extend(renders.sets_to_prune(state).map(|key| (key.clone(), None, Dependents::Deleted)));
         let gate = RemovalGate::new(state);
-        let leaving = roots.iter().flat_map(|(key, .., dependents)| gate.deleted_with(key, *dependents, |_| false));
+        let leaving = roots.iter().flat_map(|(key, _, dependents)| gate.deleted_with(key, *dependents, |_| false));
         let mut leaving: BTreeSet<ObjectKey> = leaving.collect();
         let new_owners = find_new_owners(state, renders, &leaving);
         leaving.retain(|key| key.kind == Kind::ApplicationSet && !new_owners.contains_key(key));
         self.moves = Moves { leaving_sets: leaving, ..Moves::default() };
         self.applications.clear();
-        for (root, _, revision, dependents) in roots {
+        for (root, revision, dependents) in roots {
             let mut moved: Vec<(&ObjectKey, &ObjectKey)> = Vec::new();
             let deleted = gate.deleted_with(&root, dependents, |key| {
                 moved.extend(new_owners.get_key_value(key));
                 new_owners.contains_key(key)
             });
             let gated = deleted.into_iter().filter(|key| key.kind == Kind::Application && gate.is_gated(&key.name));
-            self.applications.extend(gated.map(|key| (key.name, revision.to_owned())));
+            if let Some(revision) = revision {
+                self.applications.extend(gated.map(|key| (key.name, revision.to_owned())));
+            }
             moved.retain(|(key, _)| key.kind == Kind::Application);
-            // Without an obstacle, the old owner may be deleting the Application at this moment.
-            if !moved.is_empty() && gate.obstacle(&root, dependents).is_some() {
+            // The old owner may be carrying out a requested deletion at this moment, unless the gate blocks it.
+            if !moved.is_empty() && (revision.is_none() || gate.obstacle(&root, dependents).is_some()) {
                 self.moves.new_owners.extend(moved.into_iter().map(|(key, owner)| (key.name.clone(), owner.clone())));
             }
         }
@@ -93,16 +97,14 @@ impl WantedRemovals {
     }
 }
 
-/// Returns the new owner of each object in `leaving` that has one. It is not leaving itself, and may write the object.
+/// Returns the new owner of each object in `leaving` that has one. The new owner is not leaving itself.
 fn find_new_owners(state: &State, renders: &Renders, leaving: &BTreeSet<ObjectKey>) -> BTreeMap<ObjectKey, ObjectKey> {
     let mut owners = BTreeMap::new();
     if leaving.is_empty() {
         return owners;
     }
     for (key, owner) in renders.claims().filter(|(key, owner)| leaving.contains(*key) && !leaving.contains(*owner)) {
-        let is_living = state.object(owner).is_some_and(|record| !record.deleting);
-        let may_write = || owner.kind == Kind::ApplicationSet || check_hub_object(state, &owner.name, key).is_ok();
-        if is_living && may_write() {
+        if state.object(owner).is_some_and(|record| !record.deleting) {
             owners.entry(key.clone()).or_insert_with(|| owner.clone());
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use windlass_decide::planner::sets::Moves;
+use windlass_decide::{access::hub_objects::check_hub_object, planner::sets::Moves};
 use windlass_hub_core::{State, app_of_apps};
 use windlass_model::ids::NamespacedName;
 
@@ -13,7 +13,9 @@ impl Planner {
     pub(super) async fn record_children(&mut self, unplanned: &BTreeSet<NamespacedName>) {
         let state = self.replica.state();
         let mut is_complete = !state.assignments_of(app_of_apps::CLUSTER).any(|(name, _)| unplanned.contains(name));
-        for (parent, target) in self.tracker.renders.unread_parents(&state) {
+        let unread = self.tracker.renders.unread_parents(&state);
+        let has_new = !unread.is_empty();
+        for (parent, target) in unread {
             let Some(indexes) = self.renderer.indexes(vec![target]).await else {
                 is_complete = false;
                 continue;
@@ -22,10 +24,18 @@ impl Planner {
             self.tracker.renders.record_children(&state, (&parent, target), resources);
         }
         self.tracker.renders.finish_children(&state, is_complete);
+        if has_new {
+            self.authorize_claims(&state);
+        }
+    }
+
+    fn authorize_claims(&mut self, state: &State) {
+        self.tracker.renders.authorize_claims(state, |parent, key| check_hub_object(state, parent, key).is_ok());
     }
 
     /// Returns the moves that ApplicationSets carry out in this pass.
     pub(super) fn moves(&mut self, state: &State) -> Arc<Moves> {
+        self.authorize_claims(state);
         self.removals.read(state, &self.tracker.renders);
         Arc::new(self.removals.moves().clone())
     }

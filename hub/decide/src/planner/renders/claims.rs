@@ -3,7 +3,10 @@
 //! An ApplicationSet claims the Applications of other owners that it generates and may adopt. A parent claims the
 //! Applications and ApplicationSets in its target, even before it has synced that target.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use windlass_hub_core::{
     app_of_apps,
@@ -11,11 +14,12 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     ids::{Digest, NamespacedName},
-    manifest::ResourceKey,
+    manifest::{self, ResourceKey},
     resource::Kind,
 };
 
 use super::{Renders, SetRender};
+use crate::removal_gate::SYNC_OPTIONS;
 
 impl Renders {
     /// Returns the Applications that ApplicationSets no longer generate, each with its UID and the commit that dropped it.
@@ -54,7 +58,41 @@ impl Renders {
     /// Returns each claimed object with an ApplicationSet or a parent that claims it.
     pub(crate) fn claims(&self) -> impl Iterator<Item = (&ObjectKey, &ObjectKey)> {
         let by_sets = self.sets.values().flat_map(|set| set.claimed.iter().map(move |key| (key, &set.key)));
-        by_sets.chain(self.children.iter().flat_map(|(parent, (_, keys))| keys.iter().map(move |key| (key, parent))))
+        let by_parents = self.children.iter().flat_map(move |(parent, (_, keys))| {
+            let denied = self.denied.get(parent);
+            keys.iter().filter(move |key| denied.is_none_or(|all| !all.contains(*key))).map(move |key| (key, parent))
+        });
+        by_sets.chain(by_parents)
+    }
+
+    /// Returns the ApplicationSets that their parent is going to prune when it syncs its release.
+    pub(crate) fn sets_to_prune<'a>(&'a self, state: &'a State) -> impl Iterator<Item = &'a ObjectKey> {
+        state.objects(Kind::ApplicationSet, None).filter_map(move |(key, set)| {
+            let parent = set.parent(state.control_namespace())?;
+            let (target, children) = self.children.get(&ObjectKey::application(parent))?;
+            let record = state.assignment(parent).filter(|_| !children.contains(key))?;
+            let prunes = record.policy.automated.is_some_and(|it| it.prune)
+                || record.operation.as_ref().is_some_and(|it| it.prune);
+            let is_kept = |option: &str| manifest::annotation_has(&set.value(), SYNC_OPTIONS, option);
+            let is_due = prunes && record.released.as_ref()?.digest == *target;
+            (is_due && !is_kept("Prune=false") && !is_kept("Prune=confirm")).then_some(key)
+        })
+    }
+
+    /// Records which objects of other owners each parent may not take over. `may_write` takes a parent and an object.
+    pub fn authorize_claims(&mut self, state: &State, may_write: impl Fn(&NamespacedName, &ObjectKey) -> bool) {
+        let mut denied: BTreeMap<ObjectKey, BTreeSet<ObjectKey>> = BTreeMap::new();
+        for (parent, (_, keys)) in &self.children {
+            for key in keys {
+                let is_foreign =
+                    state.object(key).is_some_and(|it| it.parent(state.control_namespace()) != Some(&parent.name));
+                if is_foreign && !may_write(&parent.name, key) {
+                    denied.entry(parent.clone()).or_default().insert(key.clone());
+                }
+            }
+        }
+        self.changes += u64::from(denied != self.denied);
+        self.denied = denied;
     }
 
     /// Returns whether [`Self::claims`] covers all ApplicationSets and parents.

@@ -5,6 +5,7 @@ use windlass_model::manifest::ResourceKey;
 use windlass_test_support::{Random, short_or_long};
 
 use super::*;
+use crate::access::hub_objects::check_hub_object;
 
 const ALL: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -45,8 +46,11 @@ impl Site {
     /// Sets the Applications in the target of a parent.
     fn set_children(&mut self, parent: &str, names: &[&str]) {
         let resources: Vec<ResourceKey> = names.iter().map(|name| resource(Kind::Application, name)).collect();
-        self.renders.record_children(&self.hub.state, (&app(parent), Digest::of(b"")), resources.iter());
-        self.renders.finish_children(&self.hub.state, true);
+        let state = &self.hub.state;
+        let target = state.assignment(&app(parent)).unwrap().target.as_ref().unwrap().digest;
+        self.renders.record_children(state, (&app(parent), target), resources.iter());
+        self.renders.finish_children(state, true);
+        self.renders.authorize_claims(state, |parent, key| check_hub_object(state, parent, key).is_ok());
     }
 
     fn apply_child(&mut self, parent: &str, name: &str) {
@@ -110,18 +114,22 @@ fn a_set_cannot_take_an_application_that_its_owner_still_generates() {
 
 #[test]
 fn a_pruned_set_hands_its_applications_to_a_set_and_to_a_parent() {
-    let mut site = two_sets();
-    site.add_parent(&[]);
-    site.set_children("root", &["d"]);
-    site.apply_child("root", "d");
-    site.run_set(&other(), &WITHOUT_D);
-    site.postpone_prune(Kind::ApplicationSet, "fleet", "set");
-    for _ in 0..2 {
+    for is_requested in [true, false] {
+        let mut site = two_sets();
+        site.add_parent(&[]);
         site.run_set(&other(), &WITHOUT_D);
-        site.generate(&ALL);
+        site.set_children("root", &["d"]);
+        if is_requested {
+            site.postpone_prune(Kind::ApplicationSet, "fleet", "set");
+        }
+        site.apply_child("root", "d");
+        for _ in 0..3 {
+            site.run_set(&other(), &WITHOUT_D);
+            site.generate(&ALL);
+        }
+        assert_eq!(ALL.map(|name| site.owners(name)), ["other", "other", "other", ""], "{is_requested}");
+        assert!(!site.has_deletion() && site.obstacle(&fleet()).is_none(), "{is_requested}");
     }
-    assert_eq!(ALL.map(|name| site.owners(name)), ["other", "other", "other", ""]);
-    assert!(!site.has_deletion() && site.obstacle(&fleet()).is_none());
 }
 
 #[test]

@@ -31,6 +31,9 @@ impl Site {
         self.commit(content);
         for _ in 0..20 {
             self.work(10);
+            if self.phase() == "Succeeded" {
+                break;
+            }
             drop(self.annotate(&self.newest(), "approve"));
             self.run();
         }
