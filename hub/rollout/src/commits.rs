@@ -52,12 +52,20 @@ impl CommitLog {
         self.0.last().is_some_and(|record| record.is_unrendered())
     }
 
-    /// Records that `revision` follows `previous`, and renders `version`. Of several sources, only those that have moved
-    /// are recorded, unless none has.
+    /// Returns whether the newest records say that `revision`, which follows `previous`, could not be rendered.
+    pub(crate) fn has_unrendered(&self, revisions: (&str, &str)) -> bool {
+        let unrendered = || self.0.iter().rev().take_while(|record| record.is_unrendered());
+        moved_commits(revisions).into_iter().map(commit_id).all(|commit| unrendered().any(|it| it.commit == commit))
+    }
+
+    /// Returns whether the log is full of commits that could not be rendered, so that older ones may be missing.
+    pub(crate) fn has_lost_unrendered(&self) -> bool {
+        self.0.len() == COMMITS_MAX && self.0.iter().all(|record| record.is_unrendered())
+    }
+
+    /// Records that `revision` follows `previous`, and renders `version`.
     pub(crate) fn push(&mut self, (previous, revision): (&str, &str), version: Option<&Version>, since: RolloutId) {
-        let (old, all) = (sources::split(previous), sources::split(revision));
-        let moved: Vec<&str> = all.iter().copied().filter(|commit| !old.contains(commit)).collect();
-        let commits = [moved, all].into_iter().find(|it| !it.is_empty()).unwrap_or_else(|| vec![revision]);
+        let commits = moved_commits((previous, revision));
         let version = version.map(fingerprint);
         self.0.extend(commits.into_iter().map(|commit| CommitRecord { commit: commit_id(commit), version, since }));
         self.0.drain(..self.0.len().saturating_sub(COMMITS_MAX));
@@ -71,6 +79,13 @@ impl CommitLog {
         let earlier = self.0.iter().take(end).rev().take_while(|it| from.is_none_or(|from| !it.produced(from)));
         earlier.chain(self.0.get(end)).map(|record| record.commit).collect()
     }
+}
+
+/// Returns the commits of the sources that have moved from `previous` to `revision`, or of all if none has.
+fn moved_commits<'a>((previous, revision): (&str, &'a str)) -> Vec<&'a str> {
+    let (old, all) = (sources::split(previous), sources::split(revision));
+    let moved: Vec<&str> = all.iter().copied().filter(|commit| !old.contains(commit)).collect();
+    [moved, all].into_iter().find(|it| !it.is_empty()).unwrap_or_else(|| vec![revision])
 }
 
 fn commit_id(commit: &str) -> u64 {

@@ -103,6 +103,11 @@ pub trait Fleet {
         None
     }
 
+    /// Returns the track that an Application still has in another scope, with that scope.
+    fn previous_track(&self, _application: &NamespacedName) -> Option<(&crate::Scope, &crate::Track)> {
+        None
+    }
+
     /// Returns the revision at which an Application could not be rendered, if it is known.
     fn failed_revision(&self, _application: &NamespacedName) -> Option<&str> {
         None

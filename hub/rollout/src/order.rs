@@ -44,8 +44,8 @@ pub struct PeerApplication<'a> {
     pub revisions: Arc<[PinnedRevision]>,
     /// Whether something outside rollouts forbids an automatic release.
     pub is_held: bool,
-    /// Whether [`crate::Fleet::failed_revision`] returns a revision.
-    pub has_failed_revision: bool,
+    /// The result of [`crate::Fleet::failed_revision`].
+    pub failed_revision: Option<String>,
     /// The ranks of the steps that could select it. It belongs to the last one.
     pub selection: Vec<usize>,
     /// The Applications that must be updated before its agent starts to sync.

@@ -24,6 +24,7 @@ mod start;
 mod steps;
 mod tightening;
 mod tracks;
+mod transfers;
 mod undo;
 mod verification;
 

@@ -57,6 +57,9 @@ pub struct TrackExtension {
     /// Whether a user requested the rollback that restored the running version.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_rolled_back_by_user: bool,
+    /// Whether the Application came from another scope with an unfinished change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_moved: bool,
 }
 
 /// A version that an Application has received.
@@ -161,6 +164,12 @@ impl Track {
     /// Returns whether no commit is recorded for the target, although other scopes may have to wait for it.
     pub(crate) fn lacks_commit(&self) -> bool {
         self.extension.commits.ends_unrendered() || (self.extension.commits.is_empty() && self.is_unsettled())
+    }
+
+    /// Returns whether the commits of a revision that could not be rendered are recorded.
+    pub(crate) fn has_unrendered(&self, revision: &str) -> bool {
+        let previous = self.target.as_ref().map_or("", |target| target.bundle.revision.as_str());
+        self.extension.commits.has_unrendered((previous, revision))
     }
 
     /// Returns the inputs of all versions in the history. An input may appear more than once.

@@ -26,7 +26,9 @@ use windlass_model::{
     windows::Calendar,
 };
 use windlass_protocol::message::ResourceRef;
-use windlass_rollout::{Comparison, Cursor, Decided, JoinRender, Recipe, Repetition, RolloutId, ScopeId, decide};
+use windlass_rollout::{
+    Comparison, Cursor, Decided, JoinRender, JoinRequest, Recipe, Repetition, RolloutId, Scope, ScopeId, Track, decide,
+};
 
 pub(crate) use self::preview::Preview;
 use super::{
@@ -147,10 +149,12 @@ impl Controller {
         let orders = &Orders::of(state, &scopes);
         let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows, deadlocked, orders };
         let (mut is_joining, mut recorded_gates) = (false, BTreeSet::new());
+        let handing_over = handing_over(state, &scopes);
         for (id, members) in scopes {
-            if let Some(rest) = objects::remaining_parts(state, id) {
+            let rest = objects::remaining_parts(state, id);
+            if rest.is_some() || handing_over.contains(id) {
                 is_joining = true;
-                work.commands.push(rest);
+                work.commands.extend(rest);
                 continue;
             }
             let scope = state.ledger().scope(id).cloned().unwrap_or_default();
@@ -167,19 +171,7 @@ impl Controller {
             }
             is_joining |= !joins.is_empty() || scope.tracks().any(|(_, track)| track.is_joining);
             work.comparisons.extend(comparisons);
-            let mut by_rollout: BTreeMap<RolloutId, BTreeMap<NamespacedName, String>> = BTreeMap::new();
-            for join in joins {
-                let uid = self.applications.get(&join.application).map(|entry| entry.object.uid.clone());
-                by_rollout.entry(join.rollout).or_default().insert(join.application, uid.unwrap_or_default());
-            }
-            work.joins.extend(by_rollout.into_iter().filter_map(|(rollout, applications)| {
-                Some(JoinWork {
-                    set: Owner::from(id).key,
-                    rollout,
-                    recipe: Arc::clone(scope.recipe(rollout)?),
-                    applications,
-                })
-            }));
+            work.joins.extend(self.join_work((id, &scope), joins));
             let transition = match transition {
                 Some(transition) if !state.has(Feature::LedgerExtensions) => transition.positional(&scope),
                 other => other,
@@ -193,12 +185,37 @@ impl Controller {
         work
     }
 
+    /// Groups the requested renders of new Applications by rollout.
+    fn join_work(
+        &self,
+        (id, scope): (&ScopeId, &Scope),
+        joins: impl IntoIterator<Item = JoinRequest>,
+    ) -> Vec<JoinWork> {
+        let mut by_rollout: BTreeMap<RolloutId, BTreeMap<NamespacedName, String>> = BTreeMap::new();
+        for join in joins {
+            let uid = self.applications.get(&join.application).map(|entry| entry.object.uid.clone());
+            by_rollout.entry(join.rollout).or_default().insert(join.application, uid.unwrap_or_default());
+        }
+        let work = by_rollout.into_iter().filter_map(|(rollout, applications)| {
+            let recipe = Arc::clone(scope.recipe(rollout)?);
+            Some(JoinWork { set: Owner::from(id).key, rollout, recipe, applications })
+        });
+        work.collect()
+    }
+
     /// Returns the Applications of every scope.
     fn scopes<'a>(&'a self, state: &'a State) -> ScopeMembers<'a> {
         let mut scopes: ScopeMembers<'a> = state.ledger().scopes().map(|(id, _)| (id, Vec::new())).collect();
+        let has_pause = state.ledger().scopes().any(|(_, scope)| scope.pause().is_some());
         for (name, entry) in &self.applications {
-            // An Application whose policy was removed stays in its scope until its rollouts have ended.
-            let scope = entry.owner.as_ref().or_else(|| state.ledger().track(name).map(|(scope, ..)| scope));
+            // An Application stays in its scope during a pause. If its policy was removed, it stays until its rollouts
+            // have ended.
+            let tracked = (has_pause || entry.owner.is_none()).then(|| state.ledger().track(name)).flatten();
+            let stays = |scope: &Scope, track: &Track| {
+                entry.owner.is_none() || (scope.pause().is_some() && track.uid == entry.object.uid)
+            };
+            let scope = tracked.filter(|(_, scope, track)| stays(scope, track)).map(|(id, ..)| id);
+            let scope = scope.or(entry.owner.as_ref());
             scope.into_iter().for_each(|scope| scopes.entry(scope).or_default().push((name, entry)));
         }
         scopes
@@ -293,6 +310,22 @@ impl Controller {
             });
         }
     }
+}
+
+/// Returns the scopes that must wait until another scope has inherited a track from them, because their next pass removes
+/// it. A scope that inherits a track itself does not wait, so that two scopes cannot wait for each other.
+fn handing_over<'a>(state: &'a State, scopes: &ScopeMembers<'a>) -> BTreeSet<&'a ScopeId> {
+    let (mut giving, mut receiving) = (BTreeSet::new(), BTreeSet::new());
+    for (id, members) in scopes {
+        let mut tracks = Cursor::new(state.ledger().scope(id).into_iter().flat_map(Scope::tracks));
+        for (name, entry) in members.iter().filter(|(name, _)| tracks.seek(name).is_none()) {
+            if let Some((from, ..)) = state.ledger().track(name).filter(|(.., track)| track.uid == entry.object.uid) {
+                giving.insert(from);
+                receiving.insert(*id);
+            }
+        }
+    }
+    giving.difference(&receiving).copied().collect()
 }
 
 fn hash_of(value: &impl Hash) -> u64 {

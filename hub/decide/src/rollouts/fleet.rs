@@ -522,6 +522,11 @@ impl Fleet for HubFleet<'_> {
         self.hub.orders.get(self.hub, application)
     }
 
+    fn previous_track(&self, application: &NamespacedName) -> Option<(&Scope, &Track)> {
+        let (id, scope, track) = self.hub.state.ledger().track(application)?;
+        (id != self.scope && track.uid == self.applications.get(application)?.uid).then_some((scope, track))
+    }
+
     fn failed_revision(&self, application: &NamespacedName) -> Option<&str> {
         let tried = self.hub.state.tried(application)?;
         (tried.outcome == TriedOutcome::Failed && !tried.revision.is_empty()).then_some(tried.revision.as_str())

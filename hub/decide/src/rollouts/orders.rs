@@ -93,7 +93,7 @@ impl<'a> Orders<'a> {
                 render: facts.render.clone(),
                 revisions: hub.renders.revisions(name),
                 is_held: facts.is_held && state.assignment(name).is_some(),
-                has_failed_revision: fleet.failed_revision(name).is_some(),
+                failed_revision: fleet.failed_revision(name).map(str::to_owned),
                 selection,
                 awaited: awaited_dependencies(state, name),
             });

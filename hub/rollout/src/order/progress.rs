@@ -40,6 +40,12 @@ impl Progress {
     pub(super) fn of(peer: &Peer<'_>, applications: &[&PeerApplication<'_>]) -> Self {
         let mut progress = Self { delay: (!peer.is_consistent).then_some(PeerState::Gathering), ..Self::default() };
         let mut verifiers = Vec::new();
+        let has_lost_commits = |application: &&PeerApplication<'_>| {
+            peer.scope.track(application.name).is_some_and(|track| track.extension.commits.has_lost_unrendered())
+        };
+        if !applications.is_empty() && applications.iter().all(has_lost_commits) {
+            progress.delay = Some(PeerState::Untested);
+        }
         for application in applications {
             for revision in application.revisions.iter() {
                 if !progress.revisions.contains(revision) {
@@ -121,10 +127,9 @@ impl Progress {
 
 /// Returns whether the ledger has recorded an Application's newest render, and the commit that caused it.
 fn is_recorded(application: &PeerApplication<'_>, track: &Track) -> bool {
-    let commits = &track.extension.commits;
     match &application.render {
         Render::Pending => true,
-        Render::Failed => !application.has_failed_revision || commits.ends_unrendered(),
+        Render::Failed => application.failed_revision.as_ref().is_none_or(|revision| track.has_unrendered(revision)),
         Render::Done(version) => {
             track.target.as_ref().is_some_and(|target| target.is_same(version)) && !track.lacks_commit()
         }

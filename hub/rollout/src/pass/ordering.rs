@@ -33,11 +33,12 @@ impl Pass<'_> {
                 }
                 (version.bundle.revision.as_str(), Some(&**version))
             }
-            Render::Failed if !track.extension.commits.ends_unrendered() => {
-                let Some(revision) = self.fleet.failed_revision(name) else { return };
-                (revision, None)
-            }
-            Render::Failed | Render::Pending => return,
+            // Nothing shows whether a commit changes an Application that cannot be rendered, so every one counts.
+            Render::Failed => match self.fleet.failed_revision(name) {
+                Some(revision) if !track.has_unrendered(revision) => (revision, None),
+                Some(_) | None => return,
+            },
+            Render::Pending => return,
         };
         let since = self.first_rollout_for(name, track, version);
         let previous = previous.map_or("", |previous| previous.bundle.revision.as_str());

@@ -111,7 +111,8 @@ impl<'a> Pass<'a> {
         is_unrendered && self.scope.rollout(track.last).is_some_and(is_blocked) && self.fleet.is_consistent()
     }
 
-    /// Returns whether an Application runs a version whose rollout was replaced by one that did not complete it.
+    /// Returns whether an Application runs a version whose rollout was replaced by one that did not complete it, or
+    /// belongs to another scope.
     fn is_abandoned(&self, application: &NamespacedName, track: &Track, fixed: &[RolloutId]) -> bool {
         let was_replaced = |id: RolloutId| {
             self.scope.rollout(id).is_some_and(|rollout| {
@@ -131,6 +132,7 @@ impl<'a> Pass<'a> {
         };
         track.is_unsettled()
             && ((was_replaced(track.reached) && was_replaced(track.last))
+                || (track.extension.has_moved && track.last == RolloutId::default())
                 // It joined the failed rollout after the fix had started.
                 || (fixed.contains(&track.last) && was_bystander())
                 || (was_unrendered() && (was_replaced(track.reached) || was_bystander())))

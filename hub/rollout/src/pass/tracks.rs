@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use windlass_model::ids::NamespacedName;
 
-use super::{EventKind, Pass, restriction::has_unknown_rules};
+use super::{EventKind, Pass, restriction::has_unknown_rules, transfers::Copies};
 use crate::{
     Cursor, Entry, Facts, MemberState, Outcome, ReleaseSpec, Render, Rollout, RolloutId, SyncRules, Track, Version,
     Write,
@@ -21,14 +21,17 @@ impl Pass<'_> {
             }
         }
         let has_recipe = self.scope.rollouts().any(|(id, _)| self.scope.recipe(id).is_some());
-        let mut known = known.into_iter().peekable();
+        let (mut known, mut copies) = (known.into_iter().peekable(), Copies::new());
         for (name, facts) in self.fleet.applications() {
             let track = known.next_if(|(_, own)| std::ptr::eq(*own, facts)).map(|(track, _)| track);
             if track.is_some_and(|track| has_unknown_rules(track)) {
                 self.adopt_rules(name);
             }
             match track {
-                None if facts.is_governed => self.adopt(name, facts, has_recipe),
+                None if facts.is_governed => match self.fleet.previous_track(name) {
+                    Some(previous) => self.inherit(name, previous, &mut copies),
+                    None => self.adopt(name, facts, has_recipe),
+                },
                 None => continue,
                 Some(track) if track.ordinal != facts.ordinal || self.has_lost_release(name, track, facts) => {
                     self.note_manual_sync(name, facts)

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use windlass_hub_core::state::{TriedOutcome, TriedRecord};
 use windlass_model::ids::NamespacedName;
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::Input;
@@ -23,6 +24,7 @@ const POLICY: &str = r#"{"steps": [
 /// The ApplicationSet and the ring of each Application. One without an ApplicationSet belongs to the project itself.
 type Layout = [(&'static str, usize); 4];
 const SET_PER_ENVIRONMENT: Layout = [("test", 0), ("live", 2), ("live", 2), ("", 2)];
+const ONE_SET: Layout = [("test", 0), ("test", 2), ("test", 2), ("test", 2)];
 
 /// A site whose Applications all follow the policy of one project.
 struct Project {
@@ -73,6 +75,32 @@ impl Project {
 
     /// Renders the newest commit for these Applications, and lets the leader work.
     fn render(&mut self, indices: &[usize]) {
+        self.record_renders(indices);
+        self.site.run();
+    }
+
+    /// Does the same for all Applications, except that the newest commit fails to render for `a`.
+    fn render_without_staging(&mut self) {
+        self.record_renders(&[1, 2, 3]);
+        let commit = format!("c{}", self.commit);
+        let tried = TriedRecord { uid: "a".to_owned(), revision: commit.clone(), outcome: TriedOutcome::Failed };
+        self.site.hub.apply(Command::Tried { tried: vec![(app("a"), tried)] }).unwrap();
+        let record = self.site.hub.state.object(&ObjectKey::application(&app("a"))).unwrap();
+        let revision = inputs::pinned("https://git.example/shop", "", "main", &commit);
+        self.site.renders.record(&app("a"), record, ApplicationRender::failed(record).at([revision]));
+        self.site.run();
+    }
+
+    fn move_to(&mut self, set: &str) {
+        for name in NAMES {
+            self.site.edit(Kind::Application, name, |value| {
+                value["metadata"]["ownerReferences"] = json!([{"kind": "ApplicationSet", "name": set, "uid": set}]);
+            });
+        }
+        self.render(&[]);
+    }
+
+    fn record_renders(&mut self, indices: &[usize]) {
         for &index in indices {
             self.site.set_target(NAMES[index], &self.git[index], &format!("c{}", self.commit));
             self.rendered[index] = self.commit;
@@ -90,7 +118,6 @@ impl Project {
                 ApplicationRender::of(record, change, &[], &files).at([revision]),
             );
         }
-        self.site.run();
     }
 
     fn commit(&mut self, contents: [&str; 4]) {
@@ -516,5 +543,56 @@ fn random_layouts_deploy_commits_in_order_and_converge() {
         let site = &run.project.site;
         let messages: Vec<_> = RolloutView::all(site.state()).map(|it| (it.name, it.message().why)).collect();
         assert_eq!(site.runs(), run.project.git.join(" "), "seed {seed}: {layout:?}: {messages:#?}");
+    }
+}
+
+#[test]
+fn production_waits_for_a_staging_that_was_already_unrenderable() {
+    let mut project = Project::per_environment();
+    for contents in [[""; 4], ["", "p2", "p2", "p2"], [""; 4]] {
+        project.push(contents);
+        project.render_without_staging();
+        assert_eq!(project.runs_after(200), "v1 v1 v1 v1");
+    }
+    project.commit(["s2", "", "", ""]);
+    assert_eq!(project.runs_after(100), "s2 p2 p2 p2");
+}
+
+#[test]
+fn a_move_to_another_set_completes_no_change() {
+    for is_paused in [false, true] {
+        let mut project = Project::new(STATE_VERSION, ONE_SET, POLICY);
+        project.commit(["v2"; 4]);
+        assert_eq!(project.runs_after(5), "v2 v1 v1 v1");
+        if is_paused {
+            project.decide("test", "pause");
+        }
+        project.move_to("other");
+        if is_paused {
+            assert_eq!(project.runs_after(200), "v2 v1 v1 v1");
+            project.decide("test", "resume");
+        }
+        assert_eq!(project.runs_after(10), "v2 v1 v1 v1", "the soak starts again");
+        assert_eq!(project.runs_after(100), "v2 v2 v2 v2");
+    }
+}
+
+#[test]
+fn a_move_to_another_set_lifts_no_quarantine() {
+    for content in ["v2", "bad"] {
+        let mut project = Project::new(STATE_VERSION, ONE_SET, POLICY);
+        project.commit([content; 4]);
+        project.site.work(100);
+        if content == "v2" {
+            project.decide("test", "rollback");
+        }
+        assert_eq!(project.runs_after(100), "v1 v1 v1 v1");
+        project.move_to("other");
+        for _ in 0..10 {
+            assert_eq!(project.runs_after(10), "v1 v1 v1 v1", "{content}");
+        }
+        project.site.try_suggestions();
+        project.commit(["v3"; 4]);
+        assert_eq!(project.runs_after(100), "v3 v3 v3 v3", "{content}");
     }
 }
