@@ -17,7 +17,7 @@ use crate::{
     tracking,
 };
 
-/// The delay before resources that were kept for a rollback or a move are pruned, once neither is possible. A new
+/// The delay before resources that were kept for a rollback are pruned, once a rollback is no longer possible. A new
 /// bundle that needs them again may arrive slightly later.
 const GRACE: Millis = Millis(30_000);
 
@@ -84,9 +84,9 @@ impl PruneGuard {
         is_of_newest || has_grace || (rollback::is_possible(view.inputs, record) && view.cache.may_contain_data(key))
     }
 
-    /// Returns whether the resources that were kept for a rollback may now be pruned.
+    /// Returns whether the resources that were kept for a rollback or a move may now be pruned.
     pub(super) fn is_grace_over(&self, inputs: &Inputs) -> bool {
-        self.spared_until.is_some_and(|until| until <= inputs.polled_at)
+        !inputs.rules.has_pending_prune && self.spared_until.is_some_and(|until| until <= inputs.polled_at)
     }
 
     /// Records the resources that are kept for a possible rollback, so that they are pruned later even without
@@ -106,8 +106,6 @@ impl PruneGuard {
             if !new.is_empty() {
                 record.edit().spared.extend(new);
             }
-        } else if view.inputs.rules.has_pending_prune {
-            self.spared_until = None;
         } else if !record.spared.is_empty() {
             let until = *self.spared_until.get_or_insert_with(|| now.plus(GRACE));
             if now < until {

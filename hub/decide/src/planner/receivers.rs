@@ -20,7 +20,7 @@ use super::Applications;
 
 /// The longest wait for a receiver that shares neither a repository nor a namespace with the data. Without this limit,
 /// one tenant's slow repository would stop the prunes of all others.
-const UNRELATED_WAIT_MAX: Duration = Duration::from_secs(30);
+const UNRELATED_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The location of data that is about to be deleted, and the repository of its manifest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,6 +74,7 @@ pub enum Awaited {
         parent: NamespacedName,
         child: ObjectKey,
     },
+    Repair(ObjectKey),
     Evaluation(ObjectKey),
     /// The evaluation of objects that are not named, because they may belong to another tenant.
     Others,
@@ -84,6 +85,9 @@ impl fmt::Display for Awaited {
         match self {
             Self::Sync { parent, child } => {
                 write!(f, "Application {parent} has synced {child}, to which the resources may have moved")
+            }
+            Self::Repair(key) => {
+                write!(f, "{key}, to which the resources may have moved, no longer fails or waits for a user")
             }
             Self::Evaluation(key) => {
                 write!(f, "the hub has evaluated the newest commit for {key}, to which the resources may have moved")
@@ -108,7 +112,8 @@ impl Receiver {
         }
         Some(match &self.delay {
             Delay::UnsyncedBy(parent) => Awaited::Sync { parent: parent.clone(), child: self.key.clone() },
-            Delay::Evaluating | Delay::Stopped => Awaited::Evaluation(self.key.clone()),
+            Delay::Stopped => Awaited::Repair(self.key.clone()),
+            Delay::Evaluating => Awaited::Evaluation(self.key.clone()),
         })
     }
 }

@@ -21,6 +21,7 @@ use windlass_source::{CommitId, Sources};
 
 use super::{
     Planner,
+    data_moves::with_descendants,
     sets::SetCache,
     tracked_refs::{Polled, snapshot},
     watch::{RefKey, Watches},
@@ -39,6 +40,8 @@ pub(super) struct ReceiverSearch<'a> {
     watches: &'a mut Watches,
     /// The Applications whose spec is not planned. Their assignment may be missing or name another cluster.
     unplanned: Option<BTreeMap<Reach, Vec<NamespacedName>>>,
+    /// The objects that their owner has dropped. They receive nothing, and often fail because their source is gone too.
+    dropped: Option<BTreeSet<ObjectKey>>,
     found: BTreeMap<(Reach, Instant), Vec<Receiver>>,
 }
 
@@ -47,8 +50,8 @@ impl<'a> ReceiverSearch<'a> {
         let read = |state: &State| repositories.applications(state);
         let (applications, _) = planner.cluster_cache.applications(state, repositories.version, read);
         let Planner { sources, renderer, tracker, sets, watches, .. } = planner;
-        let (unplanned, found) = (None, BTreeMap::new());
-        Self { state, applications, repositories, sources, renderer, tracker, sets, watches, unplanned, found }
+        let (unplanned, dropped, found) = (None, None, BTreeMap::new());
+        Self { state, applications, repositories, sources, renderer, tracker, sets, watches, unplanned, dropped, found }
     }
 
     /// Returns the event that the data of `givers` waits for. Only polls that started at or after `since` count. The
@@ -93,6 +96,9 @@ impl<'a> ReceiverSearch<'a> {
                     found.extend(self.set(set, record, since).await);
                 }
             }
+            let (state, renders) = (self.state, &self.tracker.renders);
+            let dropped = self.dropped.get_or_insert_with(|| with_descendants(state, renders.abandoned(state)));
+            found.retain(|it| matches!(it.delay, Delay::UnsyncedBy(_)) || !dropped.contains(&it.key));
             self.found.insert(key.clone(), found);
         }
         self.found.get(&key).map(Vec::as_slice).unwrap_or_default()

@@ -77,6 +77,8 @@ pub(super) struct SetCache {
     deleting: Option<(Vec<ObjectKey>, Instant)>,
     /// The UID and generation of the ApplicationSet in the last run, and its outcome.
     last_run: Option<(String, u64, SetOutcome)>,
+    /// Whether the last run generated an invalid Application, which was not written.
+    has_refused: bool,
     /// The bytes that the last run would have added, if it failed on the hub-wide size limit.
     awaited_bytes: Option<usize>,
     /// The commits that the generators read in the last run.
@@ -87,8 +89,8 @@ impl SetCache {
     /// Returns the reason why the stored Applications do not match the last run of the current spec.
     pub(super) fn delay(&self, set: &ObjectRecord) -> Option<Delay> {
         match self.last_run.as_ref().filter(|(uid, generation, _)| *uid == set.uid && *generation == set.generation) {
-            Some((_, _, SetOutcome::Applied)) => None,
-            Some((_, _, SetOutcome::NotApplied)) => Some(Delay::Stopped),
+            Some((_, _, SetOutcome::Applied)) if !self.has_refused => None,
+            Some((_, _, SetOutcome::Applied | SetOutcome::NotApplied)) => Some(Delay::Stopped),
             Some((_, _, SetOutcome::Incomplete)) | None => Some(Delay::Evaluating),
         }
     }
@@ -278,6 +280,7 @@ impl Planner {
         });
         let Ok((mut plan, run)) = planning.await else { return (None, SetOutcome::Incomplete) };
         (cache.taken, cache.dropped) = (std::mem::take(&mut plan.taken), plan.dropped.take());
+        cache.has_refused = !run.refused.is_empty();
         cache.claimed = std::mem::take(&mut plan.claimed);
         let mut made = GeneratedApplications::of(&self.application_index, key, record, &mut plan);
         // The precondition prevents deletions that are based on an outdated spec. A changed ApplicationSet is generated

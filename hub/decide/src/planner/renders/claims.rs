@@ -34,6 +34,23 @@ impl Renders {
         })
     }
 
+    /// Returns the Applications and ApplicationSets that their owner has dropped, and that no other owner claims.
+    #[must_use]
+    pub fn abandoned(&self, state: &State) -> Vec<ObjectKey> {
+        let objects = state.objects(Kind::Application, None).chain(state.objects(Kind::ApplicationSet, None));
+        let by_parents = objects.filter_map(|(key, record)| {
+            let parent = ObjectKey::application(record.parent(state.control_namespace())?);
+            // A child that its parent does not prune keeps deploying.
+            let is_pruned = state.assignment(&parent.name)?.policy.automated.is_some_and(|it| it.prune);
+            (is_pruned && !self.children.get(&parent)?.1.contains(key)).then(|| key.clone())
+        });
+        let mut all: BTreeSet<ObjectKey> = self.dropped(state).map(|(key, ..)| key).chain(by_parents).collect();
+        for (claimed, _) in self.claims() {
+            all.remove(claimed);
+        }
+        all.into_iter().collect()
+    }
+
     /// Returns whether [`Self::dropped`] covers the ApplicationSet with this UID.
     pub(crate) fn knows_dropped(&self, set: &str) -> bool {
         self.sets.get(set).is_some_and(|set| set.dropped.is_some())
