@@ -20,7 +20,7 @@ use super::Applications;
 
 /// The longest wait for a receiver that shares neither a repository nor a namespace with the data. Without this limit,
 /// one tenant's slow repository would stop the prunes of all others.
-const UNRELATED_WAIT_MAX: Duration = Duration::from_secs(20);
+const UNRELATED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// The location of data that is about to be deleted, and the repository of its manifest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +49,8 @@ pub enum Reach {
 pub enum Delay {
     /// A poll or a render is in progress.
     Evaluating,
+    /// It is being evaluated for an edit that came after the removal. On a busy hub, such edits never end.
+    EditedLater,
     /// It cannot be read or rendered, or is paused. Only a user or an outside service can end that.
     Stopped,
     /// This parent has yet to create or change it.
@@ -113,7 +115,7 @@ impl Receiver {
         Some(match &self.delay {
             Delay::UnsyncedBy(parent) => Awaited::Sync { parent: parent.clone(), child: self.key.clone() },
             Delay::Stopped => Awaited::Repair(self.key.clone()),
-            Delay::Evaluating => Awaited::Evaluation(self.key.clone()),
+            Delay::Evaluating | Delay::EditedLater => Awaited::Evaluation(self.key.clone()),
         })
     }
 }

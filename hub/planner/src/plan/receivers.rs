@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use serde_json::Value;
@@ -27,6 +28,9 @@ use super::{
     watch::{RefKey, Watches},
 };
 use crate::{generator_trees, rendering::Renderer};
+
+/// The time within which one pass finds all edits that were made together.
+const SAME_PASS: Duration = Duration::from_secs(1);
 
 /// A search in one snapshot of the state. It remembers its results, because many removals share a time and a cluster.
 pub(super) struct ReceiverSearch<'a> {
@@ -141,7 +145,7 @@ impl<'a> ReceiverSearch<'a> {
         let delay = match tracker.planned_sources(name, record) {
             _ if is_paused && !is_parent => return None,
             _ if is_parent && (is_paused || is_failing) => Delay::Stopped,
-            None => Delay::Evaluating,
+            None => edit_delay(tracker.is_recent(record), tracker.edited_at(name).copied(), since),
             Some(sources) => {
                 let mut delays = Vec::new();
                 for (source, planned) in sources.collect::<Vec<_>>() {
@@ -185,7 +189,11 @@ impl<'a> ReceiverSearch<'a> {
         let reader = self.repositories.reader_for_set(self.sources, self.state, &value);
         let template = json::at(&value, &["spec", "template", "spec"]).unwrap_or(&Value::Null);
         let mut repositories = literal_repositories(template).unwrap_or_default();
-        let mut delays = Vec::from_iter(cache.map_or(Some(Delay::Evaluating), |cache| cache.delay(record)));
+        let own = cache.map_or(Some(Delay::Evaluating), |cache| cache.delay(record)).map(|delay| match delay {
+            Delay::Evaluating => edit_delay(self.tracker.is_recent(record), cache.and_then(|it| it.fresh), since),
+            Delay::EditedLater | Delay::Stopped | Delay::UnsyncedBy(_) => delay,
+        });
+        let mut delays = Vec::from_iter(own);
         for (url, revision) in cache.map(SetCache::references).unwrap_or_default() {
             repositories.push(RepositoryUrl::new(url).identity());
             let repository = reader.repository(url);
@@ -206,6 +214,13 @@ impl<'a> ReceiverSearch<'a> {
         let polled = self.watches.read_since(&self.repositories.at(origin), reference, since).await;
         poll_delay(polled.map(|it| snapshot(&it)), is_evaluated)
     }
+}
+
+/// Returns the delay of an object whose spec is not evaluated. `is_recent` is whether it was written under this leader,
+/// and `found_at` is the time at which a pass found that.
+fn edit_delay(is_recent: bool, found_at: Option<Instant>, since: Instant) -> Delay {
+    let is_later = is_recent && found_at.unwrap_or_else(Instant::now) > since + SAME_PASS;
+    if is_later { Delay::EditedLater } else { Delay::Evaluating }
 }
 
 /// Returns the delay that one reference causes. `polled` is `None` until its poll has finished.

@@ -64,7 +64,7 @@ pub(super) struct SetCache {
     /// The ApplicationSet's `metadata.generation` in the last committed run.
     generation: Option<u64>,
     /// The time at which a new or modified ApplicationSet started waiting for a fresh Git poll.
-    fresh: Option<Instant>,
+    pub(super) fresh: Option<Instant>,
     /// The Applications that the ApplicationSet cannot create because another owner has an Application of that name.
     taken: Vec<ObjectKey>,
     /// The Applications that the last run no longer generated, until they are recorded with its result.

@@ -30,11 +30,9 @@ pub(super) const MOVED_MESSAGE: &str = "not pruned: the resource now belongs to 
 
 /// The message of a prune that waits for the hub.
 const PENDING_MESSAGE: &str = "the resource may have moved to another Application; see the condition PrunePending";
-/// The longest time for which an automated sync waits for the hub. It then finishes without the prune, because a parent
-/// may create the receiving Application only after this sync.
-const PENDING_WAIT_MAX: Millis = Millis::from_secs(10);
-/// The same for a requested sync, which nothing repeats. It outlasts the hub's wait for unrelated Applications.
-const REQUESTED_WAIT_MAX: Millis = Millis::from_secs(50);
+/// The longest time for which a sync waits for the hub. It then finishes without the prune, because a parent may create
+/// the receiving Application only after this sync. It outlasts the hub's wait for unrelated Applications.
+const PENDING_WAIT_MAX: Millis = Millis::from_secs(30);
 
 impl TaskPlanner<'_> {
     /// Returns a task for each resource that is no longer in the bundle. The task is skipped if a safeguard applies.
@@ -103,9 +101,7 @@ impl Runner<'_> {
         };
         let last_wave = self.inputs.rules.has_pending_prune.then(|| wave_after_others(task, operation.tasks()));
         let Some(task) = operation.task_mut(index) else { return };
-        let is_requested = self.record.running.as_ref().is_some_and(|it| matches!(it.cause, Cause::Requested(_)));
-        let limit = if is_requested { REQUESTED_WAIT_MAX } else { PENDING_WAIT_MAX };
-        if last_wave.is_some() && task.waiting_since.is_some_and(|since| now.since(since) >= limit) {
+        if last_wave.is_some() && task.waiting_since.is_some_and(|since| now.since(since) >= PENDING_WAIT_MAX) {
             (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::MayHaveMoved));
             task.message = format!("ignored (not pruned: {PENDING_MESSAGE})");
             if self.inputs.assignment.policy.automated.is_some_and(|automated| automated.prune) {

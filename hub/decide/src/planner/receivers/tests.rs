@@ -92,5 +92,7 @@ fn an_unrelated_receiver_holds_data_only_briefly_and_is_not_named() {
     let receiver = Receiver { key, delay: Delay::Evaluating, reach, repositories, namespace: String::new() };
     assert_eq!(receiver.awaited_in(&place(), Duration::ZERO), Some(Awaited::Others));
     assert_eq!(receiver.awaited_in(&place(), UNRELATED_WAIT_MAX), None);
-    assert_eq!(Receiver { delay: Delay::Stopped, ..receiver }.awaited_in(&place(), Duration::ZERO), None);
+    for delay in [Delay::Stopped, Delay::EditedLater] {
+        assert_eq!(Receiver { delay, ..receiver.clone() }.awaited_in(&place(), Duration::ZERO), None);
+    }
 }
