@@ -32,10 +32,13 @@ use std::{
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio_util::sync::CancellationToken;
-use windlass_decide::{access::hub_objects, rules};
+use windlass_decide::{
+    access::hub_objects,
+    rules::{self, AffectedClusters},
+};
 use windlass_engine::Environment;
 use windlass_formats::time::Millis;
-use windlass_hub_core::{Command, Effect, State, app_of_apps, command::ENVELOPE_OBJECTS_MAX};
+use windlass_hub_core::{Change, Command, Effect, State, app_of_apps, command::ENVELOPE_OBJECTS_MAX};
 use windlass_hub_state::{
     calendar,
     replica::{CommandError, millis},
@@ -95,6 +98,13 @@ pub(crate) async fn sync_parents(port: HubApiAdapter, shutdown: CancellationToke
             syncer = None;
         }
     }
+}
+
+/// Returns whether a change to a parent's status or metadata affects its rules, as the end of `PrunePending` does.
+fn changes_rules_of_parent(state: &State, change: &Change) -> bool {
+    let is_parent = state.assignment(&change.key.name).is_some_and(|it| it.cluster == app_of_apps::CLUSTER);
+    is_parent
+        && matches!(rules::affected_clusters(state, change), AffectedClusters::These(all) if all.contains(app_of_apps::CLUSTER))
 }
 
 /// A monotonic clock that starts at the wall-clock time, so that its readings can be displayed as timestamps.
@@ -175,7 +185,8 @@ impl Syncer {
             match effect {
                 Effect::Object(change) => {
                     self.assignments_changed |= windlass_hub_core::cluster_modes::pause::is_toggled_by(change)
-                        || state.has_dependency_record(app_of_apps::CLUSTER, &change.key.name);
+                        || state.has_dependency_record(app_of_apps::CLUSTER, &change.key.name)
+                        || changes_rules_of_parent(&state, change);
                     self.slots.values_mut().for_each(|slot| slot.handle_change(&self.port, &state, change));
                 }
                 Effect::Desired { cluster, .. } if cluster == app_of_apps::CLUSTER => self.assignments_changed = true,

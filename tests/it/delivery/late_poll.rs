@@ -164,6 +164,8 @@ pub(super) async fn check_unsynced_children(fleet: &Fleet) -> Result<()> {
     write_child("wave-two", "two", "2")?;
     repository.write("two/claim.yaml", &claim)?;
     let second = repository.commit_and_push("move the claim to a new child in a later wave")?;
+    fleet.hub.until("wave-one", |application| is_pending(application, true)).await?;
+    fleet.hub.look.until("applications", "argocd", "wave-two", |_| Ok(())).await?;
     for name in ["wave-two", "wave-one"] {
         fleet.hub.settled(name, &second).await?;
     }
