@@ -12,14 +12,14 @@ use windlass_hub_core::{
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::NamespacedName,
-    resource::{ApplicationOperation, ApplicationSource, ApplicationSpec, parse},
+    resource::{APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, ApplicationSpec, parse},
 };
 use windlass_protocol::message::{BundleRef, Operation};
 use windlass_rollout::{MemberState, Scope, Sources, Track, Version};
 
 use super::{inputs, rerendering::restored_entry};
 
-/// Makes the rollback of a gated Application restore the recorded release. The request and its render are built from
+/// Makes the rollback of a gated Application, or the approval of its prune, use the recorded release. The request and its render are built from
 /// the current spec, whose destination and sync options may be waiting for a rollout.
 ///
 /// # Errors
@@ -34,13 +34,26 @@ pub fn restore_release(
         return Ok(operation);
     };
     let application = &record.value();
-    let Some(entry) = restored_entry(application, asked) else { return Ok(operation) };
-    // The agent adds the released options itself.
-    let own = json::at(application, &["spec", "syncPolicy", "syncOptions"]).and_then(Value::as_array);
-    operation.sync_options.retain(|option| own.is_none_or(|own| own.iter().all(|it| it.as_str() != Some(option))));
+    let entry = restored_entry(application, asked);
+    let approves_prune =
+        operation.bundle.is_some() && operation.sync_options.iter().any(|it| it == APPROVE_PRUNE_OPTION);
+    if entry.is_some() || approves_prune {
+        // The agent adds the released options itself.
+        let own = json::at(application, &["spec", "syncPolicy", "syncOptions"]).and_then(Value::as_array);
+        operation.sync_options.retain(|option| own.is_none_or(|own| own.iter().all(|it| it.as_str() != Some(option))));
+    }
+    let Some(entry) = entry else { return Ok(operation) };
     let rendered = operation.bundle.as_ref();
     let revision = rendered.map_or_else(|| json::text(entry, &["revision"]), |bundle| bundle.revision.as_str());
     let recorded = Rollback { name, application, scope, track, assignment, entry, revision }.bundle(rendered)?;
+    // A chart would be rendered for the namespace that is waiting.
+    if recorded.is_none() && track.target.as_ref().is_some_and(|it| it.placement.namespace != assignment.namespace) {
+        return Err(format!(
+            "cannot roll back to history ID {}: it must be rendered again, and the Application's new destination \
+             namespace is waiting for its rollout. Revert that edit first",
+            entry.get("id").unwrap_or(&Value::Null)
+        ));
+    }
     Ok(Operation { bundle: recorded.or(operation.bundle), ..operation })
 }
 

@@ -6,11 +6,13 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     ids::NamespacedName,
-    resource::{Decision, OVERRIDE_OPTION},
+    resource::{APPROVE_PRUNE_OPTION, Decision, OVERRIDE_OPTION},
     status::{Condition, conditions},
 };
 use windlass_protocol::message::Operation;
-use windlass_rollout::{Block, BlockCause, Hold, MemberState, Render, Scope, ScopeId, Stage, Track, Version, Wait};
+use windlass_rollout::{
+    Block, BlockCause, Hold, MemberState, Relaxation, Render, Scope, ScopeId, Stage, Track, Version, Wait,
+};
 
 use super::RolloutView;
 
@@ -26,11 +28,14 @@ pub fn is_tracked_at(state: &State, application: &NamespacedName, render: &Rende
 /// failed change again.
 #[must_use]
 pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &Operation) -> Option<String> {
-    let (id, scope, track) =
-        state.ledger().track(application).filter(|_| !operation.dry_run && !operation.terminate)?;
+    let (id, scope, track) = state.ledger().track(application).filter(|_| !operation.terminate)?;
     let (record, target) = (state.assignment(application)?, track.target.as_ref()?);
     let is_target = operation.bundle.as_ref().is_none_or(|bundle| bundle.digest == target.bundle.digest);
     let is_whole = operation.resources.is_empty();
+    if operation.dry_run {
+        let approves_prune = operation.sync_options.iter().any(|option| option == APPROVE_PRUNE_OPTION);
+        return (is_whole && is_target && !approves_prune).then(|| dry_run_rejection(application, track, target))?;
+    }
     if !(is_whole && is_target) && target.placement.cluster != record.cluster {
         return Some(format!(
             "cannot sync: the Application's destination cluster has changed, and that change is waiting for \
@@ -58,6 +63,26 @@ pub fn sync_rejection(state: &State, application: &NamespacedName, operation: &O
     Some(format!(
         "cannot sync: {why}. Fix or revert {change}, or run `windlass app sync {application} --override` to deploy it \
          to this Application anyway"
+    ))
+}
+
+/// Returns the reason to reject a dry run whose result would differ from the sync. An agent runs it with the released
+/// destination and ignore rules, whereas the sync deploys those that are waiting.
+fn dry_run_rejection(application: &NamespacedName, track: &Track, target: &Version) -> Option<String> {
+    let running = &track.running()?.version;
+    let (old, new) = (&running.placement, &target.placement);
+    let relaxations = target.rules().zip(running.rules()).map(|(new, old)| new.relaxations(old)).unwrap_or_default();
+    let what = if (&old.cluster, &old.namespace) != (&new.cluster, &new.namespace) {
+        "its new destination"
+    } else {
+        relaxations
+            .iter()
+            .any(|it| matches!(it, Relaxation::IgnoreRuleRemoved(_)))
+            .then_some("its new ignoreDifferences")?
+    };
+    Some(format!(
+        "cannot do a dry run: a sync of Application {application} would also deploy {what}, which a rollout has yet to \
+         release. Run `windlass rollout diff` with the name of that rollout to see the change"
     ))
 }
 

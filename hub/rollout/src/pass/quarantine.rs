@@ -119,7 +119,7 @@ impl Pass<'_> {
         let is_cause = |member: &Member| member.has_counted_failure() || (is_by_user && has_own_hold(member));
         for (name, failed) in self.scope.members(id).filter(|(_, member)| is_cause(member)) {
             let Some(track) = self.scope.track(name).filter(|_| failed.state != MemberState::Gone) else {
-                fix.is_unknown = !is_by_user;
+                fix.is_unknown = true;
                 continue;
             };
             let later = as_of.and_then(|as_of| self.scope.member(as_of, name));

@@ -86,7 +86,7 @@ fn quarantine_of<'a>(
         track.settled().is_none_or(|entry| entry.rollout <= *id)
             && scope.member(*id, application).is_some_and(|member| member.extension.rejection.is_some())
     };
-    let quarantined = scope.rollouts().filter(|(_, rollout)| rollout.quarantine.is_some()).map(|(id, _)| id);
-    let id = track.block.map(|block| block.rollout).or_else(|| quarantined.filter(is_rejected).last())?;
+    let mut quarantined = scope.rollouts().filter(|(_, rollout)| rollout.quarantine.is_some()).map(|(id, _)| id);
+    let id = track.block.map(|block| block.rollout).or_else(|| quarantined.rfind(is_rejected))?;
     Some((&**scope.rollout(id)?, scope.member(id, application).map(|member| &**member)))
 }

@@ -116,6 +116,12 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
     if !options.elsewhere.is_set() {
         require_rendered(&app)?;
         warn_comparison_errors(&app, output);
+        if !messages(&app, &[conditions::ROLLOUT_PENDING]).is_empty() {
+            output.print_message(
+                "Note: a change is waiting for its rollout. If it edits the destination or the sync settings, only \
+                 `windlass rollout diff` shows that.",
+            );
+        }
     }
     // The cluster is unreachable, and an empty diff would wrongly suggest that nothing differs.
     let silence = ApplicationStatus::of(&app).health().message();

@@ -165,7 +165,7 @@ pub(super) async fn run(client: &Client, options: Sync, output: &mut Output) -> 
     let (began, clusters) = tokio::join!(options.start_each(client, apps, output), clusters(client));
     let (begun, refused) = began?;
     warn_disconnected(&clusters, &begun, output);
-    if !options.dry_run {
+    if !options.dry_run && !options.approve_prune {
         warn_rollout_bypassed(&begun, output);
     }
     let before: BTreeMap<Key, OperationTracker> =

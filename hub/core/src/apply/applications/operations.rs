@@ -8,7 +8,7 @@ use windlass_model::{
     resource::{APPROVE_PRUNE_OPTION, BY_STEP_OPTION, Kind, REFRESH_ANNOTATION},
     status::OperationPhase,
 };
-use windlass_protocol::message::Operation;
+use windlass_protocol::message::{BundleRef, Operation};
 
 use crate::{
     apply::{Transaction, not_found},
@@ -64,8 +64,14 @@ impl Transaction {
             let bundle = operation.bundle.as_ref().or(record.released.as_ref());
             record.policy.prune_approval = bundle.map(|bundle| bundle.digest.to_string());
         }
+        // An approval is for the running release. It neither deploys nor rolls back a change that waits at a gate.
+        let is_released = |bundle: &BundleRef| record.released.as_ref().is_some_and(|it| it.digest == bundle.digest);
+        let keeps_release = approves
+            && operation.bundle.as_ref().is_some_and(is_released)
+            && self.state.has(Feature::ReleaseSpecs)
+            && self.state.is_tracked(application);
         // For a sync that a rollout step started, the step has already chosen the bundle.
-        if !operation.sync_options.iter().any(|option| option == BY_STEP_OPTION) {
+        if !keeps_release && !operation.sync_options.iter().any(|option| option == BY_STEP_OPTION) {
             self.decide_release(application, &mut record, &operation, is_rollback);
         }
         record.operation = Some(operation);

@@ -169,3 +169,22 @@ fn an_automatic_rollback_waits_for_a_window_until_a_user_requests_it() {
     assert_eq!(site.rules("a").user_rollback, Some(bundle("v1").digest));
     assert_eq!(site.rollback_status(&rollout, None)["queued"]["count"], 0);
 }
+
+#[test]
+fn a_rolled_back_change_stays_out_when_all_its_applications_are_replaced() {
+    let mut site = site(CANARY);
+    site.roll_out("v2");
+    site.decide("rollback");
+    site.work(200);
+    for name in ["a", "b", "c", "d"] {
+        site.git.remove(name);
+        site.delete(Kind::Application, name);
+    }
+    site.add("e");
+    site.commit("v2");
+    site.work(200);
+    assert_eq!(site.content("e"), "-");
+    site.commit("v3");
+    site.work(200);
+    assert_eq!(site.content("e"), "v3");
+}

@@ -8,7 +8,7 @@ use windlass_hub_core::{
     dependencies::agent_rules,
 };
 use windlass_model::{
-    resource::{ApplicationOperation, DELETION_APPROVED_ANNOTATION, HISTORY_ID_INFO, Kind},
+    resource::{APPROVE_PRUNE_OPTION, ApplicationOperation, DELETION_APPROVED_ANNOTATION, HISTORY_ID_INFO, Kind},
     status::{HealthStatus, OperationPhase},
     windows::Moment,
 };
@@ -427,4 +427,35 @@ fn ignore_rules_that_do_not_fit_into_the_record_block_only_their_application() {
     site.commit("v2");
     assert_eq!(site.content("a"), "v2");
     assert_eq!(ignore(&mut site, 0), ("b".to_owned(), false));
+}
+
+#[test]
+fn the_approval_of_a_prune_neither_deploys_nor_rejects_a_waiting_change() {
+    for (content, namespace) in [("v1", "new"), ("v2", "shop")] {
+        let mut site = site(APPROVAL);
+        site.git.get_mut("b").unwrap().namespace = namespace.to_owned();
+        site.commit(content);
+        site.work(100);
+        let deployed =
+            |site: &Site| (site.content("b").to_owned(), site.state().assignment(&app("b")).unwrap().namespace.clone());
+        let bundle = site.state().assignment(&app("b")).unwrap().released.clone();
+        let sync_options = vec![APPROVE_PRUNE_OPTION.to_owned()];
+        assert_eq!(site.operate("b", Operation { bundle, sync_options, ..Site::operation(None, false) }), None);
+        site.work(100);
+        assert_eq!(deployed(&site), ("v1".to_owned(), "shop".to_owned()));
+        site.approve_and_finish();
+        assert_eq!(deployed(&site), (content.to_owned(), namespace.to_owned()));
+    }
+}
+
+#[test]
+fn a_dry_run_is_refused_if_the_sync_would_also_deploy_a_waiting_namespace() {
+    let mut site = site(APPROVAL);
+    let dry_run = || Operation { dry_run: true, ..Site::operation(None, false) };
+    site.commit("v2");
+    site.work(100);
+    assert_eq!(site.operate("b", dry_run()), None);
+    site.git.get_mut("b").unwrap().namespace = "new".to_owned();
+    site.commit("v2");
+    assert!(site.operate("b", dry_run()).unwrap().contains("its new destination"));
 }
