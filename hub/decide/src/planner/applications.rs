@@ -285,6 +285,11 @@ impl Applications {
         self.uids.get(&self.destinations.resolve(&Self::destination_of(application)).ok()?.name).cloned()
     }
 
+    /// Returns a project's spec, unless it is missing or invalid.
+    pub(super) fn project(&self, name: &str) -> Option<&AppProjectSpec> {
+        self.projects.get(name)?.as_ref().ok()
+    }
+
     /// Returns an Application's destination, which is empty if its spec is invalid.
     #[must_use]
     pub fn destination_of(application: &ObjectRecord) -> Destination {

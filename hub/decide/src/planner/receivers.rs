@@ -6,9 +6,13 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use serde_json::Value;
-use windlass_formats::json;
-use windlass_hub_core::{ObjectKey, State};
+use windlass_formats::{
+    glob::{self, Dialect},
+    json,
+};
+use windlass_hub_core::{ObjectKey, State, app_of_apps};
 use windlass_model::{
+    application::project_or_default,
     ids::NamespacedName,
     manifest,
     repository_url::RepositoryUrl,
@@ -17,6 +21,7 @@ use windlass_model::{
 };
 
 use super::Applications;
+use crate::projects::{is_source_permitted, may_use_namespace};
 
 /// The longest wait for a receiver that shares neither a repository nor a namespace with the data. Without this limit,
 /// one tenant's slow repository would stop the prunes of all others.
@@ -31,6 +36,8 @@ pub struct Place {
     pub repository: String,
     /// The destination namespace, or empty for the objects of the hub.
     pub namespace: String,
+    /// The project of the Application that has the data.
+    pub project: String,
 }
 
 /// The clusters to which a receiver can deploy.
@@ -63,10 +70,59 @@ pub struct Receiver {
     pub key: ObjectKey,
     pub delay: Delay,
     pub reach: Reach,
+    pub claim: Claim,
+}
+
+/// The places from which a receiver can plausibly take resources.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Claim {
     /// The identities of its repositories.
     pub repositories: Vec<String>,
     /// The destination namespace, or empty if it is unknown.
     pub namespace: String,
+    /// Its project, if that forbids one of its repositories. It then holds only the data of that project, so that no
+    /// tenant can stop another's prunes by naming their repository.
+    pub denied_by: Option<String>,
+}
+
+impl Claim {
+    /// Returns the claim of an Application's spec or template that has not passed the checks of `project`.
+    #[must_use]
+    pub fn of_spec(applications: &Applications, project: &str, spec: &Value) -> Self {
+        let urls = sources::of(spec).iter().map(|source| json::text(source, &["repoURL"]));
+        let namespace = json::text(spec, &["destination", "namespace"]);
+        let is_permitted = applications.project(project).is_none_or(|own| may_use_namespace(own, namespace));
+        let namespace = if is_permitted { namespace.to_owned() } else { String::new() };
+        let mut claim = Self { namespace, ..Self::default() };
+        urls.for_each(|url| claim.add_repository(applications, project, url));
+        claim
+    }
+
+    /// Adds a repository, unless its URL is missing or templated.
+    pub fn add_repository(&mut self, applications: &Applications, project: &str, url: &str) {
+        if is_literal(url) {
+            self.repositories.push(RepositoryUrl::new(url).identity());
+            if applications.project(project).is_some_and(|own| !is_source_permitted(&own.source_repos, url)) {
+                self.denied_by = Some(project.to_owned());
+            }
+        }
+    }
+
+    fn covers(&self, place: &Place) -> bool {
+        let is_near = !self.namespace.is_empty() && self.namespace == place.namespace;
+        (is_near || self.repositories.contains(&place.repository))
+            && self.denied_by.as_ref().is_none_or(|project| *project == place.project)
+    }
+}
+
+fn is_literal(url: &str) -> bool {
+    !url.is_empty() && !url.contains("{{")
+}
+
+/// Returns the project that an Application's spec or template names.
+#[must_use]
+pub fn project_of(spec: &Value) -> &str {
+    project_or_default(json::text(spec, &["project"]))
 }
 
 /// The event that a deletion waits for. It is displayed as a clause that follows "until".
@@ -108,8 +164,7 @@ impl Receiver {
             Reach::Cluster(cluster) if *cluster == place.cluster => {}
             Reach::Cluster(_) | Reach::Nowhere => return None,
         }
-        let is_near = !self.namespace.is_empty() && self.namespace == place.namespace;
-        if !is_near && !self.repositories.contains(&place.repository) {
+        if !self.claim.covers(place) {
             return (self.delay == Delay::Evaluating && waited < UNRELATED_WAIT_MAX).then_some(Awaited::Others);
         }
         Some(match &self.delay {
@@ -159,7 +214,9 @@ pub fn unsynced_children(
             .then(|| ObjectKey::new(kind, namespace, manifest::name(object)))
     };
     let applied: BTreeMap<ObjectKey, &Value> = applied.iter().filter_map(|it| Some((key_of(it)?, it))).collect();
-    let inherited = state.object(&ObjectKey::application(parent)).map(|record| record.repository_identities());
+    let Some(own) = state.object(&ObjectKey::application(parent)) else { return Vec::new() };
+    let own_project = project_or_default(own.project());
+    let others = app_of_apps::child_projects(state, own_project);
     let receiver = |object: &Value| {
         let key = key_of(object)?;
         let wanted = Deployed::of(key.kind, object);
@@ -174,21 +231,16 @@ pub fn unsynced_children(
             Deployed::Application(_, destination) => applications.reach(destination),
             Deployed::Set(_) | Deployed::Invalid(_) => Reach::AnyCluster,
         };
-        let repositories = literal_repositories(spec).unwrap_or_else(|| inherited.unwrap_or_default().to_vec());
-        let namespace = json::text(spec, &["destination", "namespace"]).to_owned();
-        Some(Receiver { key, delay: Delay::UnsyncedBy(parent.clone()), reach, repositories, namespace })
+        // The parent's project limits a child that it may not create in another project.
+        let is_allowed = |project: &&str| others.iter().any(|pattern| glob::matches(pattern, project, Dialect::Text));
+        let project = Some(project_of(spec)).filter(is_allowed).unwrap_or(own_project);
+        let mut claim = Claim::of_spec(applications, project, spec);
+        if claim.repositories.len() < sources::of(spec).len().max(1) {
+            claim.repositories.extend_from_slice(own.repository_identities());
+        }
+        Some(Receiver { key, delay: Delay::UnsyncedBy(parent.clone()), reach, claim })
     };
     target.iter().filter_map(receiver).collect()
-}
-
-/// Returns the identities of the repositories in an Application's spec or template, or `None` if one is missing or templated.
-#[must_use]
-pub fn literal_repositories(spec: &Value) -> Option<Vec<String>> {
-    let identity = |source: &Value| {
-        let url = json::text(source, &["repoURL"]);
-        (!url.is_empty() && !url.contains("{{")).then(|| RepositoryUrl::new(url).identity())
-    };
-    sources::of(spec).iter().map(identity).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())
 }
 
 #[cfg(test)]

@@ -10,14 +10,14 @@ use serde_json::Value;
 use tokio::time::Instant;
 use windlass_decide::planner::{
     Applications,
-    receivers::{Awaited, Delay, Place, Reach, Receiver, literal_repositories, unsynced_children},
+    receivers::{Awaited, Claim, Delay, Place, Reach, Receiver, project_of, unsynced_children},
     references::{RefSnapshot, SourceTypes as _},
     tracker::Tracker,
 };
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped};
 use windlass_hub_state::repositories::Repositories;
-use windlass_model::{ids::NamespacedName, repository_url::RepositoryUrl, resource::Kind};
+use windlass_model::{application::project_or_default, ids::NamespacedName, resource::Kind};
 use windlass_source::{CommitId, Sources};
 
 use super::{
@@ -42,7 +42,7 @@ pub(super) struct ReceiverSearch<'a> {
     tracker: &'a Tracker<Polled>,
     sets: &'a BTreeMap<ObjectKey, SetCache>,
     watches: &'a mut Watches,
-    /// The Applications whose spec is not planned. Their assignment may be missing or name another cluster.
+    /// The Applications whose spec is not planned or is refused. Their assignment may be missing or name another cluster.
     unplanned: Option<BTreeMap<Reach, Vec<NamespacedName>>>,
     /// The objects that their owner has dropped. They receive nothing, and often fail because their source is gone too.
     dropped: Option<BTreeSet<ObjectKey>>,
@@ -114,7 +114,7 @@ impl<'a> ReceiverSearch<'a> {
         let unplanned = self.unplanned.get_or_insert_with(|| {
             let mut unplanned: BTreeMap<_, Vec<_>> = BTreeMap::new();
             for (key, record) in state.objects(Kind::Application, None) {
-                if tracker.planned_sources(&key.name, record).is_none() {
+                if tracker.planned_sources(&key.name, record).is_none() || state.assignment(&key.name).is_none() {
                     let destination = Applications::destination_of(record);
                     // An Application for `in-cluster` is a parent only if it has children or has never been planned.
                     let known = state.assignment(&key.name).filter(|known| known.cluster != app_of_apps::CLUSTER);
@@ -142,10 +142,12 @@ impl<'a> ReceiverSearch<'a> {
         let is_paused = is_skipped(record) || self.applications.stays_paused(state, name, record);
         let is_failing = state.status_inputs(name, &record.uid).is_failing();
         // An agent knows which of its own Applications are paused or fail to render, but knows nothing about parents.
+        let is_assigned = state.assignment(name).is_some();
         let delay = match tracker.planned_sources(name, record) {
             _ if is_paused && !is_parent => return None,
             _ if is_parent && (is_paused || is_failing) => Delay::Stopped,
             None => edit_delay(tracker.is_recent(record), tracker.edited_at(name).copied(), since),
+            Some(_) if !is_assigned => Delay::Stopped,
             Some(sources) => {
                 let mut delays = Vec::new();
                 for (source, planned) in sources.collect::<Vec<_>>() {
@@ -154,13 +156,13 @@ impl<'a> ReceiverSearch<'a> {
                 first_delay(delays)?
             }
         };
-        let namespace = match reach {
-            Reach::Cluster(_) => Applications::destination_of(record).namespace,
-            Reach::AnyCluster | Reach::Nowhere => String::new(),
-        };
-        let (delay, repositories) =
-            (if is_failing { Delay::Stopped } else { delay }, record.repository_identities().to_vec());
-        Some(Receiver { key, delay, reach: reach.clone(), repositories, namespace })
+        let spec = record.spec().unwrap_or_default();
+        let mut claim = Claim::of_spec(&self.applications, project_of(&spec), &spec);
+        if *reach == Reach::AnyCluster {
+            // All parents have the same namespace.
+            claim.namespace.clear();
+        }
+        Some(Receiver { key, delay: if is_failing { Delay::Stopped } else { delay }, reach: reach.clone(), claim })
     }
 
     /// Returns the children that a parent has yet to create or change.
@@ -174,7 +176,7 @@ impl<'a> ReceiverSearch<'a> {
             let key = ObjectKey::application(parent);
             let repositories =
                 self.state.object(&key).map(|it| it.repository_identities().to_vec()).unwrap_or_default();
-            return vec![creator(key, Delay::Stopped, repositories)];
+            return vec![creator(key, Delay::Stopped, Claim { repositories, ..Claim::default() })];
         };
         let applied = match applied {
             Some(applied) => self.renderer.manifests(&applied).await.unwrap_or_default(),
@@ -188,21 +190,25 @@ impl<'a> ReceiverSearch<'a> {
         let (value, cache) = (record.value(), self.sets.get(key));
         let reader = self.repositories.reader_for_set(self.sources, self.state, &value);
         let template = json::at(&value, &["spec", "template", "spec"]).unwrap_or(&Value::Null);
-        let mut repositories = literal_repositories(template).unwrap_or_default();
+        let project = project_of(template);
+        let mut claim = Claim::of_spec(&self.applications, project, template);
         let own = cache.map_or(Some(Delay::Evaluating), |cache| cache.delay(record)).map(|delay| match delay {
             Delay::Evaluating => edit_delay(self.tracker.is_recent(record), cache.and_then(|it| it.fresh), since),
             Delay::EditedLater | Delay::Stopped | Delay::UnsyncedBy(_) => delay,
         });
         let mut delays = Vec::from_iter(own);
         for (url, revision) in cache.map(SetCache::references).unwrap_or_default() {
-            repositories.push(RepositoryUrl::new(url).identity());
+            let mut own = Claim::default();
+            own.add_repository(&self.applications, project, url);
+            // A generator may list a repository that the project cannot deploy from.
+            claim.repositories.extend(own.repositories.into_iter().filter(|_| own.denied_by.is_none()));
             let repository = reader.repository(url);
             let source = (repository.origin(), generator_trees::reference(revision).to_owned());
             let generated = cache.and_then(|cache| cache.revision(&source));
             let polled = self.watches.read_since(&repository, &source.1, since).await.map(|it| snapshot(&it));
             delays.extend(poll_delay(polled, |polled| polled.pinned(Polled::name(&source)).as_ref() == generated));
         }
-        Some(creator(key.clone(), first_delay(delays)?, repositories))
+        Some(creator(key.clone(), first_delay(delays)?, claim))
     }
 
     async fn poll(
@@ -241,8 +247,8 @@ fn first_delay(mut delays: Vec<Delay>) -> Option<Delay> {
 }
 
 /// Returns a receiver that may create Applications.
-const fn creator(key: ObjectKey, delay: Delay, repositories: Vec<String>) -> Receiver {
-    Receiver { key, delay, reach: Reach::AnyCluster, repositories, namespace: String::new() }
+const fn creator(key: ObjectKey, delay: Delay, claim: Claim) -> Receiver {
+    Receiver { key, delay, reach: Reach::AnyCluster, claim }
 }
 
 /// Returns each cluster of an Application, paired with each of its repositories.
@@ -256,6 +262,7 @@ fn places_of(state: &State, giver: &ObjectKey) -> Vec<Place> {
             cluster: known.cluster.clone(),
             repository: repository.clone(),
             namespace: namespace.to_owned(),
+            project: project_or_default(record.project()).to_owned(),
         }));
     }
     places

@@ -10,7 +10,8 @@ const SHOP: &str = "https://git.example.com/shop";
 const LONG: Duration = Duration::from_secs(3_600);
 
 fn place() -> Place {
-    Place { cluster: CLUSTER.to_owned(), repository: RepositoryUrl::new(SHOP).identity(), namespace: "shop".to_owned() }
+    let (cluster, repository) = (CLUSTER.to_owned(), RepositoryUrl::new(SHOP).identity());
+    Place { cluster, repository, namespace: "shop".to_owned(), project: "default".to_owned() }
 }
 
 fn child(repository: &str, path: &str, cluster: &str, namespace: &str) -> Value {
@@ -88,11 +89,25 @@ fn a_new_set_with_a_templated_repository_is_assumed_to_read_its_parents() {
 #[test]
 fn an_unrelated_receiver_holds_data_only_briefly_and_is_not_named() {
     let key = ObjectKey::new(Kind::Application, "argocd", "other");
-    let (reach, repositories) = (Reach::Cluster(CLUSTER.to_owned()), vec!["other".to_owned()]);
-    let receiver = Receiver { key, delay: Delay::Evaluating, reach, repositories, namespace: String::new() };
+    let claim = Claim { repositories: vec!["other".to_owned()], ..Claim::default() };
+    let receiver = Receiver { key, delay: Delay::Evaluating, reach: Reach::Cluster(CLUSTER.to_owned()), claim };
     assert_eq!(receiver.awaited_in(&place(), Duration::ZERO), Some(Awaited::Others));
     assert_eq!(receiver.awaited_in(&place(), UNRELATED_WAIT_MAX), None);
     for delay in [Delay::Stopped, Delay::EditedLater] {
         assert_eq!(Receiver { delay, ..receiver.clone() }.awaited_in(&place(), Duration::ZERO), None);
     }
+}
+
+#[test]
+fn a_tenant_cannot_hold_data_by_naming_a_repository_or_namespace_that_its_project_forbids() {
+    let (mut hub, own) = (Hub::new(), "https://git.example.com/tenant");
+    let project = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "tenant"},
+        "spec": {"sourceRepos": [own], "destinations": [{"name": "*", "namespace": "tenant"}]},
+    });
+    hub.create(Kind::AppProject, "argocd", "tenant", "tenant-uid", project).unwrap();
+    let applications = Applications::new(&hub.state);
+    let claim = |url: &str| Claim::of_spec(&applications, "tenant", &child(url, "a", "east", "shop")["spec"]);
+    assert!(!claim(SHOP).covers(&place()) && !claim(own).covers(&place()));
+    assert!(claim(SHOP).covers(&Place { project: "tenant".to_owned(), ..place() }));
 }
