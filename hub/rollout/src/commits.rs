@@ -8,6 +8,8 @@ use crate::{Input, RolloutId, Version};
 /// The number of commits that are kept for each Application. It exceeds the number of rollouts that can wait for a
 /// step. Older changes are still connected by the inputs that they share.
 const COMMITS_MAX: usize = 32;
+/// The revision that is recorded if an Application fails before its source is read. It stands for any commit.
+pub(crate) const UNKNOWN_REVISION: &str = "unknown";
 
 /// A commit or chart version that gave an Application a new target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +25,11 @@ pub(crate) struct CommitRecord {
 impl CommitRecord {
     pub(crate) const fn is_unrendered(self) -> bool {
         self.version.is_none()
+    }
+
+    /// Returns whether the record stands for commits that are not known.
+    pub(crate) fn is_unknown(self) -> bool {
+        self.is_unrendered() && self.commit == commit_id(UNKNOWN_REVISION)
     }
 
     /// Returns whether the commit rendered this version.
@@ -58,17 +65,16 @@ impl CommitLog {
         moved_commits(revisions).into_iter().map(commit_id).all(|commit| unrendered().any(|it| it.commit == commit))
     }
 
-    /// Returns whether the log is full of commits that could not be rendered, so that older ones may be missing.
-    pub(crate) fn has_lost_unrendered(&self) -> bool {
-        self.0.len() == COMMITS_MAX && self.0.iter().all(|record| record.is_unrendered())
-    }
-
     /// Records that `revision` follows `previous`, and renders `version`.
     pub(crate) fn push(&mut self, (previous, revision): (&str, &str), version: Option<&Version>, since: RolloutId) {
         let commits = moved_commits((previous, revision));
         let version = version.map(fingerprint);
         self.0.extend(commits.into_iter().map(|commit| CommitRecord { commit: commit_id(commit), version, since }));
-        self.0.drain(..self.0.len().saturating_sub(COMMITS_MAX));
+        let forgets_unrendered =
+            self.0.drain(..self.0.len().saturating_sub(COMMITS_MAX)).any(CommitRecord::is_unrendered);
+        if let Some(oldest) = self.0.first_mut().filter(|oldest| forgets_unrendered && oldest.is_unrendered()) {
+            oldest.commit = commit_id(UNKNOWN_REVISION);
+        }
     }
 
     /// Returns the commits that lead from the version `from` to the version `to`.

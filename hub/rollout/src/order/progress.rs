@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Peer, PeerApplication, PeerState};
 use crate::{
     Input, MemberState, Outcome, PinnedRevision, Render, RolloutId, Scope, Stage, Track, Version, Wait,
-    commits::CommitRecord,
+    commits::{CommitRecord, UNKNOWN_REVISION},
 };
 
 /// The reason why a step has not passed, and the rollout that contains or blocks the change.
@@ -34,18 +34,14 @@ pub(super) struct Progress {
     pub(super) revisions: BTreeSet<PinnedRevision>,
     /// Set if the ledger or the planner does not know the newest change yet.
     pub(super) delay: Option<PeerState>,
+    /// Whether an Application has missed no unknown commit. Otherwise none can show that a change does not affect the step.
+    has_witness: bool,
 }
 
 impl Progress {
     pub(super) fn of(peer: &Peer<'_>, applications: &[&PeerApplication<'_>]) -> Self {
         let mut progress = Self { delay: (!peer.is_consistent).then_some(PeerState::Gathering), ..Self::default() };
         let mut verifiers = Vec::new();
-        let has_lost_commits = |application: &&PeerApplication<'_>| {
-            peer.scope.track(application.name).is_some_and(|track| track.extension.commits.has_lost_unrendered())
-        };
-        if !applications.is_empty() && applications.iter().all(has_lost_commits) {
-            progress.delay = Some(PeerState::Untested);
-        }
         for application in applications {
             for revision in application.revisions.iter() {
                 if !progress.revisions.contains(revision) {
@@ -57,6 +53,9 @@ impl Progress {
                 Some(track) => verifiers.extend(progress.add(peer.scope, application, track).map(|it| (track, it))),
                 None => progress.delay = Some(PeerState::Rendering),
             }
+        }
+        if !progress.has_witness && !progress.histories.is_empty() {
+            progress.delay = progress.delay.or(Some(PeerState::Untested));
         }
         for (track, version) in verifiers {
             if !progress.untested.is_empty() {
@@ -82,7 +81,7 @@ impl Progress {
             self.delay = Some(PeerState::Rendering);
         }
         let (passed, obstacle) = (passed_versions(scope, application, track), obstacle(scope, application, track));
-        let (mut history, mut newest) = (Vec::new(), None);
+        let (mut history, mut newest, mut has_missed_unknown) = (Vec::new(), None, false);
         for record in track.extension.commits.records().iter().rev() {
             let version = passed.iter().find(|(id, version)| *id >= record.since && record.produced(version));
             let state = match (version, newest) {
@@ -91,9 +90,11 @@ impl Progress {
                 (None, None) if is_missed(scope, application, track, *record) => CommitState::Missed(obstacle.1),
                 (None, None) => CommitState::Unpassed(obstacle),
             };
+            has_missed_unknown |= newest.is_none() && record.is_unknown();
             newest = newest.or_else(|| version.map(|(_, version)| *version));
             history.push((record.commit, state));
         }
+        self.has_witness |= !has_missed_unknown || track.is_leaving();
         history.reverse();
         self.histories.insert(history);
         let settled = track.settled().map(|entry| &*entry.version);
@@ -129,7 +130,7 @@ impl Progress {
 fn is_recorded(application: &PeerApplication<'_>, track: &Track) -> bool {
     match &application.render {
         Render::Pending => true,
-        Render::Failed => application.failed_revision.as_ref().is_none_or(|revision| track.has_unrendered(revision)),
+        Render::Failed => track.has_unrendered(application.failed_revision.as_deref().unwrap_or(UNKNOWN_REVISION)),
         Render::Done(version) => {
             track.target.as_ref().is_some_and(|target| target.is_same(version)) && !track.lacks_commit()
         }

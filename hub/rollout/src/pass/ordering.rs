@@ -7,7 +7,7 @@ use windlass_model::ids::NamespacedName;
 use super::{Pass, RENDER_WAIT_MAX};
 use crate::{
     AwaitedStep, CommitLog, Cursor, Facts, Member, MemberState, Order, Outcome, PeerState, Precedence, Render, Rollout,
-    RolloutId, Track, Version, Wait,
+    RolloutId, Track, Version, Wait, commits::UNKNOWN_REVISION,
 };
 
 impl Pass<'_> {
@@ -34,10 +34,13 @@ impl Pass<'_> {
                 (version.bundle.revision.as_str(), Some(&**version))
             }
             // Nothing shows whether a commit changes an Application that cannot be rendered, so every one counts.
-            Render::Failed => match self.fleet.failed_revision(name) {
-                Some(revision) if !track.has_unrendered(revision) => (revision, None),
-                Some(_) | None => return,
-            },
+            Render::Failed => {
+                let revision = self.fleet.failed_revision(name).unwrap_or(UNKNOWN_REVISION);
+                if track.has_unrendered(revision) {
+                    return;
+                }
+                (revision, None)
+            }
             Render::Pending => return,
         };
         let since = self.first_rollout_for(name, track, version);

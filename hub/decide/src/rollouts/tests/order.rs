@@ -80,14 +80,15 @@ impl Project {
     }
 
     /// Does the same for all Applications, except that the newest commit fails to render for `a`.
-    fn render_without_staging(&mut self) {
+    fn render_without_staging(&mut self, is_read: bool) {
         self.record_renders(&[1, 2, 3]);
         let commit = format!("c{}", self.commit);
-        let tried = TriedRecord { uid: "a".to_owned(), revision: commit.clone(), outcome: TriedOutcome::Failed };
+        let revision = if is_read { commit.clone() } else { String::new() };
+        let tried = TriedRecord { uid: "a".to_owned(), revision, outcome: TriedOutcome::Failed };
         self.site.hub.apply(Command::Tried { tried: vec![(app("a"), tried)] }).unwrap();
         let record = self.site.hub.state.object(&ObjectKey::application(&app("a"))).unwrap();
         let revision = inputs::pinned("https://git.example/shop", "", "main", &commit);
-        self.site.renders.record(&app("a"), record, ApplicationRender::failed(record).at([revision]));
+        self.site.renders.record(&app("a"), record, ApplicationRender::failed(record).at(is_read.then_some(revision)));
         self.site.run();
     }
 
@@ -548,14 +549,18 @@ fn random_layouts_deploy_commits_in_order_and_converge() {
 
 #[test]
 fn production_waits_for_a_staging_that_was_already_unrenderable() {
-    let mut project = Project::per_environment();
-    for contents in [[""; 4], ["", "p2", "p2", "p2"], [""; 4]] {
-        project.push(contents);
-        project.render_without_staging();
+    // An invalid spec fails before its source is read. The third case has more commits than a track records.
+    for (is_read, later) in [(true, 1), (false, 1), (true, 40)] {
+        let mut project = Project::per_environment();
+        for contents in [[""; 4], ["", "p2", "p2", "p2"]].into_iter().chain(std::iter::repeat_n([""; 4], later)) {
+            project.push(contents);
+            project.render_without_staging(is_read);
+        }
         assert_eq!(project.runs_after(200), "v1 v1 v1 v1");
+        project.commit(["s2", "", "", ""]);
+        assert_eq!(project.runs_after(10), "s2 v1 v1 v1");
+        assert_eq!(project.runs_after(100), "s2 p2 p2 p2");
     }
-    project.commit(["s2", "", "", ""]);
-    assert_eq!(project.runs_after(100), "s2 p2 p2 p2");
 }
 
 #[test]
