@@ -212,6 +212,10 @@ pub(super) async fn check_unsynced_parent(fleet: &Fleet) -> Result<()> {
 
     fleet.hub.apply(&set(giver("empty"))).await?;
     fleet.hub.until("lagging-giver", |application| is_pending(application, true)).await?;
+    fleet.hub.apply(&set(giver("volume"))).await?;
+    fleet.hub.until("lagging-giver", |application| is_pending(application, false)).await?;
+    fleet.hub.apply(&set(giver("empty"))).await?;
+    fleet.hub.until("lagging-giver", |application| is_pending(application, true)).await?;
     fleet.hub.apply(&set(None)).await?;
     fleet.hub.look.until("applicationsets", "argocd", "lagging", is_waiting).await?;
 

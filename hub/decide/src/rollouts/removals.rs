@@ -67,8 +67,9 @@ pub(super) fn condition(
 }
 
 /// The reasons for which a released deletion has not begun. The text continues "the deletion".
-const NOT_BEGUN: &str = "begins when the deletion budget allows it and, if a parent prunes a whole ApplicationSet or \
-     parent, all Applications in it are released";
+const NOT_BEGUN: &str = "begins when the deletion budget allows it, its data cannot have moved to another Application (see \
+     the conditions of its ApplicationSet or parent) and, if a parent prunes a whole ApplicationSet or parent, all \
+     Applications in it are released";
 
 impl<'a> RolloutView<'a> {
     /// Returns the Applications that the rollout deletes.

@@ -39,6 +39,8 @@ pub(super) struct PendingPrune {
     namespace: String,
     /// The destination namespace at the start of the wait, in which the data is.
     earlier_namespace: String,
+    /// The target that had the data, if another has replaced it. A revert to it ends the wait.
+    earlier_bundle: Option<Digest>,
     /// `None` once the wait has ended.
     awaited: Option<Awaited>,
 }
@@ -144,14 +146,18 @@ impl Planner {
             None => removes_data || record.status_flags().has_pending_prune,
         };
         if is_new {
-            let earlier = known.filter(|known| known.awaited.is_some()).map(|known| &known.earlier_namespace);
-            let earlier = earlier.or_else(|| Some(&state.assignment(name)?.namespace));
+            let (waiting, assignment) = (known.filter(|known| known.awaited.is_some()), state.assignment(name));
+            let earlier = waiting.map(|it| &it.earlier_namespace).or_else(|| Some(&assignment?.namespace));
+            // With the condition, the current target already lacks data.
+            let target = assignment.and_then(|it| Some(it.target.as_ref()?.digest));
+            let replaced = target.filter(|it| Some(*it) != bundle && !record.status_flags().has_pending_prune);
             let pending = PendingPrune {
                 uid: record.uid.clone(),
                 since: found_at,
                 bundle,
                 namespace: change.namespace.clone(),
                 earlier_namespace: earlier.cloned().unwrap_or_default(),
+                earlier_bundle: replaced.filter(|_| waiting.is_none()),
                 // The receivers are searched only once this pass has committed its targets, which may add some.
                 awaited: Some(Awaited::Others),
             };
@@ -161,6 +167,8 @@ impl Planner {
         if bundle.is_some() {
             pending.bundle = bundle;
             pending.namespace.clone_from(&change.namespace);
+            let is_reverted = bundle == pending.earlier_bundle && pending.namespace == pending.earlier_namespace;
+            pending.awaited.take_if(|_| is_reverted);
         }
         if let Some(awaited) = &pending.awaited {
             let message = format!("Resources that may contain data are not pruned until {awaited}");
