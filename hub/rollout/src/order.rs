@@ -129,6 +129,8 @@ struct OrderPlace {
 struct StepChange<'a> {
     scope: usize,
     commits: BTreeSet<u64>,
+    /// The newest of the commits, for each Application.
+    newest_commits: BTreeSet<u64>,
     new_inputs: BTreeSet<Input>,
     old_inputs: BTreeSet<Input>,
     revisions: BTreeSet<&'a PinnedRevision>,
@@ -221,7 +223,10 @@ impl Order {
         }
         let awaited = changes.iter().filter_map(|(order, change)| order.awaited_step(change, lowest));
         let is_overtaken = |(order, change): &(&Self, StepChange<'_>)| {
-            change.is_outdated && order.progress.range(..lowest).any(|(_, index)| index.has_left_out(change))
+            let earlier = || order.progress.range(..lowest).map(|(_, index)| index);
+            // A scope that was waited for may have gone straight to a newer commit, without recording this one.
+            let may_be_skipped = || rollout.extension.awaited.is_some() && !earlier().any(|it| it.has_recorded(change));
+            change.is_outdated && (earlier().any(|index| index.has_left_out(change)) || may_be_skipped())
         };
         match awaited.max_by_key(|awaited| awaited.state) {
             Some(awaited) if awaited.state > PeerState::Gathering => Precedence::Awaits(awaited),
@@ -250,7 +255,9 @@ impl<'a> StepChange<'a> {
     fn add(&mut self, scope: &Scope, (name, member): (&NamespacedName, &Member), revisions: &'a [PinnedRevision]) {
         let Some((track, version)) = scope.track(name).zip(member.version.as_ref()) else { return };
         let settled = track.settled().map(|entry| &*entry.version);
-        self.commits.extend(track.extension.commits.between(settled, version));
+        let commits = track.extension.commits.between(settled, version);
+        self.newest_commits.extend(commits.last().copied());
+        self.commits.extend(commits);
         // New Applications are not related merely because they have the same sync rules.
         let rules = version.rules().filter(|_| settled.is_none()).map(crate::spec::rule_inputs);
         for input in member.change.iter().filter(|input| rules.is_none_or(|rules| !rules.contains(input))) {

@@ -45,6 +45,8 @@ pub(super) struct RankIndex {
     unrendered: BTreeMap<Input, WorstObstacles>,
     revisions: BTreeMap<PinnedRevision, WorstObstacles>,
     delays: WorstObstacles,
+    /// The scopes that each commit has changed.
+    recorded: BTreeMap<u64, BTreeSet<usize>>,
     /// For each commit, the different histories that have left it out, each with its scopes.
     left_out: BTreeMap<u64, BTreeMap<History, BTreeSet<usize>>>,
 }
@@ -66,6 +68,9 @@ impl RankIndex {
             self.delays.add(scope, (state, None));
         }
         for history in progress.histories.into_iter().map(History::from) {
+            for (commit, _) in history.iter() {
+                self.recorded.entry(*commit).or_default().insert(scope);
+            }
             for (commit, _) in history.iter().filter(|(_, state)| *state == CommitState::LeftOut) {
                 self.left_out.entry(*commit).or_default().entry(Arc::clone(&history)).or_default().insert(scope);
             }
@@ -88,6 +93,12 @@ impl RankIndex {
         let from = self.revisions.range(PinnedRevision { resolved: String::new(), ..own.clone() }..);
         let same = from.take_while(move |(it, _)| it.repository == own.repository && it.reference == own.reference);
         same.filter(move |(it, _)| it.resolved != own.resolved).map(|(_, worst)| worst)
+    }
+
+    /// Returns whether the newest commit of a change has changed another scope.
+    pub(super) fn has_recorded(&self, change: &StepChange<'_>) -> bool {
+        let mut scopes = change.newest_commits.iter().filter_map(|commit| self.recorded.get(commit)).flatten();
+        scopes.any(|scope| *scope != change.scope)
     }
 
     /// Returns whether an Application of another scope has passed the rank only with commits that are newer than those of

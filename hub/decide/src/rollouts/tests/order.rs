@@ -268,6 +268,18 @@ fn a_commit_that_staging_left_out_cannot_be_approved_for_production() {
 }
 
 #[test]
+fn a_commit_that_staging_never_rendered_stays_out_of_production() {
+    let mut project = Project::per_environment();
+    project.push(["v2"; 4]);
+    project.render(&[1, 2, 3]);
+    let skipped = project.newest("live");
+    project.commit(["v3"; 4]);
+    assert_eq!(project.runs_after(10), "v3 v1 v1 v1");
+    assert_eq!(project.site.object(&skipped)["status"]["phase"], "Superseded");
+    assert_eq!(project.runs_after(60), "v3 v3 v3 v3");
+}
+
+#[test]
 fn an_earlier_commit_that_staging_passed_is_no_evidence_for_a_quarantined_one() {
     let mut project = Project::per_environment();
     project.edit_policy(|step| step["approval"] = json!(true));
