@@ -1,8 +1,11 @@
 //! Tests that data survives a move to an Application whose newest manifests the hub does not know yet.
 
-use anyhow::{Result, ensure};
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use windlass_model::{application_status::ApplicationStatus, status::conditions};
+use windlass_tests::GitRepo;
 
 use crate::fleet::{Fleet, automated, same};
 
@@ -40,8 +43,7 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
     look.until("configmaps", "giver", "later", |_| Ok(())).await?;
     fleet.hub.until("giver", |application| is_pending(application, true)).await?;
 
-    std::fs::remove_file(damaged)?;
-    push_alias()?;
+    repair(&damaged, &repository)?;
     fleet.hub.until("giver", |application| is_pending(application, false)).await?;
     fleet.hub.settled("giver", &second).await?;
     let after = look.get("persistentvolumeclaims", "giver", "data").await?;
@@ -79,8 +81,7 @@ pub(super) async fn check_removed_child(fleet: &Fleet) -> Result<()> {
     repository.commit_and_push("move the claim and remove its Application")?;
     fleet.hub.until("nested", |application| is_pending(application, true)).await?;
 
-    std::fs::remove_file(damaged)?;
-    push_alias()?;
+    repair(&damaged, &repository)?;
     fleet.hub.look.until_gone("applications", "argocd", "old-child").await?;
     let after = look.get("persistentvolumeclaims", "old-child", "data").await?;
     ensure!(after.pointer("/metadata/deletionTimestamp").is_none(), "the claim was deleted");
@@ -123,8 +124,7 @@ pub(super) async fn check_dropped_application(fleet: &Fleet) -> Result<()> {
     repository.commit_and_push("move the claim and drop its Application")?;
     fleet.hub.look.until("applicationsets", "argocd", "listed", is_waiting).await?;
 
-    std::fs::remove_file(damaged)?;
-    push_alias()?;
+    repair(&damaged, &repository)?;
     fleet.hub.look.until_gone("applications", "argocd", "dropped").await?;
     let after = look.get("persistentvolumeclaims", "dropped", "data").await?;
     ensure!(after.pointer("/metadata/deletionTimestamp").is_none(), "the claim was deleted");
@@ -244,18 +244,23 @@ pub(super) async fn check_new_namespace(fleet: &Fleet) -> Result<()> {
     fleet.hub.apply(&parent).await?;
 
     fleet.hub.patch("relocated", &json!({"spec": {"destination": {"namespace": "relocated-new"}}})).await?;
-    let is_skipped = |application: &Value| {
-        let results = application.pointer("/status/operationState/syncResult/resources").and_then(Value::as_array);
-        ensure!(results.into_iter().flatten().any(|it| it["skipReason"] == "MayHaveMoved"), "no prune is skipped");
-        Ok(())
-    };
-    fleet.hub.until("relocated", is_skipped).await?;
+    fleet.hub.until("relocated", |application| is_pending(application, true)).await?;
     let (code, output) = fleet.hub.windlass(&["app", "sync", "relocated-parent"]).await?;
     ensure!(code == 0, "{output}");
     fleet.hub.until("relocated", |application| is_pending(application, false)).await?;
     fleet.hub.settled("relocated-child", &commit).await?;
     let after = look.get("persistentvolumeclaims", "relocated", "data").await?;
     same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
+}
+
+/// Removes the damaged file of a served repository, and pushes to it. No poll can succeed in between and read the old commit.
+fn repair(damaged: &Path, source: &GitRepo) -> Result<()> {
+    let served = damaged.parent().context("the file is not in a repository")?;
+    let hidden = served.with_extension("hidden");
+    std::fs::rename(served, &hidden)?;
+    std::fs::remove_file(hidden.join("packed-refs"))?;
+    source.git(&["push", "--quiet", &hidden.to_string_lossy(), "main"])?;
+    Ok(std::fs::rename(hidden, served)?)
 }
 
 fn is_waiting(set: &Value) -> Result<()> {
