@@ -115,8 +115,15 @@ impl RolloutView<'_> {
                 .assignment(name)
                 .is_some_and(|it| it.receipt.as_ref().is_none_or(|receipt| receipt.ordinal != it.ordinal))
         };
+        // A connected agent that has not reported yet may be receiving a later rollout.
+        let is_updating = |name: &NamespacedName| {
+            let is_connected =
+                |cluster: &str| !self.state.has_no_session(cluster) && self.state.silent(cluster).is_none();
+            self.scope.track(name).is_some_and(|track| track.reached > self.id)
+                && self.state.assignment(name).is_some_and(|it| is_connected(&it.cluster))
+        };
         let away = self.members().filter(|(name, member)| {
-            member.state == MemberState::RolledBack && is_away(name) && self.mode(name).is_none()
+            member.state == MemberState::RolledBack && is_away(name) && !is_updating(name) && self.mode(name).is_none()
         });
         let (reverted, away): (Vec<&NamespacedName>, Vec<&NamespacedName>) =
             away.map(|(name, _)| name).partition(|name| self.has_site_reverted(name));

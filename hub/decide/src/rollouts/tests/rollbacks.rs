@@ -188,3 +188,15 @@ fn a_rolled_back_change_stays_out_when_all_its_applications_are_replaced() {
     site.work(200);
     assert_eq!(site.content("e"), "v3");
 }
+
+#[test]
+fn a_finished_rollback_does_not_call_a_cluster_unreachable_while_it_receives_a_later_rollout() {
+    let mut site = site(CANARY);
+    let undone = site.roll_out("v2");
+    site.decide("rollback");
+    site.work(200);
+    site.commit("v3");
+    assert_eq!(site.content("a"), "v3");
+    let message = site.explain(&undone).rollout.why;
+    assert!(!message.contains("could not be reached"), "{message}");
+}
