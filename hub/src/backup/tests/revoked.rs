@@ -12,6 +12,7 @@ use crate::backup::credentials::open_accounts;
 /// Returns a state with one credential of each kind, and a Secret of a user.
 fn world() -> World {
     let mut world = World::new();
+    world.apply(Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION });
     let accounts = [("admin", "wla_one"), ("deployer", "wla_two")];
     let write = new_accounts(&world.sealer, "argocd", "accounts".to_owned(), &accounts).unwrap();
     world.apply(Command::Write { writes: vec![write] });
