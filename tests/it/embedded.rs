@@ -83,7 +83,7 @@ impl InProcessFleet {
 
     pub(crate) async fn write(&self, write: Write) -> Result<()> {
         let command = Command::Write { writes: vec![write] };
-        self.node.replica.propose("test", "test", Vec::new(), command).await?;
+        self.node.replica.propose("user:test", "test", Vec::new(), command).await?;
         Ok(())
     }
 
