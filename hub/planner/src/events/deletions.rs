@@ -12,7 +12,7 @@ use windlass_protocol::message::SyncResultResource;
 
 use super::{BATCH_EVENTS, PENDING_MAX, PendingEvent};
 
-/// The maximum number of attempts to read one sync's report, which may still be on its way from another hub.
+/// The maximum number of attempts to read one sync's report, which this hub may not have fetched yet.
 const ATTEMPTS_MAX: u8 = 5;
 
 /// The finished syncs whose reports have not been read.
