@@ -65,6 +65,7 @@ pub mod names;
 pub mod notifications;
 pub mod operations;
 pub mod ownership;
+pub mod restraint;
 pub mod rollouts;
 pub mod snapshot;
 pub mod state;

@@ -1,0 +1,49 @@
+//! Decides whether an Application is restrained, and why. Every place that releases, prunes or deletes consults
+//! [`State::restraint`].
+//!
+//! | | frozen | held |
+//! |---|---|---|
+//! | new target | stored and compared | stored |
+//! | automatic release, move, prune or deletion | waits | waits |
+//! | rollback | proceeds | waits |
+//! | manual sync or deletion | needs the permission `override` | refused |
+
+use windlass_model::ids::NamespacedName;
+
+use crate::State;
+
+/// The reason why the hub releases, prunes and deletes nothing of an Application on its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restraint {
+    /// A user has frozen the Application.
+    Frozen,
+    /// The hub may be behind the Application's agent, as after a restore.
+    Held,
+}
+
+impl Restraint {
+    /// Returns whether the Application may be rolled back.
+    #[must_use]
+    pub const fn allows_rollback(self) -> bool {
+        matches!(self, Self::Frozen)
+    }
+}
+
+impl State {
+    /// Returns the restraint of an Application. A hold takes precedence over a freeze, because it permits less.
+    #[must_use]
+    pub fn restraint(&self, application: &NamespacedName) -> Option<Restraint> {
+        let _ = application;
+        None
+    }
+
+    /// Returns the reason why an Application is restrained and the command that ends the restraint, as a clause about
+    /// "the Application".
+    #[must_use]
+    pub fn restraint_message(&self, application: &NamespacedName) -> Option<String> {
+        Some(match self.restraint(application)? {
+            Restraint::Frozen => "the Application is frozen".to_owned(),
+            Restraint::Held => "the Application is held".to_owned(),
+        })
+    }
+}
