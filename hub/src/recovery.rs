@@ -93,7 +93,8 @@ pub(crate) async fn recover(config: &Config) -> anyhow::Result<()> {
             last_write = %survey.last_write,
             hub_cluster = %recovered.cluster,
             epoch = %recovered.epoch,
-            "recovered this hub as the only member of a new hub cluster; later writes are lost"
+            "recovered this hub as the only member of a new hub cluster; later writes are lost. Applications are held: \
+             run `windlass recovery review`"
         );
         Ok(())
     });

@@ -218,8 +218,8 @@ async fn with_a_lease(fleet: &mut Fleet, plane: &ControlPlane) -> Result<()> {
     fleet.hub.restart().await?;
     target.deploy(fleet, "stock").await?;
     fleet.hub.kubectl.run(&["delete", "clusters.windlass.io", target.name]).await?;
-    second.until_logged("the cluster was removed").await?;
-    first.until_logged("the cluster was removed").await?;
+    second.until_logged("the hub does not know this agent's Cluster").await?;
+    first.until_logged("the hub does not know this agent's Cluster").await?;
     second.until_ready(false).await?;
     target.until_lease("a released Lease", |lease| holder(lease).is_empty()).await.map(drop)
 }

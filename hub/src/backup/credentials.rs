@@ -2,10 +2,10 @@
 //!
 //! A backup cannot show what was revoked after it, so every credential in it is valid again.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
 use serde_json::{Value, json};
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_hub_api::accounts::{
     ACCOUNTS_SECRET, ADMIN_ACCOUNT, AdminToken, CredentialSecret, credential_secrets, token_hash,
 };
@@ -38,17 +38,27 @@ pub struct RestoredCredentials {
     pub api_tokens: Vec<String>,
     pub sessions: usize,
     pub fleet_tokens: Vec<String>,
+    /// The clusters for which an unused join token has not expired.
+    pub join_tokens: Vec<String>,
     /// The clusters whose agents can connect.
     pub clusters: Vec<String>,
 }
 
 impl RestoredCredentials {
     /// Lists the credentials in `state`, without the primary tokens of the accounts for which `is_replaced` is true.
-    pub(super) fn of(state: &State, sealer: &Sealer, is_replaced: impl Fn(&str) -> bool) -> Result<Self, BackupError> {
+    pub(super) fn of(
+        state: &State,
+        sealer: &Sealer,
+        now: Millis,
+        is_replaced: impl Fn(&str) -> bool,
+    ) -> Result<Self, BackupError> {
         let mut primary_tokens = open_accounts(state, sealer)?.as_ref().map(account_names).unwrap_or_default();
         primary_tokens.retain(|account| !is_replaced(account));
         let enrolled = state.clusters().filter(|(_, cluster)| cluster.key.is_some());
+        let usable = state.join_tokens().filter(|token| token.redeemed_by.is_none() && token.expires_at >= now);
+        let joinable: BTreeSet<&String> = usable.filter_map(|it| Some(&state.cluster(&it.cluster)?.name)).collect();
         let mut all = Self {
+            join_tokens: joinable.into_iter().cloned().collect(),
             primary_tokens,
             fleet_tokens: state.fleet_tokens().map(|(name, _)| name.clone()).collect(),
             clusters: enrolled.map(|(_, cluster)| cluster.name.clone()).collect(),
@@ -74,6 +84,7 @@ impl fmt::Display for RestoredCredentials {
             ("primary tokens", &self.primary_tokens),
             ("API tokens", &self.api_tokens),
             ("fleet tokens", &self.fleet_tokens),
+            ("join tokens", &self.join_tokens),
             ("clusters", &self.clusters),
         ] {
             let named: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();

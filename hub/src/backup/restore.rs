@@ -201,9 +201,10 @@ fn fill<R: Read>(
         for command in credentials::revocations(&state, sealer)? {
             apply_command(sealer, &mut state, now, command)?;
         }
+        state.revoke_join_tokens();
     }
     let is_replaced = |account: &str| if account == ADMIN_ACCOUNT { admin.is_some() } else { revokes };
-    let credentials = RestoredCredentials::of(&state, sealer, is_replaced)?;
+    let credentials = RestoredCredentials::of(&state, sealer, now, is_replaced)?;
     let (epoch, revision) = (state.meta().epoch, state.meta().revision);
     let peer = Peer { name: hub.name, address: hub.address };
     write_initial_snapshot(&config.data.join("snapshots"), NODE, peer, snapshot_source(Arc::new(state)))?;

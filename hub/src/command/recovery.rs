@@ -14,9 +14,13 @@ use crate::{
 
 /// The warning that follows the list of restored credentials.
 const REVOCATION_ADVICE: &str = "Warning: any of them may have been revoked since the backup, and so may the backup's \
-    passwords and unexpired join tokens. To revoke the listed tokens and sessions, restore into an empty directory again \
-    with --revoke-tokens and --new-admin-token. To revoke an agent and its cluster's join tokens, run `windlass cluster \
-    rm NAME` before agents can connect.";
+    passwords. To revoke the listed tokens and sessions, restore into an empty directory again with --revoke-tokens and \
+    --new-admin-token. To revoke an agent, run `windlass cluster rm NAME`.";
+
+/// The last step of a restore or a recovery.
+pub(super) const REVIEW_ADVICE: &str = "Applications are held, so nothing changes in any cluster. Those that already \
+    run the manifests in Git continue automatically. When the agents have connected, review the others:\n  \
+    windlass recovery review";
 
 /// The flags of `windlass-hub restore`.
 #[derive(Args, Debug)]
@@ -28,7 +32,7 @@ pub(super) struct RestoreFlags {
     /// Replace the token of the `admin` account and write a new kubeconfig. By default the old token stays valid.
     #[arg(long)]
     new_admin_token: bool,
-    /// Revoke the backup's API tokens, fleet tokens and sessions, and the primary tokens of all accounts but `admin`.
+    /// Revoke the backup's API, fleet and join tokens, its sessions, and the primary tokens of all accounts but `admin`.
     #[arg(long)]
     revoke_tokens: bool,
     /// Restore a backup that is marked as incomplete. The hub renders the missing manifests again from Git.
@@ -131,23 +135,13 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
         )?;
     }
     writeln!(talk, "\nThese credentials from the backup are valid:\n{}\n{REVOCATION_ADVICE}", made.credentials)?;
-    let (exclude_agents, page, start) = if std::env::var_os(crate::formation::STATEFUL_SET_VARIABLE).is_some() {
-        let start = "This Pod's hub starts automatically, or its log shows the command that starts it.".to_owned();
-        ("set the chart value agents.blocked", "Install on Kubernetes", start)
+    writeln!(talk, "\nDo not start any hub of the old hub cluster again.")?;
+    if std::env::var_os(crate::formation::STATEFUL_SET_VARIABLE).is_some() {
+        writeln!(talk, "This Pod's hub starts automatically, or its log shows the command that starts it.")?;
     } else {
-        let start = format!("Then start the hub at an address that the agents already use:\n  {serve}");
-        ("start the hub with a temporary --listen-agents address", "Back up and restore", start)
-    };
-    writeln!(
-        talk,
-        "\nWarning: any Application may be synced to the older manifests in the backup, for example while it waits \
-         for a rollout step or while Git is unreachable. With `prune`, it then deletes resources that were added \
-         after the backup. Agents keep resources that may contain data, such as PersistentVolumeClaims, unless the \
-         agent is an older version or has lost its checkpoint (its saved state). To prevent all deletions, first \
-         {exclude_agents}, and turn off `prune` for all Applications. Turn it on again when each Application is \
-         Synced to its newest commit. The manual's page \"{page}\" has the commands.\n\n{start}"
-    )?;
-    writeln!(talk, "Do not start any hub of the old hub cluster again.")?;
+        writeln!(talk, "Start this hub at an address that the agents already use:\n  {serve}")?;
+    }
+    writeln!(talk, "\n{REVIEW_ADVICE}")?;
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use anyhow::bail;
 use clap::Args;
 use tokio::runtime::Handle;
 
+use super::recovery::REVIEW_ADVICE;
 use crate::{
     backup::AdminAccess,
     config::{Config, Flags},
@@ -82,7 +83,7 @@ fn recover(config: &Config, code: RecoveryCode, access: AdminAccess, runtime: &H
     writeln!(
         std::io::stderr(),
         "\nThis hub is now the only member of its hub cluster. Start it as usual, and add hubs with empty data \
-         directories. Writes after {} are lost.",
+         directories. Writes after {} are lost, including revocations of tokens and clusters.\n\n{REVIEW_ADVICE}",
         survey.last_write
     )?;
     Ok(())

@@ -68,6 +68,18 @@ impl State {
         self.tokens_by_cluster.range(all).map(|((_, hash), _)| *hash).collect()
     }
 
+    /// Returns the join tokens of all clusters.
+    pub fn join_tokens(&self) -> impl Iterator<Item = &TokenRecord> {
+        self.tokens.values().map(|record| &**record)
+    }
+
+    /// Removes the join tokens of all clusters. Only a restore may call this, on a state that no hub serves yet.
+    pub fn revoke_join_tokens(&mut self) {
+        for hash in self.tokens.clone().keys() {
+            self.remove_token(hash);
+        }
+    }
+
     pub(crate) fn insert_token(&mut self, hash: Digest, record: TokenRecord) {
         self.remove_token(&hash);
         self.tokens_by_cluster.insert_mut((record.cluster.clone(), hash), Arc::new(()));

@@ -32,6 +32,7 @@ fn world() -> World {
     world.apply(Command::Fleet { command: Box::new(create) });
     world.apply(Command::AddToken { hash, cluster: "east".to_owned(), expires_at });
     world.apply(Command::RedeemToken { hash, key: Digest([3; 32]), serial: [4; 16] });
+    world.apply(Command::AddToken { hash: Digest([5; 32]), cluster: "east".to_owned(), expires_at });
     world
 }
 
@@ -44,6 +45,7 @@ fn a_restore_lists_the_credentials_that_are_valid_again() {
         "  primary tokens  admin, deployer",
         "  API tokens      leaked (ci), nightly (ci)",
         "  fleet tokens    stores",
+        "  join tokens     east",
         "  clusters        east",
         "  login sessions  1",
     ];
@@ -61,7 +63,7 @@ async fn a_restore_can_revoke_all_tokens_but_the_admin_token() {
     let (state, raft) = started(&config).await;
     let secrets: Vec<&str> = state.objects(Kind::Secret, None).map(|(key, _)| key.name.name.as_str()).collect();
     assert_eq!(secrets, ["windlass-accounts", "windlass-tokens-mine"]);
-    assert_eq!(state.fleet_tokens().count(), 0);
+    assert_eq!((state.fleet_tokens().count(), state.join_tokens().count()), (0, 0));
     let tokens = |state: &State| open_accounts(state, &world.sealer).unwrap().unwrap()["data"].clone();
     let (before, after) = (tokens(&world.state), tokens(&state));
     assert_eq!(after["admin"], before["admin"]);
