@@ -1,6 +1,6 @@
 //! Runs the declarative test cases in `cases/` against one hub and one real API server.
 //!
-//! Each case has its own repository and namespace, so the cases run concurrently. `tests/README.md` explains how to
+//! Each case has its own repository, project and namespace, so the cases run concurrently. `tests/README.md` explains how to
 //! write one. Set `WINDLASS_CASES=one,other` to run only those cases.
 
 mod look;

@@ -26,19 +26,24 @@ fn a_commit_reaches_every_cluster() -> Result<()> {
         parts(vec![
             ("manual", Box::pin(manual::check(&fleet))),
             ("prune", Box::pin(prune::check(&fleet))),
+            ("skipping", Box::pin(rules::check_skipping(&fleet))),
+            ("consent", Box::pin(rules::check_consent(&fleet))),
+            ("deletion", Box::pin(deletion::check_applications(&fleet))),
+        ])
+        .await?;
+        // All Applications share a project, so one that fails postpones the others' deletions of data.
+        parts(vec![
+            ("failing receiver", Box::pin(late_poll::check_failing_receiver(&fleet))),
             ("late poll", Box::pin(late_poll::check(&fleet))),
             ("late poll of a sibling", Box::pin(late_poll::check_removed_child(&fleet))),
             ("late poll beside an ApplicationSet", Box::pin(late_poll::check_dropped_application(&fleet))),
             ("unsynced children", Box::pin(late_poll::check_unsynced_children(&fleet))),
             ("unsynced parent", Box::pin(late_poll::check_unsynced_parent(&fleet))),
             ("new namespace", Box::pin(late_poll::check_new_namespace(&fleet))),
-            ("broken", Box::pin(broken::check(&fleet))),
-            ("skipping", Box::pin(rules::check_skipping(&fleet))),
-            ("consent", Box::pin(rules::check_consent(&fleet))),
-            ("bad input", Box::pin(bad_input::check(&fleet))),
-            ("deletion", Box::pin(deletion::check_applications(&fleet))),
         ])
         .await?;
+        parts(vec![("broken", Box::pin(broken::check(&fleet))), ("bad input", Box::pin(bad_input::check(&fleet)))])
+            .await?;
         fleet.sites.iter().try_for_each(|site| site.print_memory())?;
         deletion::check_cluster(&mut fleet).await
     })

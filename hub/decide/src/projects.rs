@@ -273,11 +273,6 @@ pub(crate) fn is_destination_permitted(
     any
 }
 
-/// Returns whether a project permits a destination namespace in at least one cluster.
-pub(crate) fn may_use_namespace(project: &AppProjectSpec, namespace: &str) -> bool {
-    project.destinations.iter().any(|item| is_match(&item.namespace, namespace))
-}
-
 fn is_deny(pattern: &str) -> bool {
     pattern.starts_with('!')
 }

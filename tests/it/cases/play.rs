@@ -47,6 +47,7 @@ impl<'a> CaseRun<'a> {
     }
 
     pub(super) async fn run(&self) -> Result<()> {
+        self.fleet.hub.apply(&self.project()).await?;
         for (number, step) in self.script.steps.iter().enumerate() {
             self.step(step).await.with_context(|| format!("step {} ({})", number + 1, word(step)))?;
         }
@@ -143,6 +144,21 @@ impl<'a> CaseRun<'a> {
         self.fleet.hub.push_event(self.repository.url(), &commit).await
     }
 
+    /// Returns the case's project. It permits only the case's namespaces, so that its failures postpone no other's prunes.
+    fn project(&self) -> Value {
+        let name = &self.script.name;
+        let namespaces = [name.clone(), format!("{name}-*"), "argocd".to_owned()];
+        json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject",
+            "metadata": {"name": name, "namespace": "argocd"},
+            "spec": {
+                "sourceRepos": ["*"],
+                "destinations": namespaces.map(|namespace| json!({"server": "*", "namespace": namespace})),
+                "clusterResourceWhitelist": [{"group": "*", "kind": "*"}],
+            },
+        })
+    }
+
     /// Returns the default Application with `patch` merged into it. The default has automated sync,
     /// `CreateNamespace=true`, no retries and cascading deletion.
     fn application(&self, name: &str, patch: &Value) -> Result<Value> {
@@ -154,7 +170,7 @@ impl<'a> CaseRun<'a> {
             &mut application,
             &json!({
                 "metadata": {"finalizers": ["resources-finalizer.argocd.argoproj.io"]},
-                "spec": {"destination": {"namespace": self.script.name}},
+                "spec": {"project": self.script.name, "destination": {"namespace": self.script.name}},
             }),
         );
         json_patch::merge(&mut application, patch);

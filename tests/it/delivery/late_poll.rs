@@ -51,6 +51,40 @@ pub(super) async fn check(fleet: &Fleet) -> Result<()> {
     same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
 }
 
+/// Checks that data stays for a receiver that fails to render, and has another repository and destination namespace.
+pub(super) async fn check_failing_receiver(fleet: &Fleet) -> Result<()> {
+    let (giver, taker) = (fleet.repository("far-giver")?, fleet.repository("far-taker")?);
+    let claim = CLAIM.replace("giver", "far-giver");
+    giver.write("claim.yaml", &claim)?;
+    for (name, repository) in [("far-giver", &giver), ("far-taker", &taker)] {
+        repository.write("map.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: map}\n")?;
+        let commit = repository.commit_and_push("first")?;
+        fleet.hub.apply(&fleet.application(name, repository, ".", automated(true, true))?).await?;
+        fleet.hub.settled(name, &commit).await?;
+    }
+    let look = &fleet.first()?.look;
+    let before = look.get("persistentvolumeclaims", "far-giver", "data").await?;
+
+    taker.write("claim.yaml", &claim)?;
+    taker.write("typo.yaml", "kind: [")?;
+    taker.commit_and_push("take the claim")?;
+    giver.remove("claim.yaml")?;
+    let removal = giver.commit_and_push("give the claim")?;
+    let names_taker = |application: &Value| {
+        let mut conditions = ApplicationStatus::of(application).conditions();
+        ensure!(conditions.any(|it| it.message().contains("far-taker")), "no condition names the receiver");
+        Ok(())
+    };
+    fleet.hub.until("far-giver", names_taker).await?;
+
+    taker.remove("typo.yaml")?;
+    taker.commit_and_push("correct the typo")?;
+    fleet.hub.settled("far-giver", &removal).await?;
+    let after = look.get("persistentvolumeclaims", "far-giver", "data").await?;
+    ensure!(after.pointer("/metadata/deletionTimestamp").is_none(), "the claim was pruned");
+    same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
+}
+
 /// Checks that a parent keeps a removed Application until the Application that receives its claim is evaluated.
 pub(super) async fn check_removed_child(fleet: &Fleet) -> Result<()> {
     let (repository, alias) = (fleet.repository("nested")?, fleet.repository("NESTED")?);

@@ -48,6 +48,8 @@ const IGNORE_SELECTOR_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub struct Applications {
     destinations: Destinations,
     uids: BTreeMap<String, String>,
+    /// The names of the Clusters, by UID.
+    names: BTreeMap<String, String>,
     /// The limits of the Clusters that have one, by name.
     limits: BTreeMap<String, ClusterLimit>,
     projects: BTreeMap<String, Result<AppProjectSpec, String>>,
@@ -160,6 +162,7 @@ impl Applications {
         let (destinations, build_options) = (Destinations::new(entries), build_options(state).into());
         Self {
             destinations,
+            names: uids.iter().map(|(name, uid)| (uid.clone(), name.clone())).collect(),
             uids,
             limits,
             projects,
@@ -288,6 +291,17 @@ impl Applications {
     /// Returns a project's spec, unless it is missing or invalid.
     pub(super) fn project(&self, name: &str) -> Option<&AppProjectSpec> {
         self.projects.get(name)?.as_ref().ok()
+    }
+
+    /// Returns whether one of the selected projects may deploy to a namespace of the Cluster with this UID.
+    pub(super) fn may_deploy(&self, is_selected: impl Fn(&str) -> bool, cluster: &str, namespace: &str) -> bool {
+        let Some(name) = self.names.get(cluster).cloned() else { return false };
+        let Ok(resolved) = self.destinations.resolve(&Destination { name, ..Destination::default() }) else {
+            return false;
+        };
+        self.projects.iter().filter(|(name, _)| is_selected(name)).any(|(name, project)| {
+            project.as_ref().is_ok_and(|it| projects::is_destination_permitted(name, it, &resolved, namespace))
+        })
     }
 
     /// Returns an Application's destination, which is empty if its spec is invalid.

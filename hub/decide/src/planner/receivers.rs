@@ -9,23 +9,29 @@ use serde_json::Value;
 use windlass_formats::{
     glob::{self, Dialect},
     json,
+    time::Millis,
 };
-use windlass_hub_core::{ObjectKey, State, app_of_apps};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps};
 use windlass_model::{
     application::project_or_default,
+    application_status::ApplicationStatus,
     ids::NamespacedName,
     manifest,
     repository_url::RepositoryUrl,
     resource::{ApplicationSetSpec, ApplicationSource, ApplicationSpec, Destination, Kind, parse},
     sources,
+    status::conditions::DELETION_PENDING,
 };
 
 use super::Applications;
-use crate::projects::{is_source_permitted, may_use_namespace};
+use crate::projects::is_source_permitted;
 
-/// The longest wait for a receiver that shares neither a repository nor a namespace with the data. Without this limit,
-/// one tenant's slow repository would stop the prunes of all others.
-const UNRELATED_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The longest wait for a receiver that has another repository and may not deploy to the namespace of the data. Without
+/// this limit, one tenant's slow repository would stop the prunes of all others.
+const FOREIGN_WAIT_MAX: Duration = Duration::from_secs(15);
+/// The longest time between the two halves of a move across repositories and destination namespaces. An object that was
+/// already failing in the same way before that holds no data, or one abandoned Application would stop all prunes.
+const MOVE_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 
 /// The location of data that is about to be deleted, and the repository of its manifest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +44,8 @@ pub struct Place {
     pub namespace: String,
     /// The project of the Application that has the data.
     pub project: String,
+    /// False for the objects of the hub, and for a child that its parent removes although it has no data.
+    pub has_data: bool,
 }
 
 /// The clusters to which a receiver can deploy.
@@ -60,6 +68,8 @@ pub enum Delay {
     EditedLater,
     /// It cannot be read or rendered, or is paused. Only a user or an outside service can end that.
     Stopped,
+    /// Its newest commit cannot be rendered. Its agent knows that, and keeps the data of its repository and namespaces.
+    Unrendered,
     /// This parent has yet to create or change it.
     UnsyncedBy(NamespacedName),
 }
@@ -71,15 +81,19 @@ pub struct Receiver {
     pub delay: Delay,
     pub reach: Reach,
     pub claim: Claim,
+    /// The time for which it has been stopped in the same way, or zero.
+    pub unchanged_for: Duration,
 }
 
-/// The places from which a receiver can plausibly take resources.
+/// The places from which a receiver can take resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
     /// The identities of its repositories.
     pub repositories: Vec<String>,
     /// The destination namespace, or empty if it is unknown.
     pub namespace: String,
+    /// Patterns for the projects in which it, or an Application that it creates, deploys.
+    pub projects: Vec<String>,
     /// Its project, if that forbids one of its repositories. It then holds only the data of that project, so that no
     /// tenant can stop another's prunes by naming their repository.
     pub denied_by: Option<String>,
@@ -90,12 +104,18 @@ impl Claim {
     #[must_use]
     pub fn of_spec(applications: &Applications, project: &str, spec: &Value) -> Self {
         let urls = sources::of(spec).iter().map(|source| json::text(source, &["repoURL"]));
-        let namespace = json::text(spec, &["destination", "namespace"]);
-        let is_permitted = applications.project(project).is_none_or(|own| may_use_namespace(own, namespace));
-        let namespace = if is_permitted { namespace.to_owned() } else { String::new() };
-        let mut claim = Self { namespace, ..Self::default() };
+        let namespace = json::text(spec, &["destination", "namespace"]).to_owned();
+        let projects = vec![if is_literal(project) { project } else { "*" }.to_owned()];
+        let mut claim = Self { namespace, projects, ..Self::default() };
         urls.for_each(|url| claim.add_repository(applications, project, url));
         claim
+    }
+
+    /// Turns the claim of an Application of `project` into that of a parent.
+    pub fn extend_to_children(&mut self, state: &State, project: &str) {
+        // All parents have the same namespace.
+        self.namespace.clear();
+        self.projects.extend(app_of_apps::child_projects(state, project));
     }
 
     /// Adds a repository, unless its URL is missing or templated.
@@ -108,10 +128,22 @@ impl Claim {
         }
     }
 
-    fn covers(&self, place: &Place) -> bool {
-        let is_near = !self.namespace.is_empty() && self.namespace == place.namespace;
+    /// Returns whether the receiver has the repository or the namespace of the data.
+    fn is_related(&self, applications: &Applications, place: &Place) -> bool {
+        // The same commit may create the project.
+        let lacks_project = || self.projects.iter().all(|project| applications.project(project).is_none());
+        let is_near = !self.namespace.is_empty()
+            && self.namespace == place.namespace
+            && (self.may_deploy_to(applications, place) || lacks_project());
         (is_near || self.repositories.contains(&place.repository))
             && self.denied_by.as_ref().is_none_or(|project| *project == place.project)
+    }
+
+    /// Returns whether the receiver may deploy to the namespace of the data. It could then delete the data itself, so
+    /// holding the data gives it no new power.
+    fn may_deploy_to(&self, applications: &Applications, place: &Place) -> bool {
+        let is_own = |project: &str| self.projects.iter().any(|it| glob::matches(it, project, Dialect::Text));
+        is_own(&place.project) || applications.may_deploy(is_own, &place.cluster, &place.namespace)
     }
 }
 
@@ -155,24 +187,56 @@ impl fmt::Display for Awaited {
     }
 }
 
+/// The duration of a deletion's wait so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Waited {
+    /// The time since the newest removal was found.
+    pub newest: Duration,
+    /// The time since the first removal that still waits was found, unless an earlier leader found it.
+    pub first: Option<Duration>,
+}
+
 impl Receiver {
-    /// Returns the event that data in `place` must still wait for, after it has already `waited`.
+    /// Returns the event that data in `place` must still wait for.
     #[must_use]
-    pub fn awaited_in(&self, place: &Place, waited: Duration) -> Option<Awaited> {
+    pub fn awaited_in(&self, applications: &Applications, place: &Place, waited: Waited) -> Option<Awaited> {
         match &self.reach {
             Reach::AnyCluster => {}
             Reach::Cluster(cluster) if *cluster == place.cluster => {}
             Reach::Cluster(_) | Reach::Nowhere => return None,
         }
-        if !self.claim.covers(place) {
-            return (self.delay == Delay::Evaluating && waited < UNRELATED_WAIT_MAX).then_some(Awaited::Others);
-        }
-        Some(match &self.delay {
+        let event = match &self.delay {
             Delay::UnsyncedBy(parent) => Awaited::Sync { parent: parent.clone(), child: self.key.clone() },
-            Delay::Stopped => Awaited::Repair(self.key.clone()),
+            Delay::Stopped | Delay::Unrendered => Awaited::Repair(self.key.clone()),
             Delay::Evaluating | Delay::EditedLater => Awaited::Evaluation(self.key.clone()),
-        })
+        };
+        if self.claim.is_related(applications, place) {
+            return Some(event).filter(|_| self.delay != Delay::Unrendered);
+        }
+        let before_removal = waited.first.map_or(Duration::ZERO, |first| self.unchanged_for.saturating_sub(first));
+        let is_concurrent = self.delay != Delay::EditedLater && before_removal <= MOVE_WINDOW;
+        if place.has_data && is_concurrent && self.claim.may_deploy_to(applications, place) {
+            return Some(event);
+        }
+        (self.delay == Delay::Evaluating && waited.newest < FOREIGN_WAIT_MAX).then_some(Awaited::Others)
     }
+}
+
+/// Returns the time since a condition of an Application or ApplicationSet last changed, or zero if that is unknown.
+#[must_use]
+pub fn unchanged_for(record: &ObjectRecord, now: Millis) -> Duration {
+    let object = record.value();
+    let conditions = ApplicationStatus::of(&object).parse_conditions();
+    let changed = conditions.iter().filter_map(|it| Millis::parse_rfc3339(it.last_transition_time.as_deref()?)).max();
+    changed.map_or(Duration::ZERO, |at| Duration::from_secs(now.since(at).as_secs()))
+}
+
+/// Returns whether the status of an ApplicationSet says that a deletion waits.
+#[must_use]
+pub fn has_pending_deletion(set: &ObjectRecord) -> bool {
+    let object = set.value();
+    let conditions = ApplicationStatus::of(&object).conditions_json();
+    conditions.iter().any(|it| json::text(it, &["reason"]) == DELETION_PENDING)
 }
 
 /// The part of a child's spec that determines which resources it deploys, and where.
@@ -238,7 +302,10 @@ pub fn unsynced_children(
         if claim.repositories.len() < sources::of(spec).len().max(1) {
             claim.repositories.extend_from_slice(own.repository_identities());
         }
-        Some(Receiver { key, delay: Delay::UnsyncedBy(parent.clone()), reach, claim })
+        if key.kind == Kind::Application && reach == Reach::AnyCluster {
+            claim.extend_to_children(state, project);
+        }
+        Some(Receiver { key, delay: Delay::UnsyncedBy(parent.clone()), reach, claim, unchanged_for: Duration::ZERO })
     };
     target.iter().filter_map(receiver).collect()
 }

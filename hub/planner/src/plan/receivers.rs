@@ -10,13 +10,13 @@ use serde_json::Value;
 use tokio::time::Instant;
 use windlass_decide::planner::{
     Applications,
-    receivers::{Awaited, Claim, Delay, Place, Reach, Receiver, project_of, unsynced_children},
+    receivers::{Awaited, Claim, Delay, Place, Reach, Receiver, Waited, project_of, unchanged_for, unsynced_children},
     references::{RefSnapshot, SourceTypes as _},
     tracker::Tracker,
 };
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped};
-use windlass_hub_state::repositories::Repositories;
+use windlass_hub_state::{clock::time_of_day, repositories::Repositories};
 use windlass_model::{application::project_or_default, ids::NamespacedName, resource::Kind};
 use windlass_source::{CommitId, Sources};
 
@@ -31,6 +31,26 @@ use crate::{generator_trees, rendering::Renderer};
 
 /// The time within which one pass finds all edits that were made together.
 const SAME_PASS: Duration = Duration::from_secs(1);
+
+/// The times at which the removals of one wait were found.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Found {
+    /// Only polls that started at or after this time count.
+    pub(super) newest: Instant,
+    /// `None` if the wait began before this leader knew of it.
+    pub(super) first: Option<Instant>,
+}
+
+impl Found {
+    /// Returns the times after a removal was found `at` this time. `was_waiting` is what the stored status says.
+    pub(super) fn after(earlier: Option<Self>, at: Instant, was_waiting: bool) -> Self {
+        Self { newest: at, first: earlier.map_or_else(|| (!was_waiting).then_some(at), |earlier| earlier.first) }
+    }
+
+    fn waited(self) -> Waited {
+        Waited { newest: self.newest.elapsed(), first: self.first.map(|first| first.elapsed()) }
+    }
+}
 
 /// A search in one snapshot of the state. It remembers its results, because many removals share a time and a cluster.
 pub(super) struct ReceiverSearch<'a> {
@@ -58,16 +78,18 @@ impl<'a> ReceiverSearch<'a> {
         Self { state, applications, repositories, sources, renderer, tracker, sets, watches, unplanned, dropped, found }
     }
 
-    /// Returns the event that the data of `givers` waits for. Only polls that started at or after `since` count. The
-    /// data may also be in `earlier_namespace`, unless that is empty.
+    /// Returns the event that the data of `givers` waits for. The givers in `bare` have no data. The data may also
+    /// be in `earlier_namespace`, unless that is empty.
     pub(super) async fn awaited(
         &mut self,
         givers: &BTreeSet<ObjectKey>,
+        bare: &BTreeSet<ObjectKey>,
         earlier_namespace: &str,
-        since: Instant,
+        found: Found,
     ) -> Option<Awaited> {
-        let state = self.state;
-        let mut places: BTreeSet<Place> = givers.iter().flat_map(|giver| places_of(state, giver)).collect();
+        let (state, applications, waited) = (self.state, Arc::clone(&self.applications), found.waited());
+        let mut places: BTreeSet<Place> =
+            givers.iter().flat_map(|giver| places_of(state, giver, !bare.contains(giver))).collect();
         let moved = places.iter().filter(|place| !place.namespace.is_empty() && !earlier_namespace.is_empty());
         let moved: Vec<Place> =
             moved.map(|it| Place { namespace: earlier_namespace.to_owned(), ..it.clone() }).collect();
@@ -77,8 +99,8 @@ impl<'a> ReceiverSearch<'a> {
         let mut awaited = None;
         for place in places {
             for reach in [Reach::AnyCluster, Reach::Cluster(place.cluster.clone())] {
-                let receivers = self.receivers(reach, since).await.iter().filter(may_receive);
-                awaited = receivers.filter_map(|it| it.awaited_in(&place, since.elapsed())).chain(awaited).min();
+                let receivers = self.receivers(reach, found.newest).await.iter().filter(may_receive);
+                awaited = receivers.filter_map(|it| it.awaited_in(&applications, &place, waited)).chain(awaited).min();
             }
         }
         awaited
@@ -141,8 +163,9 @@ impl<'a> ReceiverSearch<'a> {
         let is_parent = state.assignment(name).is_some_and(|known| known.cluster == app_of_apps::CLUSTER);
         let is_paused = is_skipped(record) || self.applications.stays_paused(state, name, record);
         let is_failing = state.status_inputs(name, &record.uid).is_failing();
-        // An agent knows which of its own Applications are paused or fail to render, but knows nothing about parents.
+        // An agent knows which of its own Applications are paused, but knows nothing about parents.
         let is_assigned = state.assignment(name).is_some();
+        let mut is_polled = true;
         let delay = match tracker.planned_sources(name, record) {
             _ if is_paused && !is_parent => return None,
             _ if is_parent && (is_paused || is_failing) => Delay::Stopped,
@@ -153,16 +176,23 @@ impl<'a> ReceiverSearch<'a> {
                 for (source, planned) in sources.collect::<Vec<_>>() {
                     delays.extend(self.poll(source, since, |polled| polled == planned).await);
                 }
-                first_delay(delays)?
+                is_polled = !delays.contains(&Delay::Evaluating);
+                first_delay(delays).or_else(|| is_failing.then_some(Delay::Unrendered))?
             }
+        };
+        let delay = if is_failing && delay != Delay::Unrendered { Delay::Stopped } else { delay };
+        // A poll may find the commit that repairs the Application.
+        let unchanged_for = match delay {
+            Delay::Stopped if is_paused => Duration::MAX,
+            Delay::Stopped | Delay::Unrendered if is_polled => unchanged_for(record, time_of_day(state)),
+            _ => Duration::ZERO,
         };
         let spec = record.spec().unwrap_or_default();
         let mut claim = Claim::of_spec(&self.applications, project_of(&spec), &spec);
         if *reach == Reach::AnyCluster {
-            // All parents have the same namespace.
-            claim.namespace.clear();
+            claim.extend_to_children(state, project_of(&spec));
         }
-        Some(Receiver { key, delay: if is_failing { Delay::Stopped } else { delay }, reach: reach.clone(), claim })
+        Some(Receiver { key, delay, reach: reach.clone(), claim, unchanged_for })
     }
 
     /// Returns the children that a parent has yet to create or change.
@@ -174,9 +204,10 @@ impl<'a> ReceiverSearch<'a> {
         };
         let Ok(target) = self.renderer.manifests(&target.digest).await else {
             let key = ObjectKey::application(parent);
-            let repositories =
-                self.state.object(&key).map(|it| it.repository_identities().to_vec()).unwrap_or_default();
-            return vec![creator(key, Delay::Stopped, Claim { repositories, ..Claim::default() })];
+            let spec = self.state.object(&key).and_then(|record| record.spec()).unwrap_or_default();
+            let mut claim = Claim::of_spec(&self.applications, project_of(&spec), &spec);
+            claim.extend_to_children(self.state, project_of(&spec));
+            return vec![creator(key, Delay::Stopped, claim)];
         };
         let applied = match applied {
             Some(applied) => self.renderer.manifests(&applied).await.unwrap_or_default(),
@@ -194,7 +225,7 @@ impl<'a> ReceiverSearch<'a> {
         let mut claim = Claim::of_spec(&self.applications, project, template);
         let own = cache.map_or(Some(Delay::Evaluating), |cache| cache.delay(record)).map(|delay| match delay {
             Delay::Evaluating => edit_delay(self.tracker.is_recent(record), cache.and_then(|it| it.fresh), since),
-            Delay::EditedLater | Delay::Stopped | Delay::UnsyncedBy(_) => delay,
+            Delay::EditedLater | Delay::Stopped | Delay::Unrendered | Delay::UnsyncedBy(_) => delay,
         });
         let mut delays = Vec::from_iter(own);
         for (url, revision) in cache.map(SetCache::references).unwrap_or_default() {
@@ -208,7 +239,11 @@ impl<'a> ReceiverSearch<'a> {
             let polled = self.watches.read_since(&repository, &source.1, since).await.map(|it| snapshot(&it));
             delays.extend(poll_delay(polled, |polled| polled.pinned(Polled::name(&source)).as_ref() == generated));
         }
-        Some(creator(key.clone(), first_delay(delays)?, claim))
+        let mut receiver = creator(key.clone(), first_delay(delays)?, claim);
+        if receiver.delay == Delay::Stopped {
+            receiver.unchanged_for = unchanged_for(record, time_of_day(self.state));
+        }
+        Some(receiver)
     }
 
     async fn poll(
@@ -248,11 +283,11 @@ fn first_delay(mut delays: Vec<Delay>) -> Option<Delay> {
 
 /// Returns a receiver that may create Applications.
 const fn creator(key: ObjectKey, delay: Delay, claim: Claim) -> Receiver {
-    Receiver { key, delay, reach: Reach::AnyCluster, claim }
+    Receiver { key, delay, reach: Reach::AnyCluster, claim, unchanged_for: Duration::ZERO }
 }
 
 /// Returns each cluster of an Application, paired with each of its repositories.
-fn places_of(state: &State, giver: &ObjectKey) -> Vec<Place> {
+fn places_of(state: &State, giver: &ObjectKey, has_data: bool) -> Vec<Place> {
     let Some(record) = state.object(giver).filter(|_| giver.kind == Kind::Application) else { return Vec::new() };
     let mut places = Vec::new();
     // A parent can have objects in the hub and resources in a cluster.
@@ -263,6 +298,7 @@ fn places_of(state: &State, giver: &ObjectKey) -> Vec<Place> {
             repository: repository.clone(),
             namespace: namespace.to_owned(),
             project: project_or_default(record.project()).to_owned(),
+            has_data: has_data && known.cluster != app_of_apps::CLUSTER,
         }));
     }
     places

@@ -12,7 +12,7 @@ use windlass_decide::{
     access,
     planner::{
         GeneratedApplications, SetOutcome, SetRender,
-        receivers::{Awaited, Delay},
+        receivers::{Awaited, Delay, has_pending_deletion},
         references::SourceTypes as _,
         regeneration::{self, SetInputs, SharedInputs},
         sets::{self, Moves, capacity},
@@ -37,7 +37,7 @@ use windlass_rollout::PinnedRevision;
 use super::{
     Planner,
     data_moves::{have_data, with_descendants},
-    receivers::ReceiverSearch,
+    receivers::{Found, ReceiverSearch},
     tracked_refs::Polled,
     watch::RefKey,
 };
@@ -74,7 +74,7 @@ pub(super) struct SetCache {
     /// The moves of the current pass, if they involve this ApplicationSet.
     moves: Arc<Moves>,
     /// The Applications that the last run wanted to delete, and the time at which a run first found them.
-    deleting: Option<(Vec<ObjectKey>, Instant)>,
+    deleting: Option<(Vec<ObjectKey>, Found)>,
     /// The UID and generation of the ApplicationSet in the last run, and its outcome.
     last_run: Option<(String, u64, SetOutcome)>,
     /// Whether the last run generated an invalid Application, which was not written.
@@ -332,19 +332,22 @@ impl Planner {
                 removed.extend(deleted.map(|it| ObjectKey::new(Kind::Application, namespace, it.name.as_str())));
             }
         }
-        let known = cache.deleting.take().filter(|(known, _)| *known == removed).map(|(_, since)| since);
-        let (state, since) = (self.replica.state(), known.unwrap_or_else(Instant::now));
+        let (state, earlier) = (self.replica.state(), cache.deleting.take());
         let mut givers = with_descendants(&state, removed.clone());
         if removed.is_empty() || !have_data(&self.renderer, &state, &givers).await {
             return None;
         }
+        let known = earlier.as_ref().filter(|(known, _)| *known == removed).map(|(_, found)| *found);
+        let was_waiting = state.object(set).is_some_and(|record| has_pending_deletion(record));
+        let found = known.unwrap_or_else(|| Found::after(earlier.map(|(_, it)| it), Instant::now(), was_waiting));
         givers.insert(set.clone());
-        let awaited = ReceiverSearch::new(self, &state, repositories).awaited(&givers, "", since).await;
+        let awaited =
+            ReceiverSearch::new(self, &state, repositories).awaited(&givers, &BTreeSet::new(), "", found).await;
         let awaited = awaited.or_else(|| (known.is_none() && changes_others).then_some(Awaited::Others))?;
-        if since.elapsed() < EAGER_WAIT_MAX {
+        if found.newest.elapsed() < EAGER_WAIT_MAX {
             self.watches.schedule_pass();
         }
-        cache.deleting = Some((removed, since));
+        cache.deleting = Some((removed, found));
         Some(awaited)
     }
 

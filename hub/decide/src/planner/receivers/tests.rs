@@ -7,11 +7,16 @@ use super::*;
 use crate::tests::apply::{CLUSTER, Hub};
 
 const SHOP: &str = "https://git.example.com/shop";
+const OWN: &str = "https://git.example.com/tenant";
 const LONG: Duration = Duration::from_secs(3_600);
 
 fn place() -> Place {
     let (cluster, repository) = (CLUSTER.to_owned(), RepositoryUrl::new(SHOP).identity());
-    Place { cluster, repository, namespace: "shop".to_owned(), project: "default".to_owned() }
+    Place { cluster, repository, namespace: "shop".to_owned(), project: "default".to_owned(), has_data: true }
+}
+
+fn after(waited: Duration) -> Waited {
+    Waited { newest: waited, first: Some(waited) }
 }
 
 fn child(repository: &str, path: &str, cluster: &str, namespace: &str) -> Value {
@@ -24,6 +29,10 @@ fn child(repository: &str, path: &str, cluster: &str, namespace: &str) -> Value 
 
 /// Returns whether data in [`place`] waits for a parent in the repository [`SHOP`].
 fn waits(applied: Option<Value>, live: Option<Value>, target: Value) -> bool {
+    waits_in(&place(), applied, live, target)
+}
+
+fn waits_in(place: &Place, applied: Option<Value>, live: Option<Value>, target: Value) -> bool {
     let mut hub = Hub::new();
     let mut parent = child(SHOP, "apps", "in-cluster", "argocd");
     parent["metadata"]["name"] = json!("root");
@@ -33,7 +42,7 @@ fn waits(applied: Option<Value>, live: Option<Value>, target: Value) -> bool {
     }
     let (root, applications) = (NamespacedName::new("argocd", "root"), Applications::new(&hub.state));
     let found = unsynced_children(&hub.state, &applications, &root, applied.as_slice(), &[target]);
-    found.iter().any(|receiver| receiver.awaited_in(&place(), LONG).is_some())
+    found.iter().any(|receiver| receiver.awaited_in(&applications, place, after(LONG)).is_some())
 }
 
 proptest! {
@@ -50,12 +59,12 @@ proptest! {
 }
 
 #[test]
-fn a_new_child_holds_data_only_in_its_cluster_and_its_repository_or_namespace() {
+fn a_new_child_holds_data_only_in_its_cluster() {
     let charts = "https://charts.example.com";
     for (repository, cluster, namespace, expected) in [
         ("git@git.example.com:shop.git", "east", "other", true),
         (charts, "east", "shop", true),
-        (charts, "east", "other", false),
+        (charts, "east", "other", true),
         (SHOP, "unregistered", "shop", false),
         // A child in the hub's own cluster may be a parent.
         (SHOP, "in-cluster", "argocd", true),
@@ -82,32 +91,89 @@ fn a_new_set_with_a_templated_repository_is_assumed_to_read_its_parents() {
             "spec": {"generators": [], "template": {"spec": {"source": {"repoURL": repository}}}},
         })
     };
-    assert!(waits(None, None, set("{{repository}}")));
-    assert!(!waits(None, None, set("https://charts.example.com")));
+    // The data belongs to a project in whose namespaces the set may not deploy.
+    let place = Place { project: "other".to_owned(), cluster: "unregistered".to_owned(), ..place() };
+    assert!(waits_in(&place, None, None, set("{{repository}}")));
+    assert!(!waits_in(&place, None, None, set("https://charts.example.com")));
 }
 
-#[test]
-fn an_unrelated_receiver_holds_data_only_briefly_and_is_not_named() {
-    let key = ObjectKey::new(Kind::Application, "argocd", "other");
-    let claim = Claim { repositories: vec!["other".to_owned()], ..Claim::default() };
-    let receiver = Receiver { key, delay: Delay::Evaluating, reach: Reach::Cluster(CLUSTER.to_owned()), claim };
-    assert_eq!(receiver.awaited_in(&place(), Duration::ZERO), Some(Awaited::Others));
-    assert_eq!(receiver.awaited_in(&place(), UNRELATED_WAIT_MAX), None);
-    for delay in [Delay::Stopped, Delay::EditedLater] {
-        assert_eq!(Receiver { delay, ..receiver.clone() }.awaited_in(&place(), Duration::ZERO), None);
+/// Returns the projects of a hub in which `tenant` may deploy its own repository to these destinations.
+fn with_tenant(destinations: &Value) -> Applications {
+    let mut hub = Hub::new();
+    let project = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "tenant"},
+        "spec": {"sourceRepos": [OWN], "destinations": destinations},
+    });
+    hub.create(Kind::AppProject, "argocd", "tenant", "tenant-uid", project).unwrap();
+    Applications::new(&hub.state)
+}
+
+fn receiver(applications: &Applications, (project, url, namespace): (&str, &str, &str), delay: Delay) -> Receiver {
+    Receiver {
+        key: ObjectKey::new(Kind::Application, "argocd", "other"),
+        delay,
+        reach: Reach::Cluster(CLUSTER.to_owned()),
+        claim: Claim::of_spec(applications, project, &child(url, "a", "east", namespace)["spec"]),
+        unchanged_for: Duration::ZERO,
+    }
+}
+
+fn delays() -> impl Strategy<Value = Delay> {
+    let parent = NamespacedName::new("argocd", "root");
+    proptest::sample::select(vec![Delay::Evaluating, Delay::Stopped, Delay::Unrendered, Delay::UnsyncedBy(parent)])
+}
+
+proptest! {
+    #[test]
+    fn an_unrelated_receiver_holds_data_for_long_exactly_if_it_may_deploy_there(
+        cluster in proptest::sample::select(vec!["*", "east", "west"]),
+        namespace in proptest::sample::select(vec!["*", "shop", "tenant", "!shop"]),
+        project in proptest::sample::select(vec!["tenant", "default"]),
+        delay in delays(),
+        hours in 1..1_000_u64,
+    ) {
+        let applications = with_tenant(&json!([{"name": cluster, "namespace": namespace}]));
+        let receiver = receiver(&applications, (project, OWN, "tenant"), delay);
+        // The receiver stays as it was when the removal was found.
+        let waited = Duration::from_secs(hours * 3_600);
+        let receiver = Receiver { unchanged_for: waited, ..receiver };
+        let awaited = receiver.awaited_in(&applications, &place(), after(waited));
+        let may_deploy = project == "default" || (cluster != "west" && matches!(namespace, "*" | "shop"));
+        prop_assert_eq!(awaited.is_some(), may_deploy);
+        prop_assert_eq!(receiver.awaited_in(&applications, &Place { has_data: false, ..place() }, after(waited)), None);
+    }
+
+    #[test]
+    fn a_tenant_cannot_hold_data_by_naming_a_repository_or_destination_that_its_project_forbids(
+        (cluster, namespace) in proptest::sample::select(vec![("*", "tenant"), ("west", "*")]),
+        url in proptest::sample::select(vec![SHOP, OWN]),
+        delay in delays(),
+    ) {
+        let applications = with_tenant(&json!([{"name": cluster, "namespace": namespace}]));
+        let receiver = receiver(&applications, ("tenant", url, "shop"), delay.clone());
+        let early = receiver.awaited_in(&applications, &place(), after(Duration::ZERO));
+        prop_assert_eq!(early, (delay == Delay::Evaluating).then_some(Awaited::Others));
+        prop_assert_eq!(receiver.awaited_in(&applications, &place(), after(FOREIGN_WAIT_MAX)), None);
     }
 }
 
 #[test]
-fn a_tenant_cannot_hold_data_by_naming_a_repository_or_namespace_that_its_project_forbids() {
-    let (mut hub, own) = (Hub::new(), "https://git.example.com/tenant");
-    let project = json!({
-        "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "tenant"},
-        "spec": {"sourceRepos": [own], "destinations": [{"name": "*", "namespace": "tenant"}]},
-    });
-    hub.create(Kind::AppProject, "argocd", "tenant", "tenant-uid", project).unwrap();
-    let applications = Applications::new(&hub.state);
-    let claim = |url: &str| Claim::of_spec(&applications, "tenant", &child(url, "a", "east", "shop")["spec"]);
-    assert!(!claim(SHOP).covers(&place()) && !claim(own).covers(&place()));
-    assert!(claim(SHOP).covers(&Place { project: "tenant".to_owned(), ..place() }));
+fn an_abandoned_application_holds_only_data_of_its_repository_or_namespace() {
+    let applications = with_tenant(&json!([]));
+    let holds = |url: &str, namespace: &str, waited: Waited| {
+        let receiver = receiver(&applications, ("default", url, namespace), Delay::Stopped);
+        let receiver = Receiver { unchanged_for: MOVE_WINDOW + LONG + LONG, ..receiver };
+        receiver.awaited_in(&applications, &place(), waited).is_some()
+    };
+    assert!(!holds(OWN, "other", after(LONG)));
+    assert!(holds(SHOP, "other", after(LONG)) && holds(OWN, "shop", after(LONG)));
+    // A new leader does not know when the data was removed.
+    assert!(holds(OWN, "other", Waited { newest: LONG, first: None }));
+}
+
+#[test]
+fn an_edit_after_the_removal_holds_no_unrelated_data() {
+    let applications = with_tenant(&json!([]));
+    let receiver = receiver(&applications, ("default", OWN, "other"), Delay::EditedLater);
+    assert_eq!(receiver.awaited_in(&applications, &place(), after(Duration::ZERO)), None);
 }

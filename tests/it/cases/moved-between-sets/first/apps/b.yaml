@@ -8,7 +8,7 @@ spec:
   template:
     metadata: {name: 'moved-between-sets-{{.name}}', labels: {maker: b}}
     spec:
-      project: default
+      project: moved-between-sets
       source: {repoURL: $repository, targetRevision: main, path: one}
       destination: {name: $cluster, namespace: 'moved-between-sets-{{.name}}'}
       syncPolicy: {automated: {prune: true}, syncOptions: [CreateNamespace=true]}

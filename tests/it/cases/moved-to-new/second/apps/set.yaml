@@ -8,7 +8,7 @@ spec:
   template:
     metadata: {name: 'moved-to-new-{{.path.basename}}'}
     spec:
-      project: default
+      project: moved-to-new
       source: {repoURL: $repository, targetRevision: main, path: '{{.path.path}}'}
       destination: {name: $cluster, namespace: moved-to-new}
       syncPolicy: {automated: {prune: true}, syncOptions: [CreateNamespace=true]}

@@ -12,7 +12,7 @@ spec:
       name: 'renamed-broken-{{.path.basename}}'
       finalizers: [resources-finalizer.argocd.argoproj.io]
     spec:
-      project: default
+      project: renamed-broken
       source: {repoURL: $repository, targetRevision: main, path: '{{.path.path}}'}
       destination: {name: $cluster, namespace: renamed-broken}
       syncPolicy: {automated: {prune: true}, syncOptions: [CreateNamespace=true]}

@@ -8,7 +8,7 @@ spec:
   template:
     metadata: {name: 'set-in-parent-{{.name}}'}
     spec:
-      project: default
+      project: set-in-parent
       source: {repoURL: $repository, targetRevision: main, path: '{{.name}}'}
       destination: {name: $cluster, namespace: set-in-parent}
       syncPolicy: {automated: {prune: true}, syncOptions: [CreateNamespace=true]}
