@@ -7,6 +7,7 @@
 
 pub mod backoff;
 pub mod challenge;
+pub mod fair;
 pub mod glob;
 pub mod hex;
 pub mod json;
