@@ -14,7 +14,7 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     manifest::ResourceKey,
     permitted::Permitted,
-    status::{ResourceStatus, SyncStatus},
+    status::{ResourceOrigin, ResourceStatus, SyncStatus},
     windows::SyncWindowSchedule,
 };
 
@@ -210,6 +210,12 @@ pub struct ReportedResources {
     pub desired: Vec<ResourceKey>,
     /// The resources that had left the manifests, and were not pruned.
     pub extraneous: Vec<ResourceKey>,
+    /// Those of both lists that an unverified revision has created.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub created: Vec<ResourceKey>,
+    /// Those of both lists that an unverified revision may have taken over.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub taken_over: Vec<ResourceKey>,
 }
 
 impl ReportedResources {
@@ -224,7 +230,9 @@ impl ReportedResources {
                 .map(ResourceStatus::key)
                 .collect()
         };
-        Self { desired: keys(false), extraneous: keys(true) }
+        let from = |origin| known.clone().filter(|it| it.origin == Some(origin)).map(ResourceStatus::key).collect();
+        let (created, taken_over) = (from(ResourceOrigin::Created), from(ResourceOrigin::MayBeTakenOver));
+        Self { desired: keys(false), extraneous: keys(true), created, taken_over }
     }
 
     /// Returns whether no resource is listed.

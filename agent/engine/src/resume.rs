@@ -68,6 +68,13 @@ pub struct ResumePoint {
     /// The last good bundle at the time when the resources in `adopted` were taken over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adopted_after: Option<Digest>,
+    /// The resources that may have been in `adopted` when the agent lost its checkpoint. Only a user prunes them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub maybe_adopted: BTreeSet<ResourceKey>,
+    /// Set from the loss of a checkpoint during a rollout until the cluster has been read. All resources but these are then
+    /// added to `maybe_adopted`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_adopted: Option<BTreeSet<ResourceKey>>,
     /// The resources that were already unhealthy before the latest revision was rolled out.
     #[serde(rename = "sickness", skip_serializing_if = "Option::is_none")]
     pub baseline_health: Option<BaselineHealth>,

@@ -41,6 +41,7 @@
 //! | `namespace`, `placement` | the destination namespace, and releases that change it or its metadata |
 //! | `postponed` | prunes of an app-of-apps parent that wait for a rollout |
 //! | `hub_restore` | resources with data after the hub is restored from a backup |
+//! | `lost_takeovers` | resources that a rollout may have taken over before the checkpoint was lost |
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
 //! | `deletion_cause` | the commit or user, and the approvals, behind each deletion |
 //! | `dependencies` | waiting for other Applications |
@@ -73,6 +74,7 @@ mod health_history;
 mod hub_restore;
 mod inputs;
 mod live_cache;
+mod lost_takeovers;
 mod managed;
 mod namespace;
 mod observe;

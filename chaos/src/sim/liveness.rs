@@ -194,12 +194,15 @@ impl World {
         };
         let tracked = agent.cluster.objects().filter(|(_, live)| tracked_by(live) == record.tracking_name);
         let leftover = tracked.count() > rendered.kinds.len();
-        let expected = if leftover && !automated.prune { SyncStatus::OutOfSync } else { SyncStatus::Synced };
+        // An agent that loses its disk during a rollout keeps the resources that the rollout may have taken over.
+        let may_keep = state.is_tracked(&key.name) && self.clusters_with_leftovers.contains(&spec.destination.name);
+        let prunes = automated.prune && !may_keep;
+        let expected = if leftover && !prunes { SyncStatus::OutOfSync } else { SyncStatus::Synced };
         if sync != expected || health != HealthStatus::Healthy {
             let receipt = &record.receipt;
             return Err(format!("{sync:?} and {health:?}, leftovers: {leftover}, last receipt {receipt:?}"));
         }
-        if leftover && automated.prune {
+        if leftover && prunes {
             return Err("resources that are no longer in Git were not pruned".to_owned());
         }
         self.objects_converged(&path, &record.namespace, &spec.destination.name)

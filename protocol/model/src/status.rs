@@ -176,6 +176,8 @@ pub enum PruneSkipReason {
     KeptForRollback,
     /// The resource may contain data, and the manifests may be older than it because the hub was restored.
     KeptAfterRestore,
+    /// The agent has lost its checkpoint, and the resource may have existed before a rollout applied it.
+    MayBeTakenOver,
     /// Some of the desired manifests are invalid.
     IncompleteBundle,
     /// The sync would prune more resources than the deletion safeguard allows without approval.
@@ -189,6 +191,15 @@ pub enum PruneSkipReason {
     /// A reason that a newer Windlass version added.
     #[serde(other)]
     Unknown,
+}
+
+/// The way in which an unverified revision added a resource to its Application.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ResourceOrigin {
+    Created,
+    /// The resource existed before, or nothing shows that it did not.
+    #[serde(other)]
+    MayBeTakenOver,
 }
 
 /// An entry of an Application's `status.resources`. Agents send it as JSON in a detail blob.
@@ -218,6 +229,9 @@ pub struct ResourceStatus {
     /// Windlass only: whether the resource was already unhealthy before the last sync, which did not change it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_unhealthy: bool,
+    /// Windlass only: how the Application got the resource, if no verified revision contains it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin: Option<ResourceOrigin>,
     #[serde(skip_serializing_if = "is_zero")]
     pub sync_wave: i64,
     /// The last operation's message for the resource. For an error, it is the API server's message.

@@ -100,6 +100,7 @@ impl Decider<'_> {
         self.decisions.blocked_reason = None;
         self.operations.clear_successor();
         hub_restore::note_released(view_of!(self), self.record);
+        super::lost_takeovers::update(view_of!(self), self.record);
         rollback::update(view_of!(self), self.record);
         super::postponed::update(view_of!(self), self.record);
         self.pruning.record_spared(view_of!(self), self.record, self.schedule, now);

@@ -8,7 +8,8 @@ use windlass_model::manifest::ResourceKey;
 use windlass_protocol::message::BundleRef;
 
 use super::{
-    compare::Comparison, hub_restore, inputs::Inputs, record::Record, rollback, schedule::Schedule, view::View,
+    compare::Comparison, hub_restore, inputs::Inputs, lost_takeovers, record::Record, rollback, schedule::Schedule,
+    view::View,
 };
 use crate::{
     neighbours::DATA_MOVE_GRACE,
@@ -67,6 +68,7 @@ impl PruneGuard {
                 && !tracking::is_terminating(&live.object)
                 && !self.is_protected_from_pruning(view, record, key)
                 && !hub_restore::is_kept(view.cache, record, key)
+                && !lost_takeovers::is_kept(record, key)
                 && record.postponed_prunes.binary_search_by(|prune| prune.key.cmp(key)).is_err()
         });
         allowed.map(|(key, _)| key.clone()).collect()

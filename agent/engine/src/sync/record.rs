@@ -50,6 +50,11 @@ impl Record {
         Self { point, is_changed: false, has_unsaved_operation: false, retry_at: Millis(0), disk_error: None, is_blank }
     }
 
+    /// Returns whether the reconciler started without a resume point, and has neither recalled a report nor been polled.
+    pub(super) const fn is_blank(&self) -> bool {
+        self.is_blank
+    }
+
     /// Returns whether the hub's last report may still replace the record. It may not after this call.
     pub(super) const fn take_blank(&mut self) -> bool {
         mem::replace(&mut self.is_blank, false)

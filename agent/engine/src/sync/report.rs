@@ -18,7 +18,7 @@ use super::{
     facts,
     health_history::HealthHistory,
     live_cache::Live,
-    namespace,
+    lost_takeovers, namespace,
     operation::{self, Operations},
     placement,
     record::Record,
@@ -159,6 +159,7 @@ impl Reporter<'_> {
                 .health
                 .as_ref()
                 .is_some_and(|health| baseline_health::was_unhealthy(self.record, key, health.status));
+            line.origin = lost_takeovers::origin(self.record, key);
             line.sync_wave = order::wave(&item.manifest);
             lines.push(line);
         }
@@ -181,6 +182,7 @@ impl Reporter<'_> {
             let health = live.health.as_ref().filter(|_| !self.operations.is_recreating_hook(key));
             line.health = health.map(|(health, _)| self.view.pods.with_cause(key, health.clone()));
             line.sync_wave = order::wave(&live.object);
+            line.origin = lost_takeovers::origin(self.record, key).filter(|_| !is_hook);
             line.hook = is_hook;
             line.requires_pruning = !is_hook;
             lines.push(line);

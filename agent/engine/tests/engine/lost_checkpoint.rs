@@ -7,7 +7,7 @@ use windlass_formats::time::Millis;
 use windlass_model::{
     ids::Epoch,
     manifest::{ResourceKey, TRACKING_ANNOTATION},
-    status::SyncStatus,
+    status::{ResourceOrigin, SyncStatus},
 };
 use windlass_protocol::{
     message::Automated,
@@ -124,4 +124,62 @@ fn a_claim_that_was_kept_after_a_restore_stays_until_a_user_prunes_it() {
     driver.sync(|operation| operation.prune = true);
     driver.run(LONG);
     assert!(driver.live(CLAIM, "orders").is_none());
+}
+
+/// Restarts the agent without a checkpoint, with this report and rollback target.
+fn restart_blank(driver: &mut Driver, last: Option<LastReportedStatus>, is_rolling_out: bool) {
+    driver.disk = None;
+    driver.restart();
+    let way_back = driver.assignment.last_good.as_ref().map(|good| good.digest).filter(|_| is_rolling_out);
+    driver.reconciler.handle_rules(ApplicationRules { way_back, last: last.map(Box::new), ..Default::default() });
+    driver.run(LONG);
+}
+
+fn last_report(driver: &Driver) -> LastReportedStatus {
+    let status = driver.reconciler.status();
+    let resources = ReportedResources::of(&status.resources);
+    LastReportedStatus { applied: status.applied, operation: status.operation, resources, ..Default::default() }
+}
+
+#[test]
+fn a_rollback_keeps_a_resource_that_was_taken_over_before_the_checkpoint_was_lost() {
+    for report in ["current", "outdated", "none"] {
+        let mut driver = Driver::new(Some(ALL));
+        driver.roll_out(&[config("a", "1")]);
+        let mut theirs = config("theirs", "1");
+        theirs["metadata"]["namespace"] = json!("default");
+        driver.cluster.apply(&theirs, "kubectl-create", DryRun::No).unwrap();
+        let outdated = last_report(&driver);
+        driver.roll_out(&[config("a", "2"), config("theirs", "1"), config("new", "1")]);
+        let last = match report {
+            "current" => Some(last_report(&driver)),
+            "outdated" => Some(outdated),
+            _ => None,
+        };
+        restart_blank(&mut driver, last, true);
+        driver.roll_back();
+        assert_eq!(driver.live("ConfigMap", "new").is_none(), report == "current", "{report}");
+
+        // Neither a verified revision nor a second loss ends the protection.
+        driver.roll_out(&[config("a", "3")]);
+        driver.assignment.last_good.clone_from(&driver.assignment.released);
+        let last = last_report(&driver);
+        restart_blank(&mut driver, Some(last), false);
+        let kept = driver.status().resources.into_iter().find(|it| it.name == "theirs").unwrap();
+        assert!(kept.requires_pruning && kept.origin == Some(ResourceOrigin::MayBeTakenOver), "{report}");
+        driver.sync(|operation| operation.prune = true);
+        driver.run(LONG);
+        assert!(driver.live("ConfigMap", "theirs").is_none(), "{report}");
+    }
+}
+
+#[test]
+fn a_list_of_resources_without_a_status_finds_one_that_left_git() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[config("a", "1"), deployment("web", "web:1")]);
+    driver.run(LONG);
+    let resources = last_report(&driver).resources;
+    driver.release(&[config("a", "1")]);
+    restart_blank(&mut driver, Some(LastReportedStatus { resources, ..Default::default() }), false);
+    assert!(driver.live("Deployment", "web").is_none());
 }

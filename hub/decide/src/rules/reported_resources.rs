@@ -103,7 +103,7 @@ mod tests {
 
     fn resources(count: usize) -> ReportedResources {
         let key = |number: usize| ResourceKey { name: format!("{number:0>200}"), ..ResourceKey::default() };
-        ReportedResources { desired: (0..count).map(key).collect(), extraneous: Vec::new() }
+        ReportedResources { desired: (0..count).map(key).collect(), ..ReportedResources::default() }
     }
 
     fn recalled(rules: &ClusterRules, report: &ReportReference) -> usize {

@@ -17,7 +17,7 @@ use crate::{
     sync::{
         baseline_health,
         compare::Comparison,
-        hub_restore,
+        hub_restore, lost_takeovers,
         namespace::{self, NewNamespace},
         observe, placement,
         record::is_full_sync,
@@ -121,6 +121,7 @@ impl Runner<'_> {
                 !is_pruned_by_user && self.pruning.is_protected_from_pruning(view_of!(self), self.record, key)
             },
             predates_restore: &|key| !is_pruned_by_user && hub_restore::is_kept(self.cache, self.record, key),
+            may_be_adopted: &|key| !is_pruned_by_user && lost_takeovers::is_kept(self.record, key),
             undoes: &|key| {
                 is_of_release(&running.cause)
                     && rollback::undoes(view_of!(self), self.record, running.bundle.digest, key)

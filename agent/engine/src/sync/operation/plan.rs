@@ -45,6 +45,8 @@ pub(super) struct TaskPlanner<'a> {
     pub(super) spares: &'a dyn Fn(&ResourceKey) -> bool,
     /// Returns whether a resource is kept despite `prune`, because the hub was restored from a backup.
     pub(super) predates_restore: &'a dyn Fn(&ResourceKey) -> bool,
+    /// Returns whether a resource is kept despite `prune`; see [`crate::sync::lost_takeovers`].
+    pub(super) may_be_adopted: &'a dyn Fn(&ResourceKey) -> bool,
     /// Returns whether a rollback deletes a resource even without `prune` or approval; see
     /// [`crate::sync::rollback::undoes`].
     pub(super) undoes: &'a dyn Fn(&ResourceKey) -> bool,

@@ -68,6 +68,11 @@ impl TaskPlanner<'_> {
                     "not pruned: the hub was restored from a backup that may be older than this resource; sync \
                          with --prune to delete it",
                 ),
+                _ if (self.may_be_adopted)(key) => (
+                    Some(PruneSkipReason::MayBeTakenOver),
+                    "not pruned: the agent lost its checkpoint during a rollout, which may have taken over this \
+                     resource; sync with --prune to delete it",
+                ),
                 _ if (self.spares)(key) => (
                     Some(PruneSkipReason::KeptForRollback),
                     "not pruned: this resource is not in the revision being synced, but the latest commit contains \

@@ -21,7 +21,7 @@ use crate::{
     packed::Packed,
     settings::Environment,
     sync::{
-        deletion::Deletion, dependencies::DependencyStatuses, hub_restore, placement, site_rollback,
+        deletion::Deletion, dependencies::DependencyStatuses, hub_restore, lost_takeovers, placement, site_rollback,
         time_of_day::TimeOfDay, view::view_of,
     },
     tracking,
@@ -58,10 +58,14 @@ impl Reconciler {
     /// Updates the hub's additional rules for the Application, such as sync windows, and returns whether they changed.
     /// Call this before the first poll, so that no forbidden sync starts.
     pub fn handle_rules(&mut self, mut rules: ApplicationRules) -> bool {
+        let is_blank = self.record.is_blank();
         let last = rules.last.take().filter(|_| self.record.take_blank());
         let rules = self.site.effective_rules(&self.record, rules);
         let is_new = self.inputs.rules != rules;
         self.inputs.rules = rules;
+        if is_blank {
+            lost_takeovers::recall(&self.inputs, &mut self.record, last.as_deref());
+        }
         if let Some(last) = last {
             // No UID is recalled, so only its tracking annotation makes a resource this Application's own.
             self.cache.intend(last.resources.keys().cloned());
