@@ -33,6 +33,8 @@ use windlass_protocol::{
     session::BLOB_BYTES_MAX,
 };
 
+use crate::gateway::rules::with_reported_resources;
+
 /// The maximum number of sites that one hub exports at the same time.
 const EXPORTS_MAX: usize = 8;
 /// The size of manifests at which a batch is closed. An export keeps about three batches in memory.
@@ -198,7 +200,11 @@ impl Exporter {
             needed.into_values().partition(|blob| !request.full && is_confirmed(blob));
         let recipient = carried.iter().any(|blob| blob.is_secret).then(|| site.recipient()).transpose()?;
         let rules = CommonRules::new(state).document(state, &site.uid, calendar::moment(state));
-        let rules = rules.map_err(|error| BackendError::Invalid(error.to_string()))?;
+        let mut rules = rules.map_err(|error| BackendError::Invalid(error.to_string()))?;
+        // An agent that has lost its checkpoint can import only an export that omits nothing.
+        if omitted.is_empty() {
+            rules = Box::pin(with_reported_resources(rules, &self.bundles, state, &site.uid)).await;
+        }
         let index = SiteIndex {
             cluster: site.name.clone(),
             cluster_uid: site.uid.clone(),

@@ -13,7 +13,7 @@ mod enrol;
 mod outbox;
 mod registry;
 mod review;
-mod rules;
+pub(crate) mod rules;
 mod session;
 mod shared_frames;
 mod watch;

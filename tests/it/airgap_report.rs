@@ -155,6 +155,10 @@ fn reports_verify_rollouts_and_complete_deletions() -> Result<()> {
         courier.run("windlass airgap import one.report").await?;
         courier.rollout(&first, "phase", "Succeeded").await?;
         same(&hub.settled("web", &first).await?, "/status/resources/0/name", "web")?;
+        courier.run("windlass airgap export --cluster plant --full -o full").await?;
+        let lists_resources =
+            Command::new("grep").args(["-rq", "extraneous"]).arg(courier.files.join("full")).status()?;
+        ensure!(lists_resources.success(), "a full export lacks the resources of the site's last report");
 
         courier.set_policy(json!([{"name": "errors", "query": "errors", "max": 0.01}])).await?;
         let second = commit(&repository, "two")?;

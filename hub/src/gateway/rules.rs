@@ -37,27 +37,7 @@ impl RulesCache {
     pub(super) async fn recalling(&self, bundles: &Bundles, state: &State, cluster: &str) -> Option<RulesDocument> {
         let document = self.common(state).document_with_last_reports(state, cluster, calendar::moment(state));
         let Ok(document) = document else { return self.document(state, cluster) };
-        let reports = last_reports(state, cluster);
-        if reports.is_empty() {
-            return Some(document);
-        }
-        let (mut document, mut omitted) = (RecallDocument::new(document), reports.len());
-        let add_resources = async {
-            for report in &reports {
-                let Some(detail) = bundles.fetch_detail(report.detail).await else { continue };
-                omitted -= usize::from(document.add(report, ReportedResources::of(&detail.resources)));
-            }
-        };
-        let is_late = timeout(REPORTS_DEADLINE, add_resources).await.is_err();
-        if is_late || omitted > 0 {
-            tracing::warn!(
-                cluster,
-                omitted,
-                "cannot return the resource lists of some Applications to an agent without a checkpoint, because they \
-                 are missing or too large; the agent may overlook their resources that were removed from Git"
-            );
-        }
-        Some(document.finish())
+        Some(with_reported_resources(document, bundles, state, cluster).await)
     }
 
     fn common(&self, state: &State) -> Arc<CommonRules> {
@@ -67,4 +47,34 @@ impl RulesCache {
         *known = Some(Arc::clone(&common));
         common
     }
+}
+
+/// Adds the resources of the last status reports of a cluster to its rules, for an agent that has no checkpoint.
+pub(crate) async fn with_reported_resources(
+    document: RulesDocument,
+    bundles: &Bundles,
+    state: &State,
+    cluster: &str,
+) -> RulesDocument {
+    let reports = last_reports(state, cluster);
+    if reports.is_empty() {
+        return document;
+    }
+    let (mut document, mut omitted) = (RecallDocument::new(document), reports.len());
+    let add_resources = async {
+        for report in &reports {
+            let Some(detail) = bundles.fetch_detail(report.detail).await else { continue };
+            omitted -= usize::from(document.add(report, ReportedResources::of(&detail.resources)));
+        }
+    };
+    let is_late = timeout(REPORTS_DEADLINE, add_resources).await.is_err();
+    if is_late || omitted > 0 {
+        tracing::warn!(
+            cluster,
+            omitted,
+            "cannot return the resource lists of some Applications to an agent without a checkpoint, because they \
+             are missing or too large; the agent may overlook their resources that were removed from Git"
+        );
+    }
+    document.finish()
 }
