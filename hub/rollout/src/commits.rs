@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use windlass_model::sources;
 
-use crate::{Input, RolloutId, Version};
+use crate::{Input, PinnedRevision, RolloutId, Version};
 
 /// The number of commits that are kept for each Application. It exceeds the number of rollouts that can wait for a
 /// step. Older changes are still connected by the inputs that they share.
@@ -70,6 +70,17 @@ impl CommitLog {
         let commits = moved_commits((previous, revision));
         let version = version.map(fingerprint);
         self.0.extend(commits.into_iter().map(|commit| CommitRecord { commit: commit_id(commit), version, since }));
+        self.truncate();
+    }
+
+    /// Records that later commits have the same result as the newest one.
+    pub(crate) fn repeat(&mut self, commits: &[u64]) {
+        let Some(newest) = self.0.last().copied() else { return };
+        self.0.extend(commits.iter().map(|commit| CommitRecord { commit: *commit, ..newest }));
+        self.truncate();
+    }
+
+    fn truncate(&mut self) {
         let forgets_unrendered =
             self.0.drain(..self.0.len().saturating_sub(COMMITS_MAX)).any(CommitRecord::is_unrendered);
         if let Some(oldest) = self.0.first_mut().filter(|oldest| forgets_unrendered && oldest.is_unrendered()) {
@@ -80,7 +91,7 @@ impl CommitLog {
     /// Returns the commits that lead from the version `from` to the version `to`.
     pub(crate) fn between(&self, from: Option<&Version>, to: &Version) -> Vec<u64> {
         let Some(end) = self.0.iter().rposition(|record| record.produced(to)) else {
-            return sources::split(&to.bundle.revision).into_iter().map(commit_id).collect();
+            return rendered_commits(to);
         };
         let earlier = self.0.iter().take(end).rev().take_while(|it| from.is_none_or(|from| !it.produced(from)));
         earlier.chain(self.0.get(end)).map(|record| record.commit).collect()
@@ -92,6 +103,16 @@ fn moved_commits<'a>((previous, revision): (&str, &'a str)) -> Vec<&'a str> {
     let (old, all) = (sources::split(previous), sources::split(revision));
     let moved: Vec<&str> = all.iter().copied().filter(|commit| !old.contains(commit)).collect();
     [moved, all].into_iter().find(|it| !it.is_empty()).unwrap_or_else(|| vec![revision])
+}
+
+/// Returns the IDs of the commits that references have resolved to.
+pub(crate) fn planned_commits(revisions: &[PinnedRevision]) -> Vec<u64> {
+    revisions.iter().map(|revision| commit_id(&revision.resolved)).collect()
+}
+
+/// Returns the IDs of the commits that rendered a version.
+pub(crate) fn rendered_commits(version: &Version) -> Vec<u64> {
+    sources::split(&version.bundle.revision).into_iter().map(commit_id).collect()
 }
 
 fn commit_id(commit: &str) -> u64 {

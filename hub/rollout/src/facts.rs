@@ -1,6 +1,6 @@
 //! The facts that the rules read: what the planner rendered, what agents report, and what the policy specifies.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_formats::time::Millis;
 use windlass_model::{
@@ -9,7 +9,7 @@ use windlass_model::{
     status::HealthStatus,
 };
 
-use crate::{CheckRules, CheckState, JoinRender, Plan, Recipe, Render, RolloutId, SyncRules, Version};
+use crate::{CheckRules, CheckState, JoinRender, PinnedRevision, Plan, Recipe, Render, RolloutId, SyncRules, Version};
 
 /// The world outside the ledger, for one scope at one moment. The methods other than [`Self::applications`] are called
 /// only when a rule needs them, so they may be slow.
@@ -96,6 +96,16 @@ pub trait Fleet {
     /// Returns whether the policy of an Application's project orders several scopes.
     fn is_ordered(&self, _application: &NamespacedName) -> bool {
         false
+    }
+
+    /// Returns the commits at which an Application was last planned.
+    fn planned_revisions(&self, _application: &NamespacedName) -> Arc<[PinnedRevision]> {
+        Arc::default()
+    }
+
+    /// Returns whether the Applications of those scopes are all planned at the same commits as this one.
+    fn is_aligned(&self, _application: &NamespacedName) -> bool {
+        true
     }
 
     /// Returns the progress of those scopes, unless the policy is missing or invalid.

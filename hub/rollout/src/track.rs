@@ -48,6 +48,10 @@ pub struct TrackExtension {
     /// The commits that have changed the Application, while its project's policy orders several scopes.
     #[serde(skip_serializing_if = "crate::CommitLog::is_empty")]
     pub commits: crate::CommitLog,
+    /// The commits at which the Application is planned, until all scopes of its project have been planned at the same ones
+    /// since its last change. Another scope may skip the commit of that change, so the following ones are recorded for it too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unaligned_commits: Vec<u64>,
     /// Set while the Application's deletion waits for its gates, and until the Application is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removal: Option<crate::Removal>,

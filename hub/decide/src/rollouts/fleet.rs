@@ -26,7 +26,7 @@ use windlass_model::{
 use windlass_protocol::message::{AssignmentPolicy, BundleRef};
 use windlass_rollout::{
     CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, JoinRender, Link, Order,
-    Plan, Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, SyncRules, Track, Version,
+    PinnedRevision, Plan, Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, SyncRules, Track, Version,
 };
 
 use super::{
@@ -516,6 +516,14 @@ impl Fleet for HubFleet<'_> {
 
     fn is_ordered(&self, application: &NamespacedName) -> bool {
         self.hub.orders.contains(self.hub.state, application)
+    }
+
+    fn planned_revisions(&self, application: &NamespacedName) -> Arc<[PinnedRevision]> {
+        self.hub.renders.revisions(application)
+    }
+
+    fn is_aligned(&self, application: &NamespacedName) -> bool {
+        self.hub.orders.is_aligned(self.hub, application)
     }
 
     fn order(&self, application: &NamespacedName) -> Option<&Order> {

@@ -13,7 +13,7 @@ use windlass_hub_core::{
     state::{ObjectKey, State},
 };
 use windlass_model::{ids::NamespacedName, resource::Kind};
-use windlass_rollout::{Fleet as _, Order, Peer, PeerApplication, Scope, ScopeId};
+use windlass_rollout::{Fleet as _, Order, Peer, PeerApplication, PinnedRevision, Render, Scope, ScopeId};
 
 use super::{
     controller::ApplicationEntry,
@@ -36,6 +36,8 @@ pub(super) struct Orders<'a> {
 struct ProjectOrder<'a> {
     scopes: ScopeMembers<'a>,
     order: OnceCell<Option<Order>>,
+    /// The commits at which the Applications are planned, or `None` while one has not been planned at all.
+    planned: OnceCell<Option<BTreeSet<PinnedRevision>>>,
 }
 
 impl<'a> Orders<'a> {
@@ -66,6 +68,27 @@ impl<'a> Orders<'a> {
 
     pub(super) fn contains(&self, state: &State, application: &NamespacedName) -> bool {
         self.project(state, application).is_some()
+    }
+
+    /// Returns whether no Application of the project has resolved one of this Application's references to another commit.
+    pub(super) fn is_aligned(&self, hub: Surroundings<'_>, application: &NamespacedName) -> bool {
+        let Some((_, project)) = self.project(hub.state, application) else { return true };
+        let collect = || {
+            let mut all = BTreeSet::new();
+            for &(name, entry) in project.scopes.values().flatten().filter(|(_, entry)| !entry.is_skipped) {
+                let revisions = hub.renders.revisions(name);
+                if revisions.is_empty() && hub.renders.render(name, &entry.object) == Render::Pending {
+                    return None;
+                }
+                all.extend(revisions.iter().cloned());
+            }
+            Some(all)
+        };
+        let Some(all) = project.planned.get_or_init(collect) else { return false };
+        hub.renders.revisions(application).iter().all(|own| {
+            let from = all.range(PinnedRevision { resolved: String::new(), ..own.clone() }..);
+            from.take_while(|it| it.repository == own.repository && it.reference == own.reference).all(|it| it == own)
+        })
     }
 
     /// Returns the order that an Application takes part in.

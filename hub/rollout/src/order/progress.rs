@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Peer, PeerApplication, PeerState};
 use crate::{
     Input, MemberState, Outcome, PinnedRevision, Render, RolloutId, Scope, Stage, Track, Version, Wait,
-    commits::{CommitRecord, UNKNOWN_REVISION},
+    commits::{CommitRecord, UNKNOWN_REVISION, planned_commits},
 };
 
 /// The reason why a step has not passed, and the rollout that contains or blocks the change.
@@ -132,7 +132,10 @@ fn is_recorded(application: &PeerApplication<'_>, track: &Track) -> bool {
         Render::Pending => true,
         Render::Failed => track.has_unrendered(application.failed_revision.as_deref().unwrap_or(UNKNOWN_REVISION)),
         Render::Done(version) => {
-            track.target.as_ref().is_some_and(|target| target.is_same(version)) && !track.lacks_commit()
+            let known = &track.extension.unaligned_commits;
+            track.target.as_ref().is_some_and(|target| target.is_same(version))
+                && !track.lacks_commit()
+                && (known.is_empty() || planned_commits(&application.revisions).iter().all(|it| known.contains(it)))
         }
     }
 }

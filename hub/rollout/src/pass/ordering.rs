@@ -7,7 +7,8 @@ use windlass_model::ids::NamespacedName;
 use super::{Pass, RENDER_WAIT_MAX};
 use crate::{
     AwaitedStep, CommitLog, Cursor, Facts, Member, MemberState, Order, Outcome, PeerState, Precedence, Render, Rollout,
-    RolloutId, Track, Version, Wait, commits::UNKNOWN_REVISION,
+    RolloutId, Track, Version, Wait,
+    commits::{UNKNOWN_REVISION, planned_commits, rendered_commits},
 };
 
 impl Pass<'_> {
@@ -19,7 +20,9 @@ impl Pass<'_> {
             match applications.seek(name).filter(|_| self.fleet.is_ordered(name)) {
                 Some(facts) => self.record_commit(name, track, facts),
                 None if track.extension.commits.is_empty() => {}
-                None => self.edit_track(name, |track| track.extension.commits = CommitLog::default()),
+                None => self.edit_track(name, |track| {
+                    (track.extension.commits, track.extension.unaligned_commits) = (CommitLog::default(), Vec::new());
+                }),
             }
         }
     }
@@ -29,7 +32,7 @@ impl Pass<'_> {
         let (revision, version) = match &facts.render {
             Render::Done(version) => {
                 if previous.is_none_or(|previous| previous.is_same(version)) && !track.lacks_commit() {
-                    return;
+                    return self.follow_commits(name, &track.extension.unaligned_commits);
                 }
                 (version.bundle.revision.as_str(), Some(&**version))
             }
@@ -46,6 +49,29 @@ impl Pass<'_> {
         let since = self.first_rollout_for(name, track, version);
         let previous = previous.map_or("", |previous| previous.bundle.revision.as_str());
         self.edit_track(name, |track| track.extension.commits.push((previous, revision), version, since));
+        if let Some(version) = version {
+            // The planner may have moved on since the render.
+            let (rendered, planned) = (rendered_commits(version), planned_commits(&self.fleet.planned_revisions(name)));
+            let is_current = rendered.iter().all(|commit| planned.contains(commit));
+            self.follow_commits(name, if is_current { &planned } else { &rendered });
+        }
+    }
+
+    /// Records the commits that have followed `known` as part of an Application's last change, until all scopes are planned
+    /// at the same commits. A scope that skips the commit of the change then has one of the later ones in common with it.
+    fn follow_commits(&mut self, name: &NamespacedName, known: &[u64]) {
+        if known.is_empty() {
+            return;
+        }
+        let planned = planned_commits(&self.fleet.planned_revisions(name));
+        let later: Vec<u64> = planned.iter().copied().filter(|commit| !known.contains(commit)).collect();
+        let unaligned = if self.fleet.is_aligned(name) { Vec::new() } else { planned };
+        if !later.is_empty() || self.scope.track(name).is_some_and(|it| it.extension.unaligned_commits != unaligned) {
+            self.edit_track(name, |track| {
+                track.extension.commits.repeat(&later);
+                track.extension.unaligned_commits = unaligned;
+            });
+        }
     }
 
     /// Returns the oldest rollout that can deploy an Application's new target.

@@ -280,6 +280,31 @@ fn a_commit_that_staging_never_rendered_stays_out_of_production() {
 }
 
 #[test]
+fn production_waits_if_either_environment_skips_the_commit_that_changes_both() {
+    let cases = [(&[0][..], "bad"), (&[0][..], "s2"), (&[1, 2, 3][..], "bad"), (&[1, 2, 3][..], "s2")];
+    for (faster, staging) in cases {
+        let mut project = Project::per_environment();
+        project.push([staging, "p2", "p2", "p2"]);
+        project.render(faster);
+        project.site.restart_from_snapshot();
+        project.commit([""; 4]);
+        assert!(project.runs_after(10).ends_with("v1 v1 v1"), "{faster:?} {staging}");
+        let expected = if staging == "bad" { "v1 v1 v1 v1" } else { "s2 p2 p2 p2" };
+        assert_eq!(project.runs_after(200), expected, "{faster:?}");
+    }
+}
+
+#[test]
+fn commits_are_independent_once_all_environments_have_rendered_the_first() {
+    let mut project = Project::per_environment();
+    project.push(["bad", "", "", ""]);
+    project.render(&[0]);
+    project.render(&[1, 2, 3]);
+    project.commit(["", "p2", "p2", "p2"]);
+    assert_eq!(project.runs_after(100), "v1 p2 p2 p2");
+}
+
+#[test]
 fn an_earlier_commit_that_staging_passed_is_no_evidence_for_a_quarantined_one() {
     let mut project = Project::per_environment();
     project.edit_policy(|step| step["approval"] = json!(true));
