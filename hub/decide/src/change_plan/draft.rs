@@ -25,8 +25,8 @@ use crate::{
     wording,
 };
 
-/// The maximum number of comparisons per generator run: an approval and an adoption each need another one.
-const COMPARISONS_MAX: usize = 3;
+/// The maximum number of comparisons per generator run: a move, an approval and an adoption each need another one.
+const COMPARISONS_MAX: usize = 4;
 /// The maximum number of garbage collection passes after one deletion. Each deletes hundreds of objects.
 const COLLECTIONS_MAX: usize = 1_000;
 
@@ -40,6 +40,8 @@ pub struct Draft {
     changed: BTreeSet<ObjectKey>,
     /// The Applications that another ApplicationSet than their owner generates, each with that ApplicationSet.
     claims: BTreeMap<ObjectKey, ObjectKey>,
+    /// The Applications that each deferred ApplicationSet has dropped, and whose deletion a gate delays.
+    gated_drops: BTreeMap<ObjectKey, Vec<ObjectKey>>,
 }
 
 /// The result of applying a generator run to a [`Draft`].
@@ -48,12 +50,16 @@ pub struct SetChanges {
     pub findings: Vec<Finding>,
     /// Whether another owner has an Application with a generated name. It may release that Application later.
     pub has_conflicts: bool,
+    /// Whether nothing was applied, because a gate gives other owners time to take over the dropped Applications. Apply the
+    /// run again after theirs. An ApplicationSet is deferred only once.
+    pub is_deferred: bool,
 }
 
 impl Draft {
     #[must_use]
     pub fn of(live: &State) -> Self {
-        Self { state: live.clone(), serial: 0, changed: BTreeSet::new(), claims: BTreeMap::new() }
+        let (claims, gated_drops) = Default::default();
+        Self { state: live.clone(), serial: 0, changed: BTreeSet::new(), claims, gated_drops }
     }
 
     #[must_use]
@@ -161,15 +167,28 @@ impl Draft {
         let adopt = |key: &ObjectKey| {
             let record = self.state.object(key).filter(|it| *key != *pruned && it.owner_flags().has_application_set)?;
             let owner = self.claims.get(key).cloned().or_else(|| sets::new_parent(&self.state, record));
-            let owner = owner.filter(|owner| !leaving.contains(owner))?;
-            let is_set = owner.kind == Kind::ApplicationSet;
-            let references = if is_set { by_set(&owner, &self.state.object(&owner)?.uid) } else { json!([]) };
-            let mut value = record.value();
-            json::set(&mut value, &["metadata", "ownerReferences"], references);
-            Some(Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None })
+            self.adoption(key, &owner.filter(|owner| !leaving.contains(owner))?)
         };
         let writes = leaving.iter().filter_map(adopt).collect();
         self.write(writes)
+    }
+
+    /// Gives the gated Applications that were dropped to the ApplicationSets that claim them. Returns whether any has moved.
+    fn hand_over_dropped(&mut self) -> Result<bool, String> {
+        let dropped = self.gated_drops.values().flatten();
+        let writes: Vec<Write> = dropped.filter_map(|key| self.adoption(key, self.claims.get(key)?)).collect();
+        self.gated_drops.values_mut().for_each(|dropped| dropped.retain(|key| !self.claims.contains_key(key)));
+        let has_moved = !writes.is_empty();
+        self.write(writes).map(|()| has_moved)
+    }
+
+    /// Returns the write that gives a generated Application to another ApplicationSet or to a parent.
+    fn adoption(&self, key: &ObjectKey, owner: &ObjectKey) -> Option<Write> {
+        let is_set = owner.kind == Kind::ApplicationSet;
+        let references = if is_set { by_set(owner, &self.state.object(owner)?.uid) } else { json!([]) };
+        let mut value = self.state.object(key).filter(|record| !record.deleting)?.value();
+        json::set(&mut value, &["metadata", "ownerReferences"], references);
+        Some(Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None })
     }
 
     /// Applies a generator run. If the deletion safeguard blocks it, reports that and continues as if it were approved.
@@ -210,6 +229,20 @@ impl Draft {
         self.claims.retain(|_, set| *set != *key);
         self.claims.extend(plan.claimed.into_iter().map(|application| (application, key.clone())));
         changes.has_conflicts = !plan.taken.is_empty();
+        let gate = RemovalGate::new(&self.state);
+        let dropped = plan.dropped.iter().flatten();
+        let dropped =
+            dropped.map(|it| ObjectKey::new(Kind::Application, key.name.namespace.as_str(), it.name.as_str()));
+        let gated: Vec<ObjectKey> = dropped.filter(|it| gate.obstacle(it, Dependents::Deleted).is_some()).collect();
+        let was_deferred = self.gated_drops.contains_key(key);
+        changes.is_deferred = !was_deferred && !gated.is_empty();
+        if was_deferred || changes.is_deferred {
+            self.gated_drops.insert(key.clone(), gated);
+        }
+        let has_moved = self.hand_over_dropped()?;
+        if has_moved || changes.is_deferred {
+            return Ok(!changes.is_deferred);
+        }
         plan.first.into_iter().try_for_each(|command| self.apply(command))?;
         self.write(plan.writes)?;
         self.write(plan.report)?;

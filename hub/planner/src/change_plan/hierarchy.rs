@@ -45,6 +45,8 @@ pub(super) struct Followed {
     pub(super) renders: Renders,
     /// The parents and ApplicationSets that have to be evaluated.
     due: BTreeSet<ObjectKey>,
+    /// The ApplicationSets that wait for the others, which may take over the Applications that they drop.
+    pub(super) deferred: BTreeSet<ObjectKey>,
     /// The objects that parents no longer have. They are deleted last, because another parent may take them over.
     removed: Vec<(NamespacedName, ObjectKey)>,
 }
@@ -58,6 +60,7 @@ impl PlanRun {
             findings: BTreeMap::new(),
             renders: Renders::default(),
             due: BTreeSet::new(),
+            deferred: BTreeSet::new(),
             removed: Vec::new(),
         };
         let run = Arc::clone(self);
@@ -68,6 +71,9 @@ impl PlanRun {
         .await?;
         let (mut blocked, mut retried) = (BTreeSet::new(), BTreeSet::new());
         for _ in 0..ROUNDS_MAX {
+            if followed.due.is_empty() {
+                followed.due = std::mem::take(&mut followed.deferred);
+            }
             if followed.due.is_empty() && followed.removed.is_empty() && blocked.is_empty() {
                 return Ok(followed);
             }

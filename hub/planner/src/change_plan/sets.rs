@@ -56,12 +56,13 @@ impl PlanRun {
         }
         let (mut findings, has_conflicts) = match self.generate_permitted(followed, key, &set).await {
             Ok(Generated { spec, run, .. }) => {
-                let (key, record): (ObjectKey, Arc<ObjectRecord>) = (key.clone(), record);
+                let (own, record): (ObjectKey, Arc<ObjectRecord>) = (key.clone(), record);
                 let (changes, result) = edit(&mut followed.draft, move |draft| {
-                    (draft.apply_generated(&key, &spec, &run), SetRender::of(&key, &record, &run, Vec::new()))
+                    (draft.apply_generated(&own, &spec, &run), SetRender::of(&own, &record, &run, Vec::new()))
                 })
                 .await?;
                 followed.renders.record_set(followed.draft.state(), result, SetOutcome::Applied);
+                followed.deferred.extend(changes.is_deferred.then(|| key.clone()));
                 (changes.findings, changes.has_conflicts)
             }
             Err(finding) => (vec![finding], false),

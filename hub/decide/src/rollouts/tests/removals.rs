@@ -33,8 +33,8 @@ impl Site {
         self.run();
     }
 
-    /// Runs an ApplicationSet whose generators return these Applications as they are stored.
-    fn run_set(&mut self, key: &ObjectKey, names: &[&str]) {
+    /// Returns the spec and the run of an ApplicationSet whose generators return these Applications as they are stored.
+    fn generator_run(&self, names: &[&str]) -> (ApplicationSetSpec, GeneratorRun) {
         let generated = |name: &&str| {
             let record = self.state().object(&ObjectKey::application(&app(name))).unwrap();
             GeneratedApplication {
@@ -52,6 +52,11 @@ impl Site {
         let run = GeneratorRun::from(Ok(names.iter().map(generated).collect::<Vec<_>>()));
         let mut spec = ApplicationSetSpec::default();
         spec.sync_policy.get_or_insert_default().applications_sync = Some(ApplicationsSync::CreateDelete);
+        (spec, run)
+    }
+
+    fn run_set(&mut self, key: &ObjectKey, names: &[&str]) {
+        let (spec, run) = self.generator_run(names);
         let (set, mut removals) = (self.state().object(key).unwrap().clone(), WantedRemovals::default());
         removals.read(self.state(), &self.renders);
         let plan = sets::plan(self.state(), (key, &set), removals.moves(), &spec, &run, self.hub.clock, String::new);
@@ -146,6 +151,17 @@ fn a_tenant_that_is_removed_during_a_pause_stays_until_its_step_is_approved() {
     assert!(!site.is_living("d") && site.up_to_date().starts_with("True"));
     let members = site.explain(&site.newest()).members;
     assert_eq!(members.iter().map(|it| it.state).collect::<Vec<_>>(), [MemberProgress::Deleted]);
+}
+
+#[test]
+fn the_prune_of_a_set_names_the_approval_of_its_applications() {
+    let mut site = unlimited(STATE_VERSION);
+    site.generate(&WITHOUT_D);
+    let approval = |site: &Site, dependents| RemovalGate::new(site.state()).approval(&fleet(), dependents);
+    assert_eq!(approval(&site, Dependents::Deleted), None);
+    site.decide("approve");
+    assert_eq!(approval(&site, Dependents::Deleted).map(|it| it.rollout), Some(site.newest().name));
+    assert_eq!(approval(&site, Dependents::Kept), None);
 }
 
 #[test]

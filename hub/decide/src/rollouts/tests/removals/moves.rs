@@ -5,7 +5,10 @@ use windlass_model::manifest::ResourceKey;
 use windlass_test_support::{Random, short_or_long};
 
 use super::*;
-use crate::access::hub_objects::check_hub_object;
+use crate::{
+    access::hub_objects::check_hub_object,
+    change_plan::{Draft, ProblemType},
+};
 
 const ALL: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -82,6 +85,29 @@ fn applications_move_between_sets_in_any_order_without_a_deletion() {
             assert!(kept.iter().all(|name| site.owners(name) == "set"), "seed {seed}");
             assert!(site.up_to_date().starts_with("True"), "seed {seed}");
         }
+    }
+}
+
+#[test]
+fn a_plan_counts_a_gated_application_against_the_budget_only_if_no_set_takes_it() {
+    let mut site = two_sets();
+    site.edit(Kind::ApplicationSet, "fleet", |it| {
+        it["metadata"]["annotations"]["windlass.io/deletion-budget"] = json!("0")
+    });
+    for (taken, is_receiver_first) in [(&["d"][..], true), (&["d"][..], false), (&[][..], false)] {
+        let mut runs = vec![(fleet(), site.generator_run(&WITHOUT_D)), (other(), site.generator_run(taken))];
+        runs.rotate_left(usize::from(is_receiver_first));
+        let (mut draft, mut needs_approval) = (Draft::of(site.state()), false);
+        while !runs.is_empty() {
+            runs.retain(|(key, (spec, run))| {
+                let changes = draft.apply_generated(key, spec, run);
+                needs_approval |= changes.findings.iter().any(|it| it.kind == ProblemType::ApprovalRequired);
+                changes.is_deferred
+            });
+        }
+        let record = draft.state().object(&ObjectKey::application(&app("d")));
+        let has_moved = record.is_some_and(|it| !it.deleting && it.owners.join(" ") == "other");
+        assert_eq!((needs_approval, has_moved), (taken.is_empty(), !taken.is_empty()), "{is_receiver_first}");
     }
 }
 
