@@ -17,6 +17,7 @@ use windlass_hub_core::{
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
+    deletion_cause::StepApproval,
     ids::{Digest, NamespacedName},
     manifest,
     postponed::PostponedPrune,
@@ -59,6 +60,13 @@ impl<'a> RemovalGate<'a> {
     #[must_use]
     pub fn obstacle(&self, key: &ObjectKey, dependents: Dependents) -> Option<NamespacedName> {
         self.gated_with(key, dependents).into_iter().find(|name| !self.is_released(name))
+    }
+
+    /// Returns the approval that has released the deletion of an object, or of the first Application that it takes along.
+    #[must_use]
+    pub fn approval(&self, key: &ObjectKey, dependents: Dependents) -> Option<StepApproval> {
+        let deleted = self.deleted_with(key, dependents, |_| false).into_iter();
+        deleted.filter(|key| key.kind == Kind::Application).find_map(|key| self.state.removal_approval(&key.name))
     }
 
     /// Returns the Applications that would be deleted with an object, and whose deletion needs a rollout.

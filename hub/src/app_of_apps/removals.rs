@@ -71,8 +71,8 @@ async fn carry_out(port: &HubApiAdapter, state: &State, parent: &Reconciler, pru
     let propagation = if prune.keeps_dependents { Propagation::Orphan } else { Propagation::Foreground };
     let unknown = || DeletionCause::new(DeletionReason::Prune, DeletionOrigin::default());
     let mut cause = prune.cause.as_deref().cloned().unwrap_or_else(unknown);
-    let child = port::object_key(&prune.key).ok().filter(|key| key.kind == Kind::Application);
-    let approval = child.and_then(|key| state.removal_approval(&key.name));
+    let child = port::object_key(&prune.key).ok();
+    let approval = child.and_then(|key| RemovalGate::new(state).approval(&key, prune.into()));
     cause.origin.approval = approval.or(cause.origin.approval);
     port.delete(&parent.assignment().application, &prune.key, Some(&prune.uid), propagation, &cause).await
 }
