@@ -92,6 +92,11 @@ impl Transaction {
                     self.forget_tokens(|token| token.cluster == record.uid && token.redeemed_by.is_none());
                 }
                 keep_server_fields(&old, &mut new, key.kind.info().status);
+                if record.deleting {
+                    self.date_deletion_approval(&old, &mut new);
+                } else {
+                    self.note_cascade_edit(key, &record.uid, &old, &new);
+                }
                 is_taken_back = self.cancel_pending_operation(key, &old, &mut new);
                 if main_part(&old) != main_part(&new) {
                     self.note_source_edit(key, &record.uid, &old, &new);

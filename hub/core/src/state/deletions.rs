@@ -10,13 +10,14 @@
 //!   and `apply` creates one only for a cluster that has a session or is being exported. Until then the Application keeps
 //!   its assignment, so cancelling changes nothing but the object's metadata. The log orders the two.
 //! - **Cancelling restores the finalizers.** They decide what a later deletion does, so a delete request changes them
-//!   in the command that deletes, and the record keeps the earlier ones.
+//!   in the command that deletes, and the record keeps the earlier ones. A [`CascadeEdit`] counts as part of that command.
 //! - **A deletion that was requested in observe mode keeps the resources.** While the mode lasts, every tombstone
 //!   orphans. When it ends, each Application whose deletion is still on any of these stages is marked.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use windlass_formats::time::Millis;
 use windlass_model::{
     deletion_cause::{DeletionOrigin, StepApproval},
     ids::{NamespacedName, Ordinal},
@@ -49,6 +50,9 @@ pub struct DeletionRecord {
     pub observed_cluster: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finalizers: Option<PriorFinalizers>,
+    /// The edit that may be the first half of a user's deletion. It is kept for a limited time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cascade_edit: Option<CascadeEdit>,
     /// The user or commit behind the deletion, and its approval.
     #[serde(default)]
     pub origin: DeletionOrigin,
@@ -63,6 +67,7 @@ impl DeletionRecord {
             wanted_by: None,
             observed_cluster: None,
             finalizers: None,
+            cascade_edit: None,
             origin: DeletionOrigin::default(),
         }
     }
@@ -83,6 +88,18 @@ impl DeletionRecord {
     const fn is_requested(&self) -> bool {
         !self.deleted_by.is_empty() || self.wanted_by.is_some()
     }
+}
+
+/// A user's edit that set an Application's resources finalizer and changed nothing else. Some clients request a cascading
+/// deletion with such an edit, followed by a plain delete request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CascadeEdit {
+    pub subject: String,
+    /// The replicated monotonic time at which a deletion no longer includes the edit.
+    pub until: Millis,
+    /// The resources finalizers that the Application had before.
+    pub replaced: Vec<String>,
 }
 
 /// The finalizers that an object had before its deletion, which cancelling restores.

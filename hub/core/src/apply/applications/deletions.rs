@@ -7,8 +7,9 @@ use windlass_formats::{json, time::Millis};
 use windlass_model::{
     ids::NamespacedName,
     manifest::{self, OWNER_LABEL, TRACKING_ANNOTATION},
-    resource::{DELETION_APPROVED_ANNOTATION, Kind, UNDELETED_ANNOTATION},
+    resource::{DELETION_APPROVED_ANNOTATION, Kind, RESOURCES_FINALIZER, UNDELETED_ANNOTATION},
 };
+use windlass_protocol::clock::SKEW_TOLERATED;
 
 use super::assignments::cascade;
 use crate::{
@@ -19,12 +20,15 @@ use crate::{
     feature::Feature,
     state::{
         ObjectKey, ObjectRecord,
-        deletions::{DeletionCommand, DeletionRecord, PriorFinalizers, WantedDeletion},
+        deletions::{CascadeEdit, DeletionCommand, DeletionRecord, PriorFinalizers, WantedDeletion},
     },
 };
 
 /// The interval at which all records are reviewed. A review parses the objects that are marked but not deleted yet.
 const REVIEW_EVERY: Millis = Millis::from_secs(10);
+/// The time within which a user's deletion includes their [`CascadeEdit`]. It allows for typing two `kubectl` commands.
+/// Undoing an unrelated edit by mistake only keeps resources.
+const CASCADE_EDIT_TIME: Millis = Millis::from_secs(600);
 
 impl Transaction {
     pub(in crate::apply) fn deletion_command(&mut self, command: &DeletionCommand) -> Result<(), Rejection> {
@@ -55,22 +59,74 @@ impl Transaction {
             let known =
                 record.finalizers.get_or_insert_with(|| PriorFinalizers { names, ..PriorFinalizers::default() });
             known.removed.extend(requested.removed);
-            record.origin = origin;
+            (record.origin, record.cascade_edit) = (origin, None);
         });
     }
 
-    /// Returns the finalizers that an object had before the envelope, and those that the envelope has removed.
+    /// Records an edit of an Application that is not Terminating, if it is a [`CascadeEdit`].
+    pub(in crate::apply) fn note_cascade_edit(&mut self, key: &ObjectKey, uid: &str, old: &Value, new: &Value) {
+        let is_by_user = self.subject.starts_with("user:");
+        if key.kind != Kind::Application || !is_by_user || !self.state.has(Feature::DeletionRecords) {
+            return;
+        }
+        let (before, after) = (resources_finalizers(old), resources_finalizers(new));
+        let rest = |value: &Value| {
+            let mut value = value.clone();
+            for field in ["finalizers", "managedFields", "resourceVersion"] {
+                json::remove(&mut value, &["metadata", field]);
+            }
+            value
+        };
+        if before == after {
+            return;
+        }
+        let edit = (!after.is_empty() && rest(old) == rest(new)).then(|| CascadeEdit {
+            subject: self.subject.clone(),
+            until: self.state.meta.now.plus(CASCADE_EDIT_TIME),
+            replaced: self.own_cascade_edit(uid).map_or(before, |earlier| earlier.replaced.clone()),
+        });
+        self.edit_deletion(key, uid, |record| record.cascade_edit = edit);
+    }
+
+    /// Returns the recent [`CascadeEdit`] of the envelope's subject.
+    fn own_cascade_edit(&self, uid: &str) -> Option<&CascadeEdit> {
+        let edit = self.state.deletion(uid)?.cascade_edit.as_ref()?;
+        (edit.subject == self.subject && self.state.meta.now < edit.until).then_some(edit)
+    }
+
+    /// Returns the finalizers that an object had before a delete request, and those that the request has removed.
     fn prior_finalizers(&self, key: &ObjectKey, object: &ObjectRecord) -> PriorFinalizers {
         let earlier = self.effects.iter().find_map(|effect| {
             let Effect::Object(change) = effect else { return None };
             change.previous.as_deref().filter(|previous| change.key == *key && previous.uid == object.uid)
         });
         let (before, after) = (earlier.unwrap_or(object).value(), object.value());
-        let names: Vec<String> = manifest::finalizers(&before).into_iter().map(str::to_owned).collect();
+        let mut names: Vec<String> = manifest::finalizers(&before).into_iter().map(str::to_owned).collect();
+        let edited = resources_finalizers(&before);
+        if let Some(edit) = self.own_cascade_edit(&object.uid).filter(|it| !edited.is_empty() && it.replaced != edited)
+        {
+            names.retain(|name| !edited.contains(name));
+            names.extend(edit.replaced.iter().cloned());
+        }
         let kept = manifest::finalizers(&after);
         PriorFinalizers {
             removed: names.iter().filter(|name| !kept.contains(&name.as_str())).cloned().collect(),
             names,
+        }
+    }
+
+    /// Moves a user's new approval of a deletion forward to a deletion timestamp that is in the future. An approval counts
+    /// only from that timestamp, and a clock that was ahead must not delay it.
+    pub(in crate::apply) fn date_deletion_approval(&self, old: &Value, new: &mut Value) {
+        const APPROVAL: &[&str] = &["metadata", "annotations", DELETION_APPROVED_ANNOTATION];
+        let is_new = json::at(old, APPROVAL) != json::at(new, APPROVAL);
+        if !is_new || !self.subject.starts_with("user:") || !self.state.has(Feature::DeletionRecords) {
+            return;
+        }
+        let time = |path: &[&str]| Millis::parse_rfc3339(json::text(new, path));
+        let Some((approved, requested)) = time(APPROVAL).zip(time(&["metadata", "deletionTimestamp"])) else { return };
+        if self.wall < requested && approved < requested && self.wall <= approved.plus(SKEW_TOLERATED) {
+            json::set(new, APPROVAL, json!(requested.rfc3339()));
         }
     }
 
@@ -203,6 +259,9 @@ impl Transaction {
                 }
             }
             Some(false) => {
+                if record.cascade_edit.as_ref().is_some_and(|edit| edit.until <= self.state.meta.now) {
+                    self.edit_deletion(key, uid, |record| record.cascade_edit = None);
+                }
                 if record.wanted_by.as_ref().is_some_and(|by| self.state.object(by).is_none()) {
                     self.edit_deletion(key, uid, |record| record.wanted_by = None);
                 }
@@ -222,4 +281,9 @@ impl Transaction {
             self.state.deletions.insert_mut(uid.to_owned(), Arc::new(record));
         }
     }
+}
+
+fn resources_finalizers(object: &Value) -> Vec<String> {
+    let own = manifest::finalizers(object).into_iter().filter(|name| name.starts_with(RESOURCES_FINALIZER));
+    own.map(str::to_owned).collect()
 }

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_model::{
     ids::NamespacedName,
     resource::{DELETION_APPROVED_ANNOTATION, Kind},
 };
-use windlass_protocol::message::{BundleRef, Operation};
+use windlass_protocol::{
+    clock::SKEW_TOLERATED,
+    message::{BundleRef, Operation},
+};
 use windlass_rollout::{Sources, SyncRules, Track, Version};
 
 use crate::{
@@ -120,9 +123,14 @@ impl Transaction {
         }
         let cluster = self.state.assignment(&key.name).map(|record| record.cluster.clone()).unwrap_or_default();
         let is_from_git = !self.subject.starts_with("user:") && self.is_gated(&key.name, &cluster);
+        // A time in the future follows any deletion request, although Git had it before the request.
+        let approved = new.approval.as_ref().and_then(Value::as_str).and_then(Millis::parse_rfc3339);
+        let is_early = !self.subject.starts_with("user:")
+            && approved.is_some_and(|time| time > self.wall.plus(SKEW_TOLERATED))
+            && self.state.object(key).is_some_and(|object| object.deleting);
         self.edit_spec_record(&key.name, uid, |known| {
             if old.approval != new.approval {
-                known.has_approval_from_git = is_from_git && new.approval.is_some();
+                known.has_approval_from_git = (is_from_git || is_early) && new.approval.is_some();
             }
             if old.operation != new.operation {
                 known.has_operation_from_git = is_from_git && new.operation.is_some();

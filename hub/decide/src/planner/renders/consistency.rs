@@ -19,6 +19,7 @@ use windlass_model::{
 use windlass_rollout::PinnedRevision;
 
 use super::Renders;
+use crate::stored_time::if_past;
 
 /// How long a child Application waits for its parent's running sync, whose waves may wait for the child's health.
 const PARENT_SYNC_TIMEOUT: Millis = Millis::from_secs(10);
@@ -137,6 +138,26 @@ fn has_synced(parent: &AssignmentRecord, target: Digest, timeout: Option<Millis>
     let operation = report.operation.as_ref().filter(|operation| operation.bundle == target);
     report.applied == Some(target)
         || (report.target == Some(target) && report.sync == SyncStatus::Synced)
-        || operation
-            .is_some_and(|it| it.phase.is_final() || timeout.is_some_and(|limit| wall.since(it.started_at) >= limit))
+        || operation.is_some_and(|it| {
+            it.phase.is_final() || timeout.is_some_and(|limit| has_expired(it.started_at, limit, wall))
+        })
+}
+
+/// Returns whether a time limit has passed. A start that is further in the future than the limit is from a wrong clock,
+/// and delays nothing. The hubs' clocks may differ by less.
+fn has_expired(start: Millis, limit: Millis, wall: Millis) -> bool {
+    if_past(start, wall.plus(limit)).is_none_or(|start| wall.since(start) >= limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_in_the_future_does_not_extend_the_timeout_of_a_parent() {
+        let wall = Millis::from_secs(1_000);
+        let expired =
+            [990, 991, 1_002, 1_011, 90_000].map(|it| has_expired(Millis::from_secs(it), PARENT_SYNC_TIMEOUT, wall));
+        assert_eq!(expired, [true, false, false, true, true]);
+    }
 }

@@ -231,6 +231,30 @@ fn a_deletion_approval_must_follow_the_deletion_request() {
 }
 
 #[test]
+fn a_time_in_the_future_neither_delays_nor_anticipates_a_deletion_approval() {
+    let mut hub = Hub::new();
+    hub.application("shop", "u", &[RESOURCES_FINALIZER]);
+    hub.target("shop", "u", "v1", true).unwrap();
+    let (now, key) = (hub.clock, ObjectKey::new(Kind::Application, "argocd", "shop"));
+    hub.clock = Millis::from_secs(90_000);
+    hub.delete("shop");
+    hub.clock = now;
+    hub.state.meta_mut().wall = now;
+    let mut is_approved = |subject: &str, time: Millis| {
+        let mut value = hub.state.object(&key).unwrap().value();
+        value["metadata"]["annotations"] = json!({DELETION_APPROVED_ANNOTATION: time.rfc3339()});
+        let write = Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None };
+        let mut envelope = hub.envelope(Command::Write { writes: vec![write] }, Vec::new());
+        envelope.subject = subject.to_owned();
+        hub.state.apply(&envelope).result.unwrap();
+        rules(&hub).applications.get("argocd/shop").is_some_and(|rules| rules.deletion_approved.is_some())
+    };
+    assert!(!is_approved("user:test", Millis::from_secs(10)), "an old approval that is applied again");
+    assert!(!is_approved("application:argocd/root", Millis::from_secs(99_000)));
+    assert!(is_approved("user:test", now));
+}
+
+#[test]
 fn sync_windows_are_sent_days_in_advance() {
     let mut hub = Hub::new();
     let window = |applications: &[&str]| json!({"kind": "deny", "schedule": "0 * * * *", "duration": "30m", "applications": applications});

@@ -124,6 +124,30 @@ fn cancelling_restores_no_finalizer_that_an_edit_removed_and_keeps_none_that_it_
 }
 
 #[test]
+fn cancelling_undoes_the_edit_with_which_a_user_prepared_the_deletion() {
+    let background = format!("{RESOURCES_FINALIZER}/background");
+    let cases = [
+        (Value::Null, "user:test", 5, true),
+        (json!([background]), "user:test", 5, true),
+        (Value::Null, "user:test", 700, false),
+        (Value::Null, "user:other", 5, false),
+    ];
+    for (before, subject, seconds, is_undone) in cases {
+        let mut fleet = Fleet::new(1, json!({}));
+        fleet.add_parent();
+        fleet.edit(key("child"), |it| it["metadata"]["finalizers"] = before.clone());
+        fleet.pass(Millis::from_secs(700));
+        assert_eq!(fleet.hub.state.deletions().count(), 0);
+        fleet.edit(key("child"), |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
+        fleet.pass(Millis::from_secs(seconds));
+        fleet.delete_as(subject, key("child"));
+        fleet.cancel_as(subject, key("child")).unwrap();
+        let expected = if is_undone { before } else { json!([RESOURCES_FINALIZER]) };
+        assert_eq!(fleet.hub.object("child").unwrap()["metadata"]["finalizers"], expected, "{subject} {seconds}");
+    }
+}
+
+#[test]
 fn a_parent_cancels_only_its_own_deletions() {
     let mut fleet = Fleet::new(2, json!({}));
     fleet.add_parent();
