@@ -144,6 +144,7 @@ declare namespace Api {
     dependencies?: { namespace: string; name: string; state?: string; message?: string }[];
     operationState?: OperationState;
     history?: HistoryEntry[];
+    unverifiedSourcesUntil?: string;
     resources?: ResourceStatus[];
     summary?: { images?: string[] };
   }

@@ -35,6 +35,10 @@ pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, n
     if standing.has_unknown_images(json::at(value, &["metadata", "deletionTimestamp"]).is_some()) {
         ApplicationStatusMut::of(value).remove_images();
     }
+    let status = ApplicationStatus::of(value);
+    if let Some(until) = standing.stored.and_then(|(state, name)| state.unverified_sources_until(name, status)) {
+        ApplicationStatusMut::of(value).set_unverified_sources_until(&until.rfc3339());
+    }
     let mut computed = standing.conditions(now);
     if application::is_skipped(value) {
         let message = format!(

@@ -26,15 +26,18 @@ const nameOf = (entry) => shortenShas(revisionsOf(entry).join(", "));
 
 /**
  * Returns a function that renders the marks of a history entry: whether it is current, is a rollback, or was rolled back.
- * @param {Api.HistoryEntry[]} history oldest first @returns {(entry: Api.HistoryEntry) => Content}
+ * @param {Api.HistoryEntry[]} history oldest first
+ * @param {string} unverifiedUntil the time up to which entries may name a source that they did not deploy
+ * @returns {(entry: Api.HistoryEntry) => Content}
  */
-function marksIn(history) {
+function marksIn(history, unverifiedUntil) {
   const rollbacks = findRollbacks(history);
   const undone = new Set([...rollbacks.values()].map((rollback) => rollback.undone));
   return (entry) => [
     entry === history.at(-1) && h("span.mark.busy", {}, "Current"),
     rollbacks.has(entry.id) && h("span.mark.warn", {}, `Rollback to ID ${rollbacks.get(entry.id)?.restored}`),
     undone.has(entry.id) && h("span.mark.idle", {}, "Rolled back"),
+    Date.parse(entry.deployedAt ?? "") <= Date.parse(unverifiedUntil) && h("span.mark.warn", {}, "Source unknown"),
   ];
 }
 
@@ -45,7 +48,7 @@ class History extends View {
   render() {
     const { app, fullApp } = this.props;
     const entries = asArray(fullApp.status?.history).toReversed();
-    const marks = marksIn(asArray(fullApp.status?.history));
+    const marks = marksIn(asArray(fullApp.status?.history), fullApp.status?.unverifiedSourcesUntil ?? "");
     /** @param {string} side */
     const chosen = (side) => entries.find(({ id }) => String(id) === param(side));
     const to = chosen("to") ?? entries[0];

@@ -12,6 +12,7 @@ mod write;
 
 use serde::Deserialize as _;
 use serde_json::Value;
+use windlass_formats::time::Millis;
 
 pub use self::{
     operation::{OperationState, SyncResultView},
@@ -24,6 +25,15 @@ use crate::{
 
 /// The field of a stored condition with the code of its [`ComparisonReason`].
 const REASON: &str = "reason";
+/// The field of a status with the result of [`ApplicationStatus::unverified_sources_until`].
+const UNVERIFIED_SOURCES: &str = "unverifiedSourcesUntil";
+
+/// Returns whether a history entry is from no later than [`ApplicationStatus::unverified_sources_until`].
+#[must_use]
+pub fn has_unverified_source(entry: &Value, until: Option<Millis>) -> bool {
+    let deployed = Millis::parse_rfc3339(Node(Some(entry)).get("deployedAt").text());
+    until.is_some_and(|until| deployed.is_none_or(|deployed| deployed <= until))
+}
 
 /// A JSON value that may be missing, with lookups that tolerate wrong types.
 #[derive(Clone, Copy, Debug)]
@@ -97,6 +107,12 @@ impl<'a> ApplicationStatus<'a> {
     #[must_use]
     pub fn parse_conditions(self) -> Vec<Condition> {
         self.conditions_json().iter().map(Condition::deserialize).collect::<Result<_, _>>().unwrap_or_default()
+    }
+
+    /// Returns the time up to which history entries may name another source than the one that they deployed.
+    #[must_use]
+    pub fn unverified_sources_until(self) -> Option<Millis> {
+        Millis::parse_rfc3339(self.0.get(UNVERIFIED_SOURCES).text())
     }
 
     /// Returns the entries of `status.history`, oldest deployment first.

@@ -3,13 +3,19 @@
 //! such record.
 
 use serde::{Deserialize, Serialize};
-use windlass_formats::json::Json;
-use windlass_model::ids::{Digest, NamespacedName};
+use windlass_formats::{json::Json, time::Millis};
+use windlass_model::{
+    application_status::ApplicationStatus,
+    ids::{Digest, NamespacedName},
+};
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef};
 use windlass_rollout::{Sources, Version};
 
-use super::{AssignmentRecord, State};
+use super::{AssignmentRecord, ObjectKey, State};
+use crate::feature::Feature;
 
+/// The end of the year 9999, which stands for an upgrade that has not finished.
+const NOT_UPGRADED: Millis = Millis::from_secs(253_402_300_799);
 /// The maximum number of earlier sources of one Application. An assignment refers to at most nine bundles.
 const EARLIER_MAX: usize = 10;
 /// The maximum size of those sources, which keeps the record far below the limit of a snapshot record.
@@ -110,6 +116,39 @@ impl State {
     #[must_use]
     pub fn has_operation_from_git(&self, application: &NamespacedName, uid: &str) -> bool {
         self.spec_record(application, uid).is_some_and(|known| known.has_operation_from_git)
+    }
+
+    /// Returns the time of the upgrade since which a gated Application's releases record their sources, if it is older.
+    fn sources_recorded_since(&self, application: &NamespacedName) -> Option<Millis> {
+        let earlier = self.version_ends.iter().filter(|(version, _)| !Feature::ReleaseSpecs.is_in(**version));
+        let upgrade = if self.has(Feature::ReleaseSpecs) { earlier.map(|(_, end)| **end).max()? } else { NOT_UPGRADED };
+        let object = self.object(&ObjectKey::application(application)).filter(|_| self.is_tracked(application))?;
+        object.created_at().is_none_or(|created| created <= upgrade).then_some(upgrade)
+    }
+
+    /// Returns the time up to which an Application's history entries name the source that its spec had at the time of the
+    /// sync. That can be an edit that was waiting at a gate.
+    #[must_use]
+    pub fn unverified_sources_until(
+        &self,
+        application: &NamespacedName,
+        status: ApplicationStatus<'_>,
+    ) -> Option<Millis> {
+        status.unverified_sources_until().max(self.sources_recorded_since(application))
+    }
+
+    /// Returns whether a bundle belongs to a release from before sources were recorded, and the spec no longer renders it.
+    pub(crate) fn lacks_sources(
+        &self,
+        application: &NamespacedName,
+        record: &AssignmentRecord,
+        digest: Digest,
+    ) -> bool {
+        let is_unknown = |version: &&Version| version.bundle.digest == digest && version.sources().is_none();
+        self.has(Feature::ReleaseSpecs)
+            && self.sources_recorded_since(application).is_some()
+            && record.target.as_ref().is_none_or(|target| target.digest != digest)
+            && self.recorded_versions(application, &record.uid).iter().any(is_unknown)
     }
 
     /// Returns the sources that rendered a bundle at a revision. `None` means those of the current spec.

@@ -120,6 +120,10 @@ pub(crate) fn record_report(
         json::set(&mut entry, &["deployStartedAt"], json!(times.started_at.rfc3339()));
         json::set(&mut entry, &["initiatedBy"], operation.get("initiatedBy").cloned().unwrap_or_default());
         append_history(status, value, entry, now);
+        let known = standing.stored.zip(standing.assignment);
+        if known.is_some_and(|((state, name), record)| state.lacks_sources(name, record, report.bundle)) {
+            ApplicationStatusMut::new(status).set_unverified_sources_until(now);
+        }
     }
     // Use the earlier time, because a report that an older agent kept while offline is stamped too late.
     if is_outdated(status, report, times.started_at.min(report.started_at)) {

@@ -1,21 +1,18 @@
 //! Chooses the recorded release that `app rollback` restores for a gated Application.
 //!
-//! Invariant: a rollback deploys no edit that waits at a gate. If a version has no recorded sources, as after an upgrade
-//! from state version 7, its history entry names those that the spec had at the time of its sync. They can be such an edit.
+//! Invariant: a rollback deploys only sources that the Application has run. A history entry from before sources were
+//! recorded names those that the spec had at the time of its sync, so it is no evidence for that.
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_hub_core::{
-    rollouts::MIGRATED_INPUTS_END,
-    state::{AssignmentRecord, ObjectRecord, State},
-};
+use windlass_hub_core::state::{AssignmentRecord, ObjectRecord, State};
 use windlass_model::{
-    application_status::ApplicationStatus,
+    application_status::{ApplicationStatus, has_unverified_source},
     ids::NamespacedName,
     resource::{APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, ApplicationSpec, parse},
 };
 use windlass_protocol::message::{BundleRef, Operation};
-use windlass_rollout::{MemberState, Scope, Sources, Track, Version};
+use windlass_rollout::{Sources, Track, Version};
 
 use super::{inputs, rerendering::restored_entry};
 
@@ -30,7 +27,7 @@ pub fn restore_release(
     asked: &ApplicationOperation,
     mut operation: Operation,
 ) -> Result<Operation, String> {
-    let Some(((_, scope, track), assignment)) = state.ledger().track(name).zip(state.assignment(name)) else {
+    let Some(((.., track), assignment)) = state.ledger().track(name).zip(state.assignment(name)) else {
         return Ok(operation);
     };
     let application = &record.value();
@@ -45,7 +42,9 @@ pub fn restore_release(
     let Some(entry) = entry else { return Ok(operation) };
     let rendered = operation.bundle.as_ref();
     let revision = rendered.map_or_else(|| json::text(entry, &["revision"]), |bundle| bundle.revision.as_str());
-    let recorded = Rollback { name, application, scope, track, assignment, entry, revision }.bundle(rendered)?;
+    let is_verified =
+        !has_unverified_source(entry, state.unverified_sources_until(name, ApplicationStatus::of(application)));
+    let recorded = Rollback { name, application, track, assignment, entry, revision, is_verified }.bundle(rendered)?;
     // A chart would be rendered for the namespace that is waiting.
     if recorded.is_none() && track.target.as_ref().is_some_and(|it| it.placement.namespace != assignment.namespace) {
         return Err(format!(
@@ -61,11 +60,12 @@ pub fn restore_release(
 struct Rollback<'a> {
     name: &'a NamespacedName,
     application: &'a Value,
-    scope: &'a Scope,
     track: &'a Track,
     assignment: &'a AssignmentRecord,
     entry: &'a Value,
     revision: &'a str,
+    /// Whether the entry's sources are known to have rendered the manifests that it deployed.
+    is_verified: bool,
 }
 
 impl Rollback<'_> {
@@ -81,21 +81,24 @@ impl Rollback<'_> {
         if let Some(known) = rendered.filter(|it| self.versions().any(|version| version.bundle.digest == it.digest)) {
             return Ok(Some(known.clone()));
         }
-        if !self.is_current_or_waiting(&sources) {
+        if self.is_verified {
             return Ok(None);
         }
         if let Some(version) = self.misattributed_version() {
             return Ok(Some(version.bundle.clone()));
         }
-        // The inputs of a version show that other sources rendered it, unless it is from before state version 7.
-        let has_inputs = |version: &Version| version.inputs.iter().any(|input| input >= MIGRATED_INPUTS_END);
-        let is_doubtful = |it: &Version| it.sources().is_none() && (has_inputs(it) || self.is_at_revision(it));
-        if self.versions().any(|version| self.is_from(version, &sources)) || !self.versions().any(is_doubtful) {
+        // The entry's revision replaces the target revisions.
+        let unpinned = |all: &[ApplicationSource]| -> Vec<ApplicationSource> {
+            all.iter().map(|it| ApplicationSource { target_revision: String::new(), ..it.clone() }).collect()
+        };
+        let is_alike = |own: &Sources| unpinned(&parse_sources(&own.to_value())) == unpinned(&sources);
+        if self.versions().any(|version| self.is_from(version, &sources) || version.sources().is_some_and(is_alike)) {
             return Ok(None);
         }
         Err(format!(
-            "cannot roll back to history ID {}: its source has not passed the Application's rollout step, and may not be \
-             the one that was deployed. Choose another ID, or run `windlass app sync {}` to deploy the current source",
+            "cannot roll back to history ID {}: the entry is from before the upgrade, and its source may be an edit that \
+             never passed the Application's rollout step. Choose another ID, or restore that source in the spec and run \
+             `windlass app sync {}`",
             self.entry.get("id").unwrap_or(&Value::Null),
             self.name
         ))
@@ -118,15 +121,6 @@ impl Rollback<'_> {
             Some(own) => parse_sources(&own.to_value()) == sources,
             None => version.inputs.contains(inputs::private(self.name, sources, &version.placement)),
         }
-    }
-
-    /// Returns whether these are the sources of the spec, or of a version that a rollout has not released.
-    fn is_current_or_waiting(&self, sources: &[ApplicationSource]) -> bool {
-        use MemberState::{Deferred, Skipped, Superseded, Waiting};
-        let members = self.scope.rollouts().filter_map(|(id, _)| self.scope.member(id, self.name));
-        let waiting = members.filter(|member| matches!(member.state, Waiting | Deferred | Skipped | Superseded));
-        self.application.get("spec").is_some_and(|spec| parse_sources(spec) == sources)
-            || waiting.filter_map(|member| member.version.as_deref()).any(|version| self.is_from(version, sources))
     }
 
     /// Returns the version that the entry has deployed, if it is the newest entry of its revision and no entry names the

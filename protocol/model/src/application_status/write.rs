@@ -129,6 +129,11 @@ impl<'a> ApplicationStatusMut<'a> {
         self.set(&["history"], Value::Array(entries));
     }
 
+    /// Sets the time up to which history entries may name another source than the one that they deployed.
+    pub fn set_unverified_sources_until(&mut self, time: &str) {
+        self.set(&[super::UNVERIFIED_SOURCES], Value::from(time));
+    }
+
     /// Sets `summary.images`, the container images that the Application uses.
     pub fn set_images(&mut self, images: Value) {
         self.set(&["summary", "images"], images);

@@ -5,7 +5,7 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_model::{
-    application_status::ApplicationStatus,
+    application_status::{ApplicationStatus, has_unverified_source},
     resource::HISTORY_ID_INFO,
     sources,
     status::{OperationPhase, conditions},
@@ -76,11 +76,25 @@ impl Rollback {
 pub(super) async fn history(client: &Client, options: History, output: &mut Output) -> Result<()> {
     let app = client.get(&app_path(&client.qualified(&options.name))).await?;
     let entries: Vec<&Value> = ApplicationStatus::of(&app).history().iter().collect();
+    warn_unverified(&app, &entries, output);
     match options.output {
         HistoryFormat::Id => entries.iter().try_for_each(|entry| output.line(id(entry))),
         HistoryFormat::Json => output.document(Document::Json, &json!(entries)),
         HistoryFormat::Yaml => output.document(Document::Yaml, &json!(entries)),
         HistoryFormat::Wide => tables(&entries, output),
+    }
+}
+
+/// Names the entries that may show another source than the one that they deployed.
+fn warn_unverified(app: &Value, entries: &[&Value], output: &mut Output) {
+    let until = ApplicationStatus::of(app).unverified_sources_until();
+    let ids: Vec<String> = entries.iter().filter(|it| has_unverified_source(it, until)).map(|it| id(it)).collect();
+    if !ids.is_empty() {
+        output.print_message(format!(
+            "the deployed source of history ID {} is unknown: the hub recorded the spec's source, which may have been \
+             waiting for its rollout",
+            ids.join(", ")
+        ));
     }
 }
 
@@ -132,6 +146,7 @@ pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Ou
         let (name, revision) = (view::qualified(&app), json::text(entry, &["revision"]));
         output.print_message(format!("{name}: rolling back to history ID {}, revision {revision}", id(entry)));
     }
+    warn_unverified(&app, &[entry], output);
     let mut sync = json!({"revision": json::text(entry, &["revision"]), "syncStrategy": {"apply": {}}});
     for field in ["source", "sources", "revisions"] {
         if let Some(value) = entry.get(field).filter(|value| !value.is_null()) {
@@ -236,6 +251,16 @@ ID  DATE                  REVISION
 5   2026-01-01T00:00:00Z  main (1111111)
 ";
         assert_eq!(data.text(), expected);
+    }
+
+    #[test]
+    fn entries_whose_source_is_unknown_are_named() {
+        let mut app = app();
+        app["status"]["history"][2]["deployedAt"] = json!("2026-01-03T00:00:00Z");
+        app["status"]["unverifiedSourcesUntil"] = json!("2026-01-02T00:00:00Z");
+        let (mut output, _, messages) = captured();
+        warn_unverified(&app, &ApplicationStatus::of(&app).history().iter().collect::<Vec<_>>(), &mut output);
+        assert!(messages.text().contains("history ID 3, 4 is unknown"), "{}", messages.text());
     }
 
     #[test]

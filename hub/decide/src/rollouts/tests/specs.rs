@@ -1,13 +1,14 @@
 //! Tests of spec edits under a policy, and of the sources in `status.history`.
 
 use serde_json::{Value, json};
-use windlass_formats::json::Json;
+use windlass_formats::{json::Json, time::Millis};
 use windlass_hub_core::{
     Command, ObjectKey, STATE_VERSION,
     command::{Part, TargetChange, Write},
     dependencies::agent_rules,
 };
 use windlass_model::{
+    application_status::{ApplicationStatus, has_unverified_source},
     resource::{APPROVE_PRUNE_OPTION, ApplicationOperation, DELETION_APPROVED_ANNOTATION, HISTORY_ID_INFO, Kind},
     status::{HealthStatus, OperationPhase},
     windows::Moment,
@@ -95,6 +96,13 @@ impl Site {
         let mut envelope = self.hub.envelope(Command::Write { writes: vec![write] }, Vec::new());
         envelope.subject = subject.to_owned();
         self.hub.state.apply(&envelope).result.unwrap();
+    }
+
+    /// Returns whether a reader of `b` learns that the source of its newest history entry is unknown.
+    fn has_unverified_deployment(&self) -> bool {
+        let mut read = self.hub.object("b").unwrap();
+        crate::status::add_computed_conditions(&mut read, &self.state().status_inputs(&app("b"), "b"), self.hub.clock);
+        has_unverified_source(&self.last_deployment("b"), ApplicationStatus::of(&read).unverified_sources_until())
     }
 
     fn last_deployment(&self, name: &str) -> Value {
@@ -310,6 +318,7 @@ fn a_rollback_does_not_deploy_a_source_edit_that_was_waiting_at_the_upgrade() {
         if !is_synced_before_upgrade {
             upgrade(&mut site);
         }
+        site.hub.clock = site.hub.clock.plus(Millis::from_secs(5));
         site.decide_about(&approved, "approve");
         site.work(300);
         if is_synced_before_upgrade {
@@ -324,7 +333,36 @@ fn a_rollback_does_not_deploy_a_source_edit_that_was_waiting_at_the_upgrade() {
         }
         let unrecorded = BundleRef { revision: "a followed commit".to_owned(), ..edited };
         assert!(site.restored(&entry, Some(unrecorded)).is_err());
+
+        assert!(site.has_unverified_deployment());
+        site.hub.clock = site.hub.clock.plus(Millis::from_secs(5));
+        site.approve_and_finish();
+        assert!(site.content("b") == "v2+side" && !site.has_unverified_deployment());
     }
+}
+
+#[test]
+fn a_rollback_does_not_deploy_a_replaced_edit_from_state_version_6() {
+    let mut site = Site::new(6, APPROVAL);
+    site.set_values("b", "side: 1");
+    site.commit("v2");
+    site.work(100);
+    site.decide("approve");
+    site.set_values("b", "side: 2");
+    site.work(300);
+    site.commit("v2+side");
+    site.set_values("b", "side: 3");
+    site.commit("v2+other");
+    for version in 7..=STATE_VERSION {
+        site.hub.apply(Command::RaiseVersion { version }).unwrap();
+        site.plan();
+        site.run();
+    }
+    let entry = site.last_deployment("b");
+    assert_eq!((site.content("b"), &entry["source"]["helm"]["values"]), ("v2", &json!("side: 2")));
+    let edited = BundleRef { revision: bundle("v2").revision, ..bundle("v2+side") };
+    assert_eq!(site.restored(&entry, Some(edited.clone())), Ok(Some(bundle("v2"))));
+    assert!(site.restored(&entry, Some(BundleRef { revision: "a followed commit".to_owned(), ..edited })).is_err());
 }
 
 #[test]
