@@ -333,6 +333,7 @@ impl Components {
         tasks.spawn(self.planner.rollout_loop().run(shutdown.clone()));
         tasks.spawn(self.planner.repair_renderer(self.bundles.clone()).run(shutdown.clone()));
         tasks.spawn(self.planner.run(shutdown.clone()));
+        tasks.spawn(windlass_hub_planner::resolve_dependencies(self.replica.clone(), shutdown.clone()));
         tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
         tasks.spawn(publish_clock(self.replica.clone(), shutdown.clone()));
         tasks.spawn(confirm_majority(self.replica.clone(), shutdown.clone()));

@@ -23,6 +23,7 @@ use windlass_generate::{
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, Precondition, State,
     command::{InitialBundle, Write},
+    dependencies::resolver::DependencyResolver,
     operations,
 };
 use windlass_model::{
@@ -105,6 +106,7 @@ impl World {
         };
         let next = planner::proceed(&state, &NoCalendar).or_else(|| self.compare(&state));
         let targets = self.plan_targets(&state, commit, &mut memory);
+        plans.extend(DependencyResolver::new(&state).all_commands().into_iter().map(|command| (command, Vec::new())));
         plans.extend(self.advance_revisions(&state, &memory).map(|command| (command, Vec::new())));
         if let Some(node) = self.hubs.get_mut(&hub) {
             node.planner = memory;

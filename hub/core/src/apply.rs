@@ -246,6 +246,7 @@ impl Transaction {
             Command::StageTransition { .. } | Command::Transition { .. } | Command::ContinueTransition { .. } => {
                 self.transition_command(command).map(done)
             }
+            Command::Dependencies { changes } => self.store_dependencies(changes).map(done),
             Command::PluginRun { change } => self.record_plugin_run(change).map(done),
             Command::Rerendered { results } => self.record_rerendered(results).map(done),
             Command::Notifications { serial, writes } => self.store_notifications(*serial, writes).map(done),
@@ -312,6 +313,7 @@ impl Transaction {
             | Command::AdvanceRevisions { .. }
             | Command::Rerendered { .. }
             | Command::PluginRun { .. }
+            | Command::Dependencies { .. }
             | Command::StageTransition { .. }
             | Command::Transition { .. }
             | Command::ContinueTransition { .. }

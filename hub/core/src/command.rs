@@ -413,6 +413,8 @@ pub enum Command {
     PluginRun { change: Box<crate::state::PluginRunChange> },
     /// Records, cancels or exports deletions that have not been sent.
     Deletion { command: Box<DeletionCommand> },
+    /// Stores the dependencies that the leader has resolved.
+    Dependencies { changes: Vec<crate::dependencies::resolver::DependencyChange> },
 }
 
 impl Command {
@@ -477,7 +479,7 @@ impl Command {
             | Self::AirGap { .. }
             | Self::PluginRun { .. }
             | Self::Notifications { .. } => 7,
-            Self::Deletion { .. } => 8,
+            Self::Deletion { .. } | Self::Dependencies { .. } => 8,
         }
     }
 }

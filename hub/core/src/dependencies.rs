@@ -1,6 +1,7 @@
 //! Dependencies between the Applications of one cluster (`windlass.io/depends-on`).
 //!
-//! `State::apply` resolves the annotations of a cluster whenever one of its Applications changes, and stores the result.
+//! The leader [resolves](resolver) the annotations of each cluster, and `State::apply` stores the result. In state version
+//! 7, `State::apply` resolves them itself.
 //! The agent's rules, the rollout controller and the Application's status all read that record. The invariant is in
 //! [`windlass_protocol::dependencies`].
 
@@ -11,9 +12,11 @@ pub(crate) mod parents;
 mod progress;
 pub mod refresh;
 mod released;
+pub mod resolver;
 mod source_reference;
+pub(crate) mod unresolved;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use windlass_model::ids::{Digest, NamespacedName};
@@ -28,7 +31,7 @@ pub use self::{
 use crate::{app_of_apps, state::State};
 
 /// The Applications of one cluster that have dependencies or dependants.
-pub(crate) type ClusterDependencies = BTreeMap<NamespacedName, DependencyRecord>;
+pub(crate) type ClusterDependencies = BTreeMap<NamespacedName, Arc<DependencyRecord>>;
 
 /// The part that one Application has in the dependencies of its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,8 +77,8 @@ impl State {
         self.dependency_record(cluster, application).is_some()
     }
 
-    fn dependency_record(&self, cluster: &str, application: &NamespacedName) -> Option<&DependencyRecord> {
-        self.dependencies.get(cluster)?.get(application)
+    pub(crate) fn dependency_record(&self, cluster: &str, application: &NamespacedName) -> Option<&DependencyRecord> {
+        self.dependencies.get(cluster)?.get(application).map(Arc::as_ref)
     }
 
     /// Returns whether an Application's syncs or its deletion wait for other Applications.

@@ -123,6 +123,8 @@ pub enum Feature {
     OutvotedClocks,
     /// The problems of hubs are subjects of notifications.
     HubProblems,
+    /// The leader resolves `windlass.io/depends-on`, and the affected Applications wait until it has.
+    LeaderDependencies,
 }
 
 impl Feature {
@@ -188,6 +190,7 @@ impl Feature {
             | Self::ExactLookups
             | Self::OutvotedClocks
             | Self::HubProblems
+            | Self::LeaderDependencies
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::StepRollbacks => 8,

@@ -47,6 +47,7 @@
 pub mod change_plan;
 mod collect;
 mod connectivity;
+mod dependencies;
 mod events;
 pub mod generator_trees;
 mod joins;
@@ -66,6 +67,7 @@ mod tick;
 pub use self::{
     collect::collect_garbage,
     connectivity::monitor_agents,
+    dependencies::resolve_dependencies,
     events::write_events,
     joins::JoinRenderer,
     owners::collect_owned,

@@ -36,6 +36,7 @@ struct Requirement {
 enum LabelCondition {
     Exists,
     DoesNotExist,
+    /// The values of this and the next variant are sorted.
     In(Vec<String>),
     NotIn(Vec<String>),
     GreaterThan(i64),
@@ -96,8 +97,8 @@ impl TextSelector {
             match condition {
                 LabelCondition::Exists => value.is_some(),
                 LabelCondition::DoesNotExist => value.is_none(),
-                LabelCondition::In(values) => value.is_some_and(|value| values.contains(value)),
-                LabelCondition::NotIn(values) => value.is_none_or(|value| !values.contains(value)),
+                LabelCondition::In(values) => value.is_some_and(|value| values.binary_search(value).is_ok()),
+                LabelCondition::NotIn(values) => value.is_none_or(|value| values.binary_search(value).is_err()),
                 LabelCondition::GreaterThan(bound) => number().is_some_and(|number| number > *bound),
                 LabelCondition::LessThan(bound) => number().is_some_and(|number| number < *bound),
             }
@@ -139,7 +140,8 @@ impl Grammar {
             return Some(if operator == "!=" { LabelCondition::NotIn(values) } else { LabelCondition::In(values) });
         }
         let (operator, list) = text.strip_suffix(')')?.split_once('(')?;
-        let values: Vec<String> = list.split(',').map(|value| value.trim().to_owned()).collect();
+        let mut values: Vec<String> = list.split(',').map(|value| value.trim().to_owned()).collect();
+        values.sort_unstable();
         match operator.trim_end() {
             "in" if self.accepts_list(space, &values) => Some(LabelCondition::In(values)),
             "notin" if self.accepts_list(space, &values) => Some(LabelCondition::NotIn(values)),

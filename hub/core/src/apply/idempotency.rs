@@ -65,6 +65,7 @@ impl State {
             | Command::AdvanceRevisions { .. }
             | Command::Rerendered { .. }
             | Command::PluginRun { .. }
+            | Command::Dependencies { .. }
             | Command::StageTransition { .. }
             | Command::Transition { .. }
             | Command::ContinueTransition { .. }

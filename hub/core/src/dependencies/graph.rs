@@ -1,12 +1,18 @@
 //! Resolves the annotations of one cluster's Applications to a graph. The hub and the linter both use it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    rc::Rc,
+};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use windlass_formats::glob::{self, Dialect};
+use windlass_formats::{
+    fair::{Contention, FairShare},
+    glob::{self, Dialect},
+};
 use windlass_model::ids::NamespacedName;
-use windlass_protocol::dependencies::{ALLOW_DEPENDANTS_ANNOTATION, DEPENDS_ON_ANNOTATION};
+use windlass_protocol::dependencies::{ALLOW_DEPENDANTS_ANNOTATION, DEPENDS_ON_ANNOTATION, LogPosition};
 
 use super::annotation::{self, Reference};
 use crate::app_of_apps::patterns;
@@ -15,6 +21,11 @@ use crate::app_of_apps::patterns;
 pub const DEPENDENCIES_MAX: usize = 100;
 /// The maximum size of all dependencies of one cluster in the agent's rules, a quarter of that document's limit.
 const CLUSTER_BYTES_MAX: usize = 1024 * 1024;
+/// The maximum work of resolving one cluster, which takes a fraction of a second. Testing one requirement of a selector on
+/// one Application costs one step.
+const CLUSTER_STEPS_MAX: usize = 4_000_000;
+/// The steps that one byte of an annotation costs.
+const STEPS_PER_BYTE: usize = 2;
 /// The size of a dependency in the agent's rules, without its namespace and name.
 const NAME_OVERHEAD: usize = 27;
 /// The maximum number of Applications that the problem of a cycle names.
@@ -55,12 +66,25 @@ pub enum DependencyProblem {
     TooMany,
     #[error("the dependencies of the cluster's Applications exceed {CLUSTER_BYTES_MAX} bytes; remove some of them")]
     ClusterFull,
+    /// The leader has not seen the change at this position yet.
+    #[error("the hub has not resolved them yet")]
+    Unresolved(LogPosition),
+    #[error(
+        "the project's dependencies exceed its share on this cluster; use fewer or shorter selectors in \
+         {DEPENDS_ON_ANNOTATION}"
+    )]
+    ShareExceeded,
 }
 
 impl DependencyProblem {
     /// Returns whether the Application has no edges in the graph because of this problem.
     pub(super) const fn hides_dependencies(&self) -> bool {
-        matches!(self, Self::Invalid(_) | Self::Cycle(_) | Self::TooMany | Self::ClusterFull)
+        matches!(self, Self::Invalid(_) | Self::Cycle(_) | Self::TooMany | Self::ClusterFull | Self::ShareExceeded)
+    }
+
+    /// Returns whether the problem ends without a user.
+    pub(super) const fn is_unresolved(&self) -> bool {
+        matches!(self, Self::Unresolved(_))
     }
 }
 
@@ -107,14 +131,38 @@ pub(super) fn may_refer_to_others(
 /// of a dependency and of its dependant, if they differ.
 pub fn resolve(
     applications: &[ClusterApplication<'_>],
-    mut allows: impl FnMut(&str, &str) -> bool,
+    allows: impl FnMut(&str, &str) -> bool,
 ) -> BTreeMap<NamespacedName, ResolvedDependencies> {
+    resolve_within(applications, allows, Limits::PerProject)
+}
+
+/// The way in which the dependencies of a cluster are limited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Limits {
+    /// Only their total size is limited, as in state version 7.
+    PerCluster,
+    PerProject,
+}
+
+pub(super) fn resolve_within(
+    applications: &[ClusterApplication<'_>],
+    mut allows: impl FnMut(&str, &str) -> bool,
+    limits: Limits,
+) -> BTreeMap<NamespacedName, ResolvedDependencies> {
+    let projects = applications.iter().filter(|it| !it.depends_on.is_empty()).map(|it| it.project);
+    let (contention, steps) = match limits {
+        Limits::PerCluster => (Contention::Alone, usize::MAX),
+        Limits::PerProject => (Contention::among(projects), CLUSTER_STEPS_MAX),
+    };
     let mut resolver = Resolver {
         applications,
         by_name: applications.iter().enumerate().map(|(index, it)| (it.name, index)).collect(),
         allowed: BTreeMap::new(),
         allows: &mut allows,
-        bytes: 0,
+        parsed: BTreeMap::new(),
+        bytes: FairShare::new(CLUSTER_BYTES_MAX),
+        steps: FairShare::new(steps),
+        contention,
     };
     let (edges, problems): (Vec<_>, Vec<_>) = applications.iter().map(|it| resolver.edges(it)).unzip();
     let mut resolved = BTreeMap::<NamespacedName, ResolvedDependencies>::new();
@@ -144,9 +192,16 @@ struct Resolver<'a, 'f> {
     /// The results of `allows`.
     allowed: BTreeMap<(&'a str, &'a str), bool>,
     allows: &'f mut dyn FnMut(&str, &str) -> bool,
+    /// The annotations by their namespace and text. The Applications of an ApplicationSet often share one.
+    parsed: BTreeMap<(&'a str, &'a str), ParsedAnnotation>,
     /// The size of the dependencies so far.
-    bytes: usize,
+    bytes: FairShare,
+    /// The work so far.
+    steps: FairShare,
+    contention: Contention,
 }
+
+type ParsedAnnotation = Result<Rc<[Reference]>, DependencyProblem>;
 
 impl<'a> Resolver<'a, '_> {
     fn is_allowed(&mut self, dependency: &'a str, dependant: &'a str) -> bool {
@@ -154,22 +209,39 @@ impl<'a> Resolver<'a, '_> {
             || *self.allowed.entry((dependency, dependant)).or_insert_with(|| (self.allows)(dependency, dependant))
     }
 
+    /// Parses an annotation, if the project's share has room for that and for its selectors.
+    fn references(&mut self, own: &ClusterApplication<'a>) -> ParsedAnnotation {
+        let (namespace, text) = (own.name.namespace.as_str(), own.depends_on);
+        if !self.steps.try_take(own.project, text.len() * STEPS_PER_BYTE, self.contention) {
+            return Err(DependencyProblem::ShareExceeded);
+        }
+        let parse = || annotation::parse(text, namespace).map(Rc::from);
+        let references = self.parsed.entry((namespace, text)).or_insert_with(parse).clone()?;
+        let steps = references.iter().map(|reference| match reference {
+            Reference::Name(_) => 0,
+            Reference::Selector(selector, _) => selector.len().max(1) * self.applications.len(),
+        });
+        let steps = steps.sum();
+        let has_room = self.steps.try_take(own.project, steps, self.contention);
+        if has_room { Ok(references) } else { Err(DependencyProblem::ShareExceeded) }
+    }
+
     /// Returns the indexes of an Application's dependencies, and the problems other than cycles.
     fn edges(&mut self, own: &ClusterApplication<'a>) -> (Vec<usize>, Vec<DependencyProblem>) {
-        let references = match annotation::parse(own.depends_on, &own.name.namespace) {
+        let references = match self.references(own) {
             Ok(references) => references,
             Err(problem) => return (Vec::new(), vec![problem]),
         };
         let (all, mut edges, mut problems) = (self.applications, BTreeSet::new(), Vec::new());
-        for reference in references {
+        for reference in references.iter() {
             match reference {
-                Reference::Name(name) => match self.by_name.get(&name).and_then(|it| Some((*it, all.get(*it)?))) {
-                    None => problems.push(DependencyProblem::Missing(name)),
+                Reference::Name(name) => match self.by_name.get(name).and_then(|it| Some((*it, all.get(*it)?))) {
+                    None => problems.push(DependencyProblem::Missing(name.clone())),
                     Some((index, other)) if self.is_allowed(other.project, own.project) => {
                         edges.insert(index);
-                        problems.extend(other.is_deleting.then_some(DependencyProblem::Deleting(name)));
+                        problems.extend(other.is_deleting.then(|| DependencyProblem::Deleting(name.clone())));
                     }
-                    Some(_) => problems.push(DependencyProblem::Denied(name)),
+                    Some(_) => problems.push(DependencyProblem::Denied(name.clone())),
                 },
                 Reference::Selector(selector, text) => {
                     let mut matches: Vec<_> = all.iter().enumerate().filter(|(_, it)| it.name != own.name).collect();
@@ -178,7 +250,7 @@ impl<'a> Resolver<'a, '_> {
                     });
                     // One of several matches can be deleted while the dependant stays, but not the last one.
                     if matches.iter().all(|(_, other)| other.is_deleting) {
-                        problems.push(DependencyProblem::NoMatch(text));
+                        problems.push(DependencyProblem::NoMatch(text.clone()));
                     } else if !own.is_deleting {
                         matches.retain(|(_, other)| !other.is_deleting);
                     }
@@ -190,11 +262,14 @@ impl<'a> Resolver<'a, '_> {
             return (Vec::new(), vec![DependencyProblem::TooMany]);
         }
         let names = edges.iter().filter_map(|index| all.get(*index)).map(|it| it.name);
-        let bytes = self.bytes + names.map(|it| it.namespace.len() + it.name.len() + NAME_OVERHEAD).sum::<usize>();
-        if bytes > CLUSTER_BYTES_MAX {
-            return (Vec::new(), vec![DependencyProblem::ClusterFull]);
+        let bytes = names.map(|it| it.namespace.len() + it.name.len() + NAME_OVERHEAD).sum::<usize>();
+        if !self.bytes.try_take(own.project, bytes, self.contention) {
+            let problem = match self.contention {
+                Contention::Alone => DependencyProblem::ClusterFull,
+                Contention::Shared => DependencyProblem::ShareExceeded,
+            };
+            return (Vec::new(), vec![problem]);
         }
-        self.bytes = bytes;
         (edges.into_iter().collect(), problems)
     }
 }
@@ -261,6 +336,20 @@ mod tests {
         let all = resolved(&["-a p x", "b p x", "-c p y", "d p z tier=x;tier=y", "-e p z tier=x", "f p z a"]);
         assert_eq!((&all["a"].deleted_after, &all["c"].deleted_after), (&names(&["e", "f"]), &names(&["d"])));
         assert_eq!(all["b"].deleted_after, []);
+    }
+
+    #[test]
+    fn a_project_that_exceeds_its_share_leaves_room_for_others() {
+        let values = format!("tier in ({}x)", "y,".repeat(100_000));
+        let names = (0..99).map(|number| format!("a{number:0>200}")).collect::<Vec<_>>();
+        for annotation in [values, names.join(",")] {
+            let mut lines: Vec<String> = names.iter().map(|name| format!("{name} big x")).collect();
+            lines.extend((0..60).map(|number| format!("b{number} big z {annotation}")));
+            lines.extend(["crds small x".to_owned(), "web small z tier=x".to_owned()]);
+            let all = resolved(&lines.iter().map(String::as_str).collect::<Vec<_>>());
+            assert_eq!((&all["b0"].problems, &all["web"].problems), (&Vec::new(), &Vec::new()));
+            assert_eq!(all["b59"].problems, [DependencyProblem::ShareExceeded]);
+        }
     }
 
     /// Checks every graph of three Applications against its transitive closure.

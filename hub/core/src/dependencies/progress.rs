@@ -157,7 +157,8 @@ impl<'a> Dependant<'a> {
     pub fn needs_user(&self) -> bool {
         use DependencyProgress::{AwaitsManualSync, SyncFailed, Unhealthy};
         let is_stuck = |progress| matches!(progress, AwaitsManualSync | SyncFailed | Unhealthy(HealthStatus::Degraded));
-        !self.record.problems.is_empty() || self.all_progress().any(|(_, progress)| is_stuck(progress))
+        self.record.problems.iter().any(|it| !it.is_unresolved())
+            || self.all_progress().any(|(_, progress)| is_stuck(progress))
     }
 
     /// Returns the state of the dependencies for the rollout rules, which add deadlocks.
@@ -180,7 +181,10 @@ impl<'a> Dependant<'a> {
         let is_permanent = |problem: &&DependencyProblem| {
             !matches!(
                 problem,
-                DependencyProblem::Missing(_) | DependencyProblem::Denied(_) | DependencyProblem::NoMatch(_)
+                DependencyProblem::Missing(_)
+                    | DependencyProblem::Denied(_)
+                    | DependencyProblem::NoMatch(_)
+                    | DependencyProblem::Unresolved(_)
             )
         };
         let problem = self.record.problems.iter().find(is_permanent).filter(|_| self.has_unstarted_release());
@@ -244,7 +248,7 @@ fn was_rolled_back_by_user(state: &State, name: &NamespacedName, assignment: &As
 pub fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
     let message = if state.has(Feature::Dependencies) {
         let problems = &Dependant::of(state, application)?.record.problems;
-        let all: Vec<String> = problems.iter().map(ToString::to_string).collect();
+        let all: Vec<String> = problems.iter().filter(|it| !it.is_unresolved()).map(ToString::to_string).collect();
         format!("New revisions are not synced: {}", Some(all.join("; ")).filter(|all| !all.is_empty())?)
     } else {
         state.object(&ObjectKey::application(application)).filter(|object| !object.depends_on().is_empty())?;

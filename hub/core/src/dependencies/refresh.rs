@@ -1,7 +1,12 @@
-//! Computes the stored dependency records of a cluster. `State::apply` calls this, so the result must not change within a
-//! state version.
+//! Computes the stored dependency records of a cluster. In state version 7, `State::apply` calls this, so the result for
+//! that version must not change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+};
 
 use windlass_formats::json;
 use windlass_model::{
@@ -74,24 +79,21 @@ pub(crate) fn outdated_statuses(
     changed: &BTreeSet<NamespacedName>,
 ) -> Vec<NamespacedName> {
     let is_outdated = |name: &&NamespacedName| {
-        let shown = |records: &ClusterDependencies| {
-            let record = records.get(*name).filter(|record| record.is_dependant())?;
-            Some((record.requires.clone(), record.problems.clone(), record.unrendered.clone()))
-        };
+        let [before, after] = [old, new].map(|records| records.get(*name).and_then(|record| record.shown()));
         let is_waiting = super::Dependant::of(state, name).is_some_and(|dependant| {
             dependant.has_unstarted_release() && dependant.requires().iter().any(|it| changed.contains(it))
         });
-        state.assignment(name).is_some() && (is_waiting || shown(old) != shown(new))
+        state.assignment(name).is_some() && (is_waiting || before != after)
     };
     old.keys().chain(new.keys().filter(|name| !old.contains_key(*name))).filter(is_outdated).cloned().collect()
 }
 
-/// Returns the current records of a cluster.
+/// Returns the records of a cluster at the position `now`.
 pub(crate) fn records<'a, 'u>(
     state: &'a State,
     cluster: &'a str,
     old: &ClusterDependencies,
-    waves: &ParentWaves,
+    (waves, now): (&ParentWaves, LogPosition),
     unassigned: impl FnOnce() -> &'u Unassigned<'a>,
 ) -> ClusterDependencies
 where
@@ -108,11 +110,11 @@ where
     let described: Vec<_> = objects.iter().map(|(name, object)| describe(name, object)).collect();
     let resolved = released::resolve(state, &described, |dependency, dependant| allows(state, dependency, dependant));
     let required: BTreeSet<NamespacedName> = resolved.values().flat_map(|it| it.requires.clone()).collect();
-    let now = LogPosition(state.meta().applied.saturating_add(1));
     let mut records = ClusterDependencies::new();
     for (name, resolved) in resolved {
         let Some(object) = objects.get(&name) else { continue };
-        let known = old.get(&name).filter(|known| known.uid == object.uid).cloned().unwrap_or_default();
+        let known =
+            old.get(&name).filter(|known| known.uid == object.uid).map(Arc::as_ref).cloned().unwrap_or_default();
         let has_new_dependency = resolved.requires.iter().any(|it| !known.requires.contains(it));
         let is_hidden = resolved.problems.iter().any(DependencyProblem::hides_dependencies);
         let retained = known.requires.iter().chain(&known.retained).filter(|_| is_hidden).cloned().collect();
@@ -129,11 +131,14 @@ where
             record.note_target(assignment, required.contains(&name), now);
             record.note_bundles(assignment, has_new_dependency);
         }
-        records.insert(name, record);
+        records.insert(name, Arc::new(record));
     }
+    let sources = SourcesCache::default();
     let positioned: Vec<_> = records
         .keys()
-        .filter_map(|name| Some((name.clone(), with_positions(state, &records, name, waves, now)?)))
+        .filter_map(|name| {
+            Some((name.clone(), Arc::new(with_positions(state, &records, name, (waves, &sources), now)?)))
+        })
         .collect();
     records.extend(positioned);
     order_retained_deletions(&mut records, &objects);
@@ -150,8 +155,8 @@ fn order_retained_deletions(records: &mut ClusterDependencies, objects: &BTreeMa
         let Some(object) = objects.get(&dependency).filter(|object| object.deleting) else { continue };
         // Two deletions must not wait for each other.
         if !is_deleted_after(records, &dependant, &dependency) {
-            let new = || DependencyRecord { uid: object.uid.clone(), ..DependencyRecord::default() };
-            records.entry(dependency).or_insert_with(new).deleted_after.push(dependant);
+            let new = || Arc::new(DependencyRecord { uid: object.uid.clone(), ..DependencyRecord::default() });
+            Arc::make_mut(records.entry(dependency).or_insert_with(new)).deleted_after.push(dependant);
         }
     }
 }
@@ -168,7 +173,7 @@ fn is_deleted_after(records: &ClusterDependencies, later: &NamespacedName, earli
 }
 
 /// Returns the Applications that a cluster runs, or whose resources it is deleting.
-fn deployed<'a>(state: &'a State, cluster: &'a str) -> BTreeMap<&'a NamespacedName, &'a ObjectRecord> {
+pub(super) fn deployed<'a>(state: &'a State, cluster: &'a str) -> BTreeMap<&'a NamespacedName, &'a ObjectRecord> {
     // The agent's share of an app-of-apps is ordered by the hub.
     let is_whole = |name: &NamespacedName| state.assignment(name).is_some_and(|it| it.cluster == cluster);
     let assigned = state.assignments_of(cluster).filter(|(name, _)| is_whole(name)).map(|(name, it)| (name, &it.uid));
@@ -210,7 +215,7 @@ fn trim<T>(entries: &mut Vec<T>, assignment: &AssignmentRecord, bundle: fn(&T) -
 
 impl DependencyRecord {
     /// Starts a new period if the target of a dependency has changed.
-    fn note_target(&mut self, assignment: &AssignmentRecord, is_required: bool, now: LogPosition) {
+    pub(super) fn note_target(&mut self, assignment: &AssignmentRecord, is_required: bool, now: LogPosition) {
         let Some(bundle) = digest(assignment.target.as_ref()).filter(|_| is_required) else {
             return self.targets.clear();
         };
@@ -222,7 +227,7 @@ impl DependencyRecord {
     }
 
     /// Adds the new bundles of a dependant, which have no position yet.
-    fn note_bundles(&mut self, assignment: &AssignmentRecord, has_new_dependency: bool) {
+    pub(super) fn note_bundles(&mut self, assignment: &AssignmentRecord, has_new_dependency: bool) {
         if !self.is_dependant() {
             (self.target, self.positions, self.unrendered) = (None, Vec::new(), Vec::new());
             return;
@@ -245,11 +250,11 @@ impl DependencyRecord {
 }
 
 /// Returns a dependant's record with the positions that are known now, or `None` if it needs none.
-fn with_positions(
-    state: &State,
+fn with_positions<'a>(
+    state: &'a State,
     records: &ClusterDependencies,
     name: &NamespacedName,
-    waves: &ParentWaves,
+    (waves, sources): (&ParentWaves, &SourcesCache<'a>),
     now: LogPosition,
 ) -> Option<DependencyRecord> {
     let (known, assignment) = (records.get(name).filter(|it| it.is_dependant())?, state.assignment(name)?);
@@ -265,14 +270,14 @@ fn with_positions(
     }
     let own = RenderedSources::of(state, name);
     let is_rendered = |dependency: &NamespacedName| {
-        let theirs = RenderedSources::of(state, dependency).filter(|it| it.is_planned);
+        let theirs = sources.get(state, dependency).filter(|it| it.is_planned);
         own.as_ref().zip(theirs).is_some_and(|(own, theirs)| {
             let mut above = parents::ancestors(state, dependency).into_iter().filter(|(parent, _)| parent != name);
             own.agrees_with(&theirs)
                 && above.all(|(parent, child)| own.agrees_with_parent(state, waves, &parent, &child))
         })
     };
-    let mut record = known.clone();
+    let mut record = DependencyRecord::clone(known);
     record.unrendered = known.requires.iter().filter(|it| !is_rendered(it)).cloned().collect();
     let is_same_commit = record.unrendered.is_empty() && record.problems.is_empty();
     // A revert counts only once the dependant has been rendered from it too.
@@ -311,6 +316,17 @@ struct RenderedSources<'a> {
     newest: &'a str,
     /// Whether the target belongs to the current spec and the newest revision.
     is_planned: bool,
+}
+
+/// The sources of each dependency. Reading them parses the Application, and many dependants can share it.
+#[derive(Default)]
+struct SourcesCache<'a>(RefCell<BTreeMap<NamespacedName, Option<Rc<RenderedSources<'a>>>>>);
+
+impl<'a> SourcesCache<'a> {
+    fn get(&self, state: &'a State, name: &NamespacedName) -> Option<Rc<RenderedSources<'a>>> {
+        let read = || RenderedSources::of(state, name).map(Rc::new);
+        self.0.borrow_mut().entry(name.clone()).or_insert_with(read).clone()
+    }
 }
 
 impl<'a> RenderedSources<'a> {

@@ -6,8 +6,8 @@ use windlass_model::ids::NamespacedName;
 use windlass_protocol::message::AssignmentPolicy;
 use windlass_rollout::SyncRules;
 
-use super::graph::{self, ClusterApplication, ResolvedDependencies};
-use crate::state::State;
+use super::graph::{self, ClusterApplication, Limits, ResolvedDependencies};
+use crate::{feature::Feature, state::State};
 
 /// The number of attempts to resolve the graph with removed dependencies. One attempt finds nearly all their problems.
 const ATTEMPTS_MAX: usize = 3;
@@ -19,6 +19,7 @@ pub(super) fn resolve(
     applications: &[ClusterApplication<'_>],
     allows: impl Fn(&str, &str) -> bool,
 ) -> BTreeMap<NamespacedName, ResolvedDependencies> {
+    let limits = if state.has(Feature::LeaderDependencies) { Limits::PerProject } else { Limits::PerCluster };
     let mut extended: BTreeMap<&NamespacedName, String> =
         applications.iter().filter_map(|it| Some((it.name, extended_annotation(state, it)?))).collect();
     for _ in 0..ATTEMPTS_MAX {
@@ -32,14 +33,14 @@ pub(super) fn resolve(
                 is_deleting: it.is_deleting,
             }
         });
-        let resolved = graph::resolve(&all.collect::<Vec<_>>(), &allows);
+        let resolved = graph::resolve_within(&all.collect::<Vec<_>>(), &allows, limits);
         let count = extended.len();
         extended.retain(|name, _| resolved.get(*name).is_none_or(|it| it.problems.is_empty()));
         if extended.len() == count {
             return resolved;
         }
     }
-    graph::resolve(applications, allows)
+    graph::resolve_within(applications, allows, limits)
 }
 
 /// Returns an Application's annotation with the released dependencies that it lacks, if there are any.

@@ -45,6 +45,7 @@ pub(crate) const CLUSTER: &str = "cluster-uid";
 /// A state and a simulated hub that proposes commands to it.
 #[derive(Default)]
 pub(crate) struct Hub {
+    pub(crate) is_resolver_stopped: bool,
     pub(crate) state: State,
     pub(crate) requests: u64,
     pub(crate) effects: Vec<Effect>,
@@ -96,7 +97,22 @@ impl Hub {
         }
     }
 
+    /// Applies a command, and then resolves the dependencies as the leader does.
     pub(crate) fn apply(&mut self, command: Command) -> Result<Reply, Rejection> {
+        let result = self.apply_alone(command);
+        if self.is_resolver_stopped {
+            return result;
+        }
+        let mut effects = std::mem::take(&mut self.effects);
+        for command in windlass_hub_core::dependencies::resolver::DependencyResolver::new(&self.state).all_commands() {
+            self.apply_alone(command).unwrap();
+            effects.append(&mut self.effects);
+        }
+        self.effects = effects;
+        result
+    }
+
+    pub(crate) fn apply_alone(&mut self, command: Command) -> Result<Reply, Rejection> {
         let envelope = self.envelope(command, Vec::new());
         let applied = self.state.apply(&envelope);
         self.effects = applied.effects;

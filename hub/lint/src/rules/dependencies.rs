@@ -79,9 +79,11 @@ fn finding(application: &Application<'_>, problem: &DependencyProblem) -> Findin
             (&MISSING, problem.to_string(), String::new())
         }
         DependencyProblem::Cycle(_) => (&CYCLE, problem.to_string(), String::new()),
-        DependencyProblem::Invalid(_) | DependencyProblem::TooMany | DependencyProblem::ClusterFull => {
-            (&INVALID, problem.to_string(), String::new())
-        }
+        DependencyProblem::Invalid(_)
+        | DependencyProblem::TooMany
+        | DependencyProblem::ClusterFull
+        | DependencyProblem::ShareExceeded
+        | DependencyProblem::Unresolved(_) => (&INVALID, problem.to_string(), String::new()),
     };
     let place = application.at(&["metadata", "annotations", DEPENDS_ON_ANNOTATION]).place();
     Finding::new(rule, application.document.file, place, format!("{}: {message}", application.title())).help(help)

@@ -1,11 +1,13 @@
 //! Tests of `windlass.io/depends-on` through `State::apply` and the rollout controller. The dependant of `a` is `0a`, which
 //! sorts first, so that name order never produces the right order by chance.
 
+use proptest::prelude::*;
 use serde_json::json;
 use windlass_hub_core::{
     Command, ObjectKey, STATE_VERSION,
     applications::parameters,
-    command::TargetChange,
+    command::{Part, TargetChange, Write},
+    dependencies::resolver::DependencyResolver,
     state::{TriedOutcome, TriedRecord},
 };
 use windlass_model::{
@@ -444,5 +446,78 @@ fn the_rollback_of_a_dependency_names_the_dependants_that_stay() {
         let (_, scope, track) = site.state().ledger().track(&app("a")).unwrap();
         let rollout = scope.rollout(track.last).unwrap().name.as_ref().unwrap();
         assert_eq!(site.rollback_status(rollout, Some("rollback"))["preview"]["dependants"]["names"], names);
+    }
+}
+
+impl Site {
+    /// Edits an Application while the leader resolves nothing.
+    fn edit_unresolved(&mut self, name: &str, edit: impl FnOnce(&mut serde_json::Value)) {
+        let key = ObjectKey::application(&app(name));
+        let mut value = self.state().object(&key).unwrap().value();
+        edit(&mut value);
+        let write = Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
+        self.hub.apply_alone(Command::Write { writes: vec![write] }).unwrap();
+    }
+
+    fn resolution(&self) -> Vec<Command> {
+        DependencyResolver::new(self.state()).all_commands()
+    }
+}
+
+#[test]
+fn a_write_matches_no_selector() {
+    let mut site = ungated();
+    site.edit(Kind::Application, "0a", |it| {
+        it["metadata"]["annotations"][DEPENDS_ON_ANNOTATION] = json!("ring=canary")
+    });
+    site.edit_unresolved("a", |it| it["metadata"]["labels"]["ring"] = json!("prod"));
+    assert!(site.condition("0a", DEPENDENCY_ERROR).is_empty());
+    site.tick();
+    assert!(site.condition("0a", DEPENDENCY_ERROR).contains("matches no Application"));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    /// The leader reads the state and proposes its results at arbitrary times, between edits, commits and a deletion.
+    #[test]
+    fn nothing_overtakes_a_late_resolution(steps in prop::collection::vec(0..9_usize, 1..16)) {
+        let mut site = ungated();
+        site.edit(Kind::Application, "a", |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
+        let (mut proposed, mut is_dependant, mut must_wait) = (Vec::new(), true, None);
+        let mut is_ahead = false;
+        for (number, step) in steps.into_iter().enumerate() {
+            match step {
+                0..=2 => {
+                    let text = ["", "a", "ring=canary"][step];
+                    site.edit_unresolved("0a", |it| it["metadata"]["annotations"][DEPENDS_ON_ANNOTATION] = json!(text));
+                    is_dependant = step > 0;
+                    must_wait = must_wait.map(|must_wait: bool| must_wait && is_dependant);
+                }
+                3 | 4 => proposed.extend(site.resolution()),
+                5 if !proposed.is_empty() => drop(site.hub.apply_alone(proposed.remove(0)).unwrap()),
+                6 if !proposed.is_empty() => drop(site.hub.apply_alone(proposed.pop().unwrap()).unwrap()),
+                7 => {
+                    // Only the dependant is rendered from this commit.
+                    site.hub.is_resolver_stopped = true;
+                    site.push(&["0a"], &format!("next{number}"));
+                    is_ahead = true;
+                }
+                8 if must_wait.is_none() => {
+                    let writes = vec![Write::Delete { key: ObjectKey::application(&app("a")) }];
+                    site.hub.apply_alone(Command::Write { writes }).unwrap();
+                    must_wait = Some(is_dependant);
+                }
+                _ => {}
+            }
+            let [own, other] = ["0a", "a"].map(|name| site.rules_on("a", name).unwrap_or_default());
+            let has_position = own.position_of(bundle(site.content("0a")).digest).is_some();
+            prop_assert!(!is_dependant || !own.blocked.is_empty() || own.requires == [app("a")]);
+            prop_assert!(!is_dependant || !is_ahead || !own.blocked.is_empty() || !has_position);
+            prop_assert!(must_wait != Some(true) || other.deleted_after == [app("0a")]);
+        }
+        site.resolution().into_iter().for_each(|command| drop(site.hub.apply_alone(command).unwrap()));
+        prop_assert_eq!(site.resolution(), []);
+        prop_assert!(!site.rules_on("a", "0a").unwrap_or_default().blocked.contains("not resolved"));
     }
 }
