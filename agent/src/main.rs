@@ -19,7 +19,8 @@ fn main() -> ExitCode {
     match runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(agent())) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "error: {error:#}");
+            let _ =
+                writeln!(std::io::stderr(), "error: {}", windlass_formats::printable::message(&format!("{error:#}")));
             ExitCode::FAILURE
         }
     }
@@ -54,6 +55,9 @@ async fn agent() -> anyhow::Result<()> {
     if let Some(command) = command {
         let text = Box::pin(commands::run(command, config, via.as_deref())).await?;
         if !text.is_empty() {
+            // A redirected report is signed, so it must keep its bytes.
+            let is_shown = std::io::IsTerminal::is_terminal(&std::io::stdout());
+            let text = if is_shown { windlass_formats::printable::lines(&text) } else { text };
             writeln!(std::io::stdout(), "{}", text.trim_end())?;
         }
         return Ok(());

@@ -8,9 +8,14 @@ use std::{
 use tracing::{Event, Subscriber};
 use tracing_subscriber::{
     EnvFilter,
-    fmt::{self, FmtContext, FormatEvent, FormatFields, format::Writer},
+    field::RecordFields,
+    fmt::{
+        self, FmtContext, FormatEvent, FormatFields,
+        format::{DefaultFields, Writer},
+    },
     registry::LookupSpan,
 };
+use windlass_formats::printable;
 
 use crate::config::LogFormat;
 
@@ -22,6 +27,18 @@ const FILTER_DEFAULT: &str = "warn,windlass_agent=info,windlass_metrics=info,\
 
 /// The name of the agent's cluster as a JSON string, once the agent has read its identity.
 static CLUSTER: Mutex<Option<String>> = Mutex::new(None);
+
+/// The fields of a text log, with control characters escaped, so that an event is always one line.
+#[derive(Debug)]
+struct PrintableFields;
+
+impl<'writer> FormatFields<'writer> for PrintableFields {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'writer>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        out.write_str(&printable::escaped(&text))
+    }
+}
 
 /// A JSON log format that adds the field `cluster` to each line, so that the logs of many agents can be searched
 /// together.
@@ -40,14 +57,13 @@ where
         event: &Event<'_>,
     ) -> std::fmt::Result {
         let cluster = CLUSTER.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(cluster) = cluster.filter(|_| event.fields().all(|field| field.name() != "cluster")) else {
-            return self.0.format_event(context, writer, event);
-        };
+        let cluster = cluster.filter(|_| event.fields().all(|field| field.name() != "cluster"));
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
-        match line.trim_end().strip_suffix('}') {
-            Some(members) => writeln!(writer, "{members},\"cluster\":{cluster}}}"),
-            None => writer.write_str(&line),
+        let line = printable::escaped(line.trim_end());
+        match line.strip_suffix('}').zip(cluster) {
+            Some((members, cluster)) => writeln!(writer, "{members},\"cluster\":{cluster}}}"),
+            None => writeln!(writer, "{line}"),
         }
     }
 }
@@ -63,7 +79,7 @@ pub fn install(format: LogFormat) {
     let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let builder = fmt::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(colour);
     let installed = match format {
-        LogFormat::Text => builder.try_init(),
+        LogFormat::Text => builder.fmt_fields(PrintableFields).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).map_event_format(WithCluster).try_init(),
     };
     if installed.is_err() {

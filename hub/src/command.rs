@@ -114,7 +114,8 @@ pub fn run(cli: Cli) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "error: {error:#}");
+            let _ =
+                writeln!(std::io::stderr(), "error: {}", windlass_formats::printable::message(&format!("{error:#}")));
             ExitCode::FAILURE
         }
     }

@@ -6,11 +6,16 @@ use serde_json::{Map, Value};
 use tracing::{Event, Subscriber};
 use tracing_subscriber::{
     EnvFilter,
-    fmt::{self, FmtContext, FormatEvent, FormatFields, format::Writer},
+    field::RecordFields,
+    fmt::{
+        self, FmtContext, FormatEvent, FormatFields,
+        format::{DefaultFields, Writer},
+    },
     layer::SubscriberExt as _,
     registry::LookupSpan,
     util::SubscriberInitExt as _,
 };
+use windlass_formats::printable;
 
 use crate::config::LogFormat;
 
@@ -22,7 +27,10 @@ pub fn install(format: LogFormat) {
     let registry = tracing_subscriber::registry().with(filter);
     let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let result = match format {
-        LogFormat::Text => registry.with(fmt::layer().with_writer(std::io::stderr).with_ansi(colour)).try_init(),
+        LogFormat::Text => {
+            let layer = fmt::layer().fmt_fields(PrintableFields);
+            registry.with(layer.with_writer(std::io::stderr).with_ansi(colour)).try_init()
+        }
         LogFormat::Json => {
             let layer = fmt::layer().json().map_event_format(WithTopLevelFields);
             registry.with(layer.with_writer(std::io::stderr)).try_init()
@@ -30,6 +38,18 @@ pub fn install(format: LogFormat) {
     };
     // This fails only if a test or the demo has already installed a subscriber.
     drop(result);
+}
+
+/// The fields of a text log, with control characters escaped, so that an event is always one line.
+#[derive(Debug)]
+pub struct PrintableFields;
+
+impl<'writer> FormatFields<'writer> for PrintableFields {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'writer>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        out.write_str(&printable::escaped(&text))
+    }
 }
 
 /// A JSON log format that repeats the members of `fields` at the top level. Agents log them there, so one query finds
@@ -45,7 +65,8 @@ where
     fn format_event(&self, context: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> std::fmt::Result {
         let mut line = String::new();
         self.0.format_event(context, Writer::new(&mut line), event)?;
-        writeln!(out, "{}", with_top_level_fields(&line).as_deref().unwrap_or_else(|| line.trim_end()))
+        let line = with_top_level_fields(&line).unwrap_or(line);
+        writeln!(out, "{}", printable::escaped(line.trim_end()))
     }
 }
 
@@ -61,6 +82,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_field_cannot_forge_a_line_of_the_text_log() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let writer = std::sync::Arc::new(file.reopen().unwrap());
+        let log = fmt::fmt().fmt_fields(PrintableFields).with_ansi(false).with_writer(writer).finish();
+        let text = "failed\u{1b}[2J\nINFO forged";
+        tracing::subscriber::with_default(log, || tracing::warn!(error = %text, "{text}"));
+        let written = std::fs::read_to_string(file.path()).unwrap();
+        assert!(written.lines().count() == 1 && !written.contains('\u{1b}'), "{written}");
+        assert_eq!(written.matches("\\nINFO forged").count(), 2, "{written}");
+    }
 
     #[test]
     fn a_json_line_has_its_fields_in_both_places() {

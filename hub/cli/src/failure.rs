@@ -64,7 +64,7 @@ pub(crate) fn report(error: &anyhow::Error) -> ExitCode {
         return ExitCode::from(code);
     }
     // If stderr is closed, there is nowhere to report the failure.
-    let _ = writeln!(io::stderr(), "error: {error:#}");
+    let _ = writeln!(io::stderr(), "error: {}", windlass_formats::printable::message(&format!("{error:#}")));
     ExitCode::from(code)
 }
 

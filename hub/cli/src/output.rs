@@ -1,7 +1,7 @@
 //! Terminal output: tables, JSON and YAML documents, and messages for the user.
 //!
 //! Data is written to stdout and messages to stderr. Colours are used only on a terminal and if `NO_COLOR` is not set.
-//! Control characters are removed from text that comes from a cluster, so a resource's message cannot move the cursor.
+//! Every method except [`Output::raw`] replaces control characters, so text from a user or a cluster cannot move the cursor.
 
 mod table;
 
@@ -13,7 +13,10 @@ use std::{
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 use terminal_size::{Height, Width, terminal_size};
-use windlass_formats::yaml;
+use windlass_formats::{
+    log_text::{self, LogPiece},
+    printable, yaml,
+};
 
 pub(crate) use self::table::{Table, clean};
 use crate::failure::Failure;
@@ -86,7 +89,23 @@ impl Output {
     }
 
     pub(crate) fn line(&mut self, text: impl AsRef<str>) -> Result<()> {
-        writeln!(self.out, "{}", text.as_ref()).context("cannot write to standard output")
+        self.raw(&(printable::lines(text.as_ref()) + "\n"))
+    }
+
+    /// Prints a line with its colours, if stdout shows colours. Other escape sequences are removed.
+    pub(crate) fn coloured_line(&mut self, text: impl AsRef<str>) -> Result<()> {
+        let shown = log_text::pieces(text.as_ref()).map(|piece| match piece {
+            LogPiece::Text(text) => printable::lines(text),
+            LogPiece::Style(sequence) if self.colour => sequence.to_owned(),
+            LogPiece::Style(_) | LogPiece::Control => String::new(),
+        });
+        let shown: String = shown.collect();
+        self.raw(&(shown + "\n"))
+    }
+
+    /// Prints serialized JSON, without changing its value.
+    pub(crate) fn json(&mut self, text: &str) -> Result<()> {
+        self.raw(&(printable::json(text) + "\n"))
     }
 
     /// Writes bytes to stdout unchanged.
@@ -97,14 +116,14 @@ impl Output {
     /// Writes a message for the user to stderr.
     pub(crate) fn print_message(&mut self, text: impl AsRef<str>) {
         // A failed write to stderr does not fail the command.
-        let _ = writeln!(self.err, "{}", text.as_ref());
+        let _ = writeln!(self.err, "{}", printable::lines(text.as_ref()));
     }
 
     /// Prints a `Key:   value` line, with the value aligned as in `argocd` output.
     pub(crate) fn field(&mut self, key: &str, value: &str) -> Result<()> {
         let key = format!("{key}:");
         let value = self.paint(value, &clean(value));
-        self.line(format!("{key:<19} {value}").trim_end())
+        self.coloured_line(format!("{key:<19} {value}").trim_end())
     }
 
     /// Prints one line of a unified diff, coloured by its first character.
@@ -118,7 +137,7 @@ impl Output {
         };
         let shown = clean(&shown);
         match colour {
-            Some(colour) if self.colour => self.line(painted(&shown, colour)),
+            Some(colour) if self.colour => self.coloured_line(painted(&shown, colour)),
             _ => self.line(shown),
         }
     }
@@ -170,13 +189,13 @@ impl Output {
         match format {
             Document::Json => {
                 let text = serde_json::to_string_pretty(value).context("cannot print JSON")?;
-                self.line(text)
+                self.json(&text)
             }
             Document::Yaml => self.raw(&yaml::to_yaml(value)),
         }
     }
 
-    /// Returns `text` in the given colour, or unchanged if colours are disabled.
+    /// Returns `text` in the given colour for [`Self::coloured_line`], or unchanged if colours are disabled.
     pub(crate) fn tint(&self, text: &str, colour: Colour) -> String {
         if self.colour { painted(text, colour) } else { text.to_owned() }
     }
@@ -197,7 +216,7 @@ impl Output {
             .into());
         }
         self.flush()?;
-        write!(self.err, "{question} [y/N] ")
+        write!(self.err, "{} [y/N] ", printable::lines(question))
             .and_then(|()| self.err.flush())
             .context("cannot write the confirmation prompt")?;
         let mut answer = String::new();
@@ -220,7 +239,7 @@ impl Output {
     pub(crate) fn prompt(&mut self, what: &str) {
         if self.questions {
             // The user can still type the input if the prompt cannot be written.
-            let _ = write!(self.err, "{what}").and_then(|()| self.err.flush());
+            let _ = write!(self.err, "{}", printable::lines(what)).and_then(|()| self.err.flush());
         }
     }
 

@@ -13,6 +13,7 @@ pub mod hex;
 pub mod json;
 pub mod log_text;
 pub mod percent;
+pub mod printable;
 pub mod semver;
 pub mod strategic;
 pub mod suggest;

@@ -164,7 +164,7 @@ async fn export(client: &Client, options: &Export, output: &mut Output) -> Resul
                 ));
                 has_gap = true;
             }
-            output.line(flat(link).to_string())?;
+            output.json(&flat(link).to_string())?;
         }
         output.flush()?;
         if links.is_empty() && options.follow {

@@ -205,6 +205,7 @@ pub(super) fn log_to(path: &Path) -> anyhow::Result<()> {
     let file = File::create(path).with_context(|| format!("cannot write {}", path.display()))?;
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info,openraft=off"));
     tracing_subscriber::fmt()
+        .fmt_fields(windlass_hub::telemetry::PrintableFields)
         .with_env_filter(filter)
         .with_ansi(false)
         .with_writer(Arc::new(file))

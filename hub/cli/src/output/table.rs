@@ -83,14 +83,7 @@ fn append(text: &mut String, cells: &[String], widths: &[usize], colour: bool) {
 /// Returns `text` as one line that is safe to print. Newlines and tabs become spaces, and other control characters
 /// become U+FFFD.
 pub(crate) fn clean(text: &str) -> String {
-    let line = text.trim_end();
-    line.chars()
-        .map(|letter| match letter {
-            '\n' | '\r' | '\t' => ' ',
-            letter if letter.is_control() => char::REPLACEMENT_CHARACTER,
-            letter => letter,
-        })
-        .collect()
+    windlass_formats::printable::line(text.trim_end())
 }
 
 fn width(text: &str) -> usize {

@@ -156,7 +156,7 @@ impl Logs {
             text.push_str(&format!("{} ", printable(time, false)));
         }
         text.push_str(&printable(content, output.is_coloured()));
-        output.line(text)?;
+        output.coloured_line(text)?;
         Ok(false)
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn print(runs: &[Run], output: &mut Output) -> Result<()> {
     for run in runs {
         for (file, line, title) in &run.fixed {
             let word = output.tint("fixed", Colour::Green);
-            output.line(format!("{}:{line}: {word}: {}", run.shown(file), clean(title)))?;
+            output.coloured_line(format!("{}:{line}: {word}: {}", run.shown(file), clean(title)))?;
         }
         for finding in &run.report.findings {
             one(run, finding, output)?;
@@ -85,7 +85,7 @@ fn one(run: &Run, finding: &Finding, output: &mut Output) -> Result<()> {
     };
     let word = output.tint(&format!("{}[{}]", finding.severity, finding.rule.id), colour);
     let file = clean(&run.shown(&finding.file));
-    output.line(format!("{file}:{}:{}: {word}: {}", place.line, place.column, clean(&finding.message)))?;
+    output.coloured_line(format!("{file}:{}:{}: {word}: {}", place.line, place.column, clean(&finding.message)))?;
     let text = run.excerpt(finding);
     let number = place.line.to_string();
     let margin = " ".repeat(number.len());
@@ -94,7 +94,11 @@ fn one(run: &Run, finding: &Finding, output: &mut Output) -> Result<()> {
         let end = usize::try_from(place.end_column).unwrap_or_default().saturating_sub(1);
         let long = if place.end_line == place.line { end.saturating_sub(column).max(1) } else { 1 };
         let marks = output.tint(&"^".repeat(long), colour);
-        output.line(format!("{margin} |\n{number} | {}\n{margin} | {}{marks}", clean(&text), " ".repeat(column)))?;
+        output.coloured_line(format!(
+            "{margin} |\n{number} | {}\n{margin} | {}{marks}",
+            clean(&text),
+            " ".repeat(column)
+        ))?;
     }
     if !finding.help.is_empty() {
         output.line(format!("{margin} = help: {}", clean(&finding.help)))?;

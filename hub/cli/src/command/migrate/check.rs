@@ -55,7 +55,7 @@ fn print(report: &ObjectReport, output: &mut Output) -> Result<()> {
         Support::Unsupported => ("unsupported", Colour::Red),
     };
     let word = output.tint(&format!("{word:<12}"), colour);
-    output.line(format!("{word}  {} {}", clean(&report.kind), clean(&report.name)))?;
+    output.coloured_line(format!("{word}  {} {}", clean(&report.kind), clean(&report.name)))?;
     for finding in &report.findings {
         let word = match finding.result {
             Support::Works => "note",
