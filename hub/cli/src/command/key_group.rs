@@ -3,6 +3,7 @@
 //! Private keys never reach the hub unencrypted. A ConfigMap records the group's public key, and an annotation of each member
 //! Cluster contains the private keys, encrypted to that cluster's agent.
 
+mod entitlement;
 mod key_file;
 
 use std::{
@@ -25,7 +26,10 @@ use windlass_model::{
 };
 use windlass_sops::fingerprint;
 
-use self::key_file::GroupKeys;
+use self::{
+    entitlement::{HOLDER_PREFIX, generation, holder, is_entitled, roster},
+    key_file::GroupKeys,
+};
 use super::cluster::recipients::{ClusterSelection, print_rule, recipient_of};
 use crate::{
     client::{Client, Query, path},
@@ -38,9 +42,6 @@ const GROUP_LABEL: &str = "windlass.io/key-group";
 const NAME_CHARS_MAX: usize = 63;
 /// The key in a group's ConfigMap that is set from the removal of a member until the next rotation.
 const ROTATION_DUE: &str = "rotationDue";
-/// The start of the keys in a group's ConfigMap that name the clusters that have received the newest key. They outlive a
-/// deleted Cluster.
-const HOLDER_PREFIX: &str = "holder.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyGroupCommand {
@@ -65,6 +66,9 @@ pub(crate) enum KeyGroupCommand {
         group: GroupName,
         #[command(flatten)]
         clusters: ClusterSelection,
+        /// Key file in which to record the removal, so that it also outlasts a restore of the hub
+        #[arg(long, value_name = "FILE")]
+        key_file: Option<PathBuf>,
     },
     /// Add a new key to a group, and give it to the current members
     ///
@@ -80,7 +84,7 @@ pub(crate) enum KeyGroupCommand {
     },
     /// Restore a key file from a backup, or a group from its key file
     ///
-    /// The command registers the group if the hub lacks it, and updates members that lack the newest key.
+    /// The command registers the group if the hub lacks it, and gives the newest key to the members that it was made for.
     Restore(Restore),
     /// Delete a key group that has no members
     Delete(GroupName),
@@ -139,15 +143,25 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
             print_rule(&[(recipient.to_string(), format!("group:{}", group.name))], output)
         }
         KeyGroupCommand::Add(Members { group, clusters }) => {
-            let keys = group.keys(client).await?;
+            let mut keys = group.keys(client).await?;
             let members = selected(client, &clusters).await?;
+            if members.iter().filter(|cluster| keys.removed.remove(manifest::name(cluster))).count() > 0 {
+                keys.save(&group.key_file)?;
+            }
             group.group.add(client, &keys, &members, output).await?;
             group.group.record_holders(client, &members).await
         }
-        KeyGroupCommand::Remove { group, clusters } => remove(client, &group, &clusters, output).await,
+        KeyGroupCommand::Remove { group, clusters, key_file } => {
+            remove(client, group, &clusters, key_file, output).await
+        }
         KeyGroupCommand::Rotate(group) => {
             let mut keys = group.keys(client).await?;
-            keys.rotate(&group.key_file)?;
+            let record = group.group.get(client).await?;
+            let members = group.group.members(client).await?.into_iter();
+            let members = members.filter(|(cluster, it)| is_entitled(&keys, Some(&record), cluster, it));
+            let members: Vec<Value> = members.map(|(cluster, _)| cluster).collect();
+            keys.rotate(roster(&members))?;
+            keys.save(&group.key_file)?;
             group.group.distribute(client, &keys, output).await?;
             output.print_message(format!(
                 "Back up the key file. Put the output of `windlass key-group recipients {}` into .sops.yaml, then run `sops \
@@ -174,10 +188,6 @@ async fn selected(client: &Client, clusters: &ClusterSelection) -> Result<Vec<Va
     clusters.fetch(client).await
 }
 
-fn generation(record: &Value) -> usize {
-    json::text(record, &["data", "generation"]).parse().unwrap_or_default()
-}
-
 impl GroupName {
     fn record_name(&self) -> String {
         format!("{}{}", windlass_model::sops::GROUP_RECORD_PREFIX, self.name)
@@ -196,9 +206,21 @@ impl GroupName {
         self.find(client).await?.with_context(missing)
     }
 
-    /// Records the newest public key. `existing` is the group's ConfigMap, if it has one.
-    async fn publish(&self, client: &Client, keys: &GroupKeys, existing: Option<Value>) -> Result<()> {
-        let data = json!({RECIPIENT: keys.recipient(keys.generation()), "generation": keys.generation().to_string()});
+    /// Records the newest public key and its holders. `existing` is the group's ConfigMap, if it has one.
+    async fn publish(
+        &self,
+        client: &Client,
+        keys: &GroupKeys,
+        holders: &[Value],
+        existing: Option<Value>,
+    ) -> Result<()> {
+        let mut data = Value::Object(holders.iter().map(holder).collect());
+        json::set(&mut data, &[RECIPIENT], keys.recipient(keys.generation()).into());
+        json::set(&mut data, &["generation"], keys.generation().to_string().into());
+        let current = roster(holders);
+        if !keys.removed.is_empty() || keys.roster.keys().any(|name| !current.contains_key(name)) {
+            json::set(&mut data, &[ROTATION_DUE], "true".into());
+        }
         match existing {
             Some(record) if generation(&record) == keys.generation() => {}
             Some(mut record) => {
@@ -236,34 +258,33 @@ impl GroupName {
     }
 
     async fn record_holders(&self, client: &Client, clusters: &[Value]) -> Result<()> {
-        let key = |cluster: &Value| (format!("{HOLDER_PREFIX}{}", manifest::name(cluster)), Value::from(""));
-        let data: serde_json::Map<String, Value> = clusters.iter().map(key).collect();
+        let data: serde_json::Map<String, Value> = clusters.iter().map(holder).collect();
         Ok(client.patch_without_response(&self.path(client).await?, &json!({"data": data})).await?)
     }
 
-    /// Gives the newest key to the members that were added with these keys, and then publishes it.
+    /// Gives the newest key to the members that are entitled to it, and then publishes it.
     async fn distribute(&self, client: &Client, keys: &GroupKeys, output: &mut Output) -> Result<()> {
-        let (mut outdated, mut unverified) = (Vec::new(), Vec::new());
+        let record = self.find(client).await?;
+        let (mut holders, mut outdated, mut unverified) = (Vec::new(), Vec::new(), Vec::new());
         for (cluster, membership) in self.members(client).await? {
-            let name = manifest::name(&cluster);
-            if !keys.has_admitted(&membership, name, ClusterRef::new(&cluster).status().recipient()) {
-                unverified.push(name.to_owned());
-            } else if membership.generation < keys.generation() {
-                outdated.push(cluster);
+            if !is_entitled(keys, record.as_ref(), &cluster, &membership) {
+                unverified.push(manifest::name(&cluster).to_owned());
+                continue;
             }
+            if membership.generation < keys.generation() {
+                outdated.push(cluster.clone());
+            }
+            holders.push(cluster);
         }
         let name = &self.name;
         let unfinished = || format!("some members lack the newest key; run `windlass key-group restore {name}`");
         self.add(client, keys, &outdated, output).await.with_context(unfinished)?;
-        self.publish(client, keys, self.find(client).await?).await.with_context(unfinished)?;
-        let members = self.members(client).await?.into_iter();
-        let holders: Vec<Value> =
-            members.filter(|(_, it)| it.generation == keys.generation()).map(|(it, _)| it).collect();
-        self.record_holders(client, &holders).await?;
+        self.publish(client, keys, &holders, record).await.with_context(unfinished)?;
         ensure!(
             unverified.is_empty(),
-            "these clusters did not get the newest key, because their age key has changed or they were not added with this \
-             key file: {}. Verify them, then run `windlass key-group add {name}` or `windlass key-group remove {name}`",
+            "these clusters were skipped, because they were removed, their age key has changed, or this key file does not \
+             record them as members: {}. Verify them, then run `windlass key-group add {name}` or `windlass key-group \
+             remove {name}`",
             unverified.join(", ")
         );
         Ok(())
@@ -294,22 +315,40 @@ async fn create(client: &Client, Members { group, clusters }: &Members, output: 
     ensure!(group.find(client).await?.is_none(), "key group {} already exists", group.name);
     let members = if clusters.is_empty() { Vec::new() } else { clusters.fetch(client).await? };
     members.iter().try_for_each(|cluster| recipient_of(cluster).map(drop))?;
-    let keys = GroupKeys::generate();
+    let keys = GroupKeys::generate(roster(&members));
     keys.create(key_file)?;
     let retry = || format!("the key file was written; run `windlass key-group restore {}` to register it", group.name);
-    group.publish(client, &keys, None).await.with_context(retry)?;
+    group.publish(client, &keys, &members, None).await.with_context(retry)?;
     output.line(format!("key group '{}' created", group.name))?;
     output.print_message(format!("Back up {}: the hub has no readable copy of the key.", key_file.display()));
-    group.add(client, &keys, &members, output).await?;
-    group.record_holders(client, &members).await
+    group.add(client, &keys, &members, output).await
 }
 
-async fn remove(client: &Client, group: &GroupName, clusters: &ClusterSelection, output: &mut Output) -> Result<()> {
-    let (name, mut members) = (&group.name, selected(client, clusters).await?);
-    members.retain(|cluster| GroupMembership::of_cluster(cluster).contains_key(name));
+async fn remove(
+    client: &Client,
+    group: GroupName,
+    clusters: &ClusterSelection,
+    key_file: Option<PathBuf>,
+    output: &mut Output,
+) -> Result<()> {
+    let (name, record) = (&group.name, group.find(client).await?);
+    let mut members = selected(client, clusters).await?;
+    // A member could hide from its removal by taking the annotation off for a while.
+    let is_holder = |cluster: &Value| {
+        record.as_ref().is_some_and(|record| json::at(record, &["data", holder(cluster).0.as_str()]).is_some())
+    };
+    members.retain(|cluster| GroupMembership::of_cluster(cluster).contains_key(name) || is_holder(cluster));
     ensure!(!members.is_empty(), "none of the selected clusters is a member of key group {name}");
-    if group.find(client).await?.is_some() {
-        client.patch(&group.path(client).await?, &json!({"data": {ROTATION_DUE: "true"}})).await?;
+    if let Some(key_file) = key_file {
+        let mut keys =
+            GroupWithKeys { group: GroupName { name: name.clone() }, key_file: key_file.clone() }.keys(client).await?;
+        keys.removed.extend(members.iter().map(|cluster| manifest::name(cluster).to_owned()));
+        keys.save(&key_file)?;
+    }
+    if record.is_some() {
+        let mut data = Value::Object(members.iter().map(|cluster| (holder(cluster).0, Value::Null)).collect());
+        json::set(&mut data, &[ROTATION_DUE], "true".into());
+        client.patch(&group.path(client).await?, &json!({"data": data})).await?;
     }
     for cluster in members.iter().map(manifest::name) {
         group.annotate(client, cluster, None).await?;

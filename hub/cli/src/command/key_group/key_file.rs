@@ -1,6 +1,12 @@
 //! The file with the private keys of a key group. It is an age identity file, so `sops` can use it too.
+//!
+//! Its comments record for which clusters the newest key was made, because a hub can be restored to an older list.
 
-use std::{fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use windlass_encryption::{AgeKey, encrypt_armored};
@@ -12,19 +18,36 @@ use crate::private;
 /// The maximum number of keys of one group. Each rotation adds one.
 const KEYS_MAX: usize = 256;
 
-/// The private keys of a group, oldest first.
-pub(super) struct GroupKeys(Vec<AgeKey>);
+const MEMBER_PREFIX: &str = "# member ";
+const REMOVED_PREFIX: &str = "# removed ";
+
+/// The fingerprints of clusters' age keys, by cluster name.
+pub(super) type Roster = BTreeMap<String, String>;
+
+/// The content of a key file.
+pub(super) struct GroupKeys {
+    /// The private keys, oldest first.
+    keys: Vec<AgeKey>,
+    /// The members when the newest key was made.
+    pub(super) roster: Roster,
+    /// The clusters that were removed since then with this file at hand.
+    pub(super) removed: BTreeSet<String>,
+}
 
 impl GroupKeys {
-    pub(super) fn generate() -> Self {
-        Self(vec![AgeKey::generate()])
+    pub(super) fn generate(roster: Roster) -> Self {
+        Self { keys: vec![AgeKey::generate()], roster, removed: BTreeSet::new() }
     }
 
     pub(super) fn parse(text: &str) -> Result<Self> {
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-        let keys: Vec<AgeKey> = lines.map(str::parse).collect::<Result<_, _>>()?;
+        let lines = || text.lines().map(str::trim);
+        let keys = lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let keys: Vec<AgeKey> = keys.map(str::parse).collect::<Result<_, _>>()?;
         ensure!(!keys.is_empty(), "it contains no key");
-        Ok(Self(keys))
+        let members = lines().filter_map(|line| line.strip_prefix(MEMBER_PREFIX)?.split_once(' '));
+        let roster = members.map(|(name, key)| (name.to_owned(), key.to_owned())).collect();
+        let removed = lines().filter_map(|line| line.strip_prefix(REMOVED_PREFIX)).map(str::to_owned).collect();
+        Ok(Self { keys, roster, removed })
     }
 
     pub(super) fn read(path: &Path) -> Result<Self> {
@@ -32,8 +55,14 @@ impl GroupKeys {
         read().with_context(|| format!("cannot read the key file {}", path.display()))
     }
 
+    fn identities(&self) -> String {
+        self.keys.iter().map(|key| key.expose() + "\n").collect()
+    }
+
     pub(super) fn text(&self) -> String {
-        self.0.iter().map(|key| key.expose() + "\n").collect()
+        let members = self.roster.iter().map(|(name, key)| format!("{MEMBER_PREFIX}{name} {key}\n"));
+        let removed = self.removed.iter().map(|name| format!("{REMOVED_PREFIX}{name}\n"));
+        std::iter::once(self.identities()).chain(members).chain(removed).collect()
     }
 
     /// Writes a new key file, and never overwrites one.
@@ -42,21 +71,27 @@ impl GroupKeys {
         written.with_context(|| format!("cannot create the key file {}", path.display()))
     }
 
-    /// Adds a key, and replaces the key file atomically.
-    pub(super) fn rotate(&mut self, path: &Path) -> Result<()> {
-        ensure!(self.0.len() < KEYS_MAX, "the group has the maximum of {KEYS_MAX} keys; create a new group");
-        self.0.push(AgeKey::generate());
+    /// Adds a key for the clusters in `roster`.
+    pub(super) fn rotate(&mut self, roster: Roster) -> Result<()> {
+        ensure!(self.keys.len() < KEYS_MAX, "the group has the maximum of {KEYS_MAX} keys; create a new group");
+        self.keys.push(AgeKey::generate());
+        (self.roster, self.removed) = (roster, BTreeSet::new());
+        Ok(())
+    }
+
+    /// Replaces the key file atomically.
+    pub(super) fn save(&self, path: &Path) -> Result<()> {
         let draft = path.with_added_extension("new");
         let written = private::create_draft(&draft).and_then(|file| private::write(file, &self.text()));
         written.and_then(|()| fs::rename(&draft, path)).with_context(|| format!("cannot write {}", path.display()))
     }
 
     pub(super) const fn generation(&self) -> usize {
-        self.0.len()
+        self.keys.len()
     }
 
     fn key(&self, generation: usize) -> Option<&AgeKey> {
-        self.0.get(generation.checked_sub(1)?)
+        self.keys.get(generation.checked_sub(1)?)
     }
 
     /// Returns the public key of a generation, or an empty string if the file lacks it.
@@ -75,7 +110,7 @@ impl GroupKeys {
             cluster_key: fingerprint(recipient),
             generation: self.generation(),
             proof: self.proof(self.generation(), cluster, recipient).unwrap_or_default(),
-            wrapped: encrypt_armored(recipient, self.text().as_bytes())?,
+            wrapped: encrypt_armored(recipient, self.identities().as_bytes())?,
         })
     }
 
