@@ -8,6 +8,7 @@ mod applications;
 mod hierarchy;
 mod impact;
 mod overlay;
+mod readable;
 mod resources;
 mod revisions;
 mod running;
@@ -41,7 +42,7 @@ use windlass_model::{
 use windlass_rollout::{Comparison, Repetition};
 use windlass_source::Sources;
 
-use self::{hierarchy::Followed, revisions::ProposedChange};
+use self::{hierarchy::Followed, readable::ReadableInputs, revisions::ProposedChange};
 use crate::{
     previews::Previews,
     providers::Providers,
@@ -99,6 +100,7 @@ struct PlanRun {
     rules: BTreeMap<String, Arc<SourceRules>>,
     /// The annotations of Secrets that are masked.
     masked: Vec<String>,
+    readable: ReadableInputs,
 }
 
 /// A live or draft state, with its projects and clusters prepared for checking Applications.
@@ -191,7 +193,17 @@ impl ChangePlanner {
         let change = ProposedChange::resolve(&self.0.sources, &repository?, request).await?;
         let masked = masked_annotations(&state);
         let live = PlanState { state, applications: Arc::new(applications), has_new_settings: false };
-        Ok(Arc::new(PlanRun { services: Arc::clone(&self.0), live, access, repositories, change, rules, masked }))
+        let readable = ReadableInputs::default();
+        Ok(Arc::new(PlanRun {
+            services: Arc::clone(&self.0),
+            live,
+            access,
+            repositories,
+            change,
+            rules,
+            masked,
+            readable,
+        }))
     }
 }
 

@@ -67,6 +67,38 @@ fn a_plan_needs_its_permission_and_shows_only_readable_applications() -> Result<
 }
 
 #[test]
+fn uploaded_files_reveal_only_what_the_callers_applications_read() -> Result<()> {
+    scenario(async {
+        let fixture = Fixture::start(1).await?;
+        for name in ["web", "api", "hidden"] {
+            fixture.write(&format!("{name}/map.yaml"), &config_map(name, format!("value-of-{name}")))?;
+            fixture.write(&format!("{name}/kustomization.yaml"), &json!({"resources": ["map.yaml"]}))?;
+        }
+        let commit = fixture.push("main")?;
+        fixture.create(&format!("{ARGO}/appprojects"), &project(&fixture)).await?;
+        for application in [in_shop(&fixture, "web"), in_shop(&fixture, "api"), fixture.application("hidden")] {
+            fixture.create(&format!("{ARGO}/applications"), &application).await?;
+        }
+        fixture.settle(&commit, 3).await?;
+        let (_, token, _) = fixture.windlass(&["proj", "role", "create-token", "shop", "ci", "--token-only"]).await?;
+        let local = ["--local", fixture.repository.path().to_str().unwrap(), "--token", token.trim()];
+        let include = async |resource: &str| {
+            fixture.write("web/kustomization.yaml", &json!({"resources": ["map.yaml", resource]}))?;
+            fixture.plan(&local).await.map(|(_, plan)| plan)
+        };
+
+        let plan = include("../api").await?;
+        ensure!(plan["problems"] == json!([]) && plan.to_string().contains("value-of-api"), "{plan:#}");
+        for resource in ["../hidden".to_owned(), format!("{}//hidden?ref=main", fixture.repository.url())] {
+            let plan = include(&resource).await?;
+            has_problem(&plan, "NotPlanned", "web", "applications, override")?;
+            ensure!(!plan.to_string().contains("value-of-hidden"), "{plan:#}");
+        }
+        Ok(())
+    })
+}
+
+#[test]
 fn a_branch_reaches_no_repository_plugin_or_provider_that_the_live_project_lacks() -> Result<()> {
     scenario(async {
         let fixture = Fixture::start(1).await?;

@@ -40,6 +40,19 @@ impl PlanAccess {
         self.may_read(states, name) && self.allows(PLAN_ACTION, states, name)
     }
 
+    /// Returns whether uploaded files may make an Application read any file of its project's repositories. With
+    /// `override`, the caller could sync the Application from such files.
+    #[must_use]
+    pub fn may_override(&self, states: &[&State], name: &NamespacedName) -> bool {
+        self.allows("override", states, name)
+    }
+
+    /// Returns whether the caller has `override` on all Applications.
+    #[must_use]
+    pub fn may_override_all(&self) -> bool {
+        self.0.have(&Permission::Everywhere(Resource::Applications, "override"))
+    }
+
     fn allows(&self, action: &str, states: &[&State], name: &NamespacedName) -> bool {
         let is_allowed = |state: &&State| {
             let record = state.object(&ObjectKey::application(name));

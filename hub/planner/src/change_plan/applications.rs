@@ -286,8 +286,10 @@ impl PlanRun {
             Ok(opened) => opened,
             Err(finding) => return finding.into(),
         };
-        let (result, captured) =
-            self.services.renderer.render(&application, &opened, &self.repositories, side == Side::Proposed).await;
+        let (result, captured) = match Box::pin(self.render_readable(stage, &application, &opened, side)).await {
+            Ok(rendered) => rendered,
+            Err(finding) => return finding.into(),
+        };
         let result = match result {
             Err(error) if error.is_transient || captured.is_restricted => {
                 return Finding::not_planned(error.problems.join("; ")).into();
@@ -337,7 +339,7 @@ impl PlanRun {
     }
 
     /// Restricts an Application to its live project, and opens its sources.
-    async fn open_permitted(
+    pub(super) async fn open_permitted(
         &self,
         stage: &PlanState,
         record: &ObjectRecord,

@@ -35,6 +35,10 @@ impl LocalFiles {
         self.0.len()
     }
 
+    pub(super) fn contains(&self, path: &str) -> bool {
+        self.0.contains_key(path)
+    }
+
     /// Returns the files below a directory, with their paths relative to it.
     fn below(&self, directory: &str) -> impl Iterator<Item = (&str, &Option<Arc<[u8]>>)> {
         let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };

@@ -17,7 +17,7 @@ use windlass_generate::{GenerateCause, GeneratorRun};
 use windlass_hub_core::{ObjectKey, ObjectRecord};
 use windlass_model::resource::{ApplicationSetSpec, parse};
 
-use super::{Followed, PlanError, PlanRun, Side, edit, living, off_thread};
+use super::{Followed, PlanError, PlanRun, Side, edit, living, off_thread, readable::Refusal};
 use crate::{
     generator_trees::{self, ROUNDS_MAX, RequestedInputs, Trees},
     rendering::{SourceRef, is_within_project},
@@ -31,7 +31,7 @@ struct Generated {
 }
 
 enum NotGenerated {
-    /// The generators need a repository or provider query that has not been permitted. The string describes it.
+    /// The generators need a file, repository or provider query that has not been permitted. The string describes it.
     Refused(String),
     Failed(Finding),
 }
@@ -146,6 +146,7 @@ impl PlanRun {
         let trees = Trees::new(Arc::clone(live), services.providers.clone());
         let mut trees = trees.map_err(|error| PlanError::Unavailable(error.to_string()))?.for_preview(reservation);
         trees.permitted_queries = permitted.map(|permitted| permitted.queries.keys().cloned().collect());
+        let refusal = Refusal::default();
         for _ in 0..ROUNDS_MAX {
             let (name, shared, clusters) = (key.name.clone(), Arc::clone(&spec), Arc::clone(&clusters));
             let limits = services.previews.limits;
@@ -154,6 +155,9 @@ impl PlanRun {
                 (windlass_generate::generate_again(&name, &shared, &clusters, &trees, &limits, &BTreeMap::new()), trees)
             })
             .await?;
+            if let Some(file) = refusal.get() {
+                return Err(NotGenerated::Refused(file.clone()));
+            }
             let requested = trees.take_requested();
             let missing = trees.missing(&requested);
             if let Err(error) = &run.result
@@ -168,7 +172,7 @@ impl PlanRun {
                 return Ok(Generated { spec, run, requested });
             }
             for reference in missing {
-                let tree = self.open_for_set(key, set, &reference, permitted).await?;
+                let tree = self.open_for_set(key, set, &reference, permitted, &refusal).await?;
                 trees.insert(reference, tree);
             }
         }
@@ -185,6 +189,7 @@ impl PlanRun {
         set: &Value,
         reference: &generator_trees::Reference,
         permitted: Option<&RequestedInputs>,
+        refusal: &Refusal,
     ) -> Result<Result<Arc<dyn windlass_render::Tree>, String>, NotGenerated> {
         let (live, (url, revision)) = (self.live.state.as_ref(), reference);
         let rules = SourceRules::named(live, json::text(set, &["spec", "template", "spec", "project"]));
@@ -205,7 +210,17 @@ impl PlanRun {
         };
         let side = if permitted.is_some() { Side::Proposed } else { Side::Base };
         match Box::pin(self.open(&reader, &rules, &source, side)).await {
-            Ok((_, tree)) => Ok(Ok(tree)),
+            Ok((_, tree)) => {
+                // A changed template could copy the parameters of other projects' Applications.
+                let may_repeat = living(live, key).is_some_and(|stored| {
+                    let stored = stored.value();
+                    stored.get("spec") == set.get("spec")
+                        || sets::projects(&stored)
+                            .iter()
+                            .all(|project| self.access.may_plan_in(live, project, &key.name))
+                });
+                Ok(Ok(self.watch_generator(tree, (&key.name, &source, side), may_repeat, refusal)))
+            }
             Err(finding) if finding.kind.is_failure() => Ok(Err(finding.message)),
             Err(finding) => Err(NotGenerated::Failed(finding)),
         }

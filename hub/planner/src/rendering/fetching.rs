@@ -47,9 +47,9 @@ impl Renderer {
         let repository = |url: &str| repositories.repository(url, &application.rules);
         let until = Instant::now() + self.timeouts.whole();
         for url in urls {
-            self.check_reach(application, || {
-                repository(&GitDirectory::parse(url).map_or_else(|| url.clone(), |it| it.repository))
-            })?;
+            let (origin, path) =
+                GitDirectory::parse(url).map_or_else(|| (url.clone(), String::new()), |it| (it.repository, it.path));
+            self.check_reach(application, &path, || repository(&origin))?;
             let fetched = tokio::time::timeout_at(until, self.remotes.mount(url, &repository, mounted)).await;
             let (reason, is_transient) = match fetched {
                 Ok(Ok(())) => continue,
@@ -129,7 +129,7 @@ impl Renderer {
         let unnamed = || refuse("no Helm repository of that name is registered".to_owned(), false);
         let url = repositories.url(written, &application.project).ok_or_else(unnamed)?;
         let repository = repositories.dependency(url, name, &application.rules);
-        self.check_reach(application, || repository.clone())?;
+        self.check_reach(application, name, || repository.clone())?;
         let fetched = tokio::time::timeout_at(until, self.remotes.chart(&repository, version)).await;
         let fetched = fetched.map_err(|_| refuse("the download is still in progress".to_owned(), true))?;
         fetched.map_err(|error| refuse(error.to_string(), error.is_transient()))

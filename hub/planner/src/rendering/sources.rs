@@ -74,6 +74,11 @@ impl OpenedSource {
         Self { commit, tree, warning: None }
     }
 
+    /// Returns the same source with a wrapper around its files.
+    pub(crate) fn with_tree(&self, wrap: impl FnOnce(Arc<dyn Tree>) -> Arc<dyn Tree>) -> Self {
+        Self { tree: wrap(Arc::clone(&self.tree)), ..self.clone() }
+    }
+
     /// Opens every source of an Application, including those that only provide a `ref`. This is the only way to get
     /// files for a deployment, so signature checks cannot be bypassed.
     ///

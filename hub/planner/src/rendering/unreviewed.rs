@@ -4,6 +4,7 @@
 //! renders. It gets neither SOPS keys nor the seed of the deployed random values, which a chart could print.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -36,7 +37,20 @@ pub(crate) struct Captured {
     pub(crate) has_charts: bool,
     /// Whether the render was refused a key, or a repository outside the project.
     pub(crate) is_restricted: bool,
+    /// The remote resources and charts that the render asked for, without their versions.
+    pub(crate) remotes: BTreeSet<String>,
+    /// The one of them that is not among `permitted_remotes`.
+    pub(crate) refused_remote: Option<String>,
     is_confined: bool,
+    permitted_remotes: Option<BTreeSet<String>>,
+}
+
+impl Captured {
+    /// Returns the start of a render. If `is_confined`, it fetches only repositories of its project, and of those only
+    /// `permitted_remotes`, if given.
+    pub(crate) fn new(is_confined: bool, permitted_remotes: Option<BTreeSet<String>>) -> Self {
+        Self { is_confined, permitted_remotes, ..Self::default() }
+    }
 }
 
 /// The files from which a bundle of one generation of an Application was rendered.
@@ -70,18 +84,18 @@ impl PlanRenderer {
         Self { real, workers: Arc::new(Semaphore::new(count)), count }
     }
 
-    /// Renders an Application without storing anything. If `is_confined`, fetches only repositories of its project.
+    /// Renders an Application without storing anything.
     pub(crate) async fn render(
         &self,
         application: &RenderableApplication,
         opened: &[OpenedSource],
         repositories: &Repositories,
-        is_confined: bool,
+        captured: Captured,
     ) -> (Result<Rendering, NotRendered>, Captured) {
         for _ in (0..YIELDS_MAX).take_while(|_| self.real.idle_workers() < self.count) {
             tokio::time::sleep(YIELD_STEP).await;
         }
-        let captured = Arc::new(Mutex::new(Captured { is_confined, ..Captured::default() }));
+        let captured = Arc::new(Mutex::new(captured));
         let renderer = Renderer {
             workers: Arc::clone(&self.workers),
             timeouts: Arc::new(RenderTimeouts::new(self.real.timeouts.whole())),
@@ -146,20 +160,25 @@ impl Renderer {
         }
     }
 
-    /// Fails if this render is confined to its project and `repository` is outside of it.
+    /// Fails if this render is confined, and may not fetch `part` of `repository`, which is a path or a chart.
     pub(super) fn check_reach(
         &self,
         application: &RenderableApplication,
+        part: &str,
         repository: impl FnOnce() -> Repository,
     ) -> Result<(), NotRendered> {
-        let Some(captured) = self.captured.as_ref().filter(|captured| lock(captured).is_confined) else {
-            return Ok(());
-        };
-        let repository = repository();
-        if is_within_project(&repository) {
-            return Ok(());
+        let Some(captured) = &self.captured else { return Ok(()) };
+        let (repository, mut captured) = (repository(), lock(captured));
+        let remote = format!("{part:?} from {}", windlass_decide::access::without_password(&repository.url));
+        captured.remotes.insert(remote.clone());
+        if !captured.is_confined || is_within_project(&repository) {
+            if captured.permitted_remotes.as_ref().is_none_or(|permitted| permitted.contains(&remote)) {
+                return Ok(());
+            }
+            captured.refused_remote = Some(remote);
+            return Err(vec!["permission denied".to_owned()].into());
         }
-        lock(captured).is_restricted = true;
+        captured.is_restricted = true;
         let (url, project) = (windlass_decide::access::without_password(&repository.url), &application.project);
         Err(vec![format!("a plan does not fetch {url}, because it is not in the sourceRepos of project {project}")]
             .into())
