@@ -5,6 +5,7 @@ mod inventory;
 pub(crate) mod jwt;
 pub(crate) mod oidc;
 pub(crate) mod password;
+pub(crate) mod revocations;
 pub(crate) mod sessions;
 pub(crate) mod settings;
 mod sweep;

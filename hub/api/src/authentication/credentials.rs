@@ -10,6 +10,7 @@ use windlass_hub_core::State;
 use super::accounts::{
     ACCOUNTS_SECRET, ADMIN_ACCOUNT,
     password::PasswordHash,
+    revocations::Revocations,
     settings::{Account, SETTINGS_SECRET, Settings, account_key},
     tokens::{Holder, TOKENS_MAX, Tokens},
     vault::Author,
@@ -279,7 +280,10 @@ impl ApiServer {
                 return Err(ApiError::bad_request(message));
             }
             (0, Some(name)) => vault.edit(author(request), state, ACCOUNTS_SECRET, &[(name.to_owned(), None)]).await?,
-            (1, _) => all.save(vault, author(request), state).await?,
+            (1, _) => {
+                Revocations::of(vault, state, &all.holder).add(vault, author(request), state, &named).await?;
+                all.save(vault, author(request), state).await?;
+            }
             _ => {
                 return Err(ApiError::bad_request(format!(
                     "several tokens were issued at the time {id}: specify the token by its id instead"

@@ -10,6 +10,7 @@ use windlass_hub_core::State;
 use super::{
     accounts::{
         jwt,
+        revocations::Revocations,
         tokens::{TOKENS_MAX, Tokens},
     },
     credentials::{TokenHolderPath, author, holder, primary_id},
@@ -30,6 +31,9 @@ struct TokenImport {
     /// The value of `server.secretkey` in Argo CD's `argocd-secret`, in base64.
     signing_key: String,
     items: Vec<ListedToken>,
+    /// Whether `items` has all tokens of the holder, so that the other tokens with this signing key are revoked.
+    #[serde(default)]
+    complete: bool,
 }
 
 #[derive(Deserialize)]
@@ -42,7 +46,7 @@ struct ListedToken {
 
 impl ApiServer {
     /// Adds Argo CD's tokens to an account or a project role. Handles `PUT …/tokens`. Repeating a request changes
-    /// nothing.
+    /// nothing, and a token that was revoked is skipped.
     pub(super) async fn import_tokens(
         &self,
         request: &ApiRequest,
@@ -50,13 +54,13 @@ impl ApiServer {
         whose: &TokenHolderPath,
         input: &Value,
     ) -> Result<Value, ApiError> {
-        if !jwt::is_enabled(state) {
-            return Err(ApiError::bad_request("cannot import tokens until every hub is upgraded"));
-        }
         // The parser's message is dropped, because it could quote the key.
-        let TokenImport { signing_key, items } = TokenImport::deserialize(input).map_err(|_| {
+        let TokenImport { signing_key, items, complete } = TokenImport::deserialize(input).map_err(|_| {
             ApiError::bad_request("the request body must have signingKey, and items with id and issuedAt")
         })?;
+        if !items.is_empty() && !jwt::is_enabled(state) {
+            return Err(ApiError::bad_request("cannot import tokens until every hub is upgraded"));
+        }
         if !STANDARD.decode(&signing_key).is_ok_and(|key| (1..=KEY_BYTES_MAX).contains(&key.len())) {
             return Err(ApiError::bad_request(format!("signingKey must be 1 to {KEY_BYTES_MAX} bytes in base64")));
         }
@@ -64,7 +68,11 @@ impl ApiServer {
         let mut all = Tokens::of(vault, state, holder(state, &settings, whose)?);
         let (name, now) = (all.holder.identity().name, vault.now());
         all.tokens.retain(|token| token.is_valid(now));
-        let before = all.tokens.len();
+        let is_unlisted = |id: &str| complete && items.iter().all(|item| item.id != id);
+        let unlisted: Vec<_> =
+            all.tokens.extract_if(.., |it| it.is_imported_with(&signing_key) && is_unlisted(&it.id)).collect();
+        let revocations = Revocations::of(vault, state, &all.holder);
+        let (before, mut skipped) = (all.tokens.len(), 0_usize);
         for ListedToken { id, issued_at, expires_at } in items {
             if !(1..=ID_BYTES_MAX).contains(&id.len()) || id.contains(char::is_control) {
                 return Err(ApiError::bad_request(format!(
@@ -73,6 +81,10 @@ impl ApiServer {
             }
             let existing = all.tokens.iter().find(|token| token.id == id);
             if existing.is_some_and(|token| token.is_imported_with(&signing_key)) {
+                continue;
+            }
+            if revocations.contains(&id, &signing_key) {
+                skipped += 1;
                 continue;
             }
             if existing.is_some() || primary_id(&settings, &all.holder) == Some(id.as_str()) {
@@ -90,9 +102,14 @@ impl ApiServer {
             )));
         }
         let imported = all.tokens.len() - before;
-        if imported > 0 {
+        let mut result = json!({"imported": imported});
+        for (field, count) in [("revoked", unlisted.len()), ("skipped", skipped)].into_iter().filter(|it| it.1 > 0) {
+            windlass_formats::json::set(&mut result, &[field], count.into());
+        }
+        if imported > 0 || !unlisted.is_empty() {
+            revocations.add(vault, author(request), state, &unlisted).await?;
             all.save(vault, author(request), state).await?;
         }
-        Ok(json!({"imported": imported}))
+        Ok(result)
     }
 }

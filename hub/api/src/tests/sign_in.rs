@@ -397,6 +397,36 @@ async fn an_imported_token_needs_the_imported_key_and_a_listed_id() {
 }
 
 #[tokio::test]
+async fn a_repeated_import_revokes_tokens_and_restores_none() {
+    let hub = hub().await;
+    upgrade_and_add_role(&hub).await;
+    let import = async |ids: &[&str]| {
+        let items: Vec<Value> = ids.iter().map(|id| json!({"id": id, "issuedAt": 5})).collect();
+        let body = json!({"signingKey": STANDARD.encode("key"), "items": items, "complete": true});
+        with_token(&hub, "admin-token", "PUT /apis/windlass.io/v1alpha1/accounts/ci/tokens", body).await.body
+    };
+    let user = async |id: &str| {
+        whose(&hub, &signed(b"key", &json!({"iss": "argocd", "sub": "ci:apiKey", "jti": id, "iat": 5}))).await
+    };
+    let all = ["kept", "unlisted", "deleted"];
+    assert_eq!(import(&all).await, json!({"imported": 3}));
+    assert_eq!(hub.delete("/api/v1/account/ci/token/deleted", &Value::Null).await.code, 200);
+    assert_eq!(import(&["kept", "deleted"]).await, json!({"imported": 0, "revoked": 1, "skipped": 1}));
+    assert_eq!(import(&all).await, json!({"imported": 0, "skipped": 2}));
+    assert_eq!([user("kept").await, user("unlisted").await, user("deleted").await], ["ci", "401", "401"]);
+
+    // The import also creates a deleted account again.
+    hub.merge(&format!("{CONFIG_MAPS}/argocd-cm"), &json!({"data": {"accounts.ci": null}})).await;
+    let is_revocation = |name: &String| name.starts_with("windlass-tokens-revoked-");
+    let tokens = kept(&hub, "windlass-tokens-").into_iter().find(|name| !is_revocation(name));
+    if let Some(name) = tokens {
+        swept(&hub, &name).await;
+    }
+    set(&hub, "accounts.ci", "apiKey").await;
+    assert_eq!(import(&all).await, json!({"imported": 0, "skipped": 3}));
+}
+
+#[tokio::test]
 async fn one_account_cannot_take_all_sessions() {
     let hub = hub().await;
     let other = token(log_in(&hub, "alice", PASSWORD).await);

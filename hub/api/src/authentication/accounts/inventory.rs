@@ -24,7 +24,8 @@ pub fn credential_secrets(state: &State) -> Vec<(ObjectKey, CredentialSecret)> {
     let mut found = Vec::new();
     for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
         let secret = record.value();
-        if json::text(&secret, &["type"]) != vault::TYPE {
+        if json::text(&secret, &["type"]) != vault::TYPE || key.name.name.starts_with(super::revocations::SECRET_PREFIX)
+        {
             continue;
         }
         let content = if key.name.name.starts_with(tokens::SECRET_PREFIX) {

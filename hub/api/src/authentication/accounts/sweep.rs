@@ -16,10 +16,11 @@ use windlass_source::Addresses;
 
 use super::{
     ACCOUNTS_SECRET,
+    revocations::Revocations,
     sessions::{self, Session, SessionCredential},
     settings::{SETTINGS_SECRET, Settings},
     tokens::{SECRET_PREFIX, Tokens},
-    vault::{Vault, VaultError, secret_key, unchanged},
+    vault::{Author, Vault, VaultError, secret_key, unchanged},
 };
 
 /// The interval between cleanup passes. If nothing has changed, a pass only compares revisions and labels and decrypts
@@ -58,9 +59,12 @@ async fn pass(vault: &Vault, swept: &mut SweptRevisions) -> Result<(), VaultErro
         let settings = Settings::read(&state, &vault.sealer, &Addresses::default(), None)?;
         for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
             if key.name.name.starts_with(SECRET_PREFIX)
-                && let Some(Tokens { holder, .. }) = vault.get(&state, &key.name.name)
+                && let Some(Tokens { holder, tokens }) = vault.get(&state, &key.name.name)
                 && !holder.exists(&state, &settings)
             {
+                // The roles of a project share one list, which an earlier iteration may have changed.
+                let newest = vault.replica.state();
+                Revocations::of(vault, &newest, &holder).add(vault, Author::HUB, &newest, &tokens).await?;
                 ended.push((key.clone(), vec![unchanged(key, record)]));
             }
         }

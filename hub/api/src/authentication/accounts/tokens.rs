@@ -121,7 +121,7 @@ pub(crate) struct Token {
     hash: String,
     /// The key with which Argo CD signed an imported token, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    signing_key: Option<String>,
+    pub(super) signing_key: Option<String>,
 }
 
 impl Token {

@@ -14,7 +14,7 @@ use windlass_decide::settings::kind_of;
 use windlass_formats::json;
 use windlass_model::{manifest, resource::Kind};
 
-use super::export::is_accounts;
+use super::{export::is_accounts, tokens::ImportedTokens};
 use crate::{
     args::Global,
     client::{Client, Query, path},
@@ -106,23 +106,28 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
     importer.write_all(&installation, manifests, output).await?;
     if is_argo_cd {
         let tokens = installation.tokens();
-        if tokens.count() > 0 {
-            let failures = if options.dry_run { Vec::new() } else { tokens.import(&client, &importer.namespace).await };
-            if failures.is_empty() {
-                output.line(format!("{} tokens imported{}", tokens.count(), note(options.dry_run)))?;
-            }
-            importer.failures.extend(failures);
+        let count = tokens.count();
+        let is_applied = tokens.has_signing_key() && !options.dry_run;
+        let result =
+            if is_applied { tokens.import(&client, &importer.namespace).await } else { ImportedTokens::default() };
+        if count > 0 && result.failures.is_empty() {
+            output.line(format!(
+                "{} tokens imported{}",
+                count.saturating_sub(result.skipped),
+                note(options.dry_run)
+            ))?;
         }
-        if tokens.has_signing_key() {
-            output.print_message(
-                "Note: an import never revokes a token, and restores listed tokens that you deleted on the hub. Revoke a \
-                 token both in Argo CD and on the hub",
-            );
+        if result.revoked > 0 {
+            output.line(format!("{} tokens revoked, because the export no longer lists them", result.revoked))?;
         }
+        if result.skipped > 0 {
+            output.line(format!("{} tokens skipped, because they were revoked on the hub", result.skipped))?;
+        }
+        importer.failures.extend(result.failures);
         argo_cd::print_findings(&installation, output);
     }
     if !importer.failures.is_empty() {
-        return Err(Failure::new(importer.failures.join("\nerror: ")).into());
+        return Err(Failure::new(importer.failures.join("\n")).into());
     }
     if options.prune { prune(&client, options, &importer.kept, output).await } else { Ok(()) }
 }

@@ -1,8 +1,9 @@
 //! Carries the API tokens and project role tokens of an Argo CD export over to the hub.
 //!
-//! The hub accepts a token of Argo CD only if it is signed with the exported key and the export lists its ID.
+//! The hub accepts a token of Argo CD only if it is signed with the exported key and the export lists its ID. It revokes the
+//! imported tokens that a later export no longer lists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
@@ -19,8 +20,21 @@ pub(crate) struct ArgoTokens {
     signing_key: Vec<u8>,
     /// The tokens of each holder by ID, in the format of the hub's API.
     listed: BTreeMap<TokenHolder, BTreeMap<String, Value>>,
+    /// The accounts whose tokens the export does not list in a readable form. Their tokens are left as they are.
+    unreadable: BTreeSet<String>,
     /// One message for each group of tokens that cannot be carried over.
     pub(crate) notes: Vec<String>,
+}
+
+/// The outcome of importing tokens.
+#[derive(Default)]
+pub(crate) struct ImportedTokens {
+    /// The number of earlier imported tokens that the export no longer lists.
+    pub(crate) revoked: usize,
+    /// The number of listed tokens that were revoked earlier.
+    pub(crate) skipped: usize,
+    /// One message for each account or role that failed.
+    pub(crate) failures: Vec<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,10 +73,19 @@ impl ArgoTokens {
         self.listed.values().map(BTreeMap::len).sum()
     }
 
-    /// Registers the tokens with the hub, whose projects are in `namespace`. Returns one message for each account or
-    /// role that failed.
-    pub(crate) async fn import(&self, client: &Client, namespace: &str) -> Vec<String> {
-        let mut failures = Vec::new();
+    /// Makes the hub's imported tokens equal to those of the export. The hub's projects are in `namespace`.
+    pub(crate) async fn import(mut self, client: &Client, namespace: &str) -> ImportedTokens {
+        let mut result = ImportedTokens::default();
+        // The export may not mention an account whose last token was revoked.
+        match client.get("/apis/windlass.io/v1alpha1/accounts").await {
+            Ok(accounts) => {
+                let accounts = accounts.get("items").and_then(Value::as_array).into_iter().flatten();
+                for name in accounts.map(|it| json::text(it, &["name"])).filter(|it| !self.unreadable.contains(*it)) {
+                    self.listed.entry(TokenHolder::Account(name.to_owned())).or_default();
+                }
+            }
+            Err(error) => result.failures.push(format!("cannot list the accounts to revoke their old tokens: {error}")),
+        }
         for (holder, tokens) in &self.listed {
             let (path, name) = match holder {
                 TokenHolder::Account(name) => (
@@ -75,12 +98,19 @@ impl ArgoTokens {
                 }
             };
             let items: Vec<&Value> = tokens.values().collect();
-            let body = json!({"signingKey": STANDARD.encode(&self.signing_key), "items": items});
-            if let Err(error) = client.replace(&format!("{path}/tokens"), &body).await {
-                failures.push(format!("cannot import the tokens of {name}: {error}"));
+            let body = json!({"signingKey": STANDARD.encode(&self.signing_key), "items": items, "complete": true});
+            match client.replace(&format!("{path}/tokens"), &body).await {
+                Ok(counts) => {
+                    let count =
+                        |field: &str| counts.get(field).and_then(Value::as_u64).and_then(|it| usize::try_from(it).ok());
+                    result.revoked += count("revoked").unwrap_or_default();
+                    result.skipped += count("skipped").unwrap_or_default();
+                }
+                Err(error) if error.is_not_found() && tokens.is_empty() => {}
+                Err(error) => result.failures.push(format!("cannot import the tokens of {name}: {error}")),
             }
         }
-        failures
+        result
     }
 
     fn add_accounts(&mut self, data: &BTreeMap<String, Vec<u8>>) {
@@ -93,6 +123,7 @@ impl ArgoTokens {
             let Ok(list) = serde_json::from_slice::<Option<Vec<Value>>>(list) else {
                 self.notes
                     .push(format!("argocd-secret: {key} is not a JSON list: create new tokens for account {name}"));
+                self.unreadable.insert(name.to_owned());
                 continue;
             };
             // Argo CD rejects the tokens that were issued before the account's password last changed.
@@ -107,6 +138,7 @@ impl ArgoTokens {
     fn add_roles(&mut self, project: &str, object: &Value) {
         for role in json::at(object, &["spec", "roles"]).and_then(Value::as_array).into_iter().flatten() {
             let name = json::text(role, &["name"]);
+            self.listed.entry(TokenHolder::Role { project: project.to_owned(), role: name.to_owned() }).or_default();
             let lists = [role.get("jwtTokens"), json::at(object, &["status", "jwtTokensByRole", name, "items"])];
             for token in lists.into_iter().flatten().filter_map(Value::as_array).flatten() {
                 self.add(TokenHolder::Role { project: project.to_owned(), role: name.to_owned() }, token);
