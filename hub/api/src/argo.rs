@@ -1,6 +1,7 @@
 //! The Argo CD gateway. It serves Argo CD's REST API under `/api/v1/`, so that existing Argo CD clients work with a
 //! hub.
 //!
+//! A request is served only if [`routes`] lists it, and the caller has the permission that is declared there.
 //! Each request is translated into one or more internal requests to the hub's Kubernetes API. These go through
 //! [`crate::server::entry`], so the usual authentication, limits, authorization and validation apply. The gateway never
 //! writes the state directly. It reads the state directly only for a few checks, such as waiting for a refresh and
@@ -29,12 +30,13 @@ mod operations;
 mod overrides;
 mod overwrites;
 mod parameters;
+pub(crate) mod permission;
 mod projects;
 mod repositories;
 mod request;
 mod revisions;
 mod role_tokens;
-mod routes;
+pub(crate) mod routes;
 mod secrets;
 mod session;
 mod sets;
@@ -45,13 +47,15 @@ mod warnings;
 pub(crate) mod webhook;
 
 use axum::body::Body;
-use http::{HeaderMap, Method, Response, header, request::Parts};
+use http::{HeaderMap, Response, header, request::Parts};
 use windlass_decide::access::Need;
 use windlass_formats::percent;
 
 use self::{
     error::{ArgoError, Code},
+    permission::Access,
     request::ArgoRequest,
+    routes::Route,
 };
 use crate::server::entry::ApiServer;
 
@@ -115,46 +119,58 @@ impl ApiServer {
             Err(error) => return (error.response(), String::new()),
         };
         let segments: Vec<&str> = path.iter().map(String::as_str).collect();
-        if let Some(answer) = self.argo_public(&gate, &segments).await {
-            return (answer.unwrap_or_else(|error| error.response()), String::new());
-        }
-        if gate.method == Method::POST && segments == ["session"] {
-            let answer = session::create(&gate, body).await;
+        let route = routes::find(gate.method.as_str(), &segments);
+        if route.is_some_and(|route| matches!(route.access, Access::Public)) {
+            let answer = dispatch_public(&gate, &segments, body).await;
             return (answer.unwrap_or_else(|error| error.response()), String::new());
         }
         let account = match gate.identity().await {
             Ok(identity) => identity.name.clone(),
             Err(error) => return (error.response(), String::new()),
         };
-        let answer = match parameters::admit(&mut gate, &segments, body).await {
-            Ok(body) => dispatch(&gate, &account, &segments, body).await,
-            Err(error) => Err(error),
-        };
+        let answer = serve(&mut gate, route, &account, &segments, body).await;
         let mut response = answer.unwrap_or_else(|error| error.response());
         gate.add_warnings(&mut response);
         (response, account)
     }
+}
 
-    /// Handles the Argo CD routes that need no authentication. Returns `None` for other routes.
-    async fn argo_public(&self, gate: &ArgoRequest<'_>, path: &[&str]) -> Option<ArgoResult> {
-        match (gate.method.as_str(), path) {
-            ("GET", ["version"]) => Some(Ok(session::version())),
-            ("DELETE", ["session"]) => Some(session::delete(gate).await),
-            ("GET", ["session", "userinfo"]) => Some(Ok(session::user_info(gate).await)),
-            ("GET", ["settings"]) => Some(session::settings(gate).await),
-            _ => None,
-        }
+/// Handles the routes that need no authentication.
+async fn dispatch_public(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
+    match (gate.method.as_str(), path) {
+        ("GET", ["version"]) => Ok(session::version()),
+        ("POST", ["session"]) => session::create(gate, body).await,
+        ("DELETE", ["session"]) => session::delete(gate).await,
+        ("GET", ["session", "userinfo"]) => Ok(session::user_info(gate).await),
+        ("GET", ["settings"]) => session::settings(gate).await,
+        _ => Err(ArgoError::no_such_path()),
     }
+}
+
+/// Admits, authorizes and handles an authenticated request.
+async fn serve(
+    gate: &mut ArgoRequest<'_>,
+    route: Option<&Route>,
+    account: &str,
+    path: &[&str],
+    body: Body,
+) -> ArgoResult {
+    if matches!(path, ["projects", "", ..]) {
+        return Err(ArgoError::invalid("resource name may not be empty"));
+    }
+    let route = route.ok_or_else(ArgoError::no_such_path)?;
+    gate.take_slot(account)?;
+    let body = parameters::admit(gate, route, body).await?;
+    Box::pin(route.access.authorize(gate, path)).await?;
+    Box::pin(dispatch(gate, account, path, body)).await
 }
 
 async fn dispatch(gate: &ArgoRequest<'_>, account: &str, path: &[&str], body: Body) -> ArgoResult {
     match path {
         ["account", "can-i", resource, action, object @ ..] => can_i(gate, resource, action, &object.join("/")).await,
-        ["settings", "banner"] if gate.method == Method::GET => {
-            Ok(request::json(&links::banner(&gate.api.context.replica.state())))
-        }
+        ["settings", "banner"] => Ok(request::json(&links::banner(&gate.api.context.replica.state()))),
         ["settings", "plugins"] => Ok(request::json(&serde_json::json!({"plugins": []}))),
-        ["settings", "warnings"] if gate.method == Method::GET => warnings::list(gate).await,
+        ["settings", "warnings"] => warnings::list(gate).await,
         ["account", rest @ ..] => session::accounts(gate, rest, body).await,
         ["applications", rest @ ..] => applications::dispatch(gate, account, rest, body).await,
         ["applicationsets", rest @ ..] => sets::dispatch(gate, rest, body).await,
@@ -164,7 +180,7 @@ async fn dispatch(gate: &ArgoRequest<'_>, account: &str, path: &[&str], body: Bo
         ["projects", rest @ ..] => projects::dispatch(gate, rest, body).await,
         ["certificates"] => certificates::dispatch(gate, body).await,
         ["gpgkeys", rest @ ..] => gpg_keys::dispatch(gate, rest, body).await,
-        ["notifications", kind] if gate.method == Method::GET => notifications::list(gate, kind),
+        ["notifications", kind] => notifications::list(gate, kind),
         ["stream", "applicationsets"] => stream::application_sets(gate).await,
         ["clusters", rest @ ..] => clusters::dispatch(gate, rest, body).await,
         ["repositories", rest @ ..] => repositories::dispatch(gate, rest, body).await,

@@ -41,6 +41,7 @@ pub(super) use self::{
     credentials::CredentialRoute,
     dex::is_dex_path,
     sign_in::{NOT_REVOCABLE, SignInRoute},
+    throttle::network,
 };
 use crate::server::{context::ApiContext, entry::ApiServer, error::ApiError, serve::Remote};
 
@@ -67,14 +68,14 @@ impl Authenticator {
     /// Counts an invalid credential from an address. Returns a 401 error, or a 429 error if the address has exceeded
     /// its limit.
     fn count_failure(&self, address: Option<IpAddr>) -> ApiError {
-        let counted = address.map(|address| self.failures.count(throttle::network(address), Instant::now()));
+        let counted = address.map(|address| self.failures.count(network(address), Instant::now()));
         counted.and_then(Result::err).unwrap_or_else(ApiError::unauthorized)
     }
 
     /// Fails with HTTP 429 if an address has sent too many invalid credentials. Call it before contacting other hubs or
     /// the identity provider on that client's behalf.
     fn admit(&self, address: Option<IpAddr>) -> Result<(), ApiError> {
-        address.map_or(Ok(()), |address| self.failures.admit(&throttle::network(address), Instant::now()))
+        address.map_or(Ok(()), |address| self.failures.admit(&network(address), Instant::now()))
     }
 }
 

@@ -65,7 +65,22 @@ impl ApiServer {
         Ok(body)
     }
 
-    async fn check(&self, route: &Route, request: &mut ApiRequest, content: &Value) -> Result<(), ApiError> {
+    /// Audits a denied request, and returns its error. The error names the missing permission only if `is_seen`.
+    pub(crate) fn deny(&self, route: &Route, request: &ApiRequest, lack: &str, is_seen: bool) -> ApiError {
+        self.recorder.enqueue(audit_event(route, request, &Value::Null, Some(lack)));
+        forbidden_error(route, request, is_seen.then_some(lack))
+    }
+
+    /// Like [`Self::deny`], for a path of Argo CD's API that names no single object.
+    pub(crate) fn deny_path(&self, request: &ApiRequest, lack: &str) -> ApiError {
+        let (path, user) = (&request.path, &request.account);
+        self.recorder.enqueue(request.audit_event(&request.method.as_str().to_lowercase(), path.clone(), Some(lack)));
+        let message = format!("{path} is forbidden: User {user:?}: permission denied: {lack}");
+        ApiError::new(StatusCode::FORBIDDEN, "Forbidden", message)
+    }
+
+    /// Fails unless the caller has the permission of a route. `content` is the body, if the permission depends on it.
+    pub(crate) async fn check(&self, route: &Route, request: &mut ApiRequest, content: &Value) -> Result<(), ApiError> {
         // Use the latest state, so that a policy change made through another hub takes effect immediately.
         let (state, _) = self.read_state(None).await?;
         request.rights = self.policies.rights(&state, &request.identity);

@@ -12,3 +12,4 @@ pub(crate) mod recorder;
 pub(crate) mod response;
 pub(crate) mod route;
 pub(crate) mod serve;
+pub(crate) mod slots;

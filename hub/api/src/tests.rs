@@ -19,6 +19,7 @@ mod rollouts;
 mod serving;
 mod settings;
 mod sign_in;
+mod slots;
 mod tenants;
 mod validation;
 mod watches;

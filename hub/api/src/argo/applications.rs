@@ -110,7 +110,7 @@ pub(super) async fn fetch(gate: &ArgoRequest<'_>, name: &str) -> Result<Value, A
 }
 
 /// Returns the project that a request for one Application specifies, if any.
-fn named_project<'a>(gate: &'a ArgoRequest<'_>) -> Result<Option<&'a str>, ArgoError> {
+pub(super) fn named_project<'a>(gate: &'a ArgoRequest<'_>) -> Result<Option<&'a str>, ArgoError> {
     match [gate.all("project"), gate.all("projects")].concat().as_slice() {
         [] => Ok(None),
         [project] => Ok(Some(*project)),

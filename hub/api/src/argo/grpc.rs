@@ -23,8 +23,10 @@ use super::{
     stream::Lines,
 };
 use crate::server::{
+    concurrency::Permit,
     entry::{self, ApiServer},
     media,
+    slots::ANONYMOUS_BODY_BYTES_MAX,
 };
 
 /// The maximum size of the JSON that is converted to one response message.
@@ -134,8 +136,10 @@ pub(crate) async fn handle(api: Arc<ApiServer>, protocol: GrpcProtocol, request:
 async fn call(api: Arc<ApiServer>, protocol: GrpcProtocol, request: Request<Body>) -> Result<Response<Body>, Status> {
     let (mut parts, body) = request.into_parts();
     parts.extensions.insert(protocol);
-    let method = admit(&api, &mut parts).await?;
-    let frames = if method.streams_input() {
+    let (method, anonymous_slot) = admit(&api, &mut parts).await?;
+    let frames = if anonymous_slot.is_some() {
+        crate::server::body::read(body, ANONYMOUS_BODY_BYTES_MAX, api.context.limits.body_timeout).await
+    } else if method.streams_input() {
         crate::server::body::read(body, super::diff::UPLOAD_BYTES_MAX, api.context.limits.body_timeout).await
     } else {
         api.read_body(body).await
@@ -159,8 +163,9 @@ async fn call(api: Arc<ApiServer>, protocol: GrpcProtocol, request: Request<Body
     Ok(response)
 }
 
-/// Returns the method of a call, and authenticates the caller before any protobuf is decoded.
-async fn admit(api: &ApiServer, parts: &mut Parts) -> Result<&'static Method, ArgoError> {
+/// Authenticates the caller and takes a slot, before the body is read. Returns the method, and the slot of a call that
+/// needs no credentials. Any other slot becomes an extension of the request.
+async fn admit(api: &ApiServer, parts: &mut Parts) -> Result<(&'static Method, Option<Arc<Permit>>), ArgoError> {
     // Argo CD's clients send `token`. An `Authorization` header next to it is meant for a proxy.
     if let Some(token) = parts.headers.remove("token").filter(|token| !token.is_empty())
         && let Ok(bearer) = HeaderValue::from_bytes(&[b"Bearer ".as_slice(), token.as_bytes()].concat())
@@ -169,10 +174,12 @@ async fn admit(api: &ApiServer, parts: &mut Parts) -> Result<&'static Method, Ar
     }
     let path = parts.uri.path();
     let method = Method::at(path).ok_or_else(|| super::unimplemented("Argo CD's API has no such gRPC method"))?;
-    if !PUBLIC_SERVICES.iter().any(|service| path.starts_with(service)) {
-        Box::pin(api.identify(&parts.headers, &parts.method, parts.extensions.get())).await?;
+    if PUBLIC_SERVICES.iter().any(|service| path.starts_with(service)) {
+        return Ok((method, Some(api.anonymous_slot(&parts.extensions)?)));
     }
-    Ok(method)
+    let identity = Box::pin(api.identify(&parts.headers, &parts.method, parts.extensions.get())).await?;
+    parts.extensions.insert(api.request_slot(None, &identity.name)?);
+    Ok((method, None))
 }
 
 fn invalid_request(error: &TranslationError) -> ArgoError {

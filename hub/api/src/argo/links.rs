@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     deep_links::{BANNER_URL, DeepLinks, LinkLocation, is_safe_url},
-    kubernetes::read::off_thread,
+    kubernetes::{object::mask_annotations, read::off_thread},
 };
 
 /// The fields of a cluster that templates can read, as in Argo CD.
@@ -98,12 +98,11 @@ fn cluster(state: &State, application: &Value) -> Value {
         let destination = |field: &str| json::text(application, &["spec", "destination", field]);
         return json!({"name": destination("name"), "server": destination("server"), "labels": {}, "annotations": {}});
     };
-    let stored = stored(state, &ObjectKey::new(Kind::Cluster, "", assigned.name.as_str()));
+    let mut stored = stored(state, &ObjectKey::new(Kind::Cluster, "", assigned.name.as_str()));
+    mask_annotations(&mut stored, &windlass_decide::rules::access::masked_annotations(state));
     let mut cluster = clusters::to_argo_cluster(&stored);
     if let Some(fields) = cluster.as_object_mut() {
         fields.retain(|field, _| CLUSTER_FIELDS.contains(&field.as_str()));
     }
-    // On a cluster Secret, this annotation contains the credentials.
-    json::remove(&mut cluster, &["annotations", "kubectl.kubernetes.io/last-applied-configuration"]);
     cluster
 }

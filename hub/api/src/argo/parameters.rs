@@ -1,4 +1,4 @@
-//! Checks a request's query and body against its entry in [`routes`] before the handler runs.
+//! Checks a request's query and body against its entry in [`super::routes`] before the handler runs.
 //!
 //! No parameter is ignored silently: one that the route does not implement causes a warning. A write is rejected if
 //! such a parameter would have restricted it. This covers Argo CD's restricting parameters, such as `dryRun`, even if
@@ -13,7 +13,7 @@ use windlass_formats::json;
 use super::{
     error::ArgoError,
     request::ArgoRequest,
-    routes::{self, LIMITING, Parameter, Route, Shape},
+    routes::{LIMITING, Parameter, Route, Shape},
 };
 
 /// The result of [`check`] for an accepted request.
@@ -25,8 +25,8 @@ struct CheckedParameters {
 }
 
 /// Checks a request, records its warnings and its normalized query in `gate`, and returns the body for the handler.
-pub(super) async fn admit(gate: &mut ArgoRequest<'_>, path: &[&str], body: Body) -> Result<Body, ArgoError> {
-    let route = routes::find(gate.method.as_str(), path);
+pub(super) async fn admit(gate: &mut ArgoRequest<'_>, route: &Route, body: Body) -> Result<Body, ArgoError> {
+    let route = Some(route).filter(|route| route.is_checked);
     let is_write = route.is_some() && gate.method != Method::GET;
     let (mut body, mut value) = (body, Value::Null);
     if is_write {
@@ -186,7 +186,7 @@ fn wrong_type(noun: &str, name: &str, expected: &str) -> ArgoError {
 mod tests {
     use serde_json::json;
 
-    use super::*;
+    use super::{super::routes, *};
 
     fn checked(pattern: &str, query: &[(&str, &str)], body: &mut Value) -> Result<CheckedParameters, ArgoError> {
         let (method, path) = pattern.split_once(' ').unwrap();

@@ -22,7 +22,6 @@ use super::{
 pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     let address = |name: &str| object(Kind::AppProject, gate.control_namespace(), name);
     match (gate.method.as_str(), path) {
-        (_, ["", ..]) => Err(ArgoError::invalid("resource name may not be empty")),
         ("GET", []) => list(gate).await,
         ("POST", []) => create(gate, &gate.body(body).await?).await,
         ("GET", [name]) => gate.get(&address(name)).await.map(|project| shown(gate, project)),

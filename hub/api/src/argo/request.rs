@@ -2,7 +2,7 @@
 
 use std::{
     net::IpAddr,
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
 };
 
 use axum::{body::Body, extract::Query as Pairs};
@@ -19,7 +19,13 @@ use super::error::ArgoError;
 use crate::{
     authentication,
     authorization::ForArgo,
-    server::{entry::ApiServer, error::ApiError, response, serve::Remote},
+    server::{
+        concurrency::Permit,
+        entry::{ApiRequest, ApiServer},
+        error::ApiError,
+        response,
+        serve::Remote,
+    },
 };
 
 /// The cookie in which Argo CD's web UI stores its token.
@@ -110,6 +116,18 @@ impl<'a> ArgoRequest<'a> {
         Ok(self.identity.get_or_try_init(identify).await?)
     }
 
+    /// Takes the slot that covers this request and its internal requests, unless the gRPC call has one.
+    pub(super) fn take_slot(&mut self, account: &str) -> Result<(), ArgoError> {
+        let slot = self.api.request_slot(self.extensions.get(), account)?;
+        self.extensions.insert(slot);
+        Ok(())
+    }
+
+    /// Returns a slot for a request that needs no credentials, or `None` for a gRPC call, which has one.
+    pub(super) fn anonymous_slot(&self) -> Result<Option<Arc<Permit>>, ArgoError> {
+        Ok(if self.is_grpc() { None } else { Some(self.api.anonymous_slot(&self.extensions)?) })
+    }
+
     /// Returns whether the request carries any credential, valid or not.
     pub(super) fn has_token(&self) -> bool {
         self.authorization.is_some() || authentication::has_ambient_credential(&self.headers, self.extensions.get())
@@ -145,6 +163,21 @@ impl<'a> ArgoRequest<'a> {
         Ok(value)
     }
 
+    /// Returns an internal request as the same user, for a permission check. It is not sent.
+    pub(super) async fn internal(&self, method: Method) -> Result<ApiRequest, ArgoError> {
+        let (mut parts, ()) = Request::new(()).into_parts();
+        parts.method = method;
+        self.attribute(&mut parts).await?;
+        Ok(self.api.authenticated_request(parts).await?)
+    }
+
+    async fn attribute(&self, parts: &mut Parts) -> Result<(), ArgoError> {
+        parts.extensions = self.extensions.clone();
+        parts.extensions.insert(self.identity().await?.clone());
+        parts.extensions.insert(ForArgo);
+        Ok(())
+    }
+
     /// Sends an internal request to the hub's Kubernetes API as the same user. The future is boxed because the call
     /// re-enters the request handler.
     pub(super) fn send(
@@ -161,9 +194,7 @@ impl<'a> ArgoRequest<'a> {
                 ArgoError::invalid(format!("failed to translate the request into a Kubernetes API request: {error}"))
             })?;
             let (mut parts, body) = request.into_parts();
-            parts.extensions = self.extensions.clone();
-            parts.extensions.insert(self.identity().await?.clone());
-            parts.extensions.insert(ForArgo);
+            self.attribute(&mut parts).await?;
             let (answer, _) = self.api.handle(parts, body).await;
             let answer = answer.unwrap_or_else(|error: ApiError| error.response());
             let warnings = answer.extensions().get::<response::Warnings>().map(|warnings| warnings.0.clone());

@@ -1,7 +1,13 @@
-//! The query parameters and body fields that each route of the Argo CD gateway implements. [`super::parameters`]
-//! reports all others.
+//! Every route of Argo CD's REST API, and therefore of its gRPC API, with its permission, query parameters and body
+//! fields. [`super::parameters`] reports all other parameters.
 //!
-//! Add a parameter here together with the code that reads it.
+//! A route cannot be declared without a permission, and no handler runs for a request that is not declared here. Add a
+//! parameter together with the code that reads it.
+
+use windlass_decide::access::Resource;
+use windlass_model::resource::Kind;
+
+use super::permission::Access::{self, Any, Create, Delete, Edit, List, Public, Read, SignedIn, Tokens};
 
 /// The type of a query parameter or a body field.
 #[derive(Clone, Copy, Debug)]
@@ -47,8 +53,11 @@ pub(super) type Parameters = &'static [&'static [Parameter]];
 /// A route of the Argo CD gateway and the parameters that it implements.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Route {
-    /// The method and the path below `/api/v1`, with `*` for one segment.
+    /// The method and the path below `/api/v1`, with `*` for one segment and a final `**` for any number.
     pattern: &'static str,
+    pub(super) access: Access,
+    /// Whether [`super::parameters`] reads the body and checks the parameters.
+    pub(super) is_checked: bool,
     pub(super) query: Parameters,
     /// The supported body fields. `None` if the body is not checked here, because it is a Kubernetes object or a
     /// string.
@@ -67,16 +76,21 @@ impl Route {
     }
 }
 
-const fn route(pattern: &'static str, query: Parameters) -> Route {
-    Route { pattern, query, body: Some(&[]) }
+const fn route(pattern: &'static str, access: Access, query: Parameters) -> Route {
+    with_body(pattern, access, query, &[])
 }
 
-const fn with_body(pattern: &'static str, query: Parameters, body: Parameters) -> Route {
-    Route { pattern, query, body: Some(body) }
+const fn with_body(pattern: &'static str, access: Access, query: Parameters, body: Parameters) -> Route {
+    Route { pattern, access, is_checked: true, query, body: Some(body) }
 }
 
-const fn with_object(pattern: &'static str, query: Parameters) -> Route {
-    Route { pattern, query, body: None }
+const fn with_object(pattern: &'static str, access: Access, query: Parameters) -> Route {
+    Route { pattern, access, is_checked: true, query, body: None }
+}
+
+/// Returns a route that takes no parameters and changes no object.
+const fn bare(pattern: &'static str, access: Access) -> Route {
+    Route { pattern, access, is_checked: false, query: &[], body: None }
 }
 
 /// Argo CD's parameters that restrict a write. A write route that does not implement one of them rejects requests that
@@ -219,114 +233,225 @@ const ACCESS: &[Parameter] = &[
 ];
 const TOKEN: &[Parameter] = &[any("id"), limiting("expiresIn", Shape::Any)];
 
-/// All routes that write or that have parameters. A `GET` route that is not listed has no parameters.
+const READ_APPLICATION: Access = Read(Kind::Application);
+
+/// All routes. The permission admits a request to its handler. As in the Kubernetes API, a change is authorized again
+/// once its content is known.
 const ROUTES: &[Route] = &[
-    with_body("PUT account/password", &[], &[&[selecting("name"), any("currentPassword"), any("newPassword")]]),
-    with_body("POST account/*/token", &[], &[TOKEN, &[any("name")]]),
-    route("DELETE account/*/token/*", &[]),
-    route("GET applications", &[APPLICATION, APPLICATION_LIST]),
-    with_object("POST applications", &[APPLICATION, &[UPSERT, VALIDATE]]),
-    route("GET applications/*", &[APPLICATION, &[any("refresh"), FIELDS]]),
-    with_object("PUT applications/*", &[APPLICATION, &[VALIDATE]]),
+    bare("GET version", Public),
+    bare("POST session", Public),
+    bare("DELETE session", Public),
+    bare("GET session/userinfo", Public),
+    bare("GET settings", Public),
+    bare("GET settings/banner", SignedIn),
+    bare("GET settings/plugins", SignedIn),
+    bare("GET settings/warnings", SignedIn),
+    bare("GET notifications/*", SignedIn),
+    bare("GET account", SignedIn),
+    bare("GET account/*", SignedIn),
+    bare("GET account/can-i/*/*/**", SignedIn),
+    bare("POST applications/manifestsWithFiles", Any(Resource::Applications, "override")),
+    bare("GET applications/*/revisions/*/chartdetails", READ_APPLICATION),
+    bare("GET applications/*/revisions/*/ocimetadata", READ_APPLICATION),
+    bare("POST applicationsets/generate", List(Kind::ApplicationSet)),
+    bare("GET gpgkeys/*", Any(Resource::GpgKeys, "get")),
+    bare("GET projects/*", Read(Kind::AppProject)),
+    bare("GET projects/*/detailed", Read(Kind::AppProject)),
+    bare("GET projects/*/events", Read(Kind::AppProject)),
+    bare("GET projects/*/globalprojects", Read(Kind::AppProject)),
+    bare("GET projects/*/links", Read(Kind::AppProject)),
+    bare("GET projects/*/syncwindows", Read(Kind::AppProject)),
+    // These routes only explain that they are not supported.
+    bare("POST clusters/*/rotate-auth", SignedIn),
+    bare("GET repositories/*/apps", SignedIn),
+    bare("GET repositories/*/helmcharts", SignedIn),
+    bare("GET repositories/*/oci-tags", SignedIn),
+    bare("GET repositories/*/refs", SignedIn),
+    bare("POST repositories/*/appdetails", SignedIn),
+    bare("* write-repositories/**", SignedIn),
+    bare("* write-repocreds/**", SignedIn),
+    with_body(
+        "PUT account/password",
+        SignedIn,
+        &[],
+        &[&[selecting("name"), any("currentPassword"), any("newPassword")]],
+    ),
+    with_body("POST account/*/token", Tokens, &[], &[TOKEN, &[any("name")]]),
+    route("DELETE account/*/token/*", Tokens, &[]),
+    route("GET applications", List(Kind::Application), &[APPLICATION, APPLICATION_LIST]),
+    with_object("POST applications", Create(Kind::Application), &[APPLICATION, &[UPSERT, VALIDATE]]),
+    route("GET applications/*", READ_APPLICATION, &[APPLICATION, &[any("refresh"), FIELDS]]),
+    with_object("PUT applications/*", READ_APPLICATION, &[APPLICATION, &[VALIDATE]]),
     with_body(
         "PATCH applications/*",
+        READ_APPLICATION,
         &[APPLICATION],
         &[APPLICATION_BODY, &[plain("patch", Shape::Text), selecting("patchType")]],
     ),
     route(
         "DELETE applications/*",
+        Delete(Kind::Application),
         &[APPLICATION, EXPECTED, &[limiting("cascade", Shape::Flag), selecting("propagationPolicy")]],
     ),
-    with_object("PUT applications/*/spec", &[APPLICATION, &[VALIDATE]]),
-    with_body("POST applications/*/sync", &[APPLICATION], &[APPLICATION_BODY, OPERATION, SYNC, EXPECTED]),
-    with_body("POST applications/*/overwrites", &[APPLICATION], &[&[any("spec")]]),
+    with_object("PUT applications/*/spec", READ_APPLICATION, &[APPLICATION, &[VALIDATE]]),
+    with_body(
+        "POST applications/*/sync",
+        READ_APPLICATION,
+        &[APPLICATION],
+        &[APPLICATION_BODY, OPERATION, SYNC, EXPECTED],
+    ),
+    with_body("POST applications/*/overwrites", Edit, &[APPLICATION], &[&[any("spec")]]),
     with_body(
         "POST applications/*/rollback",
+        READ_APPLICATION,
         &[APPLICATION],
         &[APPLICATION_BODY, OPERATION, &[limiting("id", Shape::Any)]],
     ),
-    route("DELETE applications/*/operation", &[APPLICATION]),
+    route("DELETE applications/*/operation", READ_APPLICATION, &[APPLICATION]),
     route(
         "GET applications/*/events",
+        READ_APPLICATION,
         &[APPLICATION, &[any("resourceNamespace"), any("resourceName"), any("resourceUID")]],
     ),
-    route("GET applications/*/links", &[APPLICATION, &[selecting("namespace")]]),
-    route("GET applications/*/logs", &[APPLICATION, LOGS]),
-    route("GET applications/*/pods/*/logs", &[APPLICATION, LOGS]),
-    route("GET applications/*/managed-resources", &[APPLICATION, RESOURCE_FILTER]),
-    route("GET applications/*/manifests", &[APPLICATION, &[any("revision"), any("revisions"), any("sourcePositions")]]),
-    route("GET applications/*/resource-tree", &[APPLICATION, RESOURCE_FILTER, &[any("version")]]),
-    route("GET applications/*/resource", &[APPLICATION, RESOURCE]),
-    with_object("POST applications/*/resource", &[APPLICATION, RESOURCE, &[selecting("patchType")]]),
+    route("GET applications/*/links", READ_APPLICATION, &[APPLICATION, &[selecting("namespace")]]),
+    route("GET applications/*/logs", READ_APPLICATION, &[APPLICATION, LOGS]),
+    route("GET applications/*/pods/*/logs", READ_APPLICATION, &[APPLICATION, LOGS]),
+    route("GET applications/*/managed-resources", READ_APPLICATION, &[APPLICATION, RESOURCE_FILTER]),
+    route(
+        "GET applications/*/manifests",
+        READ_APPLICATION,
+        &[APPLICATION, &[any("revision"), any("revisions"), any("sourcePositions")]],
+    ),
+    route("GET applications/*/resource-tree", READ_APPLICATION, &[APPLICATION, RESOURCE_FILTER, &[any("version")]]),
+    route("GET applications/*/resource", READ_APPLICATION, &[APPLICATION, RESOURCE]),
+    with_object("POST applications/*/resource", READ_APPLICATION, &[APPLICATION, RESOURCE, &[selecting("patchType")]]),
     route(
         "DELETE applications/*/resource",
+        READ_APPLICATION,
         &[APPLICATION, RESOURCE, &[plain("force", Shape::Flag), limiting("orphan", Shape::Flag)]],
     ),
-    route("GET applications/*/resource/actions", &[APPLICATION, RESOURCE]),
-    with_body("POST applications/*/resource/actions", &[APPLICATION, RESOURCE], &[&[any("action")]]),
+    route("GET applications/*/resource/actions", READ_APPLICATION, &[APPLICATION, RESOURCE]),
+    with_body("POST applications/*/resource/actions", READ_APPLICATION, &[APPLICATION, RESOURCE], &[&[any("action")]]),
     with_body(
         "POST applications/*/resource/actions/v2",
+        READ_APPLICATION,
         &[APPLICATION],
         &[APPLICATION_BODY, RESOURCE, &[any("action"), any("resourceActionParameters")]],
     ),
-    route("GET applications/*/resource/links", &[APPLICATION, RESOURCE]),
-    route("GET applications/*/revisions/*/metadata", &[APPLICATION]),
-    route("GET applications/*/server-side-diff", &[APPLICATION]),
-    route("GET applications/*/syncwindows", &[APPLICATION]),
-    route("GET applicationsets", &[&[SET_NAMESPACE, any("projects"), any("selector")]]),
-    with_object("POST applicationsets", &[&[UPSERT, DRY_RUN]]),
-    route("GET applicationsets/*", &[&[SET_NAMESPACE]]),
-    route("DELETE applicationsets/*", &[&[SET_NAMESPACE]]),
-    route("GET applicationsets/*/resource-tree", &[&[SET_NAMESPACE]]),
-    route("GET applicationsets/*/events", &[&[SET_NAMESPACE]]),
-    route("GET certificates", &[CERTIFICATE]),
-    with_body("POST certificates", &[&[UPSERT]], &[&[plain("items", Shape::List), any("metadata")]]),
-    route("DELETE certificates", &[CERTIFICATE]),
-    route("GET gpgkeys", &[&[any("keyID")]]),
-    with_body("POST gpgkeys", &[&[UPSERT]], &[&[plain("keyData", Shape::Text)]]),
-    route("DELETE gpgkeys", &[&[selecting("keyID")]]),
-    route("GET clusters", &[CLUSTER_ID, &[any("id.value")]]),
-    with_body("POST clusters", &[&[UPSERT]], &[CLUSTER]),
-    route("GET clusters/*", &[CLUSTER_ID]),
-    with_body("PUT clusters/*", &[CLUSTER_ID, &[limiting("updatedFields", Shape::List)]], &[CLUSTER]),
-    route("DELETE clusters/*", &[CLUSTER_ID]),
-    with_object("POST clusters/*/invalidate-cache", &[CLUSTER_ID]),
-    route("GET projects", &[&[any("name")]]),
-    with_body("POST projects", &[], &[&[any("project"), UPSERT]]),
-    with_body("PUT projects/*", &[], &[&[any("project")]]),
-    route("DELETE projects/*", &[]),
-    with_body("POST projects/*/roles/*/token", &[], &[TOKEN, &[any("project"), any("role")]]),
-    route("DELETE projects/*/roles/*/token/*", &[&[selecting("id")]]),
-    route("GET repocreds", &[&[any("url")]]),
-    with_body("POST repocreds", &[&[UPSERT]], &[CREDENTIALS, &[any("url")]]),
-    with_body("PUT repocreds/*", &[&[APP_PROJECT]], &[CREDENTIALS, &[any("url")]]),
-    route("DELETE repocreds/*", &[&[APP_PROJECT]]),
-    route("GET repositories", &[&[any("repo"), APP_PROJECT, FORCE_REFRESH]]),
-    with_body("POST repositories", &[&[UPSERT]], &[CREDENTIALS, &[any("repo")]]),
-    route("GET repositories/*", &[&[APP_PROJECT, FORCE_REFRESH]]),
-    with_body("PUT repositories/*", &[&[APP_PROJECT]], &[CREDENTIALS, &[any("repo")]]),
-    route("DELETE repositories/*", &[&[APP_PROJECT]]),
-    with_object("POST repositories/*/validate", &[ACCESS]),
-    route("GET stream/applications", &[APPLICATION, APPLICATION_LIST, &[any("resourceVersion")]]),
+    route("GET applications/*/resource/links", READ_APPLICATION, &[APPLICATION, RESOURCE]),
+    route("GET applications/*/revisions/*/metadata", READ_APPLICATION, &[APPLICATION]),
+    route("GET applications/*/server-side-diff", READ_APPLICATION, &[APPLICATION]),
+    route("GET applications/*/syncwindows", READ_APPLICATION, &[APPLICATION]),
+    route("GET applicationsets", List(Kind::ApplicationSet), &[&[SET_NAMESPACE, any("projects"), any("selector")]]),
+    with_object("POST applicationsets", Create(Kind::ApplicationSet), &[&[UPSERT, DRY_RUN]]),
+    route("GET applicationsets/*", Read(Kind::ApplicationSet), &[&[SET_NAMESPACE]]),
+    route("DELETE applicationsets/*", Delete(Kind::ApplicationSet), &[&[SET_NAMESPACE]]),
+    route("GET applicationsets/*/resource-tree", Read(Kind::ApplicationSet), &[&[SET_NAMESPACE]]),
+    route("GET applicationsets/*/events", Read(Kind::ApplicationSet), &[&[SET_NAMESPACE]]),
+    route("GET certificates", Any(Resource::Certificates, "get"), &[CERTIFICATE]),
+    with_body(
+        "POST certificates",
+        Any(Resource::Certificates, "create"),
+        &[&[UPSERT]],
+        &[&[plain("items", Shape::List), any("metadata")]],
+    ),
+    route("DELETE certificates", Any(Resource::Certificates, "delete"), &[CERTIFICATE]),
+    route("GET gpgkeys", Any(Resource::GpgKeys, "get"), &[&[any("keyID")]]),
+    with_body("POST gpgkeys", Any(Resource::GpgKeys, "create"), &[&[UPSERT]], &[&[plain("keyData", Shape::Text)]]),
+    route("DELETE gpgkeys", Any(Resource::GpgKeys, "delete"), &[&[selecting("keyID")]]),
+    route("GET clusters", List(Kind::Cluster), &[CLUSTER_ID, &[any("id.value")]]),
+    with_body("POST clusters", List(Kind::Cluster), &[&[UPSERT]], &[CLUSTER]),
+    route("GET clusters/*", List(Kind::Cluster), &[CLUSTER_ID]),
+    with_body(
+        "PUT clusters/*",
+        Any(Resource::Clusters, "update"),
+        &[CLUSTER_ID, &[limiting("updatedFields", Shape::List)]],
+        &[CLUSTER],
+    ),
+    route("DELETE clusters/*", Any(Resource::Clusters, "delete"), &[CLUSTER_ID]),
+    with_object("POST clusters/*/invalidate-cache", List(Kind::Cluster), &[CLUSTER_ID]),
+    route("GET projects", List(Kind::AppProject), &[&[any("name")]]),
+    with_body("POST projects", Create(Kind::AppProject), &[], &[&[any("project"), UPSERT]]),
+    with_body("PUT projects/*", Read(Kind::AppProject), &[], &[&[any("project")]]),
+    route("DELETE projects/*", Delete(Kind::AppProject), &[]),
+    with_body("POST projects/*/roles/*/token", Tokens, &[], &[TOKEN, &[any("project"), any("role")]]),
+    route("DELETE projects/*/roles/*/token/*", Tokens, &[&[selecting("id")]]),
+    route("GET repocreds", List(Kind::Secret), &[&[any("url")]]),
+    with_body("POST repocreds", List(Kind::Secret), &[&[UPSERT]], &[CREDENTIALS, &[any("url")]]),
+    with_body(
+        "PUT repocreds/*",
+        Any(Resource::Repositories, "update"),
+        &[&[APP_PROJECT]],
+        &[CREDENTIALS, &[any("url")]],
+    ),
+    route("DELETE repocreds/*", Any(Resource::Repositories, "delete"), &[&[APP_PROJECT]]),
+    route("GET repositories", List(Kind::Secret), &[&[any("repo"), APP_PROJECT, FORCE_REFRESH]]),
+    with_body("POST repositories", List(Kind::Secret), &[&[UPSERT]], &[CREDENTIALS, &[any("repo")]]),
+    route("GET repositories/*", List(Kind::Secret), &[&[APP_PROJECT, FORCE_REFRESH]]),
+    with_body(
+        "PUT repositories/*",
+        Any(Resource::Repositories, "update"),
+        &[&[APP_PROJECT]],
+        &[CREDENTIALS, &[any("repo")]],
+    ),
+    route("DELETE repositories/*", Any(Resource::Repositories, "delete"), &[&[APP_PROJECT]]),
+    with_object("POST repositories/*/validate", List(Kind::Secret), &[ACCESS]),
+    route(
+        "GET stream/applications",
+        List(Kind::Application),
+        &[APPLICATION, APPLICATION_LIST, &[any("resourceVersion")]],
+    ),
     route(
         "GET stream/applicationsets",
+        List(Kind::ApplicationSet),
         &[&[any("name"), any("projects"), any("selector"), any("appSetNamespace"), any("resourceVersion")]],
     ),
-    route("GET stream/applications/*/resource-tree", &[APPLICATION, RESOURCE_FILTER, &[any("version")]]),
+    route(
+        "GET stream/applications/*/resource-tree",
+        READ_APPLICATION,
+        &[APPLICATION, RESOURCE_FILTER, &[any("version")]],
+    ),
 ];
 
 /// Returns the route of a request, or `None` if it is not listed.
 pub(super) fn find(method: &str, path: &[&str]) -> Option<&'static Route> {
     ROUTES.iter().find(|route| {
-        let Some(pattern) = route.pattern.strip_prefix(method).and_then(|rest| rest.strip_prefix(' ')) else {
-            return false;
-        };
-        pattern.split('/').count() == path.len()
+        let (own_method, pattern) = route.pattern.split_once(' ').unwrap_or_default();
+        let (pattern, is_open) = pattern.strip_suffix("/**").map_or((pattern, false), |start| (start, true));
+        let count = pattern.split('/').count();
+        [method, "*"].contains(&own_method)
+            && (count == path.len() || (is_open && count < path.len()))
             && pattern.split('/').zip(path).all(|(expected, segment)| expected == "*" || expected == *segment)
     })
 }
 
+/// Returns the patterns of the routes whose parameters are checked.
 #[cfg(test)]
 pub(super) fn patterns() -> impl Iterator<Item = &'static str> {
-    ROUTES.iter().map(|route| route.pattern)
+    ROUTES.iter().filter(|route| route.is_checked).map(|route| route.pattern)
+}
+
+/// Returns the pattern and the permission of every route.
+#[cfg(test)]
+pub(crate) fn permissions() -> impl Iterator<Item = (&'static str, Access)> {
+    ROUTES.iter().map(|route| (route.pattern, route.access))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn every_grpc_method_has_a_route() {
+        let tables: Value = serde_json::from_str(include_str!("../../../grpc/src/argo.json")).unwrap();
+        for (name, method) in tables["methods"].as_object().unwrap() {
+            for template in method["paths"].as_array().unwrap() {
+                let path = crate::argo::path(template.as_str().unwrap()).unwrap();
+                let path: Vec<&str> = path.iter().map(String::as_str).collect();
+                assert!(find(method["verb"].as_str().unwrap(), &path).is_some(), "{name}: {template}");
+            }
+        }
+    }
 }

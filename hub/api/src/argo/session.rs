@@ -12,7 +12,10 @@ use super::{
     error::{ArgoError, Code},
     request::{self, ArgoRequest, object},
 };
-use crate::authentication::{NOT_REVOCABLE, require_same_site};
+use crate::{
+    authentication::{NOT_REVOCABLE, require_same_site},
+    server::slots::ANONYMOUS_BODY_BYTES_MAX,
+};
 
 const ACCOUNTS: &str = "/apis/windlass.io/v1alpha1/accounts";
 /// Argo CD's error message for a failed sign-in.
@@ -23,7 +26,9 @@ const COOKIE_ATTRIBUTES: &str = "path=/; SameSite=lax; httpOnly; Secure";
 /// Signs in with a user name and password and returns a token. Handles `POST /api/v1/session`.
 pub(super) async fn create(gate: &ArgoRequest<'_>, body: Body) -> ArgoResult {
     require_same_site(&gate.headers)?;
-    let input = gate.body(body).await?;
+    let _slot = gate.anonymous_slot()?;
+    let bytes = crate::server::body::read(body, ANONYMOUS_BODY_BYTES_MAX, gate.api.context.limits.body_timeout).await?;
+    let input = gate.body(Body::from(bytes)).await?;
     let (user, password) = (json::text(&input, &["username"]), json::text(&input, &["password"]));
     if user.is_empty() || password.is_empty() {
         return Err(ArgoError::new(Code::Unauthenticated, "no credentials supplied"));

@@ -72,7 +72,7 @@ impl<K: Ord + Copy> Throttle<K> {
 
 /// Returns the address by which a client is rate-limited. IPv6 addresses are reduced to their /64 prefix, because one
 /// machine can use a whole /64.
-pub(super) fn network(address: IpAddr) -> IpAddr {
+pub(crate) fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address @ IpAddr::V4(_) => address,

@@ -11,7 +11,7 @@ use std::{
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value, json};
 use windlass_decide::{
-    access::{Authorizer, Permission, Rights, without_password},
+    access::{Authorizer, Permission, Rights, Verb, without_password},
     rollouts::RolloutView,
     rules::{access::masked_annotations, redaction::Corrections},
     settings, status, wording,
@@ -44,6 +44,8 @@ pub(crate) struct View {
     pub(crate) backend: Arc<dyn Backend>,
     /// The changes that are blocked from rolling out, by the Rollout whose status shows them. Computed once per list.
     held: Arc<OnceLock<BTreeMap<NamespacedName, BlockedCommit>>>,
+    /// The names of the annotations whose values are masked. Read once per list.
+    masked: Arc<OnceLock<Vec<String>>>,
     /// Whether the hubs have no majority to confirm the state. If so, Clusters are shown with `status.stale`.
     is_stale: bool,
 }
@@ -56,7 +58,7 @@ impl fmt::Debug for View {
 
 impl View {
     pub(crate) fn new(state: Arc<State>, rights: Arc<Rights>, sealer: Arc<Sealer>, backend: Arc<dyn Backend>) -> Self {
-        Self { state, rights, sealer, backend, held: Arc::default(), is_stale: false }
+        Self { state, rights, sealer, backend, held: Arc::default(), masked: Arc::default(), is_stale: false }
     }
 
     /// Returns the view, marked as stale or not.
@@ -96,6 +98,30 @@ impl View {
         secret
     }
 
+    fn masked(&self) -> &[String] {
+        self.masked.get_or_init(|| masked_annotations(&self.state))
+    }
+
+    /// Returns whether an object has annotations that are masked for this caller. A Cluster inherits them from its Secret,
+    /// and shows them to the same users: those who may update it.
+    pub(crate) fn masks_annotations(&self, key: &ObjectKey, record: &ObjectRecord) -> bool {
+        matches!(key.kind, Kind::Cluster | Kind::Secret)
+            && self.masked().iter().any(|name| record.has_annotation_where(name, |_| true))
+            && !self.guarded(|objects| match key.kind {
+                Kind::Secret => self.rights.have(&objects.on_values(key, record)),
+                _ => self.rights.have(&objects.on_record(Verb::Update, key, record)),
+            })
+    }
+
+    /// Returns a stored object of which the caller may see the metadata.
+    pub(crate) fn with_shown_metadata(&self, key: &ObjectKey, record: &ObjectRecord) -> Value {
+        let mut value = record.value();
+        if self.masks_annotations(key, record) {
+            mask_annotations(&mut value, self.masked());
+        }
+        value
+    }
+
     fn held(&self, rollout: &NamespacedName) -> Option<&BlockedCommit> {
         self.held.get_or_init(|| self.state.blocked_commits()).get(rollout)
     }
@@ -103,13 +129,13 @@ impl View {
     /// Returns an object as JSON text. The stored text is borrowed if no field needs to be added.
     pub(crate) fn text<'a>(&self, key: &ObjectKey, record: &'a ObjectRecord) -> Result<Cow<'a, str>, ApiError> {
         let plain = match key.kind {
-            Kind::Secret => record.sealed.is_none(),
+            Kind::Secret => record.sealed.is_none() && !self.masks_annotations(key, record),
             Kind::AppProject => !settings::has_conditions(key, &record.body),
             Kind::Rollout => {
                 let is_at_rest = self.state.gates(&key.name).is_some_and(GatesRecord::is_at_rest);
                 !is_at_rest && self.held(&key.name).is_none() && self.state.ledger().find(&key.name).is_none()
             }
-            Kind::Cluster if self.is_stale => false,
+            Kind::Cluster if self.is_stale || self.masks_annotations(key, record) => false,
             Kind::Namespace | Kind::Application | Kind::ApplicationSet => false,
             _ => true,
         };
@@ -151,7 +177,7 @@ impl View {
                 if !self.rights.are_unlimited()
                     && !self.guarded(|objects| self.rights.have(&objects.on_values(key, record)))
                 {
-                    mask_credentials(&mut value, &masked_annotations(&self.state));
+                    mask_credentials(&mut value, self.masked());
                 }
             }
             Kind::Application => complete_status(&mut value, &self.state, key, record, detail, corrections),
@@ -167,7 +193,14 @@ impl View {
                     json::set(&mut value, &["status", "why"], json!(view.message().why));
                 }
             }
-            Kind::Cluster if self.is_stale => json::set(&mut value, &["status", "stale"], json!(true)),
+            Kind::Cluster => {
+                if self.is_stale {
+                    json::set(&mut value, &["status", "stale"], json!(true));
+                }
+                if self.masks_annotations(key, record) {
+                    mask_annotations(&mut value, self.masked());
+                }
+            }
             Kind::Namespace => {
                 let phase = if record.deleting { "Terminating" } else { "Active" };
                 json::set(&mut value, &["status", "phase"], json!(phase));
@@ -288,6 +321,17 @@ pub(crate) fn partial(value: &mut Value) -> Value {
     partial.insert("apiVersion".to_owned(), json!("meta.k8s.io/v1"));
     partial.insert("metadata".to_owned(), metadata);
     Value::Object(partial)
+}
+
+/// Masks the listed annotations of an object, and removes kubectl's copy of them.
+pub(crate) fn mask_annotations(object: &mut Value, names: &[String]) {
+    json::remove(object, &["metadata", "annotations", "kubectl.kubernetes.io/last-applied-configuration"]);
+    for name in names {
+        let path = ["metadata", "annotations", name.as_str()];
+        if json::at(object, &path).is_some() {
+            json::set(object, &path, MASK.into());
+        }
+    }
 }
 
 /// Masks the values of a Secret stored in the hub, except for the keys that identify its repository or cluster.

@@ -79,7 +79,7 @@ impl Presentation {
     ) -> Result<String, ApiError> {
         match self.form {
             Representation::Full => view.text(key, record).map(std::borrow::Cow::into_owned),
-            Representation::Partial => Ok(partial(&mut record.value()).to_string()),
+            Representation::Partial => Ok(partial(&mut view.with_shown_metadata(key, record)).to_string()),
             Representation::Table => {
                 let mut row = String::new();
                 self.row(view, key, record, &mut row)?;
@@ -124,7 +124,7 @@ impl Presentation {
     ) -> Result<(), ApiError> {
         match self.form {
             Representation::Full => text.push_str(&view.text(key, record)?),
-            Representation::Partial => text.push_str(&partial(&mut record.value()).to_string()),
+            Representation::Partial => text.push_str(&partial(&mut view.with_shown_metadata(key, record)).to_string()),
             Representation::Table => self.row(view, key, record, text)?,
         }
         Ok(())

@@ -386,11 +386,15 @@ impl Watch {
         }
     }
 
-    async fn write(&mut self, events: Vec<Event>) -> Result<Bytes, ApiError> {
+    async fn write(&mut self, mut events: Vec<Event>) -> Result<Bytes, ApiError> {
         let presentation = self.presentation.at(self.context.replica.time_of_day());
         let mut header = std::mem::replace(&mut self.header, Header::Absent);
         let encoded = Arc::clone(&self.encoded_events);
-        if is_stored_text(&presentation) {
+        let (view, mut has_masks) = (self.view(), false);
+        for event in events.iter_mut().filter(|event| view.masks_annotations(&event.key, &event.record)) {
+            (event.is_private, has_masks) = (true, true);
+        }
+        if is_stored_text(&presentation) && !has_masks {
             let bytes = events.iter().map(|event| event.record.body.size() + 40).sum();
             let mut out = String::with_capacity(bytes);
             for event in &events {
@@ -410,7 +414,6 @@ impl Watch {
             events.iter().zip(&found).for_each(|(event, text)| line_bytes(&mut out, event.kind, text));
             return Ok(out.into());
         }
-        let view = self.view();
         let text = blocking(presentation.kind, move || {
             let mut out = Vec::new();
             for event in events {

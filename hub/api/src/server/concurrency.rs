@@ -13,8 +13,7 @@ pub(crate) struct ConcurrencyLimit {
     all: Arc<Semaphore>,
     slots: usize,
     per_account: usize,
-    /// One semaphore per account. Only authenticated requests get here, so the map is bounded by the number of
-    /// accounts.
+    /// One semaphore per account or client network. Idle ones are removed, so the number of slots bounds the map.
     accounts: Mutex<BTreeMap<String, Arc<Semaphore>>>,
 }
 
@@ -73,6 +72,9 @@ impl ConcurrencyLimit {
     pub(crate) fn try_acquire(&self, account: &str) -> Option<Arc<Permit>> {
         let own = {
             let mut accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+            if accounts.len() > self.slots.saturating_mul(2) {
+                accounts.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
+            }
             let new = || Arc::new(Semaphore::new(self.per_account));
             Arc::clone(accounts.entry(account.to_owned()).or_insert_with(new))
         };

@@ -23,6 +23,7 @@ use super::{
     response,
     route::{PublicRoute, ResourceTarget, Route, TargetPart},
     serve::Remote,
+    slots::{ANONYMOUS_NETWORKS_MIN, RequestSlot},
 };
 use crate::{
     administration::directory::{HUBS_HEADER, HubDirectory},
@@ -41,7 +42,9 @@ pub struct ApiServer {
     pub(crate) authenticator: Authenticator,
     pub(crate) policies: Arc<PolicyCache>,
     pub(crate) recorder: Arc<AuditRecorder>,
-    in_flight: ConcurrencyLimit,
+    pub(super) in_flight: ConcurrencyLimit,
+    /// The limit on requests that need no credentials, by client network.
+    pub(super) anonymous: ConcurrencyLimit,
     pub(crate) watches: ConcurrencyLimit,
     pub(crate) terminals: ConcurrencyLimit,
     /// The state snapshots that are retained for the later pages of paginated lists.
@@ -90,6 +93,7 @@ impl ApiServer {
         Self {
             authenticator: Authenticator::new(&context),
             in_flight: ConcurrencyLimit::new(limits.in_flight, limits.in_flight_per_account),
+            anonymous: ConcurrencyLimit::new(limits.in_flight, limits.in_flight.div_ceil(ANONYMOUS_NETWORKS_MIN)),
             watches: ConcurrencyLimit::new(limits.watches, limits.watches_per_account),
             terminals: ConcurrencyLimit::new(terminal::TERMINALS_PER_HUB, terminal::TERMINALS_PER_ACCOUNT),
             policies: Arc::default(),
@@ -127,13 +131,14 @@ impl ApiServer {
         if let Route::Public(route) = route {
             return (self.handle_public(route, parts, body).await, String::new());
         }
+        let slot = parts.extensions.get::<RequestSlot>().cloned();
         let request = match self.authenticated_request(parts).await {
             Ok(request) => request,
             Err(error) => return (Err(error), String::new()),
         };
         let account = request.account.clone();
         let wants_hubs = request.headers.contains_key(HUBS_HEADER);
-        let mut result = self.handle_authenticated(&route, request, body).await;
+        let mut result = self.handle_authenticated(&route, request, slot, body).await;
         if wants_hubs && let Ok(response) = &mut result {
             let hubs = Box::pin(self.hubs_header()).await;
             response.headers_mut().extend(hubs.map(|hubs| (HUBS_HEADER, hubs)));
@@ -145,7 +150,10 @@ impl ApiServer {
         match route {
             PublicRoute::Webhook => self.webhook(parts, body).await,
             PublicRoute::Badge => self.badge(&parts.uri).await,
-            PublicRoute::SignIn(route) => Box::pin(self.sign_in(route, parts, body)).await,
+            PublicRoute::SignIn(route) => {
+                let _slot = self.anonymous_slot(&parts.extensions)?;
+                Box::pin(self.sign_in(route, parts, body)).await
+            }
             PublicRoute::Version => {
                 let version = discovery::version(self.context.replica.state().control_namespace());
                 Ok(response::json(StatusCode::OK, &version))
@@ -227,6 +235,7 @@ impl ApiServer {
         &self,
         route: &Route,
         mut request: ApiRequest,
+        slot: Option<RequestSlot>,
         body: Body,
     ) -> Result<Response<Body>, ApiError> {
         if let Route::Resource(target) = route
@@ -237,13 +246,7 @@ impl ApiServer {
             drop(self.authorize(route, &mut request, body).await?);
             return self.watch(request, target).await;
         }
-        let place = self.in_flight.try_acquire(&request.account).ok_or_else(|| {
-            let (all, own) = (self.context.limits.in_flight, self.context.limits.in_flight_per_account);
-            ApiError::too_many_requests(format!(
-                "too many requests in flight (limits.requests = {all}, at most {own} per account), please try \
-                 again later"
-            ))
-        })?;
+        let RequestSlot(place) = self.request_slot(slot.as_ref(), &request.account)?;
         request.permit = Some(Arc::clone(&place));
         refuse_unsupported_dry_run(route, &request)?;
         let body = self.authorize(route, &mut request, body).await?;

@@ -57,7 +57,13 @@ impl ApiServer {
     ) -> Result<(), ApiError> {
         let is_allowed = self.view_of(request, Arc::clone(state)).guarded(|objects| {
             let mut keys = changes.iter().map(|change| ObjectKey::application(&change.application));
-            keys.all(|key| request.has_permission(&objects.on_name(Verb::Get, &key)))
+            keys.all(|key| {
+                request.has_permission(&match state.object(&key) {
+                    Some(record) => objects.on_record(Verb::Get, &key, record),
+                    // The Rollout already names a deleted member, so its absence is no secret.
+                    None => objects.on_some(Verb::Get, key.kind, Some(&key.name.namespace)),
+                })
+            })
         });
         is_allowed.then_some(()).ok_or_else(|| {
             let (path, user) = (&request.path, &request.account);

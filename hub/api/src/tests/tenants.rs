@@ -5,6 +5,7 @@ mod fleet_tokens;
 mod isolation;
 mod notifications;
 mod records;
+mod visibility;
 
 use axum::body::Body;
 use http::{Request, header};

@@ -88,7 +88,18 @@ impl Authorizer<'_> {
             None if matches!(key.kind, Kind::AppProject | Kind::ConfigMap | Kind::Namespace) => {
                 self.on(verb, key, &Value::Null)
             }
-            None => self.on_some(verb, key.kind, Some(&key.name.namespace)),
+            None => self.on_missing(verb, key.kind, &key.name.namespace),
+        }
+    }
+
+    /// Returns the permission to learn that an object does not exist. As in Argo CD, a missing Application or Cluster
+    /// looks like a forbidden one, unless the caller can read all of them, or could find out by creating it.
+    fn on_missing(&self, verb: Verb, kind: Kind, namespace: &str) -> Permission {
+        let some = |verb| self.on_some(verb, kind, Some(namespace));
+        if matches!(kind, Kind::Application | Kind::Cluster) {
+            some(verb).and(some(Verb::Create).or(Self::on_all(kind)))
+        } else {
+            some(verb)
         }
     }
 
@@ -150,7 +161,7 @@ impl Authorizer<'_> {
     pub fn on_application(&self, resource: Resource, action: &str, name: &NamespacedName) -> Permission {
         match self.state.object(&ObjectKey::application(name)) {
             Some(record) => Permission::to(resource, action, self.qualified(record.project(), name)),
-            None => self.on_some(Verb::Get, Kind::Application, Some(&name.namespace)),
+            None => self.on_missing(Verb::Get, Kind::Application, &name.namespace),
         }
     }
 

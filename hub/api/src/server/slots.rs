@@ -1,0 +1,43 @@
+//! The slots of `limits.requests`.
+//!
+//! Invariant: a request takes its slot before its body is read, and keeps it through every translation, so the number of
+//! slots bounds the memory of request bodies. Unauthenticated requests have separate slots, so they cannot lock out users.
+
+use std::sync::Arc;
+
+use http::Extensions;
+
+use super::{concurrency::Permit, entry::ApiServer, error::ApiError, serve::Remote};
+
+/// The maximum size of the body of a request that needs no credentials. The largest contain one token.
+pub(crate) const ANONYMOUS_BODY_BYTES_MAX: usize = 64 * 1024;
+/// The number of client networks that it takes to occupy all slots for unauthenticated requests.
+pub(super) const ANONYMOUS_NETWORKS_MIN: usize = 4;
+
+/// The slot of an authenticated request. As a request extension, it also covers the internal requests that serve it.
+#[derive(Clone, Debug)]
+pub(crate) struct RequestSlot(pub(super) Arc<Permit>);
+
+impl ApiServer {
+    /// Returns the slot that a request already has, or acquires one for the account.
+    pub(crate) fn request_slot(&self, held: Option<&RequestSlot>, account: &str) -> Result<RequestSlot, ApiError> {
+        held.cloned().or_else(|| self.in_flight.try_acquire(account).map(RequestSlot)).ok_or_else(|| {
+            let (all, own) = (self.context.limits.in_flight, self.context.limits.in_flight_per_account);
+            ApiError::too_many_requests(format!(
+                "too many requests in flight (limits.requests = {all}, at most {own} per account), please try \
+                 again later"
+            ))
+        })
+    }
+
+    /// Acquires a slot for a request that needs no credentials.
+    pub(crate) fn anonymous_slot(&self, extensions: &Extensions) -> Result<Arc<Permit>, ApiError> {
+        let network = extensions.get::<Remote>().map(|remote| crate::authentication::network(remote.address));
+        self.anonymous.try_acquire(&network.map(|it| it.to_string()).unwrap_or_default()).ok_or_else(|| {
+            ApiError::too_many_requests(format!(
+                "too many unauthenticated requests in flight (limits.requests = {}), please try again later",
+                self.context.limits.in_flight
+            ))
+        })
+    }
+}

@@ -1,0 +1,74 @@
+//! Checks what the routes of Argo CD's API admit, and what a tenant can learn about objects that it may not read.
+
+use super::*;
+use crate::argo::{permission::Access, routes};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_rest_route_enforces_its_declared_permission() {
+    let hub = Hub::shared(&[]).await;
+    for (pattern, access) in routes::permissions().filter(|(_, access)| !matches!(access, Access::Public)) {
+        let (method, path) = pattern.split_once(' ').unwrap();
+        let method = if method == "*" { "GET" } else { method };
+        let path = format!("/api/v1/{}", path.replace("/**", "").replace('*', "bank"));
+        let anonymous = Request::builder().method(method).uri(&path).body(Body::empty()).unwrap();
+        assert_eq!(hub.send(anonymous).await.status(), 401, "{pattern}");
+        if !matches!(access, Access::SignedIn) {
+            hub.refuses(method, &path, &Value::Null, "permission denied").await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forbidden_application_looks_like_a_missing_one() {
+    let hub = Hub::shared(&[]).await;
+    let codes = async |method: &str, path: &str| {
+        let forbidden = hub.guest(method, &path.replace("NAME", "bank"), &Value::Null).await;
+        let missing = hub.guest(method, &path.replace("NAME", "none"), &Value::Null).await;
+        assert_eq!(forbidden.failure(), missing.failure().replace("none", "bank"), "{method} {path}");
+        [forbidden.code, missing.code]
+    };
+    hub.grant(OWNER).await;
+    for (method, part) in [("GET", ""), ("DELETE", ""), ("POST", "/sync"), ("GET", "/logs"), ("GET", "/manifests")] {
+        assert_eq!(codes(method, &format!("/api/v1/applications/NAME{part}")).await, [403; 2]);
+        assert_eq!(codes(method, &format!("/api/v1/applications/NAME{part}?project=shop")).await, [404; 2]);
+    }
+    hub.grant(&["applications, \"{get,sync,delete}\", shop/*", "clusters, get, shop/*"]).await;
+    for (method, part) in [("GET", ""), ("PATCH", ""), ("DELETE", ""), ("GET", "/events"), ("GET", "/manifests")] {
+        assert_eq!(codes(method, &format!("{APPLICATIONS}/NAME{part}")).await, [403; 2]);
+    }
+    assert_eq!(codes("GET", &format!("{CLUSTERS}/NAME")).await, [403; 2]);
+    hub.grant(&["applications, get, *"]).await;
+    assert_eq!(hub.guest("GET", "/api/v1/applications/none", &Value::Null).await.code, 404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn overwrites_are_shown_only_to_an_editor() {
+    let hub = Hub::shared(&["applications, get, shop/*"]).await;
+    let (path, edit) = ("/api/v1/applications/shop/overwrites", json!({"spec": app("shop", "shop")["spec"]}));
+    hub.refuses("POST", path, &edit, "applications, update, shop/shop").await;
+    hub.grant(OWNER).await;
+    hub.allows("POST", path, &edit).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn masked_annotations_stay_masked_on_clusters() {
+    let hub = Hub::shared(&["clusters, get, shop/*"]).await;
+    let data = json!({"resource.sensitive.mask.annotations": "api-key"});
+    hub.create(SETTINGS, &json!({"metadata": {"name": "argocd-cm"}, "data": data})).await;
+    let own = format!("{CLUSTERS}/shop");
+    hub.merge(&own, &json!({"metadata": {"annotations": {"api-key": "hunter2"}}})).await;
+    let mut shown = vec![Lines::open_as(&hub, "guest", &format!("{CLUSTERS}?watch=1")).await.next().await.unwrap()];
+    for path in [own.as_str(), CLUSTERS, "/api/v1/clusters"] {
+        shown.push(hub.allows("GET", path, &Value::Null).await);
+    }
+    for form in ["Table", "PartialObjectMetadata"] {
+        let request = Request::get(&own).header(header::AUTHORIZATION, "Bearer guest-token");
+        let request = request.header(header::ACCEPT, format!("application/json;as={form};g=meta.k8s.io;v=v1"));
+        shown.push(read(hub.send(request.body(Body::empty()).unwrap()).await).await.body);
+    }
+    for text in shown.iter().map(Value::to_string) {
+        assert!(text.contains("++++++++") && !text.contains("hunter2"), "{text}");
+    }
+    hub.grant(OWNER).await;
+    assert_eq!(hub.allows("GET", &own, &Value::Null).await["metadata"]["annotations"]["api-key"], "hunter2");
+}
