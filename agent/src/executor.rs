@@ -18,6 +18,7 @@ mod orphans;
 pub(crate) mod perform;
 mod probe;
 pub(crate) mod requested_checks;
+mod scripts;
 mod search;
 pub(crate) mod site_rollback;
 mod slot;
@@ -63,6 +64,7 @@ use self::{
     interest::Interest,
     loading::{LoadedBatch, Loader},
     requested_checks::{RequestedChecks, requested_checks},
+    scripts::ScriptQueue,
     search::{FoundObjects, UntrackedDeletion},
     slot::{RoutedChange, Slot},
     usage::ExecutorUsage,
@@ -213,6 +215,7 @@ pub(crate) struct Executor {
     watches: Watches,
     orphans: orphans::OrphanMonitor,
     loader: Loader,
+    scripts: ScriptQueue,
     write_budget: Arc<WriteBudget>,
     tasks: JoinSet<TaskResult>,
 }
@@ -256,6 +259,7 @@ impl Executor {
             time: TimeOfDay::default(),
             is_on_hold: false,
             loader: Loader::new(&limits),
+            scripts: ScriptQueue::new(),
             orphans: orphans::OrphanMonitor::default(),
             write_budget: Arc::new(WriteBudget::new()),
             port,
@@ -358,6 +362,7 @@ impl Executor {
                 }
                 Some(()) = time_changes.next() => {}
                 Ok(()) = holds.changed() => {}
+                () = self.scripts.ready.notified() => self.dirty.append(&mut self.scripts.waiting),
                 () = sleep_until(provisional_until.map_or(wake, |until| until.min(wake))) => {
                     if garbage <= Instant::now() {
                         garbage = Instant::now() + GARBAGE_INTERVAL;
@@ -485,7 +490,10 @@ impl Executor {
         }
         for (key, slot) in &mut self.slots {
             if is_customized_otherwise {
-                slot.reconciler.handle_environment(Arc::clone(&self.environment));
+                let (scripts, environment) =
+                    self.scripts.scheduler.environment(&self.environment, self.shared.scripts());
+                slot.scripts = scripts;
+                slot.reconciler.handle_environment(environment);
             }
             slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
             self.dirty.insert(key.clone());
@@ -552,7 +560,8 @@ impl Executor {
         let key = key_of(&assignment);
         let now = self.clock.now();
         let resync = Millis::from_secs(self.limits.resync_seconds);
-        let mut slot = Slot::new(assignment, resume, Arc::clone(&self.environment), now, resync);
+        let environment = self.scripts.scheduler.environment(&self.environment, self.shared.scripts());
+        let mut slot = Slot::new(assignment, resume, environment, now, resync);
         slot.reconciler.handle_time_of_day(self.time);
         slot.reconciler.handle_local_hold(self.is_on_hold);
         slot.reconciler.handle_epoch(self.epoch);

@@ -36,14 +36,13 @@ use windlass_decide::{
     access::hub_objects,
     rules::{self, AffectedClusters},
 };
-use windlass_engine::Environment;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{Change, Command, Effect, State, app_of_apps, command::ENVELOPE_OBJECTS_MAX};
 use windlass_hub_state::{
     calendar,
     replica::{CommandError, millis},
 };
-use windlass_interpreter::Scripts;
+use windlass_interpreter::JqScheduler;
 use windlass_model::ids::{Digest, Incarnation, NamespacedName, Ordinal, ReceiptSeq};
 use windlass_protocol::message::{AssignmentReceipt, Receipt};
 
@@ -125,7 +124,7 @@ impl Clock {
 struct Syncer {
     port: HubApiAdapter,
     clock: Clock,
-    environment: Arc<Environment>,
+    jq: Arc<JqScheduler>,
     incarnation: Incarnation,
     receipts: ReceiptSeq,
     slots: BTreeMap<(NamespacedName, String), ParentSync>,
@@ -145,7 +144,8 @@ impl Syncer {
         let mut syncer = Self {
             port: port.clone(),
             clock,
-            environment: Arc::new(Environment { extension: Arc::new(Scripts::default()), ..Environment::default() }),
+            // A parent that waits for a result is polled.
+            jq: JqScheduler::new(|| {}),
             incarnation: known.next(),
             receipts: ReceiptSeq::ZERO,
             slots: BTreeMap::new(),
@@ -210,6 +210,7 @@ impl Syncer {
         self.cancel_deletions(&state).await;
         self.slots.values_mut().for_each(|slot| slot.wake(&self.port, &state, now));
         let (port, clock, incarnation) = (&self.port, self.clock, self.incarnation);
+        self.jq.begin_round();
         let busy = self.slots.values_mut().filter(|slot| slot.is_dirty());
         let work: Vec<_> = busy.map(|slot| slot.drive(port, clock, incarnation).boxed()).collect();
         stream::iter(work).buffer_unordered(CONCURRENT_RECONCILERS).collect::<()>().await;
@@ -230,7 +231,7 @@ impl Syncer {
             let mut slot = known.unwrap_or_else(|| {
                 let mut assignment = tombstone.assignment();
                 assignment.tracking_name = windlass_protocol::message::tracking_name(&key.0, state.control_namespace());
-                ParentSync::new(assignment, resume(&key.0, &key.1), Arc::clone(&self.environment), now)
+                ParentSync::new(assignment, resume(&key.0, &key.1), &self.jq, now)
             });
             slot.set_rules(rules::of_application(state, &key.0, calendar::moment(state)));
             slot.end(tombstone.cascade);
@@ -249,9 +250,7 @@ impl Syncer {
                     slot.assign(assignment);
                     slot
                 }
-                None => {
-                    ParentSync::new(assignment, resume(application, &record.uid), Arc::clone(&self.environment), now)
-                }
+                None => ParentSync::new(assignment, resume(application, &record.uid), &self.jq, now),
             };
             slot.set_rules(rules::of_application(state, application, calendar::moment(state)));
             current.insert(key, slot);

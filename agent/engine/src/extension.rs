@@ -17,6 +17,12 @@ pub trait Extension: Debug + Send + Sync {
     /// # Errors
     /// Returns a message for an Application condition if the expression fails.
     fn paths(&self, expression: &str, object: &Value) -> Result<Vec<String>, String>;
+
+    /// Returns whether a call of [`Self::paths`] has failed only because its result is not ready. All further calls fail
+    /// too, until the caller polls the reconciler again. The reconciler then repeats the work, and decides nothing before.
+    fn has_postponed(&self) -> bool {
+        false
+    }
 }
 
 /// An [`Extension`] without interpreters. It has no custom health checks, and every jq expression fails.

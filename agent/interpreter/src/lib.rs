@@ -10,6 +10,8 @@
 //!        └────────── frame ───────────┘
 //! ```
 //!
+//! Tenants write jq expressions, so reconcilers run them through the [`JqScheduler`].
+//!
 //! [`Jsonnet`] needs far more time and memory, and many renderings run concurrently, so each evaluation gets its own
 //! process.
 
@@ -19,6 +21,7 @@ mod jq;
 mod jsonnet;
 mod lua;
 mod parent;
+mod scheduler;
 mod scripts;
 
 use std::collections::BTreeMap;
@@ -30,6 +33,7 @@ pub use self::{
     child::serve_if_child,
     jsonnet::{Jsonnet, serve_jsonnet_if_child},
     parent::Interpreter,
+    scheduler::{JqScheduler, ScheduledScripts},
     scripts::{Change, Scripts, merge_patch},
 };
 

@@ -18,6 +18,8 @@ use crate::{Interpreter, InterpreterError};
 pub struct Scripts {
     customizations: Arc<Customizations>,
     interpreter: Arc<Interpreter>,
+    /// A separate interpreter, so that a tenant's slow jq expression delays no health check.
+    jq: Arc<Interpreter>,
 }
 
 /// One change to the cluster that an action script requests.
@@ -31,14 +33,14 @@ pub enum Change {
 
 impl Scripts {
     #[must_use]
-    pub const fn new(customizations: Arc<Customizations>, interpreter: Arc<Interpreter>) -> Self {
-        Self { customizations, interpreter }
+    pub fn new(customizations: Arc<Customizations>, interpreter: Arc<Interpreter>) -> Self {
+        Self { customizations, interpreter, jq: Arc::default() }
     }
 
-    /// Returns a copy that uses other customizations and shares the interpreter.
+    /// Returns a copy that uses other customizations and shares the interpreters.
     #[must_use]
     pub fn with(&self, customizations: Arc<Customizations>) -> Self {
-        Self { customizations, interpreter: Arc::clone(&self.interpreter) }
+        Self { customizations, ..self.clone() }
     }
 
     #[must_use]
@@ -112,7 +114,7 @@ impl Extension for Scripts {
     }
 
     fn paths(&self, expression: &str, object: &Value) -> Result<Vec<String>, String> {
-        self.interpreter.paths(expression, object).map_err(|error| error.to_string())
+        self.jq.paths(expression, object).map_err(|error| error.to_string())
     }
 }
 

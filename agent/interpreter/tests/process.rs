@@ -4,12 +4,16 @@
 use std::{
     io::Write as _,
     process::ExitCode,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool, mpsc},
     time::Instant,
 };
 
 use serde_json::json;
-use windlass_interpreter::{Interpreter, InterpreterError, Jsonnet, serve_if_child, serve_jsonnet_if_child};
+use windlass_engine::Extension as _;
+use windlass_interpreter::{
+    Interpreter, InterpreterError, JqScheduler, Jsonnet, ScheduledScripts, Scripts, serve_if_child,
+    serve_jsonnet_if_child,
+};
 use windlass_model::jsonnet::{Evaluator as _, File, Imports, JsonnetInputs};
 
 fn main() -> ExitCode {
@@ -23,6 +27,7 @@ fn main() -> ExitCode {
         return std::io::stdout().write_all(listing.as_bytes()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     answers_survive_what_does_not_end();
+    a_slow_expression_delays_only_its_project();
     jsonnet_ends_at_its_bounds();
     ExitCode::SUCCESS
 }
@@ -57,6 +62,30 @@ fn answers_survive_what_does_not_end() {
     }
     assert_eq!(interpreter.paths(".items[]", &object), Ok(vec!["/items/0".to_owned(), "/items/1".to_owned()]));
     assert_eq!(interpreter.paths(".items.a", &object), Ok(Vec::new()), "an error on this object selects nothing");
+}
+
+fn a_slow_expression_delays_only_its_project() {
+    let (wake, woken) = mpsc::channel();
+    let scheduler = JqScheduler::new(move || {
+        let _ = wake.send(());
+    });
+    let [slow, fast] = [(); 2].map(|()| scheduler.scripts(Scripts::default()));
+    let poll = |scripts: &ScheduledScripts, project: &str, expression: &str| {
+        scheduler.begin_round();
+        scripts.begin_turn(project);
+        Some(scripts.paths(expression, &json!({"a": 1}))).filter(|_| !scripts.has_postponed())
+    };
+    let finish = |scripts: &ScheduledScripts, project: &str, expression: &str| loop {
+        match poll(scripts, project, expression) {
+            Some(paths) => break paths,
+            None => assert_eq!(woken.recv(), Ok(())),
+        }
+    };
+    let endless = "select(last(range(1e12)) == 1)";
+    assert_eq!(poll(&slow, "shop", endless), None);
+    assert_eq!(finish(&fast, "bank", ".a"), Ok(vec!["/a".to_owned()]));
+    assert_eq!(poll(&slow, "shop", endless), None, "the other project did not wait for this expression");
+    assert!(finish(&slow, "shop", endless).is_err());
 }
 
 /// An import resolver without any files. The field specifies whether the rendering is cancelled.

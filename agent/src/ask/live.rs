@@ -7,7 +7,7 @@ use windlass_engine::{Packed, sync::ManagedObject, takeover::takeover};
 use windlass_formats::json;
 use windlass_interpreter::Scripts;
 use windlass_model::{ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey};
-use windlass_protocol::ask::AskError;
+use windlass_protocol::ask::{AskError, AskFailure};
 
 use super::{ManagedObjects, RequestHandler, line, owned::not_ours, owned_tree::CHILD_KINDS, writer::ResponseWriter};
 use crate::{
@@ -58,7 +58,7 @@ impl Live {
         for managed in &self.objects {
             let predict = managed.modified && managed.withheld.is_empty() && predictions < PREDICTIONS_MAX;
             predictions += usize::from(predict);
-            let object = self.object(managed, predict).await;
+            let object = self.object(managed, predict).await?;
             writer.line(line(&object)?).await?;
         }
         for object in &self.owned {
@@ -67,12 +67,15 @@ impl Live {
         Ok(())
     }
 
-    async fn object(&self, managed: &ManagedObject, predict: bool) -> LiveObject {
+    async fn object(&self, managed: &ManagedObject, predict: bool) -> Result<LiveObject, AskError> {
         let predicted = match &managed.target {
             Some(target) if predict => self.predicted(managed, &target.parse()).await,
             _ => None,
         };
-        managed.shown(predicted.as_ref(), &self.scripts)
+        // A jq expression can take a second.
+        let (managed, scripts) = (managed.clone(), self.scripts.clone());
+        let shown = tokio::task::spawn_blocking(move || managed.shown(predicted.as_ref(), &scripts)).await;
+        shown.map_err(|error| AskError::new(AskFailure::Unavailable, format!("cannot compare a resource: {error}")))
     }
 
     /// Returns the predicted state of an object after a sync, using a server-side dry run.

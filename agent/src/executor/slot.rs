@@ -11,6 +11,7 @@ use windlass_engine::{
     tracking::application_of_tracking_id,
 };
 use windlass_formats::time::Millis;
+use windlass_interpreter::ScheduledScripts;
 use windlass_model::{
     ids::Digest,
     manifest::{ResourceKey, TRACKING_ANNOTATION},
@@ -33,6 +34,7 @@ const REPORT_SHARE: u64 = 50;
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) reconciler: Reconciler,
+    pub(super) scripts: Arc<ScheduledScripts>,
     /// The resource type, including its API version, that is watched for each kind.
     observed: BTreeMap<GroupKind, ResourceType>,
     /// The reads of live objects in progress, with the watch events buffered during each. The events are delivered
@@ -91,7 +93,7 @@ impl Slot {
     pub(super) fn new(
         assignment: Assignment,
         resume: Option<ResumePoint>,
-        environment: Arc<Environment>,
+        (scripts, environment): (Arc<ScheduledScripts>, Arc<Environment>),
         now: Millis,
         resync: Millis,
     ) -> Self {
@@ -100,6 +102,7 @@ impl Slot {
         let spread = u64::from_le_bytes(*name.0.first_chunk::<8>().unwrap_or(&[0; 8])) % resync.0.max(1);
         Self {
             reconciler: Reconciler::new(assignment, resume, environment),
+            scripts,
             observed: BTreeMap::new(),
             observing: BTreeMap::new(),
             loading: BTreeSet::new(),

@@ -37,9 +37,13 @@ impl Executor {
             }
         }
         let dirty = std::mem::take(&mut self.dirty);
+        self.scripts.scheduler.begin_round();
         for key in &dirty {
             self.request_bundles(key);
             self.share_dependencies(key, &mut Default::default());
+            if let Some(slot) = self.slots.get(key) {
+                slot.begin_turn();
+            }
             for turn in 0.. {
                 let Some(slot) = self.slots.get_mut(key) else { break };
                 if turn == ACTIONS_PER_TURN {
@@ -49,10 +53,7 @@ impl Executor {
                 let Some(action) = slot.reconciler.poll_action(now) else { break };
                 self.begin(key, action);
             }
-            if let Some(slot) = self.slots.get_mut(key) {
-                let due = slot.report_due(now);
-                slot.report_at = Some(slot.report_at.map_or(due, |at| at.min(due)));
-            }
+            self.end_turn(key, now);
         }
         self.wake_dependants();
         self.start_loading();

@@ -9,6 +9,7 @@ use windlass_engine::{
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::{Change, ChangeType, ObjectKey, State, feature::Feature};
+use windlass_interpreter::{JqScheduler, ScheduledScripts, Scripts};
 use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::{OWNER_LABEL, ResourceKey},
@@ -38,11 +39,16 @@ const POLL_INTERVAL: Millis = Millis::from_secs(1);
 /// The smallest change of the wall-clock offset that is treated as a clock correction. Smaller changes are rounding
 /// errors.
 const CORRECTION_MIN: Millis = Millis::from_secs(1);
+/// The interval at which a reconciler that waits for a jq result is polled.
+const SCRIPT_POLL_INTERVAL: Millis = Millis(20);
 
 /// The reconciler and reporting state of one app-of-apps Application.
 #[derive(Debug)]
 pub(super) struct ParentSync {
     reconciler: Reconciler,
+    scripts: Arc<ScheduledScripts>,
+    /// The time of the next poll, while the reconciler waits for a jq result.
+    scripts_due: Option<Millis>,
     /// The value of the owner label on the objects that this Application manages.
     label: String,
     parts: AgentWaves,
@@ -65,22 +71,20 @@ pub(super) struct ParentSync {
 }
 
 impl ParentSync {
-    pub(super) fn new(
-        assignment: Assignment,
-        resume: Option<String>,
-        environment: Arc<Environment>,
-        now: Millis,
-    ) -> Self {
+    pub(super) fn new(assignment: Assignment, resume: Option<String>, jq: &Arc<JqScheduler>, now: Millis) -> Self {
         let resume = resume.filter(|text| !text.is_empty()).and_then(|text| {
             let read = serde_json::from_str::<ResumePoint>(&text);
             read.inspect_err(|error| tracing::error!(application = %assignment.application, %error, "failed to parse the saved sync progress; starting without it"))
                 .ok()
         });
         let label = owner_label(&assignment.tracking_name);
+        let (scripts, environment) = jq.environment(&Environment::default(), Scripts::default());
         let mut reconciler = Reconciler::new(part::permit(assignment), resume, environment);
         reconciler.handle_kinds(port::kinds());
         Self {
             reconciler,
+            scripts,
+            scripts_due: None,
             label,
             parts: AgentWaves::default(),
             failed: BTreeSet::new(),
@@ -178,7 +182,7 @@ impl ParentSync {
                 self.reload_object(port, state, &key);
             }
         }
-        self.dirty |= self.reconciler.poll_timeout().is_some_and(|at| at <= now);
+        self.dirty |= [self.reconciler.poll_timeout(), self.scripts_due].into_iter().flatten().any(|at| at <= now);
     }
 
     fn is_polling(&self) -> bool {
@@ -193,16 +197,20 @@ impl ParentSync {
     pub(super) fn next_wake(&self) -> Option<Millis> {
         let look = self.is_polling().then_some(self.poll_at);
         let now = self.dirty.then_some(Millis(0));
-        [self.reconciler.poll_timeout(), self.report_at, look, now].into_iter().flatten().min()
+        [self.reconciler.poll_timeout(), self.scripts_due, self.report_at, look, now].into_iter().flatten().min()
     }
 
     /// Performs the reconciler's actions in order, until it is idle or reaches `ACTIONS_PER_TURN`.
     pub(super) async fn drive(&mut self, port: &HubApiAdapter, clock: Clock, incarnation: Incarnation) {
         self.report_at = Some(Millis(0));
+        self.scripts.begin_turn(&self.reconciler.assignment().policy.permitted.project);
         for _ in 0..ACTIONS_PER_TURN {
             self.load(port).await;
             let Some(action) = self.reconciler.poll_action(clock.now()) else {
                 self.dirty = false;
+                let earliest_report = self.scripts.end_turn(clock.now());
+                self.scripts_due = earliest_report.map(|_| clock.now().plus(SCRIPT_POLL_INTERVAL));
+                self.report_at = self.report_at.max(earliest_report);
                 self.postponed = removals::resume_prunes(port, &self.reconciler, clock.now()).await;
                 return;
             };

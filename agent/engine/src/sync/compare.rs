@@ -31,6 +31,8 @@ pub(super) struct Comparison {
     pub(super) placed: ResolvedBundle,
     customizations: Arc<Customizations>,
     verdicts: BTreeMap<ResourceKey, ResourceComparison>,
+    /// The resources that wait for a jq result, or behind one that does.
+    postponed: BTreeSet<ResourceKey>,
 }
 
 /// The result of comparing one manifest with the cluster.
@@ -55,6 +57,8 @@ pub(super) enum UnknownReason {
     Unread,
     /// A jq expression in `ignoreDifferences` failed.
     IgnoreFailed,
+    /// The result of a jq expression is not ready.
+    Postponed,
 }
 
 impl ResourceComparison {
@@ -87,22 +91,28 @@ impl Comparison {
         cache: &LiveCache,
         criteria: &Criteria<'_>,
     ) -> Self {
-        let verdicts = placed
-            .items
-            .iter()
-            .map(|(key, item)| (key.clone(), verdict(item, placed.autoscaled.contains(key), cache, criteria)));
+        let mut postponed = BTreeSet::new();
+        let verdicts = placed.items.iter().map(|(key, item)| {
+            (key.clone(), verdict_in_turn(item, placed.autoscaled.contains(key), cache, criteria, &mut postponed))
+        });
         let verdicts = verdicts.collect();
-        Self { placed, customizations, verdicts }
+        Self { placed, customizations, verdicts, postponed }
     }
 
-    /// Compares the `changed` resources again.
+    /// Compares the `changed` resources again. They must include the postponed ones.
     pub(super) fn update(&mut self, changed: &BTreeSet<ResourceKey>, cache: &LiveCache, criteria: &Criteria<'_>) {
+        self.postponed.clear();
         for key in changed {
             if let Some(item) = self.placed.items.get(key) {
                 let is_autoscaled = self.placed.autoscaled.contains(key);
-                self.verdicts.insert(key.clone(), verdict(item, is_autoscaled, cache, criteria));
+                let verdict = verdict_in_turn(item, is_autoscaled, cache, criteria, &mut self.postponed);
+                self.verdicts.insert(key.clone(), verdict);
             }
         }
+    }
+
+    pub(super) const fn postponed(&self) -> &BTreeSet<ResourceKey> {
+        &self.postponed
     }
 
     pub(super) fn verdicts(&self) -> impl Iterator<Item = (&ResourceKey, &ResourceComparison)> {
@@ -144,6 +154,22 @@ impl Comparison {
     pub(super) fn has(&self, key: &ResourceKey) -> bool {
         self.placed.items.contains_key(key) || self.placed.hooks.iter().any(|(item, _)| item.key == *key)
     }
+}
+
+/// Returns the result of [`verdict`], or adds the resource to `postponed` once a jq result is not ready.
+fn verdict_in_turn(
+    item: &ResolvedManifest,
+    is_autoscaled: bool,
+    cache: &LiveCache,
+    criteria: &Criteria<'_>,
+    postponed: &mut BTreeSet<ResourceKey>,
+) -> ResourceComparison {
+    let is_ready = || !criteria.extension.has_postponed();
+    is_ready().then(|| verdict(item, is_autoscaled, cache, criteria)).filter(|_| is_ready()).unwrap_or_else(|| {
+        postponed.insert(item.key.clone());
+        let message = "not compared yet, because the project's jqPathExpressions are slow; simplify them";
+        ResourceComparison::Unknown(UnknownReason::Postponed, message.to_owned())
+    })
 }
 
 /// Compares one manifest with its live object. Ignored fields, and changes that the API server made when it stored the

@@ -114,6 +114,11 @@ impl Inputs {
         self.time.is_provisional && self.rules.windows.is_some()
     }
 
+    /// Returns whether a jq result is not ready, so that the comparisons are incomplete.
+    pub(super) fn awaits_scripts(&self) -> bool {
+        self.environment.extension.has_postponed()
+    }
+
     /// Returns the current period in which sync windows block syncs, if any, and requests a poll at its end.
     pub(super) fn blocked_period(&self, schedule: &mut Schedule, now: Millis) -> Option<BlockedPeriod> {
         let closed = self.rules.windows.as_ref()?.at(self.time.offset.apply(now))?;

@@ -56,6 +56,7 @@ use super::{
 };
 use crate::{
     action::Action,
+    packed::Packed,
     resume::{Cause, RESULTS_KEPT_MAX, ResumePoint, RunningPoint, StopReason},
 };
 
@@ -77,6 +78,8 @@ pub(super) struct Operations {
     results: Vec<SyncResultResource>,
     /// The attempt count and next retry time for each hook whose finalizer could not be removed.
     finalizer_retries: BTreeMap<ResourceKey, (u32, Millis)>,
+    /// The applied manifests and their results, while their baselines wait for a jq result.
+    postponed_baselines: BTreeMap<ResourceKey, (Packed, Packed)>,
 }
 
 /// The parts that running an operation reads and changes.
@@ -133,7 +136,14 @@ impl Operations {
     /// Returns the state that continues from `record`, whose last operation had these `results`.
     pub(super) fn new(record: &Record, results: Vec<SyncResultResource>) -> Self {
         let current = record.running.as_ref().map(|_| Operation::resumed());
-        Self { current, began_at: None, unreported: Vec::new(), results, finalizer_retries: BTreeMap::new() }
+        Self {
+            current,
+            began_at: None,
+            unreported: Vec::new(),
+            results,
+            finalizer_retries: BTreeMap::new(),
+            postponed_baselines: BTreeMap::new(),
+        }
     }
 
     /// Starts an operation. It is saved to disk before it makes its first change.

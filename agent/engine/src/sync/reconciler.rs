@@ -94,8 +94,9 @@ impl Reconciler {
     pub fn poll_action(&mut self, now: Millis) -> Option<Action> {
         self.begin_poll(now);
         // Other Applications need even a skipped Application's manifests to decide whether they may prune.
+        self.runner().note_postponed_baselines();
         self.update_comparisons();
-        if self.is_skipped() {
+        if self.is_skipped() || self.inputs.awaits_scripts() {
             // The outcomes of earlier actions must still be saved.
             return if self.record.is_save_due() && !self.schedule.is_persisting() { self.persist(now) } else { None };
         }
@@ -120,6 +121,7 @@ impl Reconciler {
             }
             if self.schedule.in_flight().len() >= self.inputs.environment.settings.concurrency
                 || self.inputs.awaits_time_of_day()
+                || self.inputs.awaits_scripts()
                 || self.schedule.awaits_api_server(now)
                 || self.record.disk_wait().is_some()
             {
@@ -262,7 +264,8 @@ impl Reconciler {
         let Some(kinds) = self.observer.kinds() else { return };
         // During an operation, the planned resources are already saved, and the rest is saved when it finishes.
         self.record.save_if(self.cache.take_inventory_changed() && !self.operations.is_running());
-        let changed = self.cache.take_changed();
+        let mut changed = self.cache.take_changed();
+        changed.extend(self.bundles.comparisons().flat_map(|comparison| comparison.postponed()).cloned());
         let has_new_bundle = self.bundles.compare(&self.inputs, &self.record, kinds, &self.cache, &changed);
         if has_new_bundle {
             self.observer.rescan();

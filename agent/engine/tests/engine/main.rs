@@ -30,4 +30,5 @@ mod resume;
 mod rollback;
 mod rules;
 mod site_rollback;
+mod slow_scripts;
 mod time_of_day;

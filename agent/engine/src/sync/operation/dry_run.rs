@@ -99,6 +99,9 @@ impl Runner<'_> {
                 continue;
             }
             let work = self.issue_trial(&mut task, now);
+            if self.inputs.awaits_scripts() {
+                return OperationStep::Wait;
+            }
             let waits = work.is_none() && task.waiting_since.is_some() && task.state == TaskState::Pending;
             if let Some(place) = operation.task_mut(index) {
                 *place = task;

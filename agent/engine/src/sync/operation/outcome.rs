@@ -1,6 +1,7 @@
 //! Applies the outcomes of an operation's actions to its tasks and to the live object cache.
 
 use windlass_formats::time::Millis;
+use windlass_model::manifest::ResourceKey;
 
 use super::{
     RESOURCE_RETRIES_MAX, Runner,
@@ -99,17 +100,27 @@ impl Runner<'_> {
             TaskWork::Namespace(_) | TaskWork::Hook { .. } | TaskWork::Prune => None,
         };
         if let Some(manifest) = applied {
-            self.note_baseline(task, &manifest, &object);
+            self.note_baseline(&task.key, &manifest, &object);
         }
         self.cache.insert(object, &self.inputs.assessment(&*self.operations));
     }
 
+    /// Records the baselines that have waited for a jq result. Call this before comparing their resources.
+    pub(in crate::sync) fn note_postponed_baselines(&mut self) {
+        for (key, (manifest, object)) in std::mem::take(&mut self.operations.postponed_baselines) {
+            self.note_baseline(&key, &manifest, &object);
+        }
+    }
+
     /// Records the fields that the API server stored differently from the manifest, so that they are not reported as
     /// drift.
-    fn note_baseline(&mut self, task: &Task, manifest: &Packed, object: &Packed) {
-        let ignored = self.bundles.ignore_rules().of(&task.key);
+    fn note_baseline(&mut self, key: &ResourceKey, manifest: &Packed, object: &Packed) {
+        let ignored = self.bundles.ignore_rules().of(key);
         let Ok((desired, live)) = compare::parse_pair(manifest, object, &ignored, &*self.inputs.environment.extension)
         else {
+            if self.inputs.awaits_scripts() {
+                self.operations.postponed_baselines.insert(key.clone(), (manifest.clone(), object.clone()));
+            }
             return;
         };
         let mut difference = diff::compare(&desired, &live, None, self.inputs.environment.settings.differences_max);
@@ -121,7 +132,7 @@ impl Runner<'_> {
             difference.fields.retain(|pointer, _| !pointer.starts_with("/data"));
         }
         let has_baseline = !difference.is_empty() && !difference.truncated;
-        self.cache.set_baseline(&task.key, has_baseline.then(|| (compare::sent_digest(manifest), difference.fields)));
+        self.cache.set_baseline(key, has_baseline.then(|| (compare::sent_digest(manifest), difference.fields)));
     }
 
     fn settle_failed(&mut self, task: &mut Task, failure: Failure, dry_run: bool, now: Millis) {

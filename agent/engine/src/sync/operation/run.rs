@@ -247,7 +247,12 @@ impl Runner<'_> {
                 self.schedule.wake(task.not_before);
                 continue;
             }
-            if let Some(work) = self.issue(task, now) {
+            let work = self.issue(task, now);
+            if self.inputs.awaits_scripts() {
+                // The request may overwrite an ignored field.
+                return OperationStep::Wait;
+            }
+            if let Some(work) = work {
                 task.note_request(&work);
                 let purpose =
                     Purpose::Task { sequence: self.record.sequence, index, dry_run: self.record.is_dry_run() };
