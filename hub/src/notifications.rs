@@ -158,7 +158,7 @@ impl Notifier {
         let mut outbox = Outbox::new(state.notifications(), state.meta().now, self.replica.time_of_day());
         let exists = |subject: &Subject, uid: &str| match subject {
             Subject::Object(key) => key.kind == Kind::Application && state.object(key).is_some_and(|it| it.uid == uid),
-            Subject::Hub(_) | Subject::Backup | Subject::HubProblem { .. } => false,
+            Subject::Hub(_) | Subject::Backup | Subject::HubProblem { .. } | Subject::Freeze(_) => false,
         };
         let mut recorded = 0;
         while let Some((attempt, result)) = attempts.finished.get(recorded).filter(|_| !outbox.is_full()) {

@@ -741,6 +741,16 @@ declare namespace Api {
     allProblems?: HubProblem[];
   }
 
+  /** A freeze, with the Applications and agents that the user can see. */
+  interface Freeze {
+    id: string;
+    by: string;
+    reason: string;
+    until?: string;
+    applicationCount: number;
+    unconfirmed: { cluster: string; reason: string }[];
+  }
+
   /** A hub problem that requires action from an operator. */
   interface HubProblem {
     reason: string;

@@ -13,6 +13,7 @@ import { define, redraw, View } from "./lib/view.js";
 import { number } from "./lib/words.js";
 import { announcement } from "./views/banner.js";
 import { fleet } from "./views/fleet.js";
+import { freezeBanners } from "./views/freezes.js";
 
 /** The interval between session renewals. It is much shorter than the lifetime of the session cookie. */
 const RENEW_MS = 120_000;
@@ -112,6 +113,7 @@ class Page extends View {
         { id: "main", tabindex: -1 },
         announcement(this, "top"),
         h("div", { role: "alert" }, banners()),
+        h("div", {}, live.applications.isLoaded && !live.applications.isForbidden && freezeBanners(this)),
         h("div.view", { key: location.pathname }, view),
         announcement(this, "bottom"),
       ),

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::{
     deletion_cause::{DeletionOrigin, StepApproval},
-    ids::{Digest, NamespacedName},
+    ids::{Digest, NamespacedName, OperationId, Ordinal},
     manifest::ResourceKey,
     permitted::Permitted,
     status::{ResourceOrigin, ResourceStatus, SyncStatus},
@@ -33,6 +33,10 @@ pub const ORIGIN_TEXT_BYTES_MAX: usize = 100;
 
 /// The capability of an agent that obeys [`ApplicationRules::user_rollback`].
 pub const USER_ROLLBACK_CAPABILITY: &str = "user-rollbacks";
+
+/// The key in `status.facts` of a Cluster whose agent obeys [`ApplicationRules::freeze`]. It is not a capability, because
+/// the agent of an air-gapped cluster sends no hello.
+pub const FREEZE_FACT: &str = "supportsFreeze";
 
 /// The settings and per-Application rules that the agent of one cluster must follow.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,6 +165,26 @@ pub struct ApplicationRules {
     /// The Application's dependencies and dependants, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dependencies: Option<Box<crate::dependencies::DependencyRules>>,
+    /// The limits of a frozen Application.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub freeze: Option<FreezeRules>,
+}
+
+/// The limits of a frozen Application. The agent heals it, and starts and prunes only what the hub has permitted during
+/// the freeze.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct FreezeRules {
+    /// The last release that must not start. A later one is a rollback or a permitted sync.
+    pub ordinal: Ordinal,
+    /// The last requested operation that must not start.
+    pub operation: OperationId,
+    /// Whether a user has deleted the Application during the freeze.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub permits_deletion: bool,
+    /// Whether `skip_reconcile` is set only for agents that ignore these rules. [`ClusterRules::of`] clears both.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stops_older_agents: bool,
 }
 
 /// A bundle that a rollout released after an approval.
@@ -284,7 +308,10 @@ impl ClusterRules {
         let rules = rules.cloned().unwrap_or_default();
         ApplicationRules {
             permitted: self.projects.get(&rules.project).cloned(),
-            skip_reconcile: rules.skip_reconcile && !rules.skips_in_older_agents,
+            freeze: rules.freeze.map(|freeze| FreezeRules { stops_older_agents: false, ..freeze }),
+            skip_reconcile: rules.skip_reconcile
+                && rules.freeze.is_none_or(|freeze| !freeze.stops_older_agents)
+                && !rules.skips_in_older_agents,
             skips_in_older_agents: false,
             keeps_data: rules.keeps_data && !rules.keeps_data_in_older_agents,
             keeps_data_in_older_agents: false,

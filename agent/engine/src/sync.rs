@@ -44,6 +44,7 @@
 //! | `lost_takeovers` | resources that a rollout may have taken over before the checkpoint was lost |
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
 //! | `deletion_cause` | the commit or user, and the approvals, behind each deletion |
+//! | `freeze` | the syncs, prunes and deletions that a freeze blocks |
 //! | `dependencies` | waiting for other Applications |
 //! | `report` | the Application's status |
 //! | `managed`, `diff_view` | desired and live objects for diffs |
@@ -70,6 +71,7 @@ mod dependencies;
 mod diff_view;
 mod endpoints;
 mod facts;
+mod freeze;
 mod health_history;
 mod hub_restore;
 mod inputs;

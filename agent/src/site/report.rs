@@ -87,6 +87,7 @@ async fn read_cluster_facts(site: &Site) -> Option<Value> {
 /// Adds the facts that a connected agent sends about itself.
 async fn with_agent_facts(site: &Site, term: Option<&Term>, mut facts: Value) -> anyhow::Result<Value> {
     json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
+    json::set(&mut facts, &[windlass_protocol::rules::FREEZE_FACT], true.into());
     if site.running.is_some() {
         json::set(&mut facts, &["endpoints"], json!(site.config.endpoints.keys().collect::<Vec<_>>()));
     }

@@ -65,6 +65,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "views/commit.js",
     "views/dependencies.js",
     "views/fleet.js",
+    "views/freezes.js",
     "views/history.js",
     "views/hubs.js",
     "views/join.js",

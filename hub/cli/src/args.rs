@@ -129,6 +129,17 @@ pub(crate) enum Command {
     /// rollout proceeds in steps and can roll back automatically.
     #[command(subcommand, visible_alias = "rollouts")]
     Rollout(command::rollout::Rollout),
+    /// Stop the automatic syncs, prunes and deletions of Applications
+    ///
+    /// Self-heal and rollbacks continue. Without --selector and --project, the freeze covers the Applications of all
+    /// projects and namespaces. You need the permission `override` for each of them, and so does a manual sync or deletion
+    /// during the freeze.
+    Freeze(command::freeze::Freeze),
+    /// End a freeze
+    ///
+    /// The changes that have waited are then deployed, under their rollout policies. Applications that are held after a
+    /// restore stay held.
+    Unfreeze(command::freeze::Unfreeze),
     /// List, export and verify the audit log
     ///
     /// The audit log records requests to the hub and decisions about rollouts.

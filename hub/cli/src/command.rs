@@ -11,6 +11,7 @@ pub(crate) mod cert;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod context;
+pub(crate) mod freeze;
 pub(crate) mod gpg;
 pub(crate) mod helm;
 pub(crate) mod hub;
@@ -75,6 +76,8 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::KeyGroup(command) => Box::pin(key_group::run(&client().await?, command, output)).await,
         Command::Airgap(command) => Box::pin(airgap::run(&client().await?, command, output)).await,
         Command::Rollout(command) => rollout::run(&client().await?, command, output).await,
+        Command::Freeze(options) => Box::pin(freeze::run(&client().await?, options, output)).await,
+        Command::Unfreeze(options) => Box::pin(freeze::unfreeze(&client().await?, options, output)).await,
         Command::Audit(command) => audit::run(&global, command, output).await,
         Command::Notifications(command) => notifications::run(&client().await?, command, output).await,
         Command::Admin(command) => admin::run(&global, command, output).await,

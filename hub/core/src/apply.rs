@@ -13,6 +13,7 @@ mod applications;
 mod audit;
 mod cluster_modes;
 mod dependencies;
+mod freezes;
 mod idempotency;
 pub mod membership;
 mod notifications;
@@ -175,6 +176,7 @@ impl Transaction {
         self.subject.clone_from(&envelope.subject);
         self.audit_command(envelope);
         let mut reply = self.command(envelope)?;
+        self.settle_freezes(&envelope.command);
         self.settle_dependencies(&envelope.command);
         self.announce_cluster_modes();
         self.settle();
@@ -217,6 +219,7 @@ impl Transaction {
             Command::Fleet { command } => self.fleet_command(command, source),
             Command::AirGap { command } => self.air_gap_command(command).map(done),
             Command::Deletion { command } => self.deletion_command(command).map(done),
+            Command::Freeze { command } => self.freeze_command(command).map(done),
             Command::Operate { application, uid, operation } => {
                 self.operate(application, uid, operation, subject).map(done)
             }
@@ -299,6 +302,7 @@ impl Transaction {
             | Command::Fleet { .. }
             | Command::AirGap { .. }
             | Command::Deletion { .. }
+            | Command::Freeze { .. }
             | Command::RenewCertificate { .. }
             | Command::Operate { .. }
             | Command::RefuseOperation { .. }

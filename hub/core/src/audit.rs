@@ -154,6 +154,7 @@ pub(crate) fn audit_events(state: &State, envelope: &Envelope) -> Vec<AuditEvent
             DeletionCommand::Cancel { object, .. } => plain("undelete", &object.to_string()),
             DeletionCommand::Want { .. } | DeletionCommand::Export { .. } => return Vec::new(),
         },
+        Command::Freeze { command } => command.describe(),
         Command::AddToken { cluster, .. } => plain("create-token", &format!("Cluster {cluster}")),
         Command::AddHubToken { .. } => plain("create-token", "hubs"),
         Command::RemoveHub { node } => plain("delete", &format!("hub {node}")),

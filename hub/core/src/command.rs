@@ -415,6 +415,8 @@ pub enum Command {
     Deletion { command: Box<DeletionCommand> },
     /// Stores the dependencies that the leader has resolved.
     Dependencies { changes: Vec<crate::dependencies::resolver::DependencyChange> },
+    /// Begins or ends a freeze.
+    Freeze { command: Box<crate::freeze::FreezeCommand> },
 }
 
 impl Command {
@@ -479,7 +481,7 @@ impl Command {
             | Self::AirGap { .. }
             | Self::PluginRun { .. }
             | Self::Notifications { .. } => 7,
-            Self::Deletion { .. } | Self::Dependencies { .. } => 8,
+            Self::Deletion { .. } | Self::Dependencies { .. } | Self::Freeze { .. } => 8,
         }
     }
 }

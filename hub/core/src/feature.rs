@@ -125,6 +125,8 @@ pub enum Feature {
     HubProblems,
     /// The leader resolves `windlass.io/depends-on`, and the affected Applications wait until it has.
     LeaderDependencies,
+    /// Users can freeze Applications.
+    Freezes,
 }
 
 impl Feature {
@@ -191,6 +193,7 @@ impl Feature {
             | Self::OutvotedClocks
             | Self::HubProblems
             | Self::LeaderDependencies
+            | Self::Freezes
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::StepRollbacks => 8,

@@ -59,6 +59,7 @@ pub mod dependencies;
 pub mod effect;
 pub mod feature;
 pub mod fleet_tokens;
+pub mod freeze;
 pub mod gating;
 pub mod legacy;
 pub mod names;

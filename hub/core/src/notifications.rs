@@ -33,6 +33,8 @@ pub enum Subject {
         node: Option<u64>,
         reason: String,
     },
+    /// The freeze with this ID.
+    Freeze(String),
 }
 
 impl fmt::Display for Subject {
@@ -43,6 +45,7 @@ impl fmt::Display for Subject {
             Self::Backup => f.write_str("Backup"),
             Self::HubProblem { node: Some(node), reason } => write!(f, "Hub {node} ({reason})"),
             Self::HubProblem { node: None, reason } => write!(f, "Hubs ({reason})"),
+            Self::Freeze(id) => write!(f, "Freeze {id}"),
         }
     }
 }

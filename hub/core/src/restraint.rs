@@ -12,6 +12,10 @@ use windlass_model::ids::NamespacedName;
 
 use crate::State;
 
+/// The subject of the commands that `windlass plan` applies to a copy of the state. A plan shows the deletions that a
+/// restraint only postpones.
+pub const PLAN_SUBJECT: &str = "plan";
+
 /// The reason why the hub releases, prunes and deletes nothing of an Application on its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restraint {
@@ -33,8 +37,21 @@ impl State {
     /// Returns the restraint of an Application. A hold takes precedence over a freeze, because it permits less.
     #[must_use]
     pub fn restraint(&self, application: &NamespacedName) -> Option<Restraint> {
-        let _ = application;
-        None
+        self.frozen(application).map(|_| Restraint::Frozen)
+    }
+
+    /// Returns whether a restraint forbids the sync in an Application's `operation`, unless that is a dry run.
+    #[must_use]
+    pub fn is_sync_restrained(&self, application: &NamespacedName) -> bool {
+        let is_permitted = || self.frozen(application).is_some_and(|frozen| frozen.has_permitted_operation);
+        self.restraint(application).is_some_and(|restraint| restraint != Restraint::Frozen || !is_permitted())
+    }
+
+    /// Returns whether a restraint stops the deletion of a Terminating Application.
+    #[must_use]
+    pub fn is_deletion_restrained(&self, application: &NamespacedName) -> bool {
+        let is_permitted = || self.frozen(application).is_some_and(|frozen| frozen.has_permitted_deletion);
+        self.restraint(application).is_some_and(|restraint| restraint != Restraint::Frozen || !is_permitted())
     }
 
     /// Returns the reason why an Application is restrained and the command that ends the restraint, as a clause about
@@ -42,7 +59,7 @@ impl State {
     #[must_use]
     pub fn restraint_message(&self, application: &NamespacedName) -> Option<String> {
         Some(match self.restraint(application)? {
-            Restraint::Frozen => "the Application is frozen".to_owned(),
+            Restraint::Frozen => self.freeze_message(application),
             Restraint::Held => "the Application is held".to_owned(),
         })
     }

@@ -13,7 +13,7 @@ pub use windlass_rollout::{
 
 pub(crate) use self::records::{RolloutState, needed_bundles};
 pub use self::{
-    members::{is_rolling_out, keep_placement, placement, requested_checks},
+    members::{is_rolling_out, keep_placement, placement, requested_checks, requested_placement},
     records::{MIGRATED_INPUTS_END, NOT_COMPARED, Observation, PendingTransition, RolloutObject, TransitionPart},
 };
 use crate::state::{ObjectKey, Owner, State};

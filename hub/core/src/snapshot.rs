@@ -86,6 +86,7 @@ enum Record {
     Dependencies(String, crate::dependencies::ClusterDependencies),
     Deletion(String, Named<DeletionRecord>),
     Spec(NamespacedName, Named<crate::state::SpecRecord>),
+    Freeze(Box<crate::freeze::FreezeRecord>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -182,6 +183,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
     state.notifications.records().try_for_each(|write| put(&Record::Notification(Box::new(write))))?;
     state.fleet.records().try_for_each(|record| put(&Record::Fleet(Box::new(record))))?;
     state.deletions().try_for_each(|(uid, it)| put(&Record::Deletion(uid.clone(), Named(it.clone()))))?;
+    state.freezes.records().try_for_each(|record| put(&Record::Freeze(Box::new(record))))?;
     let end = Record::End { records };
     let encoded = codec::to_bytes(&end, RECORD_BYTES_MAX)
         .map_err(|error| E::from(SnapshotError::Record { index: records, message: error.to_string() }))?;
@@ -361,6 +363,7 @@ impl Reader {
             Record::AirGap(uid, record) => state.air_gaps.insert_mut(uid, Arc::new(*record)),
             Record::ControlNamespace(name) => state.control_namespace = Some(name.into()),
             Record::Deletion(uid, Named(record)) => state.deletions.insert_mut(uid, Arc::new(record)),
+            Record::Freeze(record) => state.freezes.load(*record),
             Record::End { records } => {
                 self.announced = Some(records);
                 return Ok(());
@@ -444,6 +447,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::GroupKey(_)
         | Record::Dependencies(..)
         | Record::Deletion(..)
+        | Record::Freeze(_)
         | Record::HeldKeys(..) => Ok(Vec::new()),
     }
 }

@@ -45,7 +45,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::{Assignment, AssignmentPolicy, AssignmentReceipt, BundleRef, Operation, Tombstone};
 
-pub(crate) use self::specs::{RequestedSettings, SpecRecord};
+pub(crate) use self::specs::{PostponedChange, RequestedSettings, SpecRecord};
 pub use self::{
     body::Body,
     clocks::{CLOCKS_DIFFER_MAX, apart},
@@ -367,6 +367,7 @@ pub struct State {
     pub(crate) withdrawn: Map<NamespacedName, WithdrawnRecord>,
     /// The deletions of Applications and ApplicationSets, by UID, from state version 8.
     pub(crate) deletions: Map<String, deletions::DeletionRecord>,
+    pub(crate) freezes: crate::freeze::Freezes,
     /// Plans that are staged or in progress, by the UID of their Rollout.
     pub(crate) plans: Map<String, PlanRecord>,
     /// Parts of plans that have not been carried out yet, by plan and part number.
@@ -422,6 +423,12 @@ impl State {
     #[must_use]
     pub fn object(&self, key: &ObjectKey) -> Option<&Arc<ObjectRecord>> {
         self.objects.get(key)
+    }
+
+    /// Returns the state's own copy of an object's key.
+    #[must_use]
+    pub fn object_key(&self, key: &ObjectKey) -> Option<&ObjectKey> {
+        self.objects.get_key_value(key).map(|(key, _)| key)
     }
 
     /// Returns the objects of a kind, sorted by namespace and name. `namespace` limits them to one namespace.

@@ -8,6 +8,7 @@
 //! Policies have Argo CD's format and semantics. The caller is responsible for authentication.
 
 mod applications;
+mod freezes;
 pub mod hub_objects;
 mod identity;
 mod lines;

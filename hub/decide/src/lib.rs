@@ -44,6 +44,7 @@ pub mod desired;
 pub mod event_messages;
 pub mod explain;
 pub mod fitness;
+pub mod freezes;
 mod legacy;
 pub mod parameters;
 pub mod planner;

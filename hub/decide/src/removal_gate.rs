@@ -2,7 +2,8 @@
 //! Application, and a parent that prunes or recreates an Application or an ApplicationSet.
 //!
 //! Invariant: such a deletion begins only when every Application that it takes with it is released by a rollout or needs
-//! none. The cascade that follows is therefore not checked again, and neither is that of a user's deletion.
+//! none, and none is frozen or held. The cascade that follows waits for no rollout, and neither does that of a user's
+//! deletion.
 
 use std::{
     cell::OnceCell,
@@ -59,7 +60,10 @@ impl<'a> RemovalGate<'a> {
     /// Returns an Application that keeps the hub from deleting an object now.
     #[must_use]
     pub fn obstacle(&self, key: &ObjectKey, dependents: Dependents) -> Option<NamespacedName> {
-        self.gated_with(key, dependents).into_iter().find(|name| !self.is_released(name))
+        let deleted = self.deleted_with(key, dependents, |_| false).into_iter();
+        let mut applications = deleted.filter(|key| key.kind == Kind::Application).map(|key| key.name);
+        applications
+            .find(|name| self.state.restraint(name).is_some() || (self.is_gated(name) && !self.is_released(name)))
     }
 
     /// Returns the approval that has released the deletion of an object, or of the first Application that it takes along.
@@ -67,14 +71,6 @@ impl<'a> RemovalGate<'a> {
     pub fn approval(&self, key: &ObjectKey, dependents: Dependents) -> Option<StepApproval> {
         let deleted = self.deleted_with(key, dependents, |_| false).into_iter();
         deleted.filter(|key| key.kind == Kind::Application).find_map(|key| self.state.removal_approval(&key.name))
-    }
-
-    /// Returns the Applications that would be deleted with an object, and whose deletion needs a rollout.
-    #[must_use]
-    pub fn gated_with(&self, key: &ObjectKey, dependents: Dependents) -> Vec<NamespacedName> {
-        let deleted = self.deleted_with(key, dependents, |_| false).into_iter();
-        let gated = deleted.filter(|key| key.kind == Kind::Application && self.is_gated(&key.name));
-        gated.map(|key| key.name).collect()
     }
 
     /// Returns an object and the Applications and ApplicationSets that would be deleted with it. An object for which
@@ -163,11 +159,12 @@ impl<'a> RemovalGate<'a> {
         children.get(parent).into_iter().flatten().copied().filter(|key| !is_kept(key)).collect()
     }
 
-    /// Returns a string that changes when a recorded deletion is released, blocked again or dropped.
+    /// Returns a string that changes when a recorded deletion is released, blocked again or dropped, or a freeze ends.
     pub(crate) fn fingerprint(&self) -> String {
         let tracks = self.state.ledger().scopes().flat_map(|(_, scope)| scope.tracks());
         let leaving = tracks.filter(|(_, track)| track.is_leaving());
-        let lines: Vec<String> = leaving.map(|(name, _)| format!("{name} {}", self.is_released(name))).collect();
+        let lines = leaving.map(|(name, _)| format!("{name} {}", self.is_released(name)));
+        let lines: Vec<String> = lines.chain(self.state.freezes().map(|(id, _)| id.clone())).collect();
         Digest::of(lines.join("\n").as_bytes()).short()
     }
 }
@@ -187,7 +184,9 @@ fn has_resources(record: &AssignmentRecord) -> bool {
 #[must_use]
 pub fn waiting_message(state: &State, application: &NamespacedName, others: usize) -> String {
     let more = if others > 0 { format!(" and {others} more") } else { String::new() };
-    if state.ledger().track(application).is_some_and(|(.., track)| track.is_leaving()) {
+    if let Some(why) = state.restraint_message(application) {
+        format!("the deletion of Application {application}{more} waits: {why}")
+    } else if state.ledger().track(application).is_some_and(|(.., track)| track.is_leaving()) {
         format!(
             "the deletion of Application {application}{more} waits for a rollout: run `windlass app get {application}` \
              for details"

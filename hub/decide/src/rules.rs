@@ -7,6 +7,7 @@
 pub mod access;
 mod accounts;
 pub(crate) mod deletions;
+mod freezes;
 mod kinds;
 pub(crate) mod modes;
 mod origins;
@@ -257,6 +258,7 @@ pub fn of_application(state: &State, name: &NamespacedName, moment: Moment<'_>) 
     let skip_reconcile = said.skip_reconcile || PausedCluster::with_uid(state, app_of_apps::CLUSTER).is_some();
     let mut rules = ApplicationRules { skip_reconcile, dependencies: dependencies::hub_rules(state, name), ..said };
     rollouts::add_agent_rules(state, app_of_apps::CLUSTER, name, &mut rules);
+    rules.freeze = freezes::of_application(state, app_of_apps::CLUSTER, name);
     rules
 }
 
@@ -370,6 +372,7 @@ fn applications(
     let mut rules: BTreeMap<_, _> = known.into_iter().map(|(name, _, said)| (name, said)).collect();
     modes::skip_all(state, cluster, &mut rules);
     modes::stop_older_agents(state, cluster, &mut rules);
+    freezes::add(state, cluster, &mut rules);
     rules.retain(|_, said| is_news(said));
     ClusterApplicationRules { applications: rules, projects, checks }
 }

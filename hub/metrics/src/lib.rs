@@ -18,6 +18,7 @@
 mod applications;
 mod clusters;
 mod fields;
+mod freezes;
 mod rollouts;
 mod sets;
 mod settings;
@@ -71,6 +72,7 @@ pub fn write_fleet(
     sets.write(out, &settings.applicationset_labels, &sizes.by_set)?;
     clusters.write(out)?;
     rollouts::write(out, state, settings.aggregates_only)?;
+    freezes::write(out, state)?;
     let hubs = state.hubs().filter(|(_, hub)| !hub.removed).count();
     Ok(StateUsage {
         largest_object_bytes: state.all_objects().map(|(_, record)| record.body.size()).max().unwrap_or(0),

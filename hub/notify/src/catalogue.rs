@@ -61,7 +61,7 @@ const APPLICATION_TRIGGERS: [(&str, &str, Repeat, &str); 9] = [
 ];
 
 /// The name and description of each fleet trigger.
-const EVENT_TRIGGERS: [(&str, &str); 13] = [
+const EVENT_TRIGGERS: [(&str, &str); 15] = [
     (event::APPROVAL_NEEDED, "A rollout is waiting for approval."),
     (event::DECISION_NEEDED, "A rollout has stopped and is waiting for a decision."),
     (event::ROLLOUT_SUCCEEDED, "A rollout has succeeded."),
@@ -75,6 +75,8 @@ const EVENT_TRIGGERS: [(&str, &str); 13] = [
     (event::HUB_PROBLEM_RESOLVED, "A problem of a hub has ended."),
     (event::BACKUP_FAILED, "A backup has failed."),
     (event::BACKUP_RECOVERED, "A backup has succeeded after a failure."),
+    (event::FREEZE_STARTED, "A user has frozen Applications."),
+    (event::FREEZE_ENDED, "A freeze has ended."),
 ];
 
 /// The built-in triggers by name. A test checks that every entry compiles.

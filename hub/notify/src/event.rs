@@ -22,6 +22,8 @@ pub(crate) const HUB_PROBLEM: &str = "on-hub-problem";
 pub(crate) const HUB_PROBLEM_RESOLVED: &str = "on-hub-problem-resolved";
 pub(crate) const BACKUP_FAILED: &str = "on-backup-failed";
 pub(crate) const BACKUP_RECOVERED: &str = "on-backup-recovered";
+pub(crate) const FREEZE_STARTED: &str = "on-freeze-started";
+pub(crate) const FREEZE_ENDED: &str = "on-freeze-ended";
 
 /// A change in the fleet. Conditions and templates read its fields from the variable `event`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +88,31 @@ pub enum FleetEvent {
         error: String,
     },
     BackupRecovered,
+    FreezeStarted {
+        id: String,
+        freeze: FreezeInfo,
+    },
+    FreezeEnded {
+        id: String,
+    },
+}
+
+/// The freeze of a [`FleetEvent`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FreezeInfo {
+    pub by: String,
+    pub reason: String,
+    /// The time at which the freeze ends by itself, or an empty string.
+    pub until: String,
+    pub selector: String,
+    pub project: String,
+    /// The number of frozen Applications.
+    pub applications: usize,
+    /// The number of clusters whose agents have not confirmed the freeze.
+    pub unconfirmed_count: usize,
+    /// The names of the first of those clusters.
+    pub unconfirmed: Vec<String>,
 }
 
 /// The rollout of a [`FleetEvent`].
@@ -129,6 +156,8 @@ impl FleetEvent {
             Self::HubProblemResolved { .. } => HUB_PROBLEM_RESOLVED,
             Self::BackupFailed { .. } => BACKUP_FAILED,
             Self::BackupRecovered => BACKUP_RECOVERED,
+            Self::FreezeStarted { .. } => FREEZE_STARTED,
+            Self::FreezeEnded { .. } => FREEZE_ENDED,
         }
     }
 
@@ -139,6 +168,7 @@ impl FleetEvent {
             Self::HubRecovered { .. } => Some(HUB_DOWN),
             Self::HubProblemResolved { .. } => Some(HUB_PROBLEM),
             Self::BackupRecovered => Some(BACKUP_FAILED),
+            Self::FreezeEnded { .. } => Some(FREEZE_STARTED),
             _ => None,
         }
     }
@@ -155,6 +185,7 @@ impl FleetEvent {
                 format!("hub-problem/{reason}/{hub}")
             }
             Self::BackupFailed { .. } | Self::BackupRecovered => "backup-failed".to_owned(),
+            Self::FreezeStarted { id, .. } | Self::FreezeEnded { id } => format!("freeze/{id}"),
             _ => return None,
         };
         let action = if self.resolved_trigger().is_some() { IncidentAction::Resolve } else { IncidentAction::Open };
@@ -197,6 +228,9 @@ impl FleetEvent {
                 (if hub.is_empty() { "Hubs".to_owned() } else { format!("Hub {hub}") }, "/hubs".to_owned())
             }
             Self::BackupFailed { .. } | Self::BackupRecovered => ("Backup".to_owned(), "/hubs".to_owned()),
+            Self::FreezeStarted { id, .. } | Self::FreezeEnded { id } => {
+                (format!("Freeze {id}"), "/applications".to_owned())
+            }
         }
     }
 

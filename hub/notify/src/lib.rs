@@ -40,7 +40,7 @@ mod trigger;
 mod variables;
 
 pub use self::{
-    event::{EventSubject, FleetEvent, RolloutInfo},
+    event::{EventSubject, FleetEvent, FreezeInfo, RolloutInfo},
     keys::{KEYS_MAX, Keys, NOTIFIED_ANNOTATION},
     notification::{Notification, SNAPSHOT_BYTES_MAX},
     problem::{NameKind, Problem, ProblemKind},

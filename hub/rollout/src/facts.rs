@@ -167,6 +167,32 @@ pub struct Facts {
     pub is_waiting: bool,
     /// Set if the cluster is air-gapped. `report` is then as old as the site's last report file.
     pub site: Option<SiteFacts>,
+    /// Set if the Application is frozen or held. `link` is then [`Link::Paused`].
+    pub restrained: Option<Restrained>,
+}
+
+/// The reason why an Application counts as paused although its agent keeps working.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restrained {
+    /// The Application can still fail and be rolled back. This is the state of its connection.
+    Frozen(Link),
+    /// The Application is not rolled back either.
+    Held,
+}
+
+impl Facts {
+    /// Returns the connection over which the current release is watched. A frozen Application that has deployed the
+    /// release is watched like any other, so that its failure is rolled back.
+    pub(crate) fn watched_link(&self) -> Link {
+        let report = self.report;
+        let has_outcome = report.is_applied
+            || report.has_sync_failed
+            || (report.has_synced && report.new_health == HealthStatus::Degraded);
+        match self.restrained {
+            Some(Restrained::Frozen(link)) if has_outcome => link,
+            _ => self.link,
+        }
+    }
 }
 
 /// An air-gapped site's measurements for an Application's current release. The durations are zero without a report

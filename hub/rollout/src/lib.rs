@@ -53,7 +53,7 @@ pub use self::{
     checks::{CHECK_RESULTS_MAX, CheckOutcome, CheckProgress, CheckRules},
     commits::CommitLog,
     cursor::Cursor,
-    facts::{Comparison, DependencyState, Facts, Fleet, Link, Repetition, Report, SiteFacts},
+    facts::{Comparison, DependencyState, Facts, Fleet, Link, Repetition, Report, Restrained, SiteFacts},
     fields::keeps_change,
     ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
     member::{Failure, FailureReason, Hold, Member, MemberExtension, MemberState, Rejection},

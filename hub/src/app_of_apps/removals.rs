@@ -32,7 +32,7 @@ pub(super) fn refusal(
     let key = port::object_key(key).ok().filter(|_| !parent.is_ending())?;
     let dependents = if propagation == Propagation::Orphan { Dependents::Kept } else { Dependents::Deleted };
     let obstacle = RemovalGate::new(state).obstacle(&key, dependents)?;
-    let message = if reason == DeletionReason::HookReplacement {
+    let message = if reason == DeletionReason::HookReplacement && state.restraint(&obstacle).is_none() {
         format!(
             "cannot delete and recreate {key}: a RolloutPolicy gates the deletion of Application {obstacle}. Delete \
              the object manually"

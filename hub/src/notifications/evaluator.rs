@@ -101,6 +101,8 @@ pub(super) struct Evaluator {
     /// Whether a change was evaluated since the cursor was stored.
     has_unstored_changes: bool,
     hubs: HubIncidents,
+    /// The IDs of the freezes that were old enough to be announced in the last pass.
+    freezes: BTreeSet<String>,
     finished_lookups: u64,
     swept_at: Option<Millis>,
     retried_at: Millis,
@@ -123,6 +125,7 @@ impl Evaluator {
             has_object_subscriptions: false,
             has_unstored_changes: false,
             hubs: HubIncidents::new(),
+            freezes: BTreeSet::new(),
             finished_lookups: 0,
             swept_at: None,
             retried_at: Millis(0),
@@ -246,6 +249,9 @@ impl Evaluator {
             let earlier = std::mem::replace(&mut self.hubs, inputs.hubs.clone());
             self.due.extend(earlier.keys().chain(self.hubs.keys()).cloned());
         }
+        let freezes = fleet::announced_freezes(&inputs.state);
+        self.due.extend(freezes.symmetric_difference(&self.freezes).cloned().map(Subject::Freeze));
+        self.freezes = freezes;
         are_subscriptions_new || (is_retry && self.has_unstored_changes)
     }
 
@@ -263,6 +269,7 @@ impl Evaluator {
         if self.is_subscribed() {
             self.due.extend(state.hubs().map(|(node, _)| Subject::Hub(node)).chain([Subject::Backup]));
             self.due.extend(inputs.hubs.keys().cloned());
+            self.due.extend(self.freezes.iter().cloned().map(Subject::Freeze));
         }
         self.due.extend(state.notifications().subjects().map(|(subject, _)| subject.clone()));
     }
@@ -283,7 +290,7 @@ impl Evaluator {
                     Some(record) => self.visit_object(inputs, key, record, mode, outbox),
                     None => outbox.forget(&subject),
                 },
-                Subject::Hub(_) | Subject::Backup | Subject::HubProblem { .. } => {
+                Subject::Hub(_) | Subject::Backup | Subject::HubProblem { .. } | Subject::Freeze(_) => {
                     self.visit_hubs(inputs, &subject, mode, outbox)
                 }
             }

@@ -9,22 +9,27 @@ use std::{
 
 use serde_json::Value;
 use windlass_decide::{
+    freezes::{self, FreezeView},
     rollouts::{ResourceDiff, RolloutView},
     wording,
 };
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
     ids::NamespacedName,
     resource::{Kind, RolloutPhase, WITHHELD_ANNOTATION},
 };
-use windlass_notify::{EventSubject, FleetEvent, RolloutInfo};
+use windlass_notify::{EventSubject, FleetEvent, FreezeInfo, RolloutInfo};
 
 use super::settings::strings;
 use crate::backup::BACKUP_OBJECT;
 
 /// The maximum number of resources that the summary of an approval names.
 const RESOURCES_LISTED_MAX: usize = 10;
+/// The time that agents get to confirm a freeze before it is announced.
+const FREEZE_CONFIRMATION_TIME: Millis = Millis::from_secs(5);
+/// The maximum number of clusters that the event of a freeze names.
+const UNCONFIRMED_LISTED_MAX: usize = 20;
 
 /// The current situation of one subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,6 +145,31 @@ pub(super) fn hub_problem(state: &State, node: Option<u64>, reason: &str, incide
 fn hub_name(state: &State, node: u64) -> String {
     let name = state.hub(node).map(|record| &record.name).filter(|name| !name.is_empty());
     name.map_or_else(|| node.to_string(), |name| format!("{node} ({name})"))
+}
+
+/// Returns the IDs of the freezes whose agents have had time to confirm them.
+pub(super) fn announced_freezes(state: &State) -> BTreeSet<String> {
+    let is_due = |at: Millis| windlass_hub_core::state::apart(at, state.meta().wall) >= FREEZE_CONFIRMATION_TIME;
+    state.freezes().filter(|(_, freeze)| is_due(freeze.at)).map(|(id, _)| id.clone()).collect()
+}
+
+pub(super) fn freeze(state: &State, id: &str) -> Signal {
+    let is_covered = |name: &NamespacedName| state.frozen(name).is_some_and(|frozen| frozen.freezes.contains_key(id));
+    let Some(view) = freezes::views(state, is_covered).into_iter().find(|view| view.id == id) else {
+        return Signal::Ended(Some(FleetEvent::FreezeEnded { id: id.to_owned() }));
+    };
+    let FreezeView { id, by, reason, until, selector, project, application_count, unconfirmed, .. } = view;
+    let freeze = FreezeInfo {
+        by,
+        reason,
+        until: until.unwrap_or_default(),
+        selector,
+        project,
+        applications: application_count,
+        unconfirmed_count: unconfirmed.len(),
+        unconfirmed: unconfirmed.into_iter().take(UNCONFIRMED_LISTED_MAX).map(|agent| agent.cluster).collect(),
+    };
+    Signal::Active { id: String::new(), event: FleetEvent::FreezeStarted { id, freeze } }
 }
 
 pub(super) fn backup_key(state: &State) -> ObjectKey {

@@ -286,6 +286,9 @@ export const terminalRefusal = (query) => send("GET", "/terminal", { query }).th
 /** @param {Query} query @returns {Promise<Api.List<Api.AuditRecord>>} */
 export const auditRecords = (query) => call("GET", `${WINDLASS_API}/auditrecords`, { query });
 
+/** @returns {Promise<{items: Api.Freeze[]}>} */
+export const freezes = () => call("GET", `${WINDLASS_API}/freezes`);
+
 /** @returns {Promise<{status: Api.HubStatus}>} */
 export const hubStatus = () => call("GET", `${WINDLASS_API}/hubstatus`);
 

@@ -184,6 +184,8 @@ pub enum PruneSkipReason {
     NeedsApproval,
     /// The resource may contain data, and may have moved to an Application whose manifests are not known yet.
     MayHaveMoved,
+    /// The Application was frozen during the sync.
+    Frozen,
     /// An app-of-apps parent prunes the resource after the sync, once its deletion is allowed.
     Postponed,
     /// The prune was postponed, and no longer applies.

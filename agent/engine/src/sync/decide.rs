@@ -15,7 +15,7 @@ use self::observe_mode::WOULD_SYNC;
 use super::{
     bundles::Bundles,
     compare::{Comparison, ResourceComparison},
-    dependencies, hub_restore,
+    dependencies, freeze, hub_restore,
     inputs::Inputs,
     live_cache::LiveCache,
     namespace,
@@ -216,6 +216,9 @@ impl Decider<'_> {
 
     /// Supersedes the running operation if a newer bundle has been released, because it would only delay that bundle.
     fn decide_superseded(&mut self) {
+        if freeze::blocks_release(self.inputs, self.record) {
+            return;
+        }
         let Some(running) = self.record.running.as_ref().filter(|_| !self.inputs.is_on_hold) else { return };
         let follows = match &running.cause {
             Cause::Requested(requested) => {

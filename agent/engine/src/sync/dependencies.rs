@@ -19,6 +19,7 @@ use windlass_protocol::{
 
 use super::{
     compare::ResourceComparison,
+    freeze,
     inputs::Inputs,
     placement,
     record::{Record, is_full_sync},
@@ -140,6 +141,9 @@ fn sync_obstacle(view: View<'_>, record: &Record, bundle: Digest) -> Option<Stri
 
 /// Returns why the first automated sync of the released bundle must wait.
 pub(super) fn release_obstacle(view: View<'_>, record: &Record) -> Option<String> {
+    if freeze::blocks_release(view.inputs, record) {
+        return Some(freeze::FROZEN.to_owned());
+    }
     let released = view.inputs.assignment.released.as_ref()?.digest;
     let is_attempted = record.attempt.as_ref().is_some_and(|attempt| attempt.digest == released);
     if is_attempted && record.sequence > 0 { None } else { sync_obstacle(view, record, released) }
@@ -147,6 +151,9 @@ pub(super) fn release_obstacle(view: View<'_>, record: &Record) -> Option<String
 
 /// Returns why a requested sync must wait.
 pub(super) fn request_obstacle(view: View<'_>, record: &Record, requested: &RequestedOperation) -> Option<String> {
+    if freeze::blocks_request(view.inputs, requested) {
+        return Some(freeze::FROZEN.to_owned());
+    }
     let has = |wanted: &str| requested.sync_options.iter().any(|option| option == wanted);
     let bundle = requested.bundle.as_ref().or(view.inputs.assignment.released.as_ref())?.digest;
     let is_target = view.inputs.assignment.target.as_ref().is_some_and(|target| target.digest == bundle);

@@ -145,7 +145,7 @@ impl Reconciler {
                 if self.record.disk_wait().is_some() {
                     return None;
                 }
-            } else if !self.inputs.is_on_hold {
+            } else if !super::freeze::blocks_deletion(&self.inputs, &self.record) && !self.inputs.is_on_hold {
                 match self.deleter()?.poll(now) {
                     DeletionStep::Act(action) => return Some(action),
                     DeletionStep::Wait => return None,

@@ -102,6 +102,11 @@ impl Reporter<'_> {
                 DeletionProgress::Pending(_) | DeletionProgress::Failing(_) if self.view.inputs.is_on_hold => {
                     DeletionProgress::Failing(format!("deletion is paused because {ON_HOLD}"))
                 }
+                DeletionProgress::Pending(_) | DeletionProgress::Failing(_)
+                    if super::freeze::blocks_deletion(self.view.inputs, self.record) =>
+                {
+                    DeletionProgress::Failing(format!("deletion is paused because {}", super::freeze::FROZEN))
+                }
                 state @ (DeletionProgress::Pending(_) | DeletionProgress::Failing(_)) => {
                     self.record.disk_wait().map_or_else(|| state.clone(), DeletionProgress::Failing)
                 }

@@ -10,7 +10,7 @@ use windlass_model::{ids::NamespacedName, manifest, resource::Kind};
 use crate::{
     kubernetes::query::Query,
     server::route::{LiveSubresource, ResourceTarget, Review, Route, TargetPart},
-    subresources::{fleet_tokens, live},
+    subresources::{fleet_tokens, freezes, live},
 };
 
 /// The parts of a request that determine which permission it requires.
@@ -64,6 +64,7 @@ impl Route {
             // An export reveals as much as the cluster's agent can download.
             Self::Export { cluster } => objects.on_join_token(cluster),
             Self::Fleet(route) => fleet_tokens::permission(route, input.method, objects),
+            Self::Freezes(_) => freezes::permission(input.method, objects),
             // A report can enrol an agent, as a join token does.
             Self::SiteReport { cluster } => objects.on_join_token(cluster),
             Self::Confirmation { namespace, name } => named(Verb::Get, Kind::Application, namespace, name),

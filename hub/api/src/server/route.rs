@@ -49,6 +49,8 @@ pub(crate) enum Route {
         cluster: String,
     },
     Fleet(FleetRoute),
+    /// All freezes, or the one with this ID.
+    Freezes(Option<String>),
     /// The import of an air-gapped Cluster's report.
     SiteReport {
         cluster: String,
@@ -279,6 +281,9 @@ impl Route {
             }
             ["apis", "apiextensions.k8s.io", "v1", "customresourcedefinitions", name @ ..] if name.len() < 2 => {
                 Some(Self::Definitions(name.first().map(|name| (*name).to_owned())))
+            }
+            ["apis", "windlass.io", "v1alpha1", "freezes", id @ ..] if id.len() < 2 => {
+                Some(Self::Freezes(id.first().map(|id| (*id).to_owned())))
             }
             path if let Some(route) = Self::subresource(path) => Some(route),
             path if let Some(route) = FleetRoute::of(path) => Some(Self::Fleet(route)),

@@ -107,6 +107,7 @@ fn may_see(view: &View, row: &Row<'_>) -> bool {
             Some(record) => return view.may_read(key, record),
             None => Authorizer::on_all(key.kind),
         },
+        Subject::Freeze(_) => Authorizer::on_all(Kind::Application),
         Subject::Hub(_) | Subject::Backup | Subject::HubProblem { .. } => Permission::to(Resource::Hubs, "get", "*"),
     };
     view.has_permission(&permission)
@@ -123,6 +124,7 @@ impl Row<'_> {
                 json!({"kind": "Hub", "namespace": "", "name": node.to_string()})
             }
             Subject::HubProblem { node: None, .. } => json!({"kind": "Hub", "namespace": "", "name": ""}),
+            Subject::Freeze(id) => json!({"kind": "Freeze", "namespace": "", "name": id}),
             Subject::Backup => json!({"kind": "Backup", "namespace": "", "name": ""}),
         };
         let Destination { tenant, service, recipient } = self.destination;

@@ -72,6 +72,7 @@ routes! {
         "/apis/windlass.io/v1alpha1/clusterrequests/c/approve",
         "/apis/windlass.io/v1alpha1/clusterrequests/c/reject",
     ],
+    Route::Freezes(_) => Admin ["/apis/windlass.io/v1alpha1/freezes", "/apis/windlass.io/v1alpha1/freezes/f"],
     Route::Manifests { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/manifests"],
     Route::Confirmation { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/confirmation"],
     Route::Live { .. } => Admin [

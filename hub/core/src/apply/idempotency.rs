@@ -40,6 +40,7 @@ impl State {
             | Command::Fleet { .. }
             | Command::AirGap { .. }
             | Command::Deletion { .. }
+            | Command::Freeze { .. }
             | Command::RenewCertificate { .. }
             | Command::Reserved7
             | Command::Reserved8

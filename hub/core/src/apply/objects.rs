@@ -136,6 +136,7 @@ impl Transaction {
         self.check_own_delete(key)?;
         self.legacy_check_delete(key)?;
         self.check_unfinished(key)?;
+        self.check_restrained_delete(key, &record)?;
         self.note_deletion(key, &record);
         let mut value = record.value();
         if self.state.has(Feature::ReversedDeletion) && !record.deleting && is_reversed(key, &record, &value) {
@@ -280,6 +281,8 @@ impl Transaction {
         self.state.remove_object(key);
         if key.kind == Kind::Application {
             self.state.sync_counters.applications.remove_mut(&key.name);
+            self.state.freezes.applications.remove_mut(&key.name);
+            self.state.freezes.unannounced.remove_mut(&key.name);
         }
         if key.kind == Kind::Cluster {
             self.remember_removed_names(&value);

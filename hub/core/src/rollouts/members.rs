@@ -19,6 +19,17 @@ pub fn placement(record: &AssignmentRecord) -> Placement {
     }
 }
 
+/// Returns the destination of a planned change, or `None` if it has no cluster.
+#[must_use]
+pub fn requested_placement(change: &TargetChange) -> Option<Placement> {
+    Some(Placement {
+        cluster: change.cluster.clone()?,
+        namespace: change.namespace.clone(),
+        labels: change.policy.namespace_labels.clone(),
+        annotations: change.policy.namespace_annotations.clone(),
+    })
+}
+
 /// Keeps the destination of a deployed Application in a planned change, because only its rollout may move it.
 pub fn keep_placement(state: &State, change: &mut TargetChange) {
     let record = state.assignment(&change.application).filter(|it| it.uid == change.uid && it.released.is_some());

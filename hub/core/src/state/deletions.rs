@@ -226,7 +226,7 @@ impl State {
     pub fn is_deletion_due(&self, application: &NamespacedName) -> bool {
         self.object(&ObjectKey::application(application)).is_some_and(|object| {
             object.deleting && self.assignment(application).is_some() && !object.has_finalizer(HELD_FINALIZER)
-        })
+        }) && !self.is_deletion_restrained(application)
     }
 
     /// Returns the Applications whose deletions the next session or export of a cluster carries.

@@ -1,6 +1,6 @@
 //! The differences between an Application's spec and its assignment: the sync rules that no rollout has released yet,
-//! the sources that rendered its bundles before an edit, and the requests that came from Git. Most Applications have no
-//! such record.
+//! the sources that rendered its bundles before an edit, the requests that came from Git, and the change that a restraint
+//! has postponed. Most Applications have no such record.
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::{json::Json, time::Millis};
@@ -9,7 +9,7 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
 };
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef};
-use windlass_rollout::{Sources, Version};
+use windlass_rollout::{Placement, Sources, Version};
 
 use super::{AssignmentRecord, ObjectKey, State};
 use crate::feature::Feature;
@@ -33,6 +33,18 @@ pub(crate) struct SpecRecord {
     pub(crate) has_approval_from_git: bool,
     /// Whether a parent wrote the last `operation` while the Application was gated.
     pub(crate) has_operation_from_git: bool,
+    pub(crate) postponed: Option<PostponedChange>,
+}
+
+/// The change of an Application without a rollout policy that the planner stored during a restraint. The planner proposes
+/// it again once the restraint has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct PostponedChange {
+    /// The destination that the spec requests.
+    pub(crate) placement: Placement,
+    /// The target that would have been released.
+    pub(crate) target: Option<Digest>,
 }
 
 /// The fields of an [`AssignmentPolicy`] that a release restricts, as the spec writes them.
@@ -97,6 +109,31 @@ impl State {
             }
             None => record.policy.clone(),
         }
+    }
+
+    pub(crate) fn postponed_change(&self, application: &NamespacedName) -> Option<&PostponedChange> {
+        let known = self.specs.get(application)?;
+        known.postponed.as_ref().filter(|_| self.assignment(application).is_some_and(|it| it.uid == known.uid))
+    }
+
+    /// Returns the destination that a restrained Application without a rollout policy was last planned with.
+    #[must_use]
+    pub fn postponed_placement(&self, application: &NamespacedName) -> Option<&Placement> {
+        self.postponed_change(application).map(|change| &change.placement)
+    }
+
+    /// Returns whether an Application must be planned again, because the restraint that postponed its change has ended.
+    #[must_use]
+    pub fn has_due_change(&self, application: &NamespacedName) -> bool {
+        self.postponed_change(application).is_some() && self.restraint(application).is_none()
+    }
+
+    /// Returns whether only a restraint has kept an Application's target from being released.
+    pub(crate) fn has_postponed_target(&self, application: &NamespacedName) -> bool {
+        let target = self.assignment(application).and_then(|record| record.target.as_ref());
+        self.postponed_change(application).is_some_and(|change| change.target == target.map(|it| it.digest))
+            && self.is_waiting(application)
+            && !self.has_held_target(application)
     }
 
     /// Returns the `policy.parameters` of the spec that was planned last. The assignment has those of its release.

@@ -31,7 +31,13 @@ impl Authorizer<'_> {
         let ResourceKey { group, kind, namespace, name } = object;
         let to = |action: &str| self.on_application(Resource::Applications, action, application);
         let own = to(&[verb.action(), group, kind, namespace, name].join("/"));
-        if self.policy.switches.objects_inherit { own.or(to(verb.action())) } else { own }
+        let own = if self.policy.switches.objects_inherit { own.or(to(verb.action())) } else { own };
+        // Deleting a Pod only restarts it, which an incident may need.
+        let is_pod = group.is_empty() && kind == "Pod";
+        if verb == Verb::Delete && !is_pod && self.state.frozen(application).is_some() {
+            return own.and(self.on_frozen(&ObjectKey::application(application)));
+        }
+        own
     }
 
     /// Returns the permission to sync an Application with default options.

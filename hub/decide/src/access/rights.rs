@@ -134,6 +134,12 @@ impl Rights {
             }
     }
 
+    /// Returns whether an action is allowed on every Application of a project, including future ones.
+    pub(super) fn allow_in_project(&self, action: &str, project: &str) -> bool {
+        self.given.is_admin
+            || self.extent(Some(project), Resource::Applications, action, &format!("{project}/")) == MatchExtent::All
+    }
+
     /// Describes the missing permission in policy syntax, or returns `None` if the permission is granted.
     #[must_use]
     pub fn missing_permission(&self, permission: &Permission) -> Option<String> {

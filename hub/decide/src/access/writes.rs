@@ -41,7 +41,7 @@ impl Authorizer<'_> {
                 let new = written(key, body, sealed.as_ref().or(known.sealed.as_ref()));
                 self.on_change(key, *part, &self.content(key, known), &new)
             }
-            (Write::Delete { key }, Some(known)) => self.on_record(Verb::Delete, key, known),
+            (Write::Delete { key }, Some(known)) => self.on_record(Verb::Delete, key, known).and(self.on_frozen(key)),
             (Write::Replace { .. } | Write::Delete { .. }, None) => Permission::administrators(),
         }
     }
@@ -65,6 +65,7 @@ impl Authorizer<'_> {
             let mut made = new.clone();
             json::remove(&mut made, &["status"]);
             all.push(self.on_operation(key, &made, new));
+            all.push(self.on_frozen_write(key, &Value::Null, new));
         }
         Permission::All(all)
     }
@@ -88,7 +89,13 @@ impl Authorizer<'_> {
             }
             all.push(self.on_reach(key, old, new));
         }
-        if all.is_empty() { self.on(Verb::Update, key, old) } else { Permission::All(all) }
+        if all.is_empty() {
+            return self.on(Verb::Update, key, old);
+        }
+        all.extend(
+            Some(self.on_frozen_write(key, old, new)).filter(|it| part == Part::Main && *it != Permission::NONE),
+        );
+        Permission::All(all)
     }
 
     /// Returns the permission for a field that has its own rule, such as a sync request, or `None` for an ordinary

@@ -76,7 +76,7 @@ impl Draft {
         self.serial += 1;
         let applied = self.state.apply(&Envelope {
             request: RequestId(self.serial.to_le_bytes()),
-            subject: "plan".to_owned(),
+            subject: windlass_hub_core::restraint::PLAN_SUBJECT.to_owned(),
             source: String::new(),
             proposed_at: self.state.meta().wall,
             preconditions: Vec::new(),

@@ -96,6 +96,7 @@ impl PlanBuilder {
                 self.add_rollout(id, rollout, steps);
             }
         }
+        self.warn_of_restraints(change);
         self.add_deletions(change, &mut assigned);
         for application in &mut self.plan.applications {
             application.step = assigned.remove(&application.name);
@@ -111,6 +112,18 @@ impl PlanBuilder {
 
     fn warn(&mut self, object: &ObjectKey, message: String) {
         self.add_findings(object, vec![Finding::new(ProblemType::Warning, message)]);
+    }
+
+    /// Warns about the changed Applications that are frozen or held. A new one is frozen only in the draft.
+    fn warn_of_restraints(&mut self, change: &PlannedChange<'_>) {
+        let names = self.plan.applications.iter().filter_map(|it| it.name.split_once('/'));
+        let mut names: BTreeSet<_> = names.map(|(namespace, name)| NamespacedName::new(namespace, name)).collect();
+        names.extend(change.changed.iter().cloned());
+        for name in names {
+            if let Some(why) = change.draft.restraint_message(&name).or_else(|| change.live.restraint_message(&name)) {
+                self.warn(&ObjectKey::application(&name), format!("the change waits: {why}"));
+            }
+        }
     }
 
     /// Adds a warning if no rollout can start in a scope now. Returns whether that is the case.

@@ -529,16 +529,26 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
     if let Some(cluster) = &change.cluster {
         let Some(assignment) = state.assignment(&change.application) else { return true };
         let digest = |bundle: &Option<BundleRef>| bundle.as_ref().map(|bundle| bundle.digest);
-        let policy = match state.is_tracked(&change.application) {
+        if change.target.is_some() && state.has_due_change(&change.application) {
+            return true;
+        }
+        let postponed =
+            state.restraint(&change.application).and_then(|_| state.postponed_placement(&change.application));
+        let policy = match state.is_tracked(&change.application) || postponed.is_some() {
             true => state.requested_policy(&change.application, assignment),
             false => assignment.policy.clone(),
         };
         // The planner neither grants nor revokes prune approvals, so ignore them here.
-        let policy = AssignmentPolicy { prune_approval: None, ..policy };
-        if assignment.cluster != *cluster
+        let mut policy = AssignmentPolicy { prune_approval: None, ..policy };
+        let mut destination = (&assignment.cluster, &assignment.namespace);
+        if let Some(placement) = postponed.filter(|_| !state.is_tracked(&change.application)) {
+            destination = (&placement.cluster, &placement.namespace);
+            policy.namespace_labels.clone_from(&placement.labels);
+            policy.namespace_annotations.clone_from(&placement.annotations);
+        }
+        if destination != (cluster, &change.namespace)
             || assignment.uid != change.uid
             || policy != change.policy
-            || assignment.namespace != change.namespace
             || assignment.tracking_name != change.tracking_name
             || (change.target.is_some() && digest(&change.target) != digest(&assignment.target))
         {

@@ -45,14 +45,16 @@ type Object<'a> = (&'a ObjectKey, &'a ObjectRecord);
 pub fn collect(state: &State) -> Vec<CollectionStep> {
     let graph = Graph::of(state);
     let mut steps = Vec::new();
+    let is_restrained = |write: &Write| matches!(write, Write::Delete { key } if key.kind == Kind::Application && state.restraint(&key.name).is_some());
+    let is_due = |step: &CollectionStep| !step.writes.iter().any(is_restrained);
     for object in &graph.owned {
-        steps.extend(graph.dependent(*object));
+        steps.extend(graph.dependent(*object).filter(is_due));
         if steps.len() >= ENVELOPE_OBJECTS_MAX {
             return steps;
         }
     }
     for object in &graph.deleting {
-        steps.extend(graph.deletion_steps(state, *object));
+        steps.extend(graph.deletion_steps(state, *object).into_iter().filter(is_due));
         if steps.len() >= ENVELOPE_OBJECTS_MAX {
             steps.truncate(ENVELOPE_OBJECTS_MAX);
             return steps;

@@ -7,6 +7,7 @@ use windlass_hub_core::operations::has_rollback_request;
 use windlass_hub_core::{
     applications::is_skipped,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
+    restraint::Restraint,
     state::{ObjectRecord, State},
     status_inputs::StatusInputs,
 };
@@ -94,7 +95,7 @@ impl GitWait {
 ///
 /// # Errors
 /// Returns the message that rejects the sync: the Application is skipped, its cluster is paused, a sync window forbids
-/// it, a commit requests it under a policy, or `asked` is invalid.
+/// it, a commit requests it under a policy, a restraint forbids it, or `asked` is invalid.
 pub fn admit(
     state: &State,
     (name, record): (&NamespacedName, &ObjectRecord),
@@ -121,8 +122,21 @@ pub fn admit(
         return Err(message);
     }
     let mut asked = asked?;
+    if state.is_sync_restrained(name) && !asked.sync.as_ref().is_some_and(|sync| sync.dry_run) {
+        return Err(restraint_message(state, name));
+    }
     asked.retry = asked.retry.or_else(|| own_retry(record));
     Ok(asked)
+}
+
+fn restraint_message(state: &State, name: &NamespacedName) -> String {
+    let why = state.restraint_message(name).unwrap_or_default();
+    match state.restraint(name) {
+        Some(Restraint::Frozen) => {
+            format!("cannot sync: {why}. Until then, only a user with the permission `override` can request a sync")
+        }
+        _ => format!("cannot sync: {why}"),
+    }
 }
 
 /// Returns whether a refresh polls the Application's sources. Otherwise it is complete at once.

@@ -128,7 +128,7 @@ impl<S: SourceTypes> Tracker<S> {
         open.extend(self.paused.iter().filter(is_outdated).cloned());
         for name in changed {
             match living(&name) {
-                Some(record) if self.is_planned(&name, record) => {}
+                Some(record) if self.is_planned(&name, record) && !state.has_due_change(&name) => {}
                 Some(_) => drop(open.insert(name)),
                 None => {
                     self.planned.remove(&name);

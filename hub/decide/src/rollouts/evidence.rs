@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, fmt};
 use windlass_hub_core::{
     applications::is_skipped,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
-    state::{ObjectKey, Wait},
+    restraint::Restraint,
+    state::{ObjectKey, State, Wait},
 };
 use windlass_model::{ids::NamespacedName, resource::SKIP_RECONCILE_ANNOTATION};
 use windlass_rollout::{IdleReason, Member, MemberState};
@@ -16,13 +17,15 @@ use super::{
 };
 
 /// The reason why the agent of an Application does not deploy the version that a rollout has for it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum Inaction<'a> {
     /// The Application is deleted, but the deletion can still be cancelled.
     Terminating,
     PausedApplication,
     PausedCluster(&'a str),
     ObservedCluster(&'a str),
+    /// The Application is frozen or held.
+    Restrained(&'a State, &'a NamespacedName),
     /// The agent is connected and has the version, but has not started a sync.
     Unstarted,
 }
@@ -36,6 +39,7 @@ impl fmt::Display for Inaction<'_> {
             Self::ObservedCluster(name) => {
                 write!(f, "cluster {name} is in observe mode, so another tool deploys to it")
             }
+            Self::Restrained(state, name) => f.write_str(&state.restraint_message(name).unwrap_or_default()),
             Self::Unstarted => f.write_str("the agent has not started the sync"),
         }
     }
@@ -53,13 +57,31 @@ impl<'a> RolloutView<'a> {
         PausedCluster::of_application(state, name)
             .map(|cluster| Inaction::PausedCluster(cluster.name))
             .or_else(|| has_annotation.then_some(Inaction::PausedApplication))
+            .or_else(|| self.restraint(name))
             .or_else(|| observed().map(|cluster| Inaction::ObservedCluster(cluster.name)))
+    }
+
+    fn restraint(&self, name: &NamespacedName) -> Option<Inaction<'a>> {
+        self.state.restraint(name)?;
+        // The stored key outlives the argument.
+        let key = self.state.object_key(&ObjectKey::application(name))?;
+        Some(Inaction::Restrained(self.state, &key.name))
+    }
+
+    /// Returns whether the obstacle is a freeze, which stops neither a rollback nor a sync that has started.
+    fn is_only_frozen(&self, mode: Inaction<'_>) -> bool {
+        matches!(mode, Inaction::Restrained(_, name) if self.state.restraint(name) == Some(Restraint::Frozen))
     }
 
     pub(super) fn is_paused(&self, name: &NamespacedName) -> bool {
         matches!(
             self.mode(name),
-            Some(Inaction::Terminating | Inaction::PausedApplication | Inaction::PausedCluster(_))
+            Some(
+                Inaction::Terminating
+                    | Inaction::PausedApplication
+                    | Inaction::PausedCluster(_)
+                    | Inaction::Restrained(..)
+            )
         )
     }
 
@@ -86,6 +108,7 @@ impl<'a> RolloutView<'a> {
             Inaction::Terminating
             | Inaction::PausedApplication
             | Inaction::PausedCluster(_)
+            | Inaction::Restrained(..)
             | Inaction::ObservedCluster(_) => inaction.to_string(),
         }
     }
@@ -96,7 +119,7 @@ impl<'a> RolloutView<'a> {
             MemberState::Failed if member.has_earlier_failure() => {
                 Some(format!("already failed before the change: {}", self.failure(member)))
             }
-            MemberState::Updating => self.mode(name).map(|mode| {
+            MemberState::Updating => self.mode(name).filter(|mode| !self.is_only_frozen(*mode)).map(|mode| {
                 format!("{mode}; the Application is left out unless it is healthy with the change by the deadline")
             }),
             MemberState::Quarantined | MemberState::Unrendered => {
@@ -146,6 +169,8 @@ impl<'a> RolloutView<'a> {
             Inaction::ObservedCluster(cluster) => {
                 format!("deploy the change to cluster {cluster} with the tool that manages it")
             }
+            Inaction::Restrained(..) if self.is_only_frozen(inaction) => format!("end the freeze of {name}"),
+            Inaction::Restrained(..) => format!("resume {name}"),
             Inaction::Unstarted => format!("remove the obstacle that `windlass app get {name}` shows"),
         })
     }
@@ -158,7 +183,8 @@ impl<'a> RolloutView<'a> {
             applied.is_some() && applied != record.and_then(|it| Some(it.released.as_ref()?.digest))
         };
         let back = self.members().filter(|(name, it)| it.state == MemberState::RolledBack && is_unapplied(name));
-        let mut found = back.filter_map(|(name, _)| Some((name, self.mode(name)?)));
+        let mut found =
+            back.filter_map(|(name, _)| Some((name, self.mode(name).filter(|mode| !self.is_only_frozen(*mode))?)));
         let Some((name, mode)) = found.next() else { return String::new() };
         let names = some([name].into_iter().chain(found.map(|(name, _)| name))).unwrap_or_default();
         format!("; the change stays on {names}: {mode}")

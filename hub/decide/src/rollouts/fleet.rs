@@ -15,6 +15,7 @@ use windlass_hub_core::{
     dependencies::{self, Dependant},
     feature::Feature,
     gating::{Opening, PolicyIndex},
+    restraint::Restraint,
     state::{AssignmentRecord, ObjectKey, ObjectRecord, Owner, State, TriedOutcome, awaits_consent, has_sync_failed},
 };
 use windlass_model::{
@@ -26,7 +27,8 @@ use windlass_model::{
 use windlass_protocol::message::{AssignmentPolicy, BundleRef};
 use windlass_rollout::{
     CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, JoinRender, Link, Order,
-    PinnedRevision, Plan, Recipe, Render, Repetition, Report, RolloutId, Scope, ScopeId, SyncRules, Track, Version,
+    PinnedRevision, Plan, Recipe, Render, Repetition, Report, Restrained, RolloutId, Scope, ScopeId, SyncRules, Track,
+    Version,
 };
 
 use super::{
@@ -210,6 +212,10 @@ impl Surroundings<'_> {
         {
             link = Link::Lost;
         }
+        let restrained = state.restraint(name).map(|restraint| match restraint {
+            Restraint::Frozen => Restrained::Frozen(link),
+            Restraint::Held => Restrained::Held,
+        });
         // The deadline of a user's rollback runs during a window that allows it.
         let may_roll_back = || {
             let moment = Moment { calendar: self.calendar, now: state.meta().wall };
@@ -224,7 +230,8 @@ impl Surroundings<'_> {
         Facts {
             uid: object.uid.clone(),
             ordinal: record.map(|record| record.ordinal).unwrap_or_default(),
-            link,
+            link: if restrained.is_some() { Link::Paused } else { link },
+            restrained,
             report,
             is_observed: !is_quiet && record.is_some_and(|it| ObservedCluster::with_uid(state, &it.cluster).is_some()),
             is_governed: entry.owner.is_some(),

@@ -38,7 +38,10 @@ pub(crate) fn stop_older_agents(state: &State, cluster: &str, rules: &mut BTreeM
 /// Returns the name and UID of each Application that a cluster is deleting or runs.
 ///
 /// A tombstone can outlive its Application. A rule applies to one uid, so an assigned Application of the same name comes last.
-fn applications_of<'a>(state: &'a State, cluster: &'a str) -> impl Iterator<Item = (&'a NamespacedName, &'a String)> {
+pub(super) fn applications_of<'a>(
+    state: &'a State,
+    cluster: &'a str,
+) -> impl Iterator<Item = (&'a NamespacedName, &'a String)> {
     let tombstones = state.cluster(cluster).into_iter().flat_map(|record| record.tombstones.values());
     let ending = tombstones.map(|tombstone| (&tombstone.application, &tombstone.uid));
     ending.chain(state.assignments_of(cluster).map(|(name, record)| (name, &record.uid)))

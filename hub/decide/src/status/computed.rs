@@ -44,7 +44,9 @@ impl ComputedConditions for StatusInputs<'_> {
         {
             if self.is_rerendered {
                 conditions.push(rendering_changed(application, &target.revision));
-            } else if self.track.is_none_or(|track| track.pending().is_none() && !track.is_leaving()) {
+            } else if state.restraint(application).is_none()
+                && self.track.is_none_or(|track| track.pending().is_none() && !track.is_leaving())
+            {
                 let why = if self.track.is_some() {
                     "waits for its rollout to begin".to_owned()
                 } else {
@@ -60,6 +62,7 @@ impl ComputedConditions for StatusInputs<'_> {
             conditions.extend(crate::rollouts::condition(state, application));
         }
         if let Some((state, application)) = self.stored {
+            conditions.extend(crate::freezes::condition(state, application));
             conditions.extend(crate::deletions::condition(state, application));
             conditions.extend(agent_upgrade::conditions(state, application, self.cluster));
             conditions.extend(windlass_hub_core::dependencies::condition(state, application));

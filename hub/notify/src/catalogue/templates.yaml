@@ -278,6 +278,25 @@ backup-recovered:
     {{trimSuffix "/" .}}{{$.event.path}}
     {{- end}}
 
+freeze-started:
+  message: |-
+    {{.event.freeze.by}} has started freeze {{.event.id}}{{with .event.freeze.until}}, until {{.}}{{end}}.
+    Reason: {{.event.freeze.reason}}
+    Applications: {{.event.freeze.applications}}{{with .event.freeze.project}}, project: {{.}}{{end}}{{with .event.freeze.selector}}, selector: {{.}}{{end}}
+    {{- with .event.freeze.unconfirmed}}
+    Agents that have not confirmed it ({{$.event.freeze.unconfirmedCount}}): {{join ", " .}}
+    {{- end}}
+    {{- with .context.argocdUrl}}
+    {{trimSuffix "/" .}}{{$.event.path}}
+    {{- end}}
+
+freeze-ended:
+  message: |-
+    Freeze {{.event.id}} has ended.
+    {{- with .context.argocdUrl}}
+    {{trimSuffix "/" .}}{{$.event.path}}
+    {{- end}}
+
 digest:
   message: |-
     Windlass has grouped {{.digest.count}} notifications.

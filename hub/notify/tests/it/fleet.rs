@@ -13,7 +13,7 @@ fn rollout() -> RolloutInfo {
     RolloutInfo { namespace, name, owner, revision, applications: 2000, clusters: 1000 }
 }
 
-fn events() -> [FleetEvent; 13] {
+fn events() -> [FleetEvent; 15] {
     [
         FleetEvent::ApprovalNeeded { rollout: rollout(), step: "live".into(), changes: "1 Deployment\n".into() },
         FleetEvent::RolloutSucceeded { rollout: rollout() },
@@ -32,6 +32,11 @@ fn events() -> [FleetEvent; 13] {
         FleetEvent::BackupRecovered,
         FleetEvent::HubProblem { hub: "b".into(), reason: "DiskSpace".into(), message: "free some space".into() },
         FleetEvent::HubProblemResolved { hub: "b".into(), reason: "DiskSpace".into(), removed: false },
+        FleetEvent::FreezeStarted {
+            id: "f1".into(),
+            freeze: windlass_notify::FreezeInfo { unconfirmed: vec!["oslo".into()], ..Default::default() },
+        },
+        FleetEvent::FreezeEnded { id: "f1".into() },
     ]
 }
 

@@ -5,7 +5,8 @@ use windlass_model::{ids::NamespacedName, status::HealthStatus};
 
 use super::Pass;
 use crate::{
-    CheckState, Facts, Failure, FailureReason, Inputs, Link, Member, MemberState, Render, Rollout, RolloutId, Rules,
+    CheckState, Facts, Failure, FailureReason, Inputs, Link, Member, MemberState, Render, Restrained, Rollout,
+    RolloutId, Rules, Stage,
 };
 
 /// The time for which an Application may be Degraded before it fails.
@@ -33,10 +34,14 @@ impl Pass<'_> {
             let is_observed = |it: &Member| it.state != MemberState::Waiting && (!rollout.is_finished() || it.is_late);
             for (name, member) in scope.members(id).filter(|(_, member)| is_observed(member)) {
                 let Some((facts, rules)) = self.facts(name).zip(rollout.rules(member.step)) else { continue };
-                let it = Observed { id, rollout, rules, name, member, facts };
+                let watched = facts.restrained.map(|_| Facts { link: link_of(facts, member), ..facts.clone() });
+                let it = Observed { id, rollout, rules, name, member, facts: watched.as_ref().unwrap_or(facts) };
                 match member.state {
                     MemberState::Updating | MemberState::Verified | MemberState::Failed => self.observe_release(it),
                     MemberState::RollingBack | MemberState::RollbackFailed => self.observe_rollback(it),
+                    MemberState::Deferred if self.has_deployed_while_frozen(it) => {
+                        self.set_state(id, name, MemberState::Updating);
+                    }
                     MemberState::Deferred => {
                         let is_ahead =
                             rollout.is_open() && member.step >= rollout.step && !self.awaits_evidence(name, member);
@@ -59,6 +64,20 @@ impl Pass<'_> {
                 }
             }
         }
+    }
+
+    /// Returns whether a frozen member of the running step has finished a sync that began before the freeze.
+    fn has_deployed_while_frozen(&self, it: Observed<'_>) -> bool {
+        let Observed { rollout, name, member, facts, .. } = it;
+        let runs_it =
+            || self.scope.track(name).zip(member.version.as_deref()).is_some_and(|(track, it)| track.runs(it));
+        let is_watched =
+            facts.link == Link::Connected && facts.site.is_none() && !facts.is_denied && !facts.is_observed;
+        facts.restrained.is_some()
+            && is_watched
+            && rollout.stage == Stage::Running
+            && member.step == rollout.step
+            && runs_it()
     }
 
     fn observe_release(&mut self, it: Observed<'_>) {
@@ -231,6 +250,14 @@ impl Pass<'_> {
         let failure = Failure { reason, detail: self.fleet.detail(name, checks), counted_in };
         self.set_state(id, name, MemberState::Failed);
         self.edit_member(id, name, |member| member.failure = Some(failure));
+    }
+}
+
+/// Returns the connection over which a member is observed. A freeze does not stop a rollback.
+fn link_of(facts: &Facts, member: &Member) -> Link {
+    match (facts.restrained, member.state) {
+        (Some(Restrained::Frozen(link)), MemberState::RollingBack | MemberState::RollbackFailed) => link,
+        _ => facts.watched_link(),
     }
 }
 

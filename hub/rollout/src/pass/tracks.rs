@@ -169,8 +169,8 @@ impl Pass<'_> {
 
     /// Hands Applications whose policy was removed back to ordinary syncing, once no rollout is updating them.
     pub(super) fn release_ungoverned(&mut self) {
-        for (name, _) in self.fleet.applications().iter().filter(|(_, facts)| !facts.is_governed) {
-            if self.scope.controls_removal(name) {
+        for (name, facts) in self.fleet.applications().iter().filter(|(_, facts)| !facts.is_governed) {
+            if facts.restrained.is_some() || self.scope.controls_removal(name) {
                 continue;
             }
             let Some(track) = self.scope.track(name).cloned() else { continue };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use windlass_model::ids::NamespacedName;
 
 use super::Pass;
-use crate::{Cause, Entry, Member, MemberState, Outcome, Rollout, RolloutId, Stage, Track};
+use crate::{Cause, Entry, Member, MemberState, Outcome, Restrained, Rollout, RolloutId, Stage, Track};
 
 /// The part of a rollout that a user rolls back.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +48,8 @@ impl Pass<'_> {
         let earlier = self.scope.track(application).and_then(|track| track.history.split_last());
         let is_good = |entry: &Entry| is_wanted(entry) && self.scope.can_restore(application, entry);
         let place = earlier.and_then(|(_, earlier)| earlier.iter().rposition(is_good));
-        let Some(place) = place else { return false };
+        let is_held = self.facts(application).is_some_and(|facts| facts.restrained == Some(Restrained::Held));
+        let Some(place) = place.filter(|_| !is_held) else { return false };
         self.edit_track(application, |track| {
             track.history.truncate(place + 1);
             (track.is_rolled_back, track.extension.is_rolled_back_by_user) = (true, false);

@@ -142,7 +142,7 @@ impl Pass<'_> {
         for (name, member) in step.filter(|(name, _)| self.site(name).is_none()) {
             healthy_since = healthy_since.max(member.since);
             count += 1;
-            disconnected += usize::from(self.facts(name).is_some_and(|facts| facts.link != Link::Connected));
+            disconnected += usize::from(self.facts(name).is_some_and(|facts| facts.watched_link() != Link::Connected));
             if !rules.checks.is_empty() {
                 checks = checks.min(self.fleet.checks(name, &rules.checks));
             }

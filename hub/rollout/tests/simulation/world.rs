@@ -181,6 +181,7 @@ impl World {
                     is_held: false,
                     is_denied: false,
                     is_waiting: false,
+                    restrained: None,
                     site: None,
                 };
                 self.applications.insert(name(cluster, element), new);

@@ -70,12 +70,13 @@ impl Evaluator {
         self.announce_object(inputs, (key, record, &object), signal, mode, outbox);
     }
 
-    /// Evaluates a hub, one of its problems, or the backups.
+    /// Evaluates a hub, one of its problems, a freeze, or the backups.
     pub(super) fn visit_hubs(&mut self, inputs: &Inputs, subject: &Subject, mode: Mode, outbox: &mut Outbox) {
         let incident = inputs.hubs.get(subject).map(Option::as_deref);
         let signal = match subject {
             Subject::Hub(node) => fleet::hub(&inputs.state, *node, incident.map(|message| message.is_none())),
             Subject::HubProblem { node, reason } => fleet::hub_problem(&inputs.state, *node, reason, incident),
+            Subject::Freeze(id) => fleet::freeze(&inputs.state, id),
             _ => fleet::backup(&inputs.state),
         };
         let about = About { subject, uid: "", project: "" };

@@ -71,6 +71,11 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
                     `argocd-cm`.",
     },
     CatalogueEntry {
+        name: conditions::FROZEN,
+        meaning: "A user has frozen the Application, so it is not updated, pruned or deleted automatically.",
+        next_step: "Wait, or [end the freeze](../how-to/freeze.md#end-a-freeze).",
+    },
+    CatalogueEntry {
         name: conditions::INVALID_SPEC_ERROR,
         meaning: "The Application's spec is invalid, or its project does not permit it.",
         next_step: "Correct the field that the message names, or permit the source and destination in the AppProject.",

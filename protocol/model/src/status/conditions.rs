@@ -19,6 +19,8 @@ pub const DELETION_PENDING: &str = "DeletionPending";
 pub const DEPENDENCY_ERROR: &str = "DependencyError";
 /// The source contains a resource that the resource exclusion settings ignore.
 pub const EXCLUDED_RESOURCE_WARNING: &str = "ExcludedResourceWarning";
+/// Windlass only: a user has frozen the Application, so it is not updated, pruned or deleted automatically.
+pub const FROZEN: &str = "Frozen";
 /// The Application's spec is invalid or not permitted by its project.
 pub const INVALID_SPEC_ERROR: &str = "InvalidSpecError";
 /// Windlass only: the destination cluster is in observe mode, so the Application is compared but never synced.

@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl Decider<'_> {
-    /// Starts an automated sync, or only self-heal if the released bundle waits for a dependency or cannot be decrypted.
+    /// Starts an automated sync, or only self-heal if the released bundle must wait or cannot be decrypted.
     pub(super) fn decide_after_dependencies(&mut self, now: Millis) {
         match dependencies::release_obstacle(view_of!(self), self.record) {
             Some(obstacle) => self.decisions.blocked_reason = Some(obstacle),
@@ -92,6 +92,7 @@ impl Decider<'_> {
         if succeeded
             && !self.inputs.is_on_hold
             && !self.inputs.rules.observes
+            && self.inputs.rules.freeze.is_none()
             && self.pruning.is_grace_over(self.inputs)
         {
             return self.prune_spared(&prunable, released, now);
@@ -110,7 +111,8 @@ impl Decider<'_> {
             .map(|(key, _)| key)
             .filter(|key| succeeded || self.decisions.settled.contains(*key))
             .filter(|key| comparison.placed.items.get(*key).is_none_or(|item| item.denied.is_none()));
-        let extra = prunable.iter().filter(|_| succeeded && !self.inputs.is_on_hold);
+        let extra =
+            prunable.iter().filter(|_| succeeded && self.inputs.rules.freeze.is_none() && !self.inputs.is_on_hold);
         let settings = &self.inputs.environment.settings;
         let (due, later): (Vec<_>, Vec<_>) = drifted
             .chain(extra)

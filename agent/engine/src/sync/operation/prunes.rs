@@ -21,7 +21,7 @@ use crate::{
     packed::Packed,
     prune::{self, DeletionPermission},
     resume::Cause,
-    sync::deletion_cause,
+    sync::{deletion_cause, freeze},
     tracking,
 };
 
@@ -139,6 +139,14 @@ impl Runner<'_> {
             return None;
         };
         let uid = Some(tracking::uid(&live.object).to_owned());
+        if freeze::blocks_prunes(self.inputs, self.record) {
+            (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::Frozen));
+            (task.needs_confirmation, task.message) = (false, format!("ignored (not pruned: {})", freeze::FROZEN));
+            if self.inputs.assignment.policy.automated.is_some_and(|automated| automated.prune) {
+                self.record.edit().spared.insert(task.key.clone());
+            }
+            return None;
+        }
         if self.record.adopted.contains(&task.key) {
             return Some(Work::Untrack { key: task.key.clone(), uid });
         }

@@ -179,7 +179,10 @@ fn check_results<'a>(
             && skipped_prunes(app).any(|(_, reason)| {
                 matches!(
                     reason,
-                    PruneSkipReason::NeedsApproval | PruneSkipReason::Cancelled | PruneSkipReason::MayHaveMoved
+                    PruneSkipReason::NeedsApproval
+                        | PruneSkipReason::Cancelled
+                        | PruneSkipReason::MayHaveMoved
+                        | PruneSkipReason::Frozen
                 )
             })
         {
@@ -267,6 +270,9 @@ fn pending_prune_message(app: &Value, again: &str) -> Option<String> {
                 "were not pruned because they may have moved to another Application: run `windlass app get {name}`, \
                  and sync again once the condition PrunePending has ended"
             )
+        }
+        () if reasons.contains(&PruneSkipReason::Frozen) => {
+            format!("were not pruned because the Application was frozen during the sync: {again} --prune")
         }
         () if reasons.contains(&PruneSkipReason::Cancelled) => {
             "were not pruned: remove them from Git, then sync the whole Application with --prune".to_owned()

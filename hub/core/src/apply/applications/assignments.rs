@@ -60,8 +60,10 @@ impl Transaction {
             if !current {
                 continue;
             }
-            if self.target(change)? {
-                members.push(change.application.clone());
+            match (self.target(change)?, self.state.restraint(&change.application)) {
+                (false, _) => {}
+                (true, None) => members.push(change.application.clone()),
+                (true, Some(_)) => self.postpone_change(&change.application, true, None),
             }
             self.note_conditions(change);
             self.dirty_applications.insert(change.application.clone());
@@ -139,6 +141,8 @@ impl Transaction {
             self.put_assignment(application, draft.record);
         }
         if draft.before.is_none() {
+            // The counters of a new assignment start again.
+            self.freeze_current_release(application);
             self.legacy_member(application, MemberEvent::Returned);
         }
     }

@@ -130,12 +130,12 @@ impl Transaction {
         }
     }
 
-    /// Continues the deletion of a Terminating Application, unless it is in its undelete period.
+    /// Continues the deletion of a Terminating Application, unless it is in its undelete period or restrained.
     pub(in crate::apply) fn begin_deletion(&mut self, application: &NamespacedName) {
         let Some(object) = self.state.object(&ObjectKey::application(application)).cloned() else { return };
         let cluster = self.state.assignment(application).map(|record| record.cluster.clone());
         let value = object.value();
-        match cluster.filter(|_| !self.is_held(&value)) {
+        match cluster.filter(|_| !self.is_held(&value) && !self.state.is_deletion_restrained(application)) {
             Some(cluster) if self.is_receiving(&cluster) => self.end_assignment(application, cascade(&value)),
             // An air-gapped cluster shows that it needs an export.
             Some(cluster) => _ = self.next_generation(&cluster),

@@ -40,6 +40,11 @@ impl Transaction {
         }
         let no_assignment = || Rejection::Precondition(format!("{key} has no assignment yet: see its conditions"));
         let mut record = (*known.ok_or_else(no_assignment)?).clone();
+        // The restraint began after the planner had admitted the request. The planner now refuses it.
+        let is_request = || self.state.object(&key).is_some_and(|it| it.has_operation()) && subject == HUB;
+        if !operation.terminate && !operation.dry_run && self.state.is_sync_restrained(application) && is_request() {
+            return Err(Rejection::Precondition(format!("{key} is frozen or held: plan again")));
+        }
         if let Some(why) = self.legacy_sync_rejection(application, &record, operation) {
             return self.refuse_operation(application, uid, &why);
         }

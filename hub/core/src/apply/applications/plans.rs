@@ -183,7 +183,9 @@ impl Transaction {
         let known = self.state.assignment(&change.application);
         let known = known.filter(|record| record.cluster == *cluster && record.uid == change.uid);
         let same = known.and_then(|record| record.target.as_ref()).is_some_and(|bundle| bundle.digest == target.digest);
-        let is_held = self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
+        let same = same && !self.state.has_postponed_target(&change.application);
+        let is_held = self.state.is_held_rendering(&change.application, &change.uid, &target.digest)
+            || self.state.restraint(&change.application).is_some();
         (!same && !is_held && self.is_current(planned)).then(|| RolloutMember {
             application: change.application.clone(),
             cluster: cluster.clone(),
@@ -226,22 +228,32 @@ impl Transaction {
     ) -> Result<Option<MemberState>, Rejection> {
         let cluster = change.cluster.as_deref().unwrap_or_default();
         let is_gated = !self.state.has_legacy_rollouts() && self.is_gated(&change.application, cluster);
+        let is_restrained = self.state.restraint(&change.application).is_some();
+        let requested = rollouts::requested_placement(change).filter(|_| is_restrained && !is_gated);
         let mut change = Cow::Borrowed(change);
-        if is_gated {
+        if is_gated || is_restrained {
             rollouts::keep_placement(&self.state, change.to_mut());
         }
         let change = &*change;
-        let released = is_gated.then(|| self.released_settings(change)).flatten();
+        if is_restrained && self.ends_running_assignment(change) {
+            self.postpone_change(&change.application, false, None);
+            let why = "the new manifests move between the hub and an agent, which waits while the Application is frozen or held";
+            return Err(Rejection::Precondition(why.to_owned()));
+        }
+        let is_due = !is_restrained && change.target.is_some() && self.state.has_postponed_target(&change.application);
+        let released = (is_gated || is_restrained).then(|| self.released_settings(change)).flatten();
         let Some(mut draft) = self.draft(change)? else { return Ok(Some(MemberState::Superseded)) };
         let mut state = None;
         let is_held =
             |target: &BundleRef| self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
         if draft.is_new && change.target.as_ref().is_some_and(is_held) {
             state = Some(MemberState::Superseded);
+        } else if is_restrained {
+            state = Some(MemberState::Superseded);
         } else if draft.is_new && (is_gated || self.legacy_target(&change.application, &draft.record)) {
             // The Application got a rollout policy after this change was planned.
             state = Some(MemberState::Superseded);
-        } else if draft.is_new {
+        } else if draft.is_new || (is_due && !is_gated) {
             // The Rollout was deleted in the meantime. Nothing is deployed without one, and the next plan creates
             // another.
             let Some(name) = rollout else { return Ok(None) };
@@ -259,8 +271,21 @@ impl Transaction {
             }
         }
         self.restrict_policy(&change.application, &mut draft.record, released.as_ref());
+        let has_new_target = draft.is_new;
         self.keep_draft(&change.application, draft);
+        if requested.is_some() {
+            self.postpone_change(&change.application, has_new_target, requested);
+        } else if change.target.is_some() {
+            self.forget_postponed_change(&change.application, &change.uid);
+        }
         self.note_rendered_sources(change);
         Ok(state)
+    }
+
+    /// Returns whether storing a change would end an assignment that has a release, because it has another cluster.
+    fn ends_running_assignment(&self, change: &TargetChange) -> bool {
+        let running =
+            self.state.assignment(&change.application).filter(|it| it.uid == change.uid && it.released.is_some());
+        running.zip(change.cluster.as_ref()).is_some_and(|(record, cluster)| record.cluster != *cluster)
     }
 }

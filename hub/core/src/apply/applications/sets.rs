@@ -134,7 +134,7 @@ impl Transaction {
         let now = self.state.meta.now;
         let is_unsent = |name| self.state.has(Feature::DeletionRecords) && self.state.is_cancellable(name);
         let due = self.state.withdrawn.iter().filter(|&(name, record)| match record.held_until {
-            Some(until) => until <= now,
+            Some(until) => until <= now && !self.state.is_deletion_restrained(name),
             None => record.at.plus(WITHDRAWAL_MEMORY) <= now && !is_unsent(name),
         });
         let due = due.take(ENVELOPE_OBJECTS_MAX);

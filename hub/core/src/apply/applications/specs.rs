@@ -12,7 +12,7 @@ use windlass_protocol::{
     clock::SKEW_TOLERATED,
     message::{BundleRef, Operation},
 };
-use windlass_rollout::{Sources, SyncRules, Track, Version};
+use windlass_rollout::{Placement, Sources, SyncRules, Track, Version};
 
 use crate::{
     app_of_apps,
@@ -20,7 +20,8 @@ use crate::{
     changes::sync_request::non_empty_field,
     command::TargetChange,
     feature::Feature,
-    state::{AssignmentRecord, ObjectKey, RequestedSettings, SpecRecord, TriedOutcome},
+    rollouts,
+    state::{AssignmentRecord, ObjectKey, PostponedChange, RequestedSettings, SpecRecord, TriedOutcome},
 };
 
 /// The settings that were released to a gated Application.
@@ -118,6 +119,7 @@ impl Transaction {
         old: &UserRequests,
         new: &UserRequests,
     ) {
+        self.follow_freezes(key, old.operation != new.operation);
         if key.kind != Kind::Application || old == new || !self.state.has(Feature::ReleaseSpecs) {
             return;
         }
@@ -136,6 +138,43 @@ impl Transaction {
                 known.has_operation_from_git = is_from_git && new.operation.is_some();
             }
         });
+    }
+
+    /// Records that a restraint postpones an Application's current target, if `has_target` is set, and the destination
+    /// that its spec requests, if that is known.
+    pub(in crate::apply) fn postpone_change(
+        &mut self,
+        application: &NamespacedName,
+        has_target: bool,
+        placement: Option<Placement>,
+    ) {
+        let Some(record) = self.state.assignment(application).cloned() else { return };
+        self.edit_spec_record(application, &record.uid, |known| {
+            let new = || PostponedChange { placement: rollouts::placement(&record), target: None };
+            let change = known.postponed.get_or_insert_with(new);
+            if let Some(placement) = placement {
+                change.placement = placement;
+            }
+            if has_target {
+                change.target = record.target.as_ref().map(|bundle| bundle.digest);
+            }
+        });
+    }
+
+    pub(in crate::apply) fn forget_postponed_change(&mut self, application: &NamespacedName, uid: &str) {
+        if self.state.postponed_change(application).is_some() {
+            self.edit_spec_record(application, uid, |known| known.postponed = None);
+        }
+    }
+
+    /// Gives an assignment the sync rules that a restraint has postponed, for a manual sync of its target.
+    pub(in crate::apply) fn release_postponed_rules(
+        &mut self,
+        application: &NamespacedName,
+        record: &mut AssignmentRecord,
+    ) {
+        record.policy = self.state.requested_policy(application, record);
+        self.restrict_policy(application, record, None);
     }
 
     /// Releases the rules that belong to a manual sync: those of the target, or those with which a named bundle ran
@@ -218,7 +257,7 @@ impl Transaction {
     fn edit_spec_record(&mut self, application: &NamespacedName, uid: &str, edit: impl FnOnce(&mut SpecRecord)) {
         let mut record = self.state.spec_record(application, uid).cloned().unwrap_or_default();
         edit(&mut record);
-        let has_requests = record.has_approval_from_git || record.has_operation_from_git;
+        let has_requests = record.has_approval_from_git || record.has_operation_from_git || record.postponed.is_some();
         if record.requested.is_some() || !record.earlier.is_empty() || has_requests {
             uid.clone_into(&mut record.uid);
             self.state.specs.insert_mut(application.clone(), Arc::new(record));

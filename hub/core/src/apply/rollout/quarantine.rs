@@ -56,6 +56,8 @@ impl Transaction {
         let was_held = (!is_back && self.lift_rendering_hold(application)) || was_held;
         // A manual sync deploys a change that was waiting for its step.
         let was_waiting = self.legacy_is_waiting(application) || track.is_some();
+        let postponed = self.state.postponed_placement(application).filter(|_| !is_back && track.is_none()).cloned();
+        let was_waiting = was_waiting || postponed.is_some();
         self.legacy_member(application, MemberEvent::Dequeued);
         // With automated sync, a target is otherwise undeployed only if it arrived while a rollback request was
         // pending.
@@ -66,8 +68,12 @@ impl Transaction {
         // A sync of the target also deploys a new destination that is waiting for its rollout. A rollback does not,
         // even if it has the same manifests.
         let version = track.and_then(|track| track.target).filter(|it| !is_back && it.bundle.digest == chosen.digest);
-        let moved = version.filter(|version| !is_rollback && version.placement != rollouts::placement(record));
-        let is_moved = moved.is_some_and(|version| self.place(application, record, &version.placement));
+        if postponed.is_some() && !is_rollback {
+            self.release_postponed_rules(application, record);
+        }
+        let placement = version.map(|version| version.placement.clone()).or(postponed);
+        let moved = placement.filter(|placement| !is_rollback && *placement != rollouts::placement(record));
+        let is_moved = moved.is_some_and(|placement| self.place(application, record, &placement));
         let has_new_rules = self.release_rules_manually(application, record, operation);
         let is_other = is_moved
             || has_new_rules
@@ -109,7 +115,12 @@ impl Transaction {
         let is_held = self.state.quarantine(&ObjectKey::application(application), &target.digest).is_some();
         let is_waiting = self.legacy_is_waiting(application)
             || (!self.state.has_legacy_rollouts() && self.is_gated(application, &record.cluster));
-        if !is_released && !is_held && !is_waiting && !self.state.has_held_target(application) {
+        if is_released || is_held || is_waiting || self.state.has_held_target(application) {
+            return;
+        }
+        if self.state.restraint(application).is_some() {
+            self.postpone_change(application, true, None);
+        } else {
             let mut record = (*record).clone();
             self.release_bundle(application, &mut record, target, None);
             self.put_assignment(application, record);

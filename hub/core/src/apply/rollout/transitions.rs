@@ -45,7 +45,7 @@ impl Transaction {
             }
             Command::Transition { scope, serial, attempt, staged, part } => {
                 let is_current = self.state.ledger().scope(scope).map_or(0, Scope::serial) == *serial;
-                if !is_current || !self.stage_part(scope, attempt, *staged, part)? {
+                if !is_current || !self.stage_part(scope, attempt, *staged, part)? || self.breaks_restraint(scope) {
                     return Err(stale(scope));
                 }
                 self.store_part(scope, 0);
@@ -90,6 +90,19 @@ impl Transaction {
         state.pending.insert_mut(scope.clone(), Arc::new(pending));
         state.parts.insert_mut((scope.clone(), index), Arc::new(part.clone()));
         Ok(true)
+    }
+
+    /// Returns whether the staged transition of a scope deploys to an Application that was restrained after the leader
+    /// had read it.
+    fn breaks_restraint(&self, scope: &ScopeId) -> bool {
+        let parts = self.state.gated_rollouts.parts.range((scope.clone(), 0)..=(scope.clone(), u32::MAX));
+        let mut writes = parts.flat_map(|(_, part)| &part.writes);
+        writes
+            .any(|write| matches!(write, Write::Track(name, track, Some(_)) if self.is_deploy_restrained(name, track)))
+    }
+
+    fn is_deploy_restrained(&self, name: &NamespacedName, track: &Track) -> bool {
+        self.state.restraint(name).is_some_and(|restraint| !restraint.allows_rollback() || !track.is_rolled_back)
     }
 
     fn store_part(&mut self, scope: &ScopeId, index: u32) {
@@ -220,6 +233,10 @@ impl Transaction {
         if syncs {
             let rollout = self.state.ledger().scope(scope).and_then(|scope| scope.rollout(track.reached)?.name.clone());
             self.sync_by_step(&rollout.unwrap_or_else(|| scope.name.clone()), name, &track.uid, released);
+        }
+        // The freeze began between two parts of the transition, which can no longer be rejected.
+        if self.is_deploy_restrained(name, track) {
+            self.freeze_current_release(name);
         }
         true
     }

@@ -1,0 +1,150 @@
+//! The endpoints that list, begin and end freezes.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use http::{Method, Response, StatusCode};
+use serde::Deserialize;
+use serde_json::json;
+use windlass_decide::{
+    access::{Authorizer, Permission, Verb},
+    freezes::{self, FreezeView},
+};
+use windlass_formats::{hex, time::Millis};
+use windlass_hub_core::{
+    ObjectKey, Rejection, State,
+    feature::Feature,
+    freeze::{Freeze, FreezeCommand},
+};
+use windlass_hub_state::replica::CommandError;
+use windlass_model::{ids::NamespacedName, resource::Kind};
+
+use crate::{
+    kubernetes::read::off_thread,
+    server::{
+        body,
+        entry::{ApiRequest, ApiServer, require_method},
+        error::ApiError,
+        response,
+    },
+};
+
+/// The body of a request that begins a freeze. An unknown field is an error, because ignoring a misspelled filter would
+/// freeze more than intended.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct FreezeRequest {
+    reason: String,
+    selector: String,
+    project: String,
+    /// An RFC 3339 time, or a duration from the hub's current time.
+    until: Option<String>,
+}
+
+/// Returns the permission that a request needs before its handler checks the Applications.
+pub(crate) fn permission(method: &Method, objects: &Authorizer<'_>) -> Permission {
+    if method == Method::GET {
+        objects.on_some(Verb::Get, Kind::Application, None)
+    } else {
+        Authorizer::on_some_freeze()
+    }
+}
+
+impl ApiServer {
+    /// Handles the requests for `.../freezes` and `.../freezes/ID`.
+    pub(crate) async fn freezes(
+        &self,
+        request: &ApiRequest,
+        id: Option<&str>,
+        body: Body,
+    ) -> Result<Response<Body>, ApiError> {
+        let result = match id {
+            Some(id) => self.end_freeze(request, id).await,
+            None if request.method == Method::POST => self.begin_freeze(request, body).await,
+            None => {
+                let list = |state| async move { Ok(json!({"items": self.visible_freezes(request, state).await?})) };
+                self.read_subresource(request, list).await
+            }
+        };
+        result.inspect_err(|error| self.audit_failure(request, error))
+    }
+
+    async fn begin_freeze(&self, request: &ApiRequest, body: Body) -> Result<Response<Body>, ApiError> {
+        let (bytes, replica) = (self.read_body(body).await?, &self.context.replica);
+        let FreezeRequest { reason, selector, project, until } =
+            FreezeRequest::deserialize(&body::optional_object(&request.headers, &bytes)?)
+                .map_err(|error| rejected(Rejection::Invalid(error.to_string())))?;
+        let until = until.map(|text| parse_until(&text, replica.time_of_day())).transpose()?;
+        let state = self.newest_state().await?;
+        if !state.has(Feature::Freezes) {
+            let why = "cannot freeze: freezes need state version 8; upgrade every hub, and check `windlass hub status`";
+            return Err(rejected(Rejection::Precondition(why.to_owned())));
+        }
+        let mut freeze = Freeze { reason, selector, project, until, ..Freeze::default() };
+        let reach = self.view_of(request, Arc::clone(&state)).guarded(|it| it.freeze_reach(&request.rights, &freeze));
+        freeze.reach = reach.map_err(|lack| denied(request, "freeze", &lack))?;
+        let project = state.control_key(Kind::AppProject, &freeze.project);
+        if !freeze.project.is_empty() && state.object(&project).is_none() {
+            return Err(ApiError::not_found(&project));
+        }
+        let id = hex::encode(&replica.random_bytes::<4>()?);
+        let command = FreezeCommand::begin(id.clone(), freeze);
+        replica.propose(&request.subject, &request.source, Vec::new(), command.into()).await?;
+        let views = self.visible_freezes(request, self.newest_state().await?).await?;
+        let view = views.into_iter().find(|view| view.id == id).ok_or_else(|| not_found(&id))?;
+        Ok(response::json(StatusCode::CREATED, &json!(view)))
+    }
+
+    async fn end_freeze(&self, request: &ApiRequest, id: &str) -> Result<Response<Body>, ApiError> {
+        require_method(request, &Method::DELETE)?;
+        let state = self.newest_state().await?;
+        let views = self.visible_freezes(request, Arc::clone(&state)).await?;
+        let view = views.into_iter().find(|view| view.id == id).ok_or_else(|| not_found(id))?;
+        if !self.view_of(request, state).guarded(|objects| objects.may_end_freeze(&request.rights, id)) {
+            let lack = "applications, override, for every Application that the freeze covers or may cover";
+            return Err(denied(request, &format!("end freeze {id}"), lack));
+        }
+        let command = FreezeCommand::End { id: id.to_owned() };
+        self.context.replica.propose(&request.subject, &request.source, Vec::new(), command.into()).await?;
+        Ok(response::json(StatusCode::OK, &json!(view)))
+    }
+
+    /// Returns the freezes that cover an Application that the caller may see, or that the caller may end.
+    async fn visible_freezes(&self, request: &ApiRequest, state: Arc<State>) -> Result<Vec<FreezeView>, ApiError> {
+        let (rights, shared) = (Arc::clone(&request.rights), Arc::clone(&state));
+        let mut views = off_thread(move || {
+            let is_shown = |name: &NamespacedName| {
+                shared
+                    .object(&ObjectKey::application(name))
+                    .is_some_and(|it| rights.show_application(it.project(), name))
+            };
+            Ok(freezes::views(&shared, is_shown))
+        })
+        .await?;
+        let view = self.view_of(request, state);
+        views.retain(|it| {
+            it.application_count > 0 || view.guarded(|objects| objects.may_end_freeze(&request.rights, &it.id))
+        });
+        Ok(views)
+    }
+}
+
+fn parse_until(text: &str, now: Millis) -> Result<Millis, ApiError> {
+    Millis::parse_rfc3339(text).or_else(|| Some(now.plus(Millis::parse_duration(text)?))).ok_or_else(|| {
+        rejected(Rejection::Invalid(format!(
+            "until: {text:?} is neither a time such as 2030-01-02T08:00:00Z nor a duration such as 36h"
+        )))
+    })
+}
+
+fn rejected(rejection: Rejection) -> ApiError {
+    CommandError::from(rejection).into()
+}
+
+fn denied(request: &ApiRequest, action: &str, lack: &str) -> ApiError {
+    rejected(Rejection::Forbidden(format!("User {:?} cannot {action}: permission denied: {lack}", request.account)))
+}
+
+fn not_found(id: &str) -> ApiError {
+    rejected(Rejection::NotFound { kind: "freezes.windlass.io".to_owned(), name: id.to_owned() })
+}

@@ -1,0 +1,193 @@
+//! `freeze` and `unfreeze`: begin, list and end freezes.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
+use serde_json::{Value, json};
+use windlass_formats::{json, percent};
+
+use crate::{
+    client::{ApiError, Client},
+    command::list::{self, Columns},
+    failure::Failure,
+    output::{Document, ListFormat, Output},
+    view,
+};
+
+const FREEZES_PATH: &str = "/apis/windlass.io/v1alpha1/freezes";
+/// The interval and the number of the requests with which `freeze` waits for connected agents to confirm.
+const CONFIRMATION_INTERVAL: Duration = Duration::from_millis(250);
+const CONFIRMATION_POLLS_MAX: usize = 12;
+/// The maximum number of clusters that a message or a table cell names.
+const NAMED_MAX: usize = 5;
+
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub(crate) struct Freeze {
+    #[command(subcommand)]
+    command: Option<FreezeCommand>,
+    /// Reason for the freeze, which every frozen Application shows
+    #[arg(long, required = true, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Freeze only the Applications that match this label selector, such as env=prod,tier!=edge
+    #[arg(short = 'l', long, value_name = "SELECTOR", value_parser = NonEmptyStringValueParser::new())]
+    selector: Option<String>,
+    /// Freeze only the Applications of this project
+    #[arg(short, long, value_name = "PROJECT", value_parser = NonEmptyStringValueParser::new())]
+    project: Option<String>,
+    /// End the freeze at this time, such as 2030-01-02T08:00:00Z, or after this duration, such as 36h
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+    /// Print the freeze as JSON or YAML
+    #[arg(short, long, value_enum)]
+    output: Option<Document>,
+}
+
+#[derive(Debug, Subcommand)]
+enum FreezeCommand {
+    /// List the freezes, and the agents that have not confirmed them
+    #[command(visible_alias = "ls")]
+    List {
+        /// Output format
+        #[arg(short, long, value_enum, default_value = "table", hide_default_value = true)]
+        output: ListFormat,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Unfreeze {
+    /// IDs of the freezes [default: the only freeze]
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
+    /// End every freeze that you can see
+    #[arg(long, conflicts_with = "ids")]
+    all: bool,
+    /// Print the ended freezes as JSON or YAML
+    #[arg(short, long, value_enum)]
+    output: Option<Document>,
+}
+
+pub(crate) async fn run(client: &Client, options: Freeze, output: &mut Output) -> Result<()> {
+    let Freeze { command, reason, selector, project, until, output: format } = options;
+    if let Some(FreezeCommand::List { output: format }) = command {
+        let columns = Columns {
+            narrow: &["ID", "BY", "SINCE", "UNTIL", "APPLICATIONS", "UNCONFIRMED", "REASON"],
+            wide: &["PROJECT", "SELECTOR"],
+        };
+        return list::print(output, format, &columns, fetch(client).await?, id_of, row);
+    }
+    let [reason, selector, project] = [reason, selector, project].map(Option::unwrap_or_default);
+    let request = json!({"reason": reason, "selector": selector, "project": project, "until": until});
+    let freeze = await_agents(client, client.create(FREEZES_PATH, &request).await.map_err(explain)?).await;
+    if application_count(&freeze) == 0 {
+        output.print_message("Warning: no Application matches the freeze yet");
+    }
+    if freeze.get("coversNewApplications") == Some(&Value::Bool(false)) {
+        output.print_message(
+            "Warning: new Applications will not be frozen, because you may not override a whole project",
+        );
+    }
+    if let Some(clusters) = unconfirmed(&freeze) {
+        output.print_message(format!(
+            "Warning: these clusters have not confirmed the freeze, and may still apply changes that they already have: \
+             {clusters}. Check again with `windlass freeze list`"
+        ));
+    }
+    match format {
+        Some(format) => output.document(format, &freeze),
+        None => output.line(format!(
+            "freeze '{}' created; frozen Applications: {}",
+            id_of(&freeze),
+            application_count(&freeze)
+        )),
+    }
+}
+
+/// Tries every freeze, so that one that the user may not end leaves no other in place.
+pub(crate) async fn unfreeze(client: &Client, options: Unfreeze, output: &mut Output) -> Result<()> {
+    let mut ids = options.ids;
+    if ids.is_empty() {
+        ids = fetch(client).await?.iter().map(id_of).collect();
+        if !options.all && ids.is_empty() {
+            return Err(Failure::new("there is no freeze to end").into());
+        }
+        if !options.all && ids.len() > 1 {
+            let why = format!("there are {} freezes: name one from `windlass freeze list`, or pass --all", ids.len());
+            return Err(Failure::new(why).into());
+        }
+    }
+    let (mut ended, mut failures) = (Vec::new(), Vec::new());
+    for id in &ids {
+        match client.delete(&format!("{FREEZES_PATH}/{}", percent::encode(id)), &json!({})).await {
+            Ok(freeze) => ended.push(freeze),
+            Err(error) => failures.push(anyhow::Error::from(error).context(format!("cannot end freeze '{id}'"))),
+        }
+    }
+    match options.output {
+        Some(format) => output.document(format, &Value::Array(ended))?,
+        None => ended.iter().try_for_each(|freeze| output.line(format!("freeze '{}' ended", id_of(freeze))))?,
+    }
+    let last = failures.pop();
+    failures.iter().for_each(|error| output.print_message(format!("error: {error:#}")));
+    last.map_or(Ok(()), Err)
+}
+
+async fn fetch(client: &Client) -> Result<Vec<Value>> {
+    Ok(view::items(&client.get(FREEZES_PATH).await.map_err(explain)?, &["items"]).cloned().collect())
+}
+
+/// Adds the other possible cause to a Not Found error, because an older hub does not have the endpoint.
+fn explain(error: ApiError) -> anyhow::Error {
+    match error.is_not_found() {
+        true => anyhow::Error::from(error).context("the project does not exist, or the hub is too old for freezes"),
+        false => error.into(),
+    }
+}
+
+/// Returns a new freeze once its connected agents have had a moment to confirm it. The freeze is in effect at the hub, so
+/// a failed request is no error.
+async fn await_agents(client: &Client, mut freeze: Value) -> Value {
+    for _ in 0..CONFIRMATION_POLLS_MAX {
+        if !view::items(&freeze, &["unconfirmed"]).any(|agent| json::text(agent, &["reason"]) == "Pending") {
+            break;
+        }
+        tokio::time::sleep(CONFIRMATION_INTERVAL).await;
+        let all = fetch(client).await.unwrap_or_default();
+        let Some(newer) = all.into_iter().find(|other| id_of(other) == id_of(&freeze)) else { break };
+        freeze = newer;
+    }
+    freeze
+}
+
+fn id_of(freeze: &Value) -> String {
+    json::text(freeze, &["id"]).to_owned()
+}
+
+fn application_count(freeze: &Value) -> u64 {
+    freeze.get("applicationCount").and_then(Value::as_u64).unwrap_or_default()
+}
+
+/// Returns the first clusters that have not confirmed a freeze, each with the reason.
+fn unconfirmed(freeze: &Value) -> Option<String> {
+    let describe = |agent: &Value| format!("{} ({})", json::text(agent, &["cluster"]), json::text(agent, &["reason"]));
+    let mut agents = view::items(freeze, &["unconfirmed"]);
+    let named: Vec<String> = agents.by_ref().take(NAMED_MAX).map(describe).collect();
+    let more = Some(agents.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+    (!named.is_empty()).then(|| format!("{}{}", named.join(", "), more.unwrap_or_default()))
+}
+
+fn row(freeze: &Value) -> Vec<String> {
+    let text = |field: &str| json::text(freeze, &[field]).to_owned();
+    vec![
+        id_of(freeze),
+        text("by"),
+        text("at"),
+        text("until"),
+        application_count(freeze).to_string(),
+        unconfirmed(freeze).unwrap_or_default(),
+        text("reason"),
+        text("project"),
+        text("selector"),
+    ]
+}

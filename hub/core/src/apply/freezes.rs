@@ -1,0 +1,226 @@
+//! Begins and ends freezes, and records what users permit during one. [`crate::freeze`] states the invariants.
+
+use std::sync::Arc;
+
+use windlass_model::{
+    ids::{Generation, NamespacedName, OperationId, Ordinal},
+    resource::Kind,
+};
+use windlass_rollout::Named;
+
+use super::Transaction;
+use crate::{
+    app_of_apps,
+    audit::{AuditEvent, AuditOutcome},
+    command::{Command, ENVELOPE_OBJECTS_MAX, Rejection},
+    feature::Feature,
+    freeze::{
+        FREEZES_MAX, FREEZES_PER_USER_MAX, Freeze, FreezeCommand, FrozenApplication, TEXT_CHARS_MAX, restores_history,
+    },
+    restraint::{PLAN_SUBJECT, Restraint},
+    state::{ObjectKey, ObjectRecord},
+};
+
+impl Transaction {
+    pub(super) fn freeze_command(&mut self, command: &FreezeCommand) -> Result<(), Rejection> {
+        match command {
+            FreezeCommand::Begin { id, freeze: Named(freeze) } => self.begin_freeze(id, freeze),
+            FreezeCommand::End { id } if self.state.freeze(id).is_none() => {
+                Err(Rejection::NotFound { kind: "freezes.windlass.io".to_owned(), name: id.clone() })
+            }
+            FreezeCommand::End { id } => {
+                self.end_freeze(id);
+                Ok(())
+            }
+        }
+    }
+
+    fn begin_freeze(&mut self, id: &str, freeze: &Freeze) -> Result<(), Rejection> {
+        let by = self.subject.strip_prefix("user:").unwrap_or(&self.subject).to_owned();
+        let freeze = Freeze { by, at: self.wall, ..freeze.clone() };
+        self.check_freeze(id, &freeze)?;
+        let invalid = || Rejection::Invalid(format!("selector: {:?} is not a label selector", freeze.selector));
+        let matches = freeze.filter().ok_or_else(invalid)?;
+        self.state.freezes.by_id.insert_mut(id.to_owned(), Arc::new(freeze.clone()));
+        let state = self.state.clone();
+        for (key, record) in state.objects(Kind::Application, None) {
+            if freeze.reaches(&record.uid, record.project()) && matches(&record.labels, record.project()) {
+                self.join_freeze(&key.name, record, id);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_freeze(&self, id: &str, freeze: &Freeze) -> Result<(), Rejection> {
+        for (field, text) in [("reason", &freeze.reason), ("selector", &freeze.selector), ("project", &freeze.project)]
+        {
+            if text.chars().count() > TEXT_CHARS_MAX || text.chars().any(char::is_control) {
+                return Err(Rejection::Invalid(format!(
+                    "{field}: must be one line of at most {TEXT_CHARS_MAX} characters"
+                )));
+            }
+        }
+        if freeze.reason.trim().is_empty() {
+            return Err(Rejection::Invalid("reason: must not be empty".to_owned()));
+        }
+        if let Some(until) = freeze.until.filter(|until| *until <= self.wall) {
+            let (until, now) = (until.rfc3339(), self.wall.rfc3339());
+            return Err(Rejection::Invalid(format!("until: {until} has passed; the hub's time is {now}")));
+        }
+        if self.state.freeze(id).is_some() {
+            return Err(Rejection::AlreadyExists { kind: "freezes.windlass.io".to_owned(), name: id.to_owned() });
+        }
+        let own = self.state.freezes().filter(|(_, other)| other.by == freeze.by).count();
+        let is_full = self.state.freezes.by_id.size() >= FREEZES_MAX && !freeze.reach.is_everywhere;
+        if own >= FREEZES_PER_USER_MAX || is_full {
+            return Err(Rejection::Forbidden(format!(
+                "there can be at most {FREEZES_PER_USER_MAX} freezes of one user, and {FREEZES_MAX} in total: end some \
+                 with `windlass unfreeze`"
+            )));
+        }
+        Ok(())
+    }
+
+    fn join_freeze(&mut self, name: &NamespacedName, object: &ObjectRecord, id: &str) {
+        let mut frozen = match self.state.frozen(name) {
+            Some(known) if known.freezes.contains_key(id) => return,
+            Some(known) => known.clone(),
+            None => self.first_frozen_record(name, object),
+        };
+        frozen.freezes.insert(id.to_owned(), object.project().to_owned());
+        self.state.freezes.applications.insert_mut(name.clone(), Arc::new(frozen));
+        self.state.freezes.unannounced.insert_mut(name.clone(), Arc::new(()));
+    }
+
+    /// Returns the record of an Application that was not frozen so far, and sends new rules to its agent.
+    fn first_frozen_record(&mut self, name: &NamespacedName, object: &ObjectRecord) -> FrozenApplication {
+        let mut frozen = FrozenApplication { sent_with: self.resend_rules(name, object), ..Default::default() };
+        if object.has_operation() {
+            let value = object.value();
+            frozen.has_permitted_operation =
+                value.pointer("/operation/sync").is_some_and(|sync| restores_history(&value, sync));
+        }
+        let Some(record) = self.state.assignment(name) else { return frozen };
+        // A rollback that the agent has not started yet is still carried out.
+        let target = record.target.as_ref().map(|target| target.digest);
+        let is_rolled_back = self.state.ledger().track(name).is_some_and(|(.., track)| track.is_rolled_back)
+            || target.is_some_and(|target| self.state.quarantine(&ObjectKey::application(name), &target).is_some());
+        let requested = record.operation.as_ref().and_then(|operation| operation.bundle.as_ref());
+        let is_requested = is_rolled_back || requested.is_some_and(|bundle| Some(bundle.digest) != target);
+        frozen.ordinal = Ordinal(record.ordinal.0.saturating_sub(u64::from(is_rolled_back)));
+        frozen.operation = OperationId(record.last_operation.0.saturating_sub(u64::from(is_requested)));
+        frozen
+    }
+
+    /// Gives the cluster of an Application a new generation. Rules travel with it, so the agent's acknowledgement confirms
+    /// them, and an air-gapped cluster shows that it needs an export. Returns the cluster and the generation.
+    fn resend_rules(&mut self, name: &NamespacedName, object: &ObjectRecord) -> Option<(String, Generation)> {
+        if self.state.cluster(app_of_apps::CLUSTER).is_some() {
+            self.clusters_with_new_rules.insert(app_of_apps::CLUSTER.to_owned());
+        }
+        let running = self.state.on_agent(name).map(|record| record.cluster.as_str());
+        let cluster = running.or_else(|| object.deleting.then(|| self.state.ending_cluster(&object.uid))?)?.to_owned();
+        let generation = match self.desired.get(&cluster) {
+            Some(generation) => *generation,
+            None => self.next_generation(&cluster),
+        };
+        self.clusters_with_new_rules.insert(cluster.clone());
+        Some((cluster, generation))
+    }
+
+    fn end_freeze(&mut self, id: &str) {
+        self.state.freezes.by_id.remove_mut(id);
+        let state = self.state.clone();
+        for (name, frozen) in state.frozen_applications().filter(|(_, it)| it.freezes.contains_key(id)) {
+            self.state.freezes.unannounced.insert_mut(name.clone(), Arc::new(()));
+            if frozen.freezes.len() > 1 {
+                self.edit_frozen(name, |frozen| _ = frozen.freezes.remove(id));
+                continue;
+            }
+            self.state.freezes.applications.remove_mut(name);
+            if let Some(object) = state.object(&ObjectKey::application(name)) {
+                self.resend_rules(name, object);
+            }
+        }
+    }
+
+    /// Ends the freezes whose time has come, and sends some of the watch events that are due. A freeze can cover more
+    /// Applications than one command may write.
+    pub(super) fn settle_freezes(&mut self, command: &Command) {
+        if !matches!(command, Command::Tick { .. } | Command::Freeze { .. }) {
+            return;
+        }
+        let expired = self.state.freezes().filter(|(_, freeze)| freeze.until.is_some_and(|until| until <= self.wall));
+        for id in expired.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.end_freeze(&id);
+            let event = AuditEvent {
+                subject: "hub".to_owned(),
+                address: String::new(),
+                verb: "unfreeze".to_owned(),
+                object: format!("Freeze {id}"),
+                verdict: AuditOutcome::Allowed,
+                detail: "until".to_owned(),
+            };
+            self.append(event.into_record(self.wall));
+        }
+        let due: Vec<_> = self.state.freezes.unannounced.keys().take(ENVELOPE_OBJECTS_MAX).cloned().collect();
+        for name in due {
+            self.state.freezes.unannounced.remove_mut(&name);
+            if self.state.is_deletion_due(&name) {
+                self.begin_deletion(&name);
+            }
+            self.touched.insert(ObjectKey::application(&name));
+            self.dirty_applications.insert(name);
+        }
+    }
+
+    /// Adds an Application that was just written to the freezes that it matches, and records who requested its operation.
+    pub(super) fn follow_freezes(&mut self, key: &ObjectKey, has_new_operation: bool) {
+        if key.kind != Kind::Application || self.state.freezes.by_id.is_empty() || !self.state.has(Feature::Freezes) {
+            return;
+        }
+        let Some(object) = self.state.object(key).cloned() else { return };
+        let ids = self.state.matching_freezes(&object.uid, &object.labels, object.project());
+        for id in ids.into_iter().cloned().collect::<Vec<_>>() {
+            self.join_freeze(&key.name, &object, &id);
+        }
+        if has_new_operation {
+            let is_permitted = self.is_by_user() && object.has_operation();
+            self.edit_frozen(&key.name, |frozen| frozen.has_permitted_operation = is_permitted);
+        }
+    }
+
+    /// Rejects the deletion of a restrained Application, unless a user deletes a frozen one. The API has then checked the
+    /// permission `override`.
+    pub(super) fn check_restrained_delete(&mut self, key: &ObjectKey, object: &ObjectRecord) -> Result<(), Rejection> {
+        match self.state.restraint(&key.name).filter(|_| key.kind == Kind::Application) {
+            None => Ok(()),
+            Some(Restraint::Frozen) if self.is_by_user() => {
+                self.edit_frozen(&key.name, |frozen| frozen.has_permitted_deletion = true);
+                self.resend_rules(&key.name, object);
+                Ok(())
+            }
+            Some(_) if object.deleting || self.subject == PLAN_SUBJECT => Ok(()),
+            Some(_) => {
+                let why = self.state.restraint_message(&key.name).unwrap_or_default();
+                Err(Rejection::Forbidden(format!("cannot delete {key}: {why}")))
+            }
+        }
+    }
+
+    /// Keeps the agent from starting the current release and operation, as if they were from before the freeze.
+    pub(super) fn freeze_current_release(&mut self, name: &NamespacedName) {
+        let Some(record) = self.state.assignment(name).cloned() else { return };
+        self.edit_frozen(name, |frozen| (frozen.ordinal, frozen.operation) = (record.ordinal, record.last_operation));
+    }
+
+    fn is_by_user(&self) -> bool {
+        self.subject.starts_with("user:")
+    }
+
+    fn edit_frozen(&mut self, name: &NamespacedName, edit: impl FnOnce(&mut FrozenApplication)) {
+        let Some(mut frozen) = self.state.frozen(name).cloned() else { return };
+        edit(&mut frozen);
+        self.state.freezes.applications.insert_mut(name.clone(), Arc::new(frozen));
+    }
+}

@@ -1,0 +1,134 @@
+//! The permission `override` for freezes: to begin one, to end one, and to sync or delete a frozen Application.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize as _;
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_hub_core::{
+    ObjectKey,
+    freeze::{Freeze, FreezeReach, restores_history},
+};
+use windlass_model::{application, ids::NamespacedName, resource::Kind};
+
+use super::{
+    need::{Need, Permission, Resource},
+    objects::Authorizer,
+    rights::Rights,
+};
+
+const OVERRIDE: &str = "override";
+
+impl Authorizer<'_> {
+    /// Returns the permission that any request to begin or end a freeze needs.
+    #[must_use]
+    pub const fn on_some_freeze() -> Permission {
+        Permission::Somewhere(Resource::Applications, OVERRIDE, None)
+    }
+
+    /// Returns the Applications that a caller's new freeze may cover. Those that the caller cannot see are left out
+    /// silently, so that their labels stay secret.
+    ///
+    /// # Errors
+    /// Returns the missing permission if the freeze selects a visible Application that the caller may not override, or
+    /// could never cover any.
+    pub fn freeze_reach(&self, rights: &Rights, freeze: &Freeze) -> Result<FreezeReach, String> {
+        let mut reach = FreezeReach::default();
+        if !freeze.project.is_empty() {
+            reach.projects.extend(rights.allow_in_project(OVERRIDE, &freeze.project).then(|| freeze.project.clone()));
+        } else if rights.have(&Permission::Everywhere(Resource::Applications, OVERRIDE)) {
+            reach.is_everywhere = true;
+        } else {
+            let projects = self.policy.projects.keys();
+            reach.projects = projects.filter(|project| rights.allow_in_project(OVERRIDE, project)).cloned().collect();
+        }
+        // `State::apply` reports an invalid selector.
+        let Some(matches) = freeze.filter() else { return Ok(reach) };
+        for (key, record) in self.state.objects(Kind::Application, None) {
+            let project = record.project();
+            if reach.has_project(project) || !matches(&record.labels, project) {
+                continue;
+            }
+            let need = Need::new(Resource::Applications, OVERRIDE, self.qualified(project, &key.name));
+            match (rights.show_application(project, &key.name), rights.allow(&need)) {
+                (false, _) => {}
+                (true, true) => _ = reach.applications.insert(record.uid.clone()),
+                (true, false) => {
+                    return Err(format!("{need} (select fewer Applications with --project or --selector)"));
+                }
+            }
+        }
+        if reach == FreezeReach::default() {
+            let project = if freeze.project.is_empty() { "*" } else { freeze.project.as_str() };
+            return Err(Need::new(Resource::Applications, OVERRIDE, format!("{project}/*")).to_string());
+        }
+        Ok(reach)
+    }
+
+    /// Returns whether a caller may end a freeze. That needs `override` for all Applications that it covers or may cover.
+    #[must_use]
+    pub fn may_end_freeze(&self, rights: &Rights, id: &str) -> bool {
+        let Some(Freeze { reach, .. }) = self.state.freeze(id) else { return false };
+        if reach.is_everywhere {
+            return rights.have(&Permission::Everywhere(Resource::Applications, OVERRIDE));
+        }
+        let frozen = self.state.frozen_applications().filter_map(|(name, it)| Some((name, it.freezes.get(id)?)));
+        let mut others = frozen.filter(|(_, project)| !reach.projects.contains(*project)).peekable();
+        // A freeze that covers nothing, and never will, is no use to anybody.
+        if reach.projects.is_empty() && others.peek().is_none() {
+            return rights.have(&Self::on_some_freeze());
+        }
+        reach.projects.iter().all(|project| rights.allow_in_project(OVERRIDE, project))
+            && others.all(|(name, project)| rights.have(&self.to_override(project, name)))
+    }
+
+    /// Returns the extra permission to delete a frozen Application or one of its resources.
+    pub(super) fn on_frozen(&self, key: &ObjectKey) -> Permission {
+        match self.state.object(key).filter(|_| key.kind == Kind::Application) {
+            Some(record) => self.to_override_freezes(&key.name, record.project(), false),
+            None => Permission::NONE,
+        }
+    }
+
+    /// Returns the extra permission for a write that requests a sync of a frozen Application, or that completes its
+    /// deletion. `old` is null for a new Application. A dry run and a rollback need none.
+    pub(super) fn on_frozen_write(&self, key: &ObjectKey, old: &Value, new: &Value) -> Permission {
+        if key.kind != Kind::Application || self.state.freezes().next().is_none() {
+            return Permission::NONE;
+        }
+        let has_changed = |path: &[&str]| json::at(old, path) != json::at(new, path);
+        let sync = json::at(new, &["operation", "sync"]).unwrap_or(&Value::Null);
+        let is_sync = has_changed(&["operation"])
+            && new.get("operation").is_some_and(Value::is_object)
+            && sync.get("dryRun") != Some(&Value::Bool(true))
+            && !restores_history(old, sync);
+        let is_deleting = json::at(old, &["metadata", "deletionTimestamp"]).is_some();
+        if !is_sync && (!is_deleting || !has_changed(&["metadata", "finalizers"])) {
+            return Permission::NONE;
+        }
+        let labels = json::at(new, &["metadata", "labels"]).and_then(|labels| BTreeMap::deserialize(labels).ok());
+        let (uid, project) = (json::text(old, &["metadata", "uid"]), application::project(new));
+        let joins = !self.state.matching_freezes(uid, &labels.unwrap_or_default(), project).is_empty();
+        self.to_override_freezes(&key.name, project, joins)
+    }
+
+    /// Requires `override` in the Application's project, and in those that it had when it was frozen. Moving it to a project
+    /// with fewer restrictions therefore does not help. `joins` is whether the write makes it match a freeze.
+    fn to_override_freezes(&self, name: &NamespacedName, project: &str, joins: bool) -> Permission {
+        let frozen = self.state.frozen(name);
+        if frozen.is_none() && !joins {
+            return Permission::NONE;
+        }
+        let earlier = frozen.into_iter().flat_map(|frozen| frozen.freezes.values()).map(String::as_str);
+        let projects: BTreeSet<&str> = earlier.chain([project]).collect();
+        let why = match frozen {
+            Some(_) => self.state.freeze_message(name),
+            None => "the Application would be frozen; see `windlass freeze list`".to_owned(),
+        };
+        Permission::All(projects.into_iter().map(|project| self.to_override(project, name)).collect()).because(why)
+    }
+
+    fn to_override(&self, project: &str, name: &NamespacedName) -> Permission {
+        Permission::to(Resource::Applications, OVERRIDE, self.qualified(project, name))
+    }
+}

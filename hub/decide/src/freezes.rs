@@ -1,0 +1,135 @@
+//! Describes freezes to users: the Applications that each covers, and the agents that have not confirmed it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use serde_json::Value;
+use windlass_formats::{json, time::Millis};
+use windlass_hub_core::{ObjectKey, State, freeze::FrozenApplication};
+use windlass_model::{
+    ids::NamespacedName,
+    resource::Kind,
+    status::{Condition, conditions},
+};
+use windlass_protocol::rules::FREEZE_FACT;
+
+/// The maximum number of Applications that a view lists.
+const LISTED_MAX: usize = 1_000;
+
+/// The reason why an agent has not confirmed a freeze. It may still start a release that it received earlier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub enum UnconfirmedReason {
+    /// The agent has not acknowledged the rules with the freeze.
+    Pending,
+    /// No report shows that the site has imported an export with the freeze.
+    AirGapped,
+    /// The agent does not know freezes.
+    OldAgent,
+}
+
+/// A cluster whose agent has not confirmed a freeze.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct UnconfirmedAgent {
+    pub cluster: String,
+    pub reason: UnconfirmedReason,
+}
+
+impl UnconfirmedAgent {
+    fn message(&self) -> String {
+        let cluster = &self.cluster;
+        match self.reason {
+            UnconfirmedReason::Pending => format!("The agent of cluster {cluster} has not confirmed the freeze yet"),
+            UnconfirmedReason::AirGapped => {
+                format!(
+                    "The air-gapped cluster {cluster} has not confirmed the freeze: export it, and import its report"
+                )
+            }
+            UnconfirmedReason::OldAgent => {
+                format!("The agent of cluster {cluster} does not support freezes, and may still prune: upgrade it")
+            }
+        }
+    }
+}
+
+/// One freeze, as the API returns it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FreezeView {
+    pub id: String,
+    pub reason: String,
+    pub by: String,
+    pub at: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    pub selector: String,
+    pub project: String,
+    /// Whether Applications that match later can join the freeze.
+    pub covers_new_applications: bool,
+    pub application_count: usize,
+    /// The first [`LISTED_MAX`] Applications.
+    pub applications: Vec<String>,
+    pub unconfirmed: BTreeSet<UnconfirmedAgent>,
+}
+
+/// Returns the view of each freeze, oldest first. It has only the Applications that `is_shown` accepts, and their agents.
+#[must_use]
+pub fn views(state: &State, is_shown: impl Fn(&NamespacedName) -> bool) -> Vec<FreezeView> {
+    let mut views = BTreeMap::new();
+    for (id, freeze) in state.freezes() {
+        let view = FreezeView {
+            id: id.clone(),
+            reason: freeze.reason.clone(),
+            by: freeze.by.clone(),
+            at: freeze.at.rfc3339(),
+            until: freeze.until.map(Millis::rfc3339),
+            selector: freeze.selector.clone(),
+            project: freeze.project.clone(),
+            covers_new_applications: freeze.reach.is_everywhere || !freeze.reach.projects.is_empty(),
+            ..FreezeView::default()
+        };
+        views.insert(id, view);
+    }
+    let mut agents = BTreeMap::new();
+    for (name, frozen) in state.frozen_applications().filter(|(name, _)| is_shown(name)) {
+        let agent = agents.entry(&frozen.sent_with).or_insert_with(|| unconfirmed_agent(state, frozen));
+        for id in frozen.freezes.keys() {
+            let Some(view) = views.get_mut(id) else { continue };
+            view.application_count += 1;
+            view.applications.extend((view.application_count <= LISTED_MAX).then(|| name.to_string()));
+            view.unconfirmed.extend(agent.clone());
+        }
+    }
+    let mut views: Vec<FreezeView> = views.into_values().collect();
+    views.sort_by(|a, b| a.at.cmp(&b.at));
+    views
+}
+
+/// Returns the agent that had an Application when it was frozen, unless that agent has confirmed the freeze.
+fn unconfirmed_agent(state: &State, frozen: &FrozenApplication) -> Option<UnconfirmedAgent> {
+    let (uid, generation) = frozen.sent_with.as_ref()?;
+    let cluster = state.cluster(uid)?;
+    let reason = if cluster.acknowledged >= *generation {
+        let object = state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str()))?.value();
+        let is_supported = json::at(&object, &["status", "facts", FREEZE_FACT]) == Some(&Value::Bool(true));
+        (!is_supported).then_some(UnconfirmedReason::OldAgent)?
+    } else if state.offline_site(uid).is_some() {
+        UnconfirmedReason::AirGapped
+    } else {
+        UnconfirmedReason::Pending
+    };
+    Some(UnconfirmedAgent { cluster: cluster.name.clone(), reason })
+}
+
+/// Returns the `Frozen` condition of a frozen Application.
+pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
+    let frozen = state.frozen(application)?;
+    let mut message = state.freeze_message(application);
+    if state.is_cancellable(application) && !frozen.has_permitted_deletion {
+        message.push_str(". Its deletion waits until then");
+    }
+    if let Some(agent) = unconfirmed_agent(state, frozen) {
+        message = format!("{message}. {}", agent.message());
+    }
+    let last_transition_time = state.freezes_of(application).map(|(_, freeze)| freeze.at).min().map(Millis::rfc3339);
+    Some(Condition { last_transition_time, ..Condition::new(conditions::FROZEN, message) })
+}
