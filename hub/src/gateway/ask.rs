@@ -4,24 +4,23 @@
 //! to. The caller pulls the response, so a slow reader buffers only a limited number of parts, and dropping the
 //! response cancels the request. Authorization is the API server's job.
 
+mod slots;
+
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt as _, unfold};
 use serde::{Deserialize, Serialize};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, timeout, timeout_at},
-};
-use windlass_formats::json;
+use tokio::time::{Instant, timeout, timeout_at};
+use windlass_formats::{fair::FairPermit, json};
 use windlass_hub_api::{AgentResponseStream, ScopedRequest};
 use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::replica::Replica;
 use windlass_model::resource::{ClusterPhase, Kind};
 use windlass_protocol::{
     ask::{
-        AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, CONCURRENT_REQUESTS_MAX,
-        FIRST_RESPONSE_SECONDS, FOLLOWS_MAX, PART_BYTES, SCOPE_CAPABILITY, STALL_SECONDS,
+        AskControl, AskError, AskFailure, AskReply, AskRequest, AskScope, FIRST_RESPONSE_SECONDS, PART_BYTES,
+        SCOPE_CAPABILITY, STALL_SECONDS,
     },
     codec,
 };
@@ -31,6 +30,7 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
+use self::slots::{RequestSlots, Requester};
 use super::Registry;
 
 /// The timeout for an agent's first reply: the agent's own deadline plus time for the round trip.
@@ -53,8 +53,7 @@ pub(super) struct AgentClient {
     connection: Connection,
     /// The capabilities that the hub and the agent have agreed on.
     capabilities: Arc<[String]>,
-    all: Arc<Semaphore>,
-    follows: Arc<Semaphore>,
+    slots: RequestSlots,
 }
 
 /// A request for an agent, forwarded to the hub that the agent is connected to.
@@ -79,13 +78,12 @@ struct ResponseReader {
     until: Instant,
     /// The number of parts delivered to the caller for which the agent has not yet been given new flow-control credit.
     owed: u32,
-    _permits: (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>),
+    _permits: Vec<FairPermit>,
 }
 
 impl AgentClient {
     pub(super) fn new(connection: Connection, capabilities: &[String]) -> Self {
-        let (all, follows) = (Semaphore::new(CONCURRENT_REQUESTS_MAX), Semaphore::new(FOLLOWS_MAX));
-        Self { connection, capabilities: capabilities.into(), all: Arc::new(all), follows: Arc::new(follows) }
+        Self { connection, capabilities: capabilities.into(), slots: RequestSlots::new() }
     }
 
     fn offers(&self, capability: &str) -> bool {
@@ -93,7 +91,12 @@ impl AgentClient {
     }
 
     /// Sends a request with its scope. An agent that does not enforce scopes gets only requests whose result the hub can filter.
-    async fn ask_scoped(self, cluster: &str, scoped: ScopedRequest) -> Result<AgentResponseStream, AskError> {
+    async fn ask_scoped(
+        self,
+        cluster: &str,
+        by: &Requester,
+        scoped: ScopedRequest,
+    ) -> Result<AgentResponseStream, AskError> {
         let ScopedRequest { request, scope, must_be_enforced } = scoped;
         if must_be_enforced && !self.offers(SCOPE_CAPABILITY) {
             let project = &scope.permitted.project;
@@ -105,13 +108,14 @@ impl AgentClient {
             return Err(AskError::new(AskFailure::TooOld, message));
         }
         let scope = self.offers(SCOPE_CAPABILITY).then_some(scope);
-        self.ask(cluster, request, scope).await
+        self.ask(cluster, by, request, scope).await
     }
 
     /// Sends a request, and returns the response stream once the agent has accepted it.
     async fn ask(
         self,
         cluster: &str,
+        by: &Requester,
         request: AskRequest,
         scope: Option<AskScope>,
     ) -> Result<AgentResponseStream, AskError> {
@@ -120,16 +124,7 @@ impl AgentClient {
                 format!("the agent of cluster {cluster} is too old to support this request: upgrade the agent");
             return Err(AskError::new(AskFailure::TooOld, message));
         }
-        let place = |places: Arc<Semaphore>, what: &str, most: usize| {
-            places.try_acquire_owned().map_err(|_| {
-                let message =
-                    format!("cluster {cluster} has reached its limit of {most} concurrent {what}: try again later");
-                AskError::new(AskFailure::Limit, message)
-            })
-        };
-        let follows = request.follows();
-        let one = place(self.all, "agent requests", CONCURRENT_REQUESTS_MAX)?;
-        let two = if follows { Some(place(self.follows, "followed logs and terminals", FOLLOWS_MAX)?) } else { None };
+        let (follows, permits) = (request.follows(), self.slots.acquire(cluster, by, &request)?);
         let opening = async {
             let (mut control, mut replies) = self.connection.open_bi().await?;
             // On a slow link, status reports and desired state take priority.
@@ -156,7 +151,7 @@ impl AgentClient {
             _ => return Err(broken(cluster, "the connection was interrupted before the agent's first reply")),
         }
         let until = Instant::now() + Duration::from_secs(request.follow_seconds()) + FOLLOW_GRACE;
-        let reading = ResponseReader { control, replies, follows, until, owed: 0, _permits: (one, two) };
+        let reading = ResponseReader { control, replies, follows, until, owed: 0, _permits: permits };
         let cluster = cluster.to_owned();
         Ok(unfold(Some(reading), move |reading| read(reading, cluster.clone())).boxed())
     }
@@ -217,7 +212,8 @@ impl AgentRequests {
         let state = self.replica.state();
         let name = state.cluster(cluster).map_or(cluster, |record| record.name.as_str());
         if let Some(asker) = self.registry.agent_client(cluster) {
-            return asker.ask_scoped(name, request).await;
+            let by = Requester::of(&state, cluster, &request.request);
+            return asker.ask_scoped(name, &by, request).await;
         }
         let node = self.replica.raft().identity().node;
         let holder = state.cluster(cluster).and_then(|record| record.session).filter(|holder| *holder != node);
@@ -251,10 +247,14 @@ impl AgentRequests {
         let state = self.replica.state();
         let (Forward::V1 { cluster, .. } | Forward::V2 { cluster, .. }) = &forward;
         let name = state.cluster(cluster).map_or(cluster, |record| &record.name).clone();
+        let by = match &forward {
+            Forward::V1 { request, .. } => Requester::of(&state, cluster, request),
+            Forward::V2 { request, .. } => Requester::of(&state, cluster, &request.request),
+        };
         let answer = match (self.registry.agent_client(cluster).ok_or_else(|| unreachable(&state, cluster)), forward) {
             (Err(error), _) => Err(error),
-            (Ok(asker), Forward::V1 { request, .. }) => asker.ask(&name, *request, None).await,
-            (Ok(asker), Forward::V2 { request, .. }) => asker.ask_scoped(&name, *request).await,
+            (Ok(asker), Forward::V1 { request, .. }) => asker.ask(&name, &by, *request, None).await,
+            (Ok(asker), Forward::V2 { request, .. }) => asker.ask_scoped(&name, &by, *request).await,
         };
         let frame = |reply: AskReply| Bytes::from(codec::to_bytes(&reply, REPLY_BYTES_MAX).unwrap_or_default());
         let failed = |AskError { reason, message }| AskReply::Failed { reason, message };
