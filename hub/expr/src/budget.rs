@@ -50,6 +50,11 @@ impl Budget {
         Ok(self.session.charge_steps(steps)?)
     }
 
+    /// Returns the work so far in steps, including that of filling memory.
+    pub(crate) fn work(&self) -> usize {
+        self.session.steps().min(STEPS_MAX) + self.memory.get().min(MEMORY_BYTES_MAX) / BYTES_PER_STEP
+    }
+
     /// Charges for reading a string of `bytes` bytes.
     pub(crate) fn charge_reading(&self, bytes: usize) -> Result<(), Fault> {
         self.charge_steps(bytes / BYTES_PER_STEP)

@@ -28,7 +28,7 @@ mod patterns;
 mod tree;
 mod value;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{cell::Cell, collections::BTreeSet, sync::Arc};
 
 use windlass_template::go;
 
@@ -114,7 +114,9 @@ impl Program {
     ) -> Result<T, Error> {
         let budget = Budget::new(environment.now_millis);
         let value = Evaluator::new(&environment.variables, &budget).evaluate(&self.0.root);
-        value.and_then(|value| finish(&value, &budget)).map_err(|fault| fault.locate(self.source()))
+        let result = value.and_then(|value| finish(&value, &budget));
+        environment.steps.set(environment.steps.get().saturating_add(budget.work()));
+        result.map_err(|fault| fault.locate(self.source()))
     }
 }
 
@@ -125,13 +127,19 @@ impl Program {
 pub struct Environment<'a> {
     now_millis: i64,
     variables: Vec<(&'a str, value::Input<'a>)>,
+    steps: Cell<usize>,
 }
 
 impl<'a> Environment<'a> {
     /// Creates an environment in which the current time is `now_millis` milliseconds after the Unix epoch.
     #[must_use]
     pub fn new(now_millis: i64) -> Self {
-        Self { now_millis, variables: Vec::new() }
+        Self { now_millis, variables: Vec::new(), steps: Cell::new(0) }
+    }
+
+    /// Returns the work of the evaluations since the previous call, in steps.
+    pub fn take_steps(&self) -> usize {
+        self.steps.take()
     }
 
     /// Adds a variable that borrows JSON. Whole numbers are integers.

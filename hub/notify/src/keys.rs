@@ -112,6 +112,13 @@ impl KeyLedger {
         exists
     }
 
+    /// Protects the keys of a tenant's triggers from eviction.
+    pub(crate) fn keep_tenant(&mut self, tenant: &str) {
+        let marks = [format!("{tenant}:"), format!(":builtin/{tenant}/")];
+        let own = self.keys.keys().filter(|key| marks.iter().any(|mark| key.contains(mark.as_str())));
+        self.needed.extend(own.cloned());
+    }
+
     pub(crate) fn insert(&mut self, key: String) {
         self.keys.entry(key.clone()).or_insert(self.now);
         self.needed.insert(key);

@@ -46,7 +46,7 @@ pub use self::{
     problem::{NameKind, Problem, ProblemKind},
     render::{PrepareError, Prepared},
     repository::{AppDetails, CommitMetadata, LookupError, NoRepository, Repository},
-    rules::{Announcement, ApplicationInput, ConditionResult, Evaluation, Mode, Rules},
+    rules::{Announcement, ApplicationInput, ConditionResult, Evaluation, Mode, Rules, TenantTurn},
     settings::{CONFIG_MAP, SECRET, Scope, Secrets, Settings, is_self_service_enabled},
     subscriptions::{Destination, check_annotations},
     trigger::{Condition, Trigger},

@@ -39,6 +39,10 @@ pub enum ProblemKind {
     ConditionTooExpensive { reason: String },
     /// An object has more subscriptions than the limit. The others are ignored.
     TooManySubscriptions { limit: usize },
+    /// A tenant's triggers together exceed this number of steps for one object. The rest is not evaluated.
+    TriggersTooExpensive { limit: usize },
+    /// A tenant's triggers have recently exceeded their share of the hub's time.
+    Throttled,
 }
 
 /// The kinds of named settings.
@@ -133,6 +137,15 @@ impl fmt::Display for ProblemKind {
             Self::ConditionTooExpensive { reason } => {
                 write!(f, "the condition is treated as false: {reason}. Simplify the condition")
             }
+            Self::TriggersTooExpensive { limit } => write!(
+                f,
+                "this trigger and later ones are skipped, because the triggers of this namespace need more than {limit} \
+                 steps for one object. Simplify their conditions"
+            ),
+            Self::Throttled => f.write_str(
+                "the triggers of this namespace have recently exceeded their share of the hub's time, so its messages \
+                 can be late, and short states can be missed. Simplify their conditions",
+            ),
             Self::TooManySubscriptions { limit } => {
                 write!(f, "only {limit} subscriptions apply to one object, and the others are ignored. Remove some")
             }

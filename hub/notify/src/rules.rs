@@ -32,6 +32,14 @@ pub enum Mode {
     Baseline,
 }
 
+/// Whether an evaluation includes the tenant's own triggers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TenantTurn {
+    Now,
+    /// They keep their keys, and the caller repeats the evaluation later.
+    Later,
+}
+
 /// An Application and the circumstances of its evaluation.
 #[derive(Clone)]
 pub struct ApplicationInput<'a> {
@@ -63,6 +71,8 @@ pub struct Evaluation {
     /// Whether the Application must be evaluated again even if it does not change, because a repository lookup is
     /// pending or a takeover from Argo CD is in progress.
     pub is_incomplete: bool,
+    /// The work that the tenant's own triggers have caused.
+    pub tenant_steps: usize,
 }
 
 /// The result of [`Rules::announce`].
@@ -71,6 +81,8 @@ pub struct Announcement {
     pub notifications: Vec<Notification>,
     /// The problems of the subscriptions to the event, errors first.
     pub problems: Vec<Problem>,
+    /// The work that the tenant's own triggers have caused.
+    pub tenant_steps: usize,
 }
 
 impl<'a> Rules<'a> {

@@ -6,10 +6,11 @@
 
 mod applications;
 mod events;
+mod shares;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use windlass_formats::time::Millis;
+use windlass_formats::{fair::Contention, time::Millis};
 use windlass_hub_core::{
     Change, ChangeType, ObjectRecord, State,
     notifications::{Destination, MessageHeader, Subject},
@@ -21,6 +22,7 @@ use windlass_model::{
 };
 use windlass_notify::{Mode, Notification};
 
+use self::shares::TriggerShares;
 use super::{
     counters::NotificationCounters,
     fleet,
@@ -81,6 +83,7 @@ pub(super) struct Inputs {
 pub(super) struct Evaluator {
     settings: SettingsCache,
     counters: NotificationCounters,
+    shares: TriggerShares,
     /// The revision up to which all changes are evaluated.
     cursor: StateRevision,
     is_behind: bool,
@@ -88,7 +91,7 @@ pub(super) struct Evaluator {
     gap: Option<StateRevision>,
     /// The subjects whose current state must be evaluated.
     due: BTreeSet<Subject>,
-    /// The subjects that wait for a repository lookup or for room in the queue.
+    /// The subjects that wait for a repository lookup, for room in the queue, or for their namespace's turn.
     deferred: BTreeSet<Subject>,
     /// The Rollouts among them whose end has not been announced to all destinations.
     unfinished_rollouts: BTreeSet<NamespacedName>,
@@ -113,6 +116,7 @@ impl Evaluator {
         Self {
             settings: SettingsCache::default(),
             counters,
+            shares: TriggerShares::new(),
             cursor: state.notifications().progress().cursor.unwrap_or_else(|| state.meta().revision),
             is_behind: false,
             gap: None,
@@ -151,6 +155,8 @@ impl Evaluator {
 
     /// Evaluates as many changes and subjects as fit into the batch.
     pub(super) fn run(&mut self, inputs: &Inputs, outbox: &mut Outbox) {
+        self.shares.advance(inputs.now);
+        outbox.contention = Contention::among(inputs.state.objects(Kind::AppProject, None).map(|(key, _)| key));
         let is_first = self.swept_at.is_none();
         let are_settings_new = self.settings.refresh(&inputs.state, inputs.sources.sealer()) && !is_first;
         if let Err(gone) = &inputs.changes {

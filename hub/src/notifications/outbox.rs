@@ -4,7 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use windlass_formats::time::Millis;
+use windlass_formats::{
+    fair::{Contention, FairShare},
+    time::Millis,
+};
 use windlass_hub_core::{
     Command,
     command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX},
@@ -56,6 +59,32 @@ impl Share {
     }
 }
 
+/// The messages and bytes that each project has in one part of the queue.
+#[derive(Debug)]
+struct ProjectUse {
+    messages: FairShare,
+    bytes: FairShare,
+}
+
+impl ProjectUse {
+    fn of(records: &Notifications, share: Option<&Share>, most: QueueSize) -> Self {
+        let mut used = Self { messages: FairShare::new(most.messages), bytes: FairShare::new(most.bytes) };
+        for (to, _) in records.destinations().filter(|(to, _)| share.is_none_or(|share| *share == Share::of(to))) {
+            records.queue(to).for_each(|(_, message)| used.add(&message.header.project, message.content.len()));
+        }
+        used
+    }
+
+    fn add(&mut self, project: &str, bytes: usize) {
+        self.messages.take(project, 1);
+        self.bytes.take(project, bytes);
+    }
+
+    fn has_room(&self, project: &str, bytes: usize, contention: Contention) -> bool {
+        self.messages.available(project, contention) > 0 && self.bytes.available(project, contention) >= bytes
+    }
+}
+
 /// The reason why a message was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoRoom {
@@ -95,6 +124,10 @@ pub(super) struct Outbox {
     progress: NotificationProgress,
     /// The size of each share of the queue, and of the whole queue under `None`. It is computed on first use.
     sizes: Option<BTreeMap<Option<Share>, QueueSize>>,
+    /// The use of the same parts by each project. It is computed only for a part that is more than half full.
+    projects: BTreeMap<Option<Share>, ProjectUse>,
+    /// Whether the hub has several projects.
+    pub(super) contention: Contention,
     /// The number of messages that this batch gives up.
     abandoned: u64,
     /// The replicated clock.
@@ -105,7 +138,18 @@ pub(super) struct Outbox {
 impl Outbox {
     pub(super) fn new(records: &Notifications, now: Millis, wall: Millis) -> Self {
         let (records, progress) = (records.clone(), records.progress());
-        Self { records, writes: Vec::new(), bytes: 0, progress, sizes: None, abandoned: 0, now, wall }
+        Self {
+            records,
+            writes: Vec::new(),
+            bytes: 0,
+            progress,
+            sizes: None,
+            projects: BTreeMap::new(),
+            contention: Contention::Alone,
+            abandoned: 0,
+            now,
+            wall,
+        }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -169,13 +213,25 @@ impl Outbox {
             let size = sizes.get(share).copied().unwrap_or_default();
             size.messages < most.messages * factor && size.bytes + content.len() <= most.bytes * factor
         };
-        if !limits.iter().all(fits) {
+        let is_crowded = |(share, most): &&(Option<Share>, QueueSize)| {
+            let size = sizes.get(share).copied().unwrap_or_default();
+            is_about_application && (size.messages > most.messages / 2 || size.bytes > most.bytes / 2)
+        };
+        let is_within_share = |(share, most): &(Option<Share>, QueueSize)| {
+            let read = || ProjectUse::of(&self.records, share.as_ref(), *most);
+            let used = self.projects.entry(share.clone()).or_insert_with(read);
+            used.has_room(&header.project, content.len(), self.contention)
+        };
+        // A namespace has its own services to itself.
+        let mut common = limits.iter().filter(|(share, _)| !matches!(share, Some(Share::Tenant(_)))).filter(is_crowded);
+        if !limits.iter().all(fits) || !common.all(is_within_share) {
             return Err(NoRoom::Queue);
         }
         if is_batch_full {
             return Err(NoRoom::Batch);
         }
         for (share, _) in limits {
+            self.projects.get_mut(&share).into_iter().for_each(|used| used.add(&header.project, content.len()));
             add(sizes.entry(share).or_default(), QueueSize { messages: 1, bytes: content.len() });
         }
         let message = QueuedMessage { header, queued_at: self.now, content: content.into() };
@@ -241,6 +297,7 @@ impl Outbox {
         let number = self.next_number();
         self.write(NotificationWrite::Delivery(number, Some(record)));
         self.sizes = None;
+        self.projects.clear();
         for (number, QueuedMessage { header, .. }) in messages {
             self.write(NotificationWrite::Message(to.clone(), number, None));
             // The records of all Applications in a large summary may not fit. The delivery record covers the rest.

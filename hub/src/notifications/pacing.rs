@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_formats::{backoff::Backoff, time::Millis};
+use windlass_formats::{backoff::Backoff, fair::FairShare, time::Millis};
 use windlass_hub_core::notifications::{Destination, Notifications};
 
 use super::outbox::{Attempt, AttemptResult, Share};
@@ -75,10 +75,20 @@ impl Pacer {
         }
         let oldest = records.destinations().filter_map(|(to, size)| Some((records.queue(to).next()?, to, size)));
         let mut oldest: Vec<_> = oldest.collect();
-        // Recipients that keep failing must not take the turns of the other recipients of their service.
-        oldest.sort_by_key(|((number, message), ..)| (message.header.attempts, *number));
+        // Neither recipients that keep failing nor a project with many recipients may take the turns of the others.
+        oldest.sort_by_key(|((number, _), ..)| *number);
+        let mut turns = FairShare::new(0);
+        let mut oldest: Vec<_> = oldest
+            .into_iter()
+            .map(|entry| {
+                let header = &entry.0.1.header;
+                turns.take(&header.project, 1);
+                ((header.attempts, turns.used_by(&header.project), entry.0.0), entry)
+            })
+            .collect();
+        oldest.sort_by_key(|(order, _)| *order);
         let mut attempts = Vec::new();
-        for ((first, message), to, size) in oldest {
+        for (_, ((first, message), to, size)) in oldest {
             let (lane, running) =
                 (self.lanes.entry(to.clone()).or_default(), running.entry(Share::of(to)).or_default());
             let is_waiting = lane.retry.is_some_and(|(number, at)| number == first && at > now);

@@ -4,7 +4,7 @@ use serde_json::Value;
 use windlass_formats::{json, time::Millis};
 
 use super::{
-    ApplicationInput, Evaluation, Mode, Rules,
+    ApplicationInput, Evaluation, Mode, Rules, TenantTurn,
     conditions::Evaluator,
     routes::{self, Route, Selection},
 };
@@ -25,6 +25,12 @@ impl Rules<'_> {
     /// Returns the notifications that the current state of an Application causes, and its new keys.
     #[must_use]
     pub fn evaluate(&self, input: &ApplicationInput<'_>, previous: &Keys) -> Evaluation {
+        self.evaluate_in_turn(input, previous, TenantTurn::Now)
+    }
+
+    /// Does the same as [`Self::evaluate`], but can postpone the tenant's own triggers.
+    #[must_use]
+    pub fn evaluate_in_turn(&self, input: &ApplicationInput<'_>, previous: &Keys, turn: TenantTurn) -> Evaluation {
         let application = input.application;
         let mut evaluation = Evaluation::default();
         let settings = self.settings_for(Some(json::text(application, &["metadata", "namespace"])));
@@ -40,8 +46,16 @@ impl Rules<'_> {
         evaluation.is_incomplete = ledger.is_frozen();
         let is_status_usable = !is_stale(application) && (keys::has_sync_status(application) || !ledger.is_frozen());
         if is_status_usable || input.mode == Mode::Baseline {
-            for route in &routes {
-                evaluate_route(input, route, &routes, &mut ledger, &mut evaluation);
+            for route in routes.iter().filter(|route| turn == TenantTurn::Now || route.settings.tenant().is_none()) {
+                if !route.is_exhausted(evaluation.tenant_steps, &mut evaluation.problems) {
+                    evaluate_route(input, route, &routes, &mut ledger, &mut evaluation);
+                }
+            }
+            if let Some(tenant) =
+                routes.iter().find_map(|it| it.settings.tenant()).filter(|_| turn == TenantTurn::Later)
+            {
+                ledger.keep_tenant(tenant);
+                evaluation.is_incomplete = true;
             }
             evaluation.keys = ledger.close();
         } else if ledger.is_frozen() {
@@ -65,8 +79,12 @@ fn evaluate_route(
     let evaluator = Evaluator::for_application(settings, route.trigger, input);
     let mut is_any_true = false;
     for (index, condition) in route.trigger.conditions.iter().enumerate() {
+        if route.is_exhausted(evaluation.tenant_steps, &mut evaluation.problems) {
+            break;
+        }
         let is_true = evaluator.test(&route.name, condition, &mut evaluation.problems);
         let observation = Observation::new(&evaluator, condition, index, is_true, input.application);
+        evaluator.charge(route, &mut evaluation.tenant_steps);
         if evaluator.take_pending() {
             evaluation.is_incomplete = true;
             continue;

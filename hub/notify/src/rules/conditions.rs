@@ -7,7 +7,10 @@ use windlass_expr::{Environment, ErrorKind, Program};
 use windlass_formats::time::Millis;
 use windlass_template::notification::{bytes_map, string_map};
 
-use super::{ApplicationInput, routes::explain};
+use super::{
+    ApplicationInput,
+    routes::{Route, explain},
+};
 use crate::{
     problem::{Problem, ProblemKind},
     repository::Repository,
@@ -15,6 +18,11 @@ use crate::{
     trigger::{Condition, Trigger},
     variables::Lookups,
 };
+
+/// The maximum work of all triggers of a tenant for one object. It equals the limit of one expression.
+const TENANT_STEPS_MAX: usize = windlass_expr::STEPS_MAX;
+/// The work of recording the result of a condition for one destination, in steps.
+const DESTINATION_STEPS: usize = 20;
 
 /// The result of one condition in [`Settings::run_trigger`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +99,12 @@ impl<'a> Evaluator<'a> {
         program.print(&self.environment).unwrap_or_default()
     }
 
+    /// Adds the work since the previous call to `tenant_steps`, if the route is a tenant's.
+    pub(super) fn charge(&self, route: &Route<'_>, tenant_steps: &mut usize) {
+        let steps = self.environment.take_steps() + route.subscribers.len() * DESTINATION_STEPS;
+        *tenant_steps += if self.settings.tenant().is_some() { steps } else { 0 };
+    }
+
     /// Returns whether a repository lookup was pending since the previous call.
     pub(super) fn take_pending(&self) -> bool {
         self.lookups.as_ref().is_some_and(|lookups| lookups.take_pending())
@@ -98,6 +112,18 @@ impl<'a> Evaluator<'a> {
 
     fn run(&self, condition: &Condition) -> Result<bool, windlass_expr::Error> {
         condition.program.as_ref().map_or(Ok(false), |program| program.is_true(&self.environment))
+    }
+}
+
+impl Route<'_> {
+    /// Returns whether the route is a tenant's, and the tenant's triggers have used all their steps for this object.
+    pub(super) fn is_exhausted(&self, tenant_steps: usize, problems: &mut Vec<Problem>) -> bool {
+        let is_exhausted = self.settings.tenant().is_some() && tenant_steps > TENANT_STEPS_MAX;
+        if is_exhausted && !problems.iter().any(|it| matches!(it.kind, ProblemKind::TriggersTooExpensive { .. })) {
+            let kind = ProblemKind::TriggersTooExpensive { limit: TENANT_STEPS_MAX };
+            problems.push(Problem::new(&format!("trigger.{}", self.name), kind));
+        }
+        is_exhausted
     }
 }
 

@@ -38,9 +38,12 @@ impl Rules<'_> {
         for route in routes.iter().filter(|route| route.trigger.is_for_events) {
             let evaluator = Evaluator::new(route.settings, route.trigger, &[("event", &variable)], &repository, now);
             for condition in &route.trigger.conditions {
-                if !evaluator.test(&route.name, condition, &mut announcement.problems)
-                    || route.settings.find_templates(&condition.send).is_err()
-                {
+                if route.is_exhausted(announcement.tenant_steps, &mut announcement.problems) {
+                    break;
+                }
+                let is_true = evaluator.test(&route.name, condition, &mut announcement.problems);
+                evaluator.charge(route, &mut announcement.tenant_steps);
+                if !is_true || route.settings.find_templates(&condition.send).is_err() {
                     continue;
                 }
                 let reachable = route.subscribers.iter().filter(|(_, subscriber)| subscriber.is_reachable);

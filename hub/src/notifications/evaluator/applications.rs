@@ -7,7 +7,9 @@ use windlass_decide::wording;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord, notifications::Subject};
 use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
-use windlass_notify::{ApplicationInput, Mode, NOTIFIED_ANNOTATION, Problem, ProblemKind, StringMap};
+use windlass_notify::{
+    ApplicationInput, CONFIG_MAP, Mode, NOTIFIED_ANNOTATION, Problem, ProblemKind, StringMap, TenantTurn,
+};
 
 use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX};
 use crate::notifications::{
@@ -91,6 +93,7 @@ impl Evaluator {
             stored.problems.clear();
             return outbox.set_subject(&subject, stored);
         }
+        let turn = self.shares.turn(namespace);
         let evaluate = |mut object: Value| {
             adjust(&mut object);
             normalize(&mut object);
@@ -102,12 +105,14 @@ impl Evaluator {
                 mode,
                 repository,
             };
-            rules.evaluate(&input, &stored.keys)
+            rules.evaluate_in_turn(&input, &stored.keys, turn)
         };
         // The details are in a file, which is read only if a trigger or a message can need them.
         let quick = (!self.settings.reads_details(namespace)).then(|| evaluate(translated(plain)));
+        let quick_steps = quick.as_ref().filter(|it| !it.notifications.is_empty()).map_or(0, |it| it.tenant_steps);
         let quick = quick.filter(|evaluation| evaluation.notifications.is_empty());
         let mut evaluation = quick.unwrap_or_else(|| evaluate(inputs.sources.application(&inputs.state, key, record)));
+        self.shares.charge(namespace, quick_steps + evaluation.tenant_steps);
         let about = About { subject: &subject, uid: &record.uid, project: record.project() };
         for notification in &evaluation.notifications {
             if !self.enqueue(about, notification, outbox) {
@@ -124,7 +129,16 @@ impl Evaluator {
         let is_shown =
             |problem: &&Problem| problem.is_error() || matches!(problem.kind, ProblemKind::MissingSecret { .. });
         let errors = evaluation.problems.iter().filter(is_shown).take(WARNINGS_MAX);
-        stored.problems = errors.map(|problem| shorten(&problem.to_string())).collect();
+        // A postponed evaluation finds only some problems, and each change of them causes another evaluation.
+        if turn == TenantTurn::Now {
+            stored.problems = errors.map(|problem| shorten(&problem.to_string())).collect();
+        }
+        if self.shares.is_throttled(namespace) {
+            let warning = Problem { key: CONFIG_MAP.to_owned(), kind: ProblemKind::Throttled }.to_string();
+            if !stored.problems.contains(&warning) {
+                stored.problems.push(warning);
+            }
+        }
         stored.keys = evaluation.keys;
         outbox.set_subject(&subject, stored);
     }

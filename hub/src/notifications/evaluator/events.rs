@@ -5,7 +5,7 @@ use windlass_decide::rollouts::RolloutView;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord, notifications::Subject};
 use windlass_model::{ids::NamespacedName, resource::Kind};
-use windlass_notify::{EventSubject, FleetEvent, Mode, Notification};
+use windlass_notify::{Announcement, EventSubject, FleetEvent, Mode, Notification, TenantTurn};
 
 use super::{About, Evaluator, Inputs, destination};
 use crate::notifications::{
@@ -104,7 +104,7 @@ impl Evaluator {
         }
     }
 
-    /// Returns whether all notifications had room in the queue.
+    /// Returns whether all notifications were evaluated, and had room in the queue.
     fn announce(&mut self, inputs: &Inputs, watched: &Watched<'_>, signal: Signal, outbox: &mut Outbox) -> bool {
         let About { subject, uid, .. } = watched.about;
         let mut stored = outbox.subject(subject, uid);
@@ -122,9 +122,15 @@ impl Evaluator {
             let to = destination(notification);
             format!("{id}{}/{to}", to.tenant.as_deref().unwrap_or_default())
         };
-        let (rules, metadata) = (self.settings.rules(watched.namespace), (watched.metadata)());
-        let unsent = |event: &FleetEvent| {
-            let mut notifications = rules.announce(event, &metadata, outbox.wall).notifications;
+        let (mut rules, metadata) = (self.settings.rules(watched.namespace), (watched.metadata)());
+        let mut is_complete =
+            rules.tenant.take_if(|_| self.shares.turn(watched.namespace) == TenantTurn::Later).is_none();
+        if !is_complete {
+            self.deferred.insert(subject.clone());
+        }
+        let mut unsent = |event: &FleetEvent| {
+            let Announcement { mut notifications, tenant_steps, .. } = rules.announce(event, &metadata, outbox.wall);
+            self.shares.charge(watched.namespace, tenant_steps);
             notifications.retain(|notification| !stored.keys.contains_key(&key_of(notification)));
             notifications
         };
@@ -137,7 +143,6 @@ impl Evaluator {
             *changes = inputs.sources.summarize(&view.map(|view| view.pending_changes()).unwrap_or_default());
             notifications = unsent(&event);
         }
-        let mut is_complete = true;
         for notification in &notifications {
             if watched.mode == Mode::Baseline || self.enqueue(watched.about, notification, outbox) {
                 stored.keys.insert(key_of(notification), outbox.wall.as_secs());

@@ -341,3 +341,50 @@ fn a_lasting_problem_is_announced_once_and_only_when_all_hubs_can_store_it() {
         assert_eq!(hub.queued(), expected, "version {version}, full for {seconds_full} s");
     }
 }
+
+#[test]
+fn the_triggers_of_a_namespace_have_a_total_and_postpone_only_themselves() {
+    let mut hub = Hub::at_version(7);
+    let parameters = json!({"data": {"notificationscontroller.selfservice.enabled": "true"}});
+    hub.put(ObjectKey::new(Kind::ConfigMap, "argocd", "argocd-cmd-params-cm"), Part::Main, parameters);
+    hub.put(ObjectKey::new(Kind::Namespace, "", "team"), Part::Main, json!({}));
+    hub.configure("argocd", settings(&["red"]));
+    let mut costly = settings(&["red", "slow"]);
+    let condition = json!({"when": "any(1..300, any(1..300, # < 0))", "send": ["plain"]});
+    costly["data"]["trigger.slow"] = json!(json!(vec![condition; 32]).to_string());
+    hub.configure("team", costly);
+    hub.queued();
+    for name in ["a", "b", "c"] {
+        hub.put_application(("team", name), Part::Main, json!({"metadata": {"labels": {"color": "red"}}}));
+    }
+    let counts = |hub: &mut Hub| {
+        hub.queued();
+        let queues = || hub.state.notifications().destinations();
+        [false, true]
+            .map(|own| queues().filter(|(to, _)| to.tenant.is_some() == own).map(|it| it.1.messages).sum::<usize>())
+    };
+    assert_eq!(counts(&mut hub), [3, 1]);
+    let mut records = hub.state.notifications().subjects();
+    assert!(records.all(|(_, record)| !record.problems.is_empty()));
+    drop(records);
+    for _ in 0..8 {
+        hub.now = hub.now.plus(Millis::from_secs(10));
+        hub.queued();
+    }
+    assert_eq!(counts(&mut hub), [3, 3]);
+}
+
+#[test]
+fn a_project_that_floods_a_central_service_leaves_room_for_another() {
+    let mut hub = Hub::at_version(7);
+    hub.put(ObjectKey::new(Kind::AppProject, "argocd", "bank"), Part::Main, json!({"spec": {}}));
+    let mut settings = settings(&[]);
+    let recipients: Vec<String> = (0..50).map(|number| format!("hook:{number}")).collect();
+    settings["data"]["subscriptions"] = json!(json!([{"recipients": recipients, "triggers": ["red"]}]).to_string());
+    hub.configure("argocd", settings);
+    (0..81).for_each(|number| hub.paint(&format!("a{number}"), "red"));
+    assert_eq!(hub.queued().len(), 3_000);
+    let object = json!({"metadata": {"labels": {"color": "red"}}, "spec": {"project": "bank"}});
+    hub.put(ObjectKey::new(Kind::Application, "argocd", "bank"), Part::Main, object);
+    assert_eq!(hub.queued().len(), 3_050);
+}
