@@ -318,9 +318,10 @@ impl Backend for NodeBackend {
             let clusters =
                 Arc::new(windlass_decide::access::sets::own_clusters(&state, &set, &clusters).unwrap_or(clusters));
             let reader = repositories.reader_for_set(&self.sources, &state, &set);
+            let project = json::text(&set, &["spec", "template", "spec", "project"]);
             let run = loop {
                 let (name, spec, clusters) = (name.clone(), Arc::clone(&spec), Arc::clone(&clusters));
-                let (limits, turn) = (self.previews.limits, self.previews.turn().await);
+                let (limits, turn) = (self.previews.limits, self.previews.turn(project).await);
                 let generating = tokio::task::spawn_blocking(move || {
                     let _turn = turn;
                     (
@@ -359,9 +360,10 @@ impl Backend for NodeBackend {
         live: Arc<State>,
         request: PlanRequest,
         access: PlanAccess,
+        tenant: String,
     ) -> BoxFuture<'_, Result<ChangePlan, BackendError>> {
         Box::pin(async move {
-            self.plans.plan(live, request, access).await.map_err(|error| match error {
+            self.plans.plan(live, request, access, &tenant).await.map_err(|error| match error {
                 PlanError::Invalid(message) => BackendError::Invalid(message),
                 PlanError::Unavailable(message) => BackendError::Unavailable(message),
             })

@@ -23,7 +23,6 @@ use std::{
 
 use futures::{StreamExt as _, stream};
 use serde_json::Value;
-use tokio::sync::Semaphore;
 use windlass_decide::{
     access::PlanAccess,
     change_plan::{ChangePlan, Draft, PlanBuilder, PlanRequest, PlannedChange, dependency_findings},
@@ -32,6 +31,7 @@ use windlass_decide::{
     rollouts::Controller,
     rules::access::masked_annotations,
 };
+use windlass_formats::fair::FairPool;
 use windlass_generate::GenerateLimits;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::{calendar::CronCalendar, repositories::Repositories, sealing::Sealer};
@@ -50,7 +50,9 @@ use crate::{
 };
 
 /// The maximum number of plans that one hub computes at the same time. Others wait.
-const RUNNING_MAX: usize = 2;
+const RUNNING_MAX: usize = 3;
+/// The same for one account or project, which leaves a slot for the others.
+const RUNNING_PER_TENANT: usize = 2;
 /// The maximum duration of a plan, including its wait for other plans.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(300);
 /// The maximum number of Applications that one plan renders or compares at the same time.
@@ -80,7 +82,7 @@ struct PlanServices {
     providers: Providers,
     sealer: Arc<Sealer>,
     previews: Previews,
-    running: Semaphore,
+    running: FairPool,
 }
 
 impl std::fmt::Debug for ChangePlanner {
@@ -146,11 +148,11 @@ impl ChangePlanner {
             providers,
             sealer,
             previews,
-            running: Semaphore::new(RUNNING_MAX),
+            running: FairPool::limited(RUNNING_MAX, RUNNING_PER_TENANT),
         }))
     }
 
-    /// Returns the effect of a change on `live`. Dropping the future cancels the plan.
+    /// Returns the effect of a change on `live`. `tenant` names the caller's share. Dropping the future cancels the plan.
     ///
     /// # Errors
     /// Returns [`PlanError`] if the request is invalid, the repository cannot be read, or the plan times out.
@@ -159,14 +161,16 @@ impl ChangePlanner {
         live: Arc<State>,
         request: PlanRequest,
         access: PlanAccess,
+        tenant: &str,
     ) -> Result<ChangePlan, PlanError> {
         let planning = async {
-            let _turn = self.0.running.acquire().await;
+            let _turn = self.0.running.acquire(tenant).await;
             Box::pin(self.start(live, request, access)).await?.finish().await
         };
         tokio::time::timeout(PLAN_TIMEOUT, Box::pin(planning)).await.unwrap_or_else(|_| {
             Err(PlanError::Unavailable(format!(
-                "the plan did not finish within {} s; a hub computes {RUNNING_MAX} plans at a time. Try again later",
+                "the plan did not finish within {} s; a hub computes {RUNNING_PER_TENANT} plans at a time for one \
+                 account or project. Try again later",
                 PLAN_TIMEOUT.as_secs()
             )))
         })

@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use windlass_formats::fair::{FairPermit, FairPool};
 use windlass_generate::{GenerateLimits, Interruption};
 
 /// The maximum number of previews whose generators run at the same time; others wait. Each needs a thread, and memory
-/// for the file that it parses.
+/// for the file that it parses. One project cannot take the last slot.
 const RUNNING_MAX: usize = 4;
 /// The unit in which preview memory is reserved. Bytes would be too small, because a semaphore counts in `u32`.
 const UNIT_BYTES: usize = 1 << 10;
@@ -20,7 +21,7 @@ const UNIT_BYTES: usize = 1 << 10;
 #[derive(Debug)]
 pub struct Previews {
     pub limits: GenerateLimits,
-    running: Arc<Semaphore>,
+    running: FairPool,
     memory: Arc<Semaphore>,
 }
 
@@ -35,7 +36,11 @@ pub struct Reservation {
 impl Previews {
     pub fn new(limits: GenerateLimits) -> Self {
         let units = limits.memory().div_ceil(UNIT_BYTES).min(Semaphore::MAX_PERMITS);
-        Self { limits, running: Arc::new(Semaphore::new(RUNNING_MAX)), memory: Arc::new(Semaphore::new(units)) }
+        Self {
+            limits,
+            running: FairPool::limited(RUNNING_MAX, RUNNING_MAX - 1),
+            memory: Arc::new(Semaphore::new(units)),
+        }
     }
 
     /// Returns an empty reservation, and a guard for the request to keep. Dropping the guard cancels the preview.
@@ -46,8 +51,8 @@ impl Previews {
     }
 
     /// Waits until the generators of one more preview may run. The thread that runs them keeps the permit.
-    pub async fn turn(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.running).acquire_owned().await.ok()
+    pub async fn turn(&self, project: &str) -> FairPermit {
+        self.running.acquire(project).await
     }
 }
 

@@ -26,8 +26,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::sync::Semaphore;
 use windlass_decide::planner::{self, RenderableApplication, RenderedSources};
+use windlass_formats::fair::FairPool;
 use windlass_hub_state::{
     blobs::{BundleError, Bundles},
     repositories::Repositories,
@@ -65,7 +65,7 @@ pub struct Renderer {
     surroundings: Arc<EnvironmentBuilder>,
     limits: Limits,
     timeouts: Arc<RenderTimeouts>,
-    workers: Arc<Semaphore>,
+    workers: FairPool,
     remotes: Remotes,
     memo: Arc<Mutex<Memo<CachedRender>>>,
     metrics: Arc<PlannerMetrics>,
@@ -168,7 +168,7 @@ impl Renderer {
         timeout: Duration,
         workers: usize,
     ) -> Self {
-        let workers = Arc::new(Semaphore::new(workers));
+        let workers = FairPool::new(workers);
         let patience = Arc::new(RenderTimeouts::new(timeout));
         let surroundings = Arc::new(surroundings);
         Self {
@@ -195,7 +195,7 @@ impl Renderer {
     /// Returns the number of workers that are not rendering.
     #[must_use]
     pub fn idle_workers(&self) -> usize {
-        self.workers.available_permits()
+        self.workers.free()
     }
 
     /// Renders an Application from its sources and stores the bundle. `outputs` has the documents of each source that a
@@ -259,19 +259,14 @@ impl Renderer {
         let given_up = Arc::new(AtomicBool::new(false));
         let work = Work::new(self, application, parts, revision, &given_up);
         let _waiter = CancelOnDrop(given_up);
-        let place = tokio::time::timeout(WORKER_WAIT_TIMEOUT, Arc::clone(&self.workers).acquire_owned()).await;
-        let permit = match place {
-            Ok(Ok(permit)) => permit,
-            Ok(Err(_)) => return Err(AttemptError::Hub("the hub is shutting down".to_owned())),
-            Err(_) => {
-                let seconds = WORKER_WAIT_TIMEOUT.as_secs();
-                let problem = format!(
-                    "rendering could not start: all render workers of this hub (limits.renderers) were busy for \
-                     {seconds} s"
-                );
-                return Err(AttemptError::Hub(problem));
-            }
-        };
+        let permit = tokio::time::timeout(WORKER_WAIT_TIMEOUT, self.workers.acquire(&application.project)).await;
+        let permit = permit.map_err(|_| {
+            AttemptError::Hub(format!(
+                "rendering could not start: the project's share of this hub's render workers (limits.renderers) was \
+                 busy for {} s",
+                WORKER_WAIT_TIMEOUT.as_secs()
+            ))
+        })?;
         let (project, name) = (&application.project, application.application().to_string());
         let rendering = Digest::of(format!("{name} {revision}").as_bytes());
         let patience = self.timeouts.of(project, &name, &rendering).map_err(|put_off| wait(&put_off))?;

@@ -6,7 +6,7 @@ use http::{Method, Response, StatusCode, request::Parts};
 use serde_json::json;
 use windlass_source::webhook::MAX_BODY_BYTES;
 
-use crate::server::{body, entry::ApiServer, error::ApiError, response};
+use crate::server::{body, entry::ApiServer, error::ApiError, response, slots::client_network};
 
 impl ApiServer {
     /// Receives a webhook from a Git provider. Handles `POST /api/webhook`.
@@ -14,10 +14,9 @@ impl ApiServer {
         if parts.method != Method::POST {
             return Err(ApiError::method_not_allowed());
         }
-        let _place = self
-            .webhooks
-            .try_acquire()
-            .map_err(|_| ApiError::too_many_requests("too many concurrent webhook requests, please try again later"))?;
+        let _place = self.webhooks.try_acquire(&client_network(&parts.extensions)).ok_or_else(|| {
+            ApiError::too_many_requests("too many concurrent webhook requests, please try again later")
+        })?;
         let bytes = body::read(body, MAX_BODY_BYTES, self.context.limits.body_timeout).await?;
         let message = self.context.backend.deliver_webhook(parts.headers, bytes).await?;
         let status = json!({

@@ -98,6 +98,7 @@ pub trait Backend: Send + Sync {
         live: Arc<State>,
         request: PlanRequest,
         access: PlanAccess,
+        tenant: String,
     ) -> BoxFuture<'_, Result<ChangePlan, BackendError>>;
 
     /// Tests the connection to a repository. Returns the problem, or `None` if the connection works.

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc, time::Instant};
 use axum::{Router, body::Body, extract::State as Shared};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, request::Parts};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     access::{Identity, Rights},
@@ -52,7 +52,7 @@ pub struct ApiServer {
     /// A cache of encoded watch events, shared by all watches.
     pub(crate) encoded_events: Arc<EncodedEvents>,
     pub(crate) connection_states: argo::connection_states::ConnectionStates,
-    pub(crate) webhooks: Semaphore,
+    pub(crate) webhooks: ConcurrencyLimit,
     pub(crate) directory: Mutex<HubDirectory>,
 }
 
@@ -89,7 +89,6 @@ impl ApiServer {
     #[must_use]
     pub fn new(context: ApiContext) -> Self {
         let limits = &context.limits;
-        let permits = |count: usize| count.clamp(1, Semaphore::MAX_PERMITS);
         Self {
             authenticator: Authenticator::new(&context),
             in_flight: ConcurrencyLimit::new(limits.in_flight, limits.in_flight_per_account),
@@ -102,7 +101,8 @@ impl ApiServer {
             snapshots: Arc::default(),
             encoded_events: Arc::default(),
             connection_states: argo::connection_states::ConnectionStates::default(),
-            webhooks: Semaphore::new(permits(limits.webhooks)),
+            // One client network cannot take the last slot.
+            webhooks: ConcurrencyLimit::new(limits.webhooks.saturating_add(1), limits.webhooks),
             context,
         }
     }

@@ -18,6 +18,14 @@ pub(super) const ANONYMOUS_NETWORKS_MIN: usize = 4;
 #[derive(Clone, Debug)]
 pub(crate) struct RequestSlot(pub(super) Arc<Permit>);
 
+/// Returns the network of a request's client, by which requests without an account share slots.
+pub(crate) fn client_network(extensions: &Extensions) -> String {
+    extensions
+        .get::<Remote>()
+        .map(|remote| crate::authentication::network(remote.address).to_string())
+        .unwrap_or_default()
+}
+
 impl ApiServer {
     /// Returns the slot that a request already has, or acquires one for the account.
     pub(crate) fn request_slot(&self, held: Option<&RequestSlot>, account: &str) -> Result<RequestSlot, ApiError> {
@@ -32,8 +40,7 @@ impl ApiServer {
 
     /// Acquires a slot for a request that needs no credentials.
     pub(crate) fn anonymous_slot(&self, extensions: &Extensions) -> Result<Arc<Permit>, ApiError> {
-        let network = extensions.get::<Remote>().map(|remote| crate::authentication::network(remote.address));
-        self.anonymous.try_acquire(&network.map(|it| it.to_string()).unwrap_or_default()).ok_or_else(|| {
+        self.anonymous.try_acquire(&client_network(extensions)).ok_or_else(|| {
             ApiError::too_many_requests(format!(
                 "too many unauthenticated requests in flight (limits.requests = {}), please try again later",
                 self.context.limits.in_flight

@@ -188,6 +188,7 @@ impl Backend for Stub {
         _: Arc<windlass_hub_core::State>,
         request: PlanRequest,
         access: PlanAccess,
+        _: String,
     ) -> BoxFuture<'_, Result<ChangePlan, BackendError>> {
         Box::pin(async move {
             Ok(ChangePlan { repo_url: request.repo_url, partial: access.is_partial(), ..ChangePlan::default() })

@@ -10,8 +10,8 @@ use std::{
 };
 
 use serde_json::Value;
-use tokio::sync::Semaphore;
 use windlass_decide::planner::RenderableApplication;
+use windlass_formats::fair::FairPool;
 use windlass_hub_core::ObjectRecord;
 use windlass_hub_state::{blobs::BundleError, repositories::Repositories};
 use windlass_model::ids::Digest;
@@ -67,7 +67,7 @@ pub(crate) struct KnownReads {
 #[derive(Debug)]
 pub(crate) struct PlanRenderer {
     real: Renderer,
-    workers: Arc<Semaphore>,
+    workers: FairPool,
     count: usize,
 }
 
@@ -81,7 +81,7 @@ impl PlanRenderer {
     /// Creates a renderer with as many workers as `real`, which must be idle.
     pub(crate) fn new(real: Renderer) -> Self {
         let count = real.idle_workers();
-        Self { real, workers: Arc::new(Semaphore::new(count)), count }
+        Self { real, workers: FairPool::new(count), count }
     }
 
     /// Renders an Application without storing anything.
@@ -97,7 +97,7 @@ impl PlanRenderer {
         }
         let captured = Arc::new(Mutex::new(captured));
         let renderer = Renderer {
-            workers: Arc::clone(&self.workers),
+            workers: self.workers.clone(),
             timeouts: Arc::new(RenderTimeouts::new(self.real.timeouts.whole())),
             metrics: Arc::clone(&self.real.unreported),
             captured: Some(Arc::clone(&captured)),

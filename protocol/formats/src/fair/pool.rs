@@ -24,6 +24,7 @@ pub struct FairPermit {
 #[derive(Debug)]
 struct PoolState {
     share: FairShare,
+    per_tenant: usize,
     /// The tenants that wait, with their tickets. A tenant moves to the back when it is served.
     queues: VecDeque<(String, BTreeSet<u64>)>,
     /// The tickets that wait. Each belongs to a live future, so the callers' limits bound them.
@@ -34,8 +35,14 @@ struct PoolState {
 impl FairPool {
     #[must_use]
     pub fn new(slots: usize) -> Self {
+        Self::limited(slots, slots)
+    }
+
+    /// Creates a pool of which one tenant never gets more than `per_tenant` slots.
+    #[must_use]
+    pub fn limited(slots: usize, per_tenant: usize) -> Self {
         let (share, queues, waiting) = (FairShare::new(slots), VecDeque::new(), BTreeMap::new());
-        Self(Arc::new(Mutex::new(PoolState { share, queues, waiting, tickets: 0 })))
+        Self(Arc::new(Mutex::new(PoolState { share, per_tenant, queues, waiting, tickets: 0 })))
     }
 
     /// Returns the number of free slots.
@@ -48,7 +55,8 @@ impl FairPool {
     #[must_use]
     pub fn try_acquire(&self, tenant: &str, contention: Contention) -> Option<FairPermit> {
         let mut state = self.state();
-        state.share.try_take(tenant, 1, contention).then(|| self.permit(&mut state, tenant))
+        (state.is_below_limit(tenant) && state.share.try_take(tenant, 1, contention))
+            .then(|| self.permit(&mut state, tenant))
     }
 
     /// Waits for a slot. A free slot goes to the tenant that has fewest, and tenants with equally many take turns.
@@ -94,9 +102,13 @@ impl FairPool {
 }
 
 impl PoolState {
+    fn is_below_limit(&self, tenant: &str) -> bool {
+        self.share.used_by(tenant) < self.per_tenant
+    }
+
     fn serve(&mut self) -> Option<Waker> {
         let tenants = self.queues.iter().map(|(name, _)| name.as_str());
-        let next = self.share.next(tenants).filter(|_| self.share.free() > 0)?;
+        let next = self.share.next(tenants).filter(|next| self.share.free() > 0 && self.is_below_limit(next))?;
         let index = self.queues.iter().position(|(name, _)| name == next)?;
         let (tenant, mut tickets) = self.queues.remove(index)?;
         let ticket = tickets.pop_first()?;

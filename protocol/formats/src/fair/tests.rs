@@ -105,3 +105,17 @@ fn a_long_queue_delays_another_tenant_by_one_turn() {
     }
     assert_eq!(order, "aabaa");
 }
+
+#[test]
+fn a_limited_tenant_waits_although_a_slot_is_free() {
+    let pool = FairPool::limited(3, 2);
+    let (mut waiters, mut served) = (Vec::<(_, Waiter<'_>)>::new(), Vec::new());
+    for tenant in ["a", "a", "a", "b"] {
+        waiters.push((tenant, Box::pin(pool.acquire(tenant))));
+    }
+    collect(&mut waiters, &mut served);
+    assert_eq!(served.iter().map(|it| it.0).collect::<String>(), "aab");
+    served.remove(0);
+    collect(&mut waiters, &mut served);
+    assert!(waiters.is_empty());
+}
