@@ -8,6 +8,7 @@
 mod blobs;
 mod discard;
 mod download;
+mod history;
 mod import;
 mod journal;
 mod key;
@@ -27,6 +28,7 @@ use windlass_engine::{Packed, ResumePoint, writer::stamp::CheckpointStamp};
 use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
 use windlass_protocol::{
     codec,
+    history::HistoryMark,
     message::{Assignment, BundleIndex, ResourceRef, Tombstone},
     rules::{ClusterRules, RulesDocument},
     session::{BLOB_BYTES_MAX, DesiredChange, DownloadingApplication},
@@ -272,6 +274,18 @@ impl Checkpoint {
         self.accept_with(change, Vec::new(), None)
     }
 
+    /// Like [`Self::accept`], but also stores the hub's mark of the change.
+    pub(crate) fn accept_marked(
+        &self,
+        change: &DesiredChange,
+        mark: Option<HistoryMark>,
+    ) -> Result<BTreeSet<NamespacedName>, CheckpointError> {
+        match mark {
+            Some(mark) => self.accept_with(change, vec![Self::mark_record(mark)?], None),
+            None => self.accept(change),
+        }
+    }
+
     /// Like [`Self::accept`], but writes `batch` together with the change. `rules` are those in `batch`, if any.
     fn accept_with(
         &self,
@@ -350,7 +364,7 @@ impl Checkpoint {
     /// # Errors
     /// Fails if parsing or writing fails. The previous rules then remain stored.
     pub(crate) fn save_rules(&self, document: &RulesDocument) -> Result<ClusterRules, CheckpointError> {
-        let rules = read_rules(document)?;
+        let (rules, document) = self.rules_to_store(document)?;
         let batch = vec![(RULES.to_owned(), Some(document.content.to_vec()))];
         self.commit_desired(batch, StampChange { rules: Some(&rules), ..StampChange::default() })?;
         Ok(rules)

@@ -205,11 +205,13 @@ impl Exporter {
         if omitted.is_empty() {
             rules = Box::pin(with_reported_resources(rules, &self.bundles, state, &site.uid)).await;
         }
+        let history = state.cluster_history(&site.uid);
+        let offset = history.map_or(0, |history| history.export_offset);
         let index = SiteIndex {
             cluster: site.name.clone(),
             cluster_uid: site.uid.clone(),
             agent_key,
-            order: ExportOrder { epoch: state.meta().epoch, sequence: state.meta().applied },
+            order: ExportOrder { epoch: state.meta().epoch, sequence: state.meta().applied.saturating_add(offset) },
             created_at: self.replica.time_of_day(),
             report: record.map_or(0, |it| it.report),
             chain: String::new(),
@@ -220,6 +222,7 @@ impl Exporter {
             blobs: BTreeMap::new(),
             omitted: omitted.iter().map(|blob| blob.digest).collect(),
             images: request.images,
+            history: state.has(Feature::Holds).then(|| history.map(|it| it.marks.clone()).unwrap_or_default()),
         };
         Ok(PreparedExport { site, index, carried, recipient, by: (subject.to_owned(), source.to_owned()) })
     }

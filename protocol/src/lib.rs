@@ -21,6 +21,7 @@
 //! |---|---|
 //! | which blob is downloaded next, and which Applications may proceed | `session/downloads.rs` |
 //! | how many bytes are requested at once, and where a transfer continues | `session/transfer.rs` |
+//! | whether a hub knows an agent's history, and which rules an agent keeps during a hold | `message/history.rs`, `rules/held.rs` |
 //! | which edits of a spec let an agent write or delete more | `sync_rules.rs` |
 
 pub mod agent_feature;
@@ -38,3 +39,5 @@ pub mod session;
 pub mod site_status;
 pub mod sync_rules;
 pub mod terminal;
+
+pub use self::message::history;

@@ -15,6 +15,7 @@
 mod compression;
 mod dismissal;
 mod download;
+pub mod history;
 mod receipt;
 
 use std::collections::BTreeMap;
@@ -105,6 +106,8 @@ pub enum AgentControl {
     Received { epoch: Epoch, generation: Generation },
     /// Acknowledges the desired state on the agent's disk, after [`Self::Received`] has requested the later changes.
     Stored { epoch: Epoch, generation: Generation },
+    /// One part of the response to [`HubControl::ListReleases`].
+    Releases(history::RunningReport),
 }
 
 /// A message from hub to agent on the control stream.
@@ -142,6 +145,11 @@ pub enum HubControl {
     /// Sets or removes the limit for the rate at which the agent sends in this session. Only for agents with
     /// [`BANDWIDTH_CAPABILITY`](crate::bandwidth::BANDWIDTH_CAPABILITY).
     Bandwidth(Option<crate::bandwidth::Bandwidth>),
+    /// The mark of the generation in the next delta. Only for agents whose hello has a
+    /// [`HistoryClaim`](history::HistoryClaim).
+    Mark(history::HistoryMark),
+    /// Requests the releases in the agent's checkpoint. Only for agents whose hello has such a claim.
+    ListReleases,
 }
 
 /// Whether an agent may retry after a refusal.

@@ -5,6 +5,8 @@
 //! on disk. It is JSON in which all fields are optional and unknown ones are ignored, so it needs no version. The
 //! default of a new field must preserve the previous agent behaviour.
 
+mod held;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
@@ -18,6 +20,7 @@ use windlass_model::{
     windows::SyncWindowSchedule,
 };
 
+pub use self::held::HoldRules;
 use crate::{
     checks::{AssignedChecks, CheckDefinition, CheckLimits},
     message::OperationReport,
@@ -72,6 +75,12 @@ pub struct ClusterRules {
     /// Whether the Cluster is in observe mode.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub observes: bool,
+    /// Set while the hub holds or does not know some of the agent's Applications.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<HoldRules>,
+    /// Whether the hub has held every Application after its last restore, so that it sends no release from the backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored_with_holds: bool,
 }
 
 /// The rules that the agent must follow for one Application.
@@ -300,18 +309,35 @@ pub struct RulesTooLarge {
     size: usize,
 }
 
+impl ApplicationRules {
+    /// Returns whether a user has stopped the reconciliation. `skip_reconcile` is also set to stop older agents.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.skip_reconcile
+            && !self.skips_in_older_agents
+            && self.freeze.is_none_or(|freeze| !freeze.stops_older_agents)
+    }
+
+    /// Stops the reconciliation in agents of every version.
+    pub const fn pause(&mut self) {
+        (self.skip_reconcile, self.skips_in_older_agents) = (true, false);
+        if let Some(freeze) = &mut self.freeze {
+            freeze.stops_older_agents = false;
+        }
+    }
+}
+
 impl ClusterRules {
     /// Returns the rules for the Application with this name and UID, or the defaults if there are none.
     #[must_use]
     pub fn of(&self, application: &NamespacedName, uid: &str) -> ApplicationRules {
         let rules = self.applications.get(&application.to_string()).filter(|rules| rules.uid == uid);
         let rules = rules.cloned().unwrap_or_default();
+        let is_paused = self.hold.as_ref().is_some_and(|hold| hold.paused.contains(uid));
         ApplicationRules {
             permitted: self.projects.get(&rules.project).cloned(),
             freeze: rules.freeze.map(|freeze| FreezeRules { stops_older_agents: false, ..freeze }),
-            skip_reconcile: rules.skip_reconcile
-                && rules.freeze.is_none_or(|freeze| !freeze.stops_older_agents)
-                && !rules.skips_in_older_agents,
+            skip_reconcile: is_paused || rules.is_paused(),
             skips_in_older_agents: false,
             keeps_data: rules.keeps_data && !rules.keeps_data_in_older_agents,
             keeps_data_in_older_agents: false,

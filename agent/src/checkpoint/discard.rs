@@ -2,10 +2,10 @@
 
 use windlass_protocol::rules::ClusterRules;
 
-use super::{Checkpoint, CheckpointError, POSITION, RULES, stamp::StampChange};
+use super::{Checkpoint, CheckpointError, POSITION, RULES, history::MARK, stamp::StampChange};
 
 /// The keys, or the prefixes of the keys, of all records about desired state and its progress.
-const DESIRED_STATE: [&str; 6] = [POSITION, RULES, "download/", "assignment/", "tombstone/", "resume/"];
+const DESIRED_STATE: [&str; 7] = [POSITION, RULES, MARK, "download/", "assignment/", "tombstone/", "resume/"];
 
 impl Checkpoint {
     /// Removes all desired state and sync progress in one batch. Blobs remain until garbage collection, so they need

@@ -83,7 +83,7 @@ impl Checkpoint {
         Ok(())
     }
 
-    fn partial_position(&self) -> Result<Position, CheckpointError> {
+    pub(super) fn partial_position(&self) -> Result<Position, CheckpointError> {
         let stored = self.read_record::<StoredPosition>(NEWEST_POSITION)?;
         Ok(stored.map(|StoredPosition::V1(position)| position).unwrap_or_default())
     }

@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 use windlass_airgap::export::ExportOrder;
 use windlass_model::ids::{Digest, NamespacedName};
 use windlass_protocol::{
+    history::HistoryMark,
     rules::{ClusterRules, RulesDocument},
     session::DesiredChange,
 };
 
-use super::{Checkpoint, CheckpointError, RULES, encode, read_rules};
+use super::{Checkpoint, CheckpointError, RULES, encode};
 
 /// The key of the record of the last import.
 const LAST_IMPORT: &str = "import/last";
@@ -60,15 +61,17 @@ impl Checkpoint {
         record: ImportRecord,
         rules: &RulesDocument,
         change: &DesiredChange,
+        mark: Option<HistoryMark>,
     ) -> Result<(ClusterRules, BTreeSet<NamespacedName>), CheckpointError> {
-        let parsed = read_rules(rules)?;
+        let (parsed, rules) = self.rules_to_store(rules)?;
         let mut confirmed = self.confirmations()?;
         confirmed.retain(|(report, _)| *report >= record.report);
-        let records = vec![
+        let mut records = vec![
             (RULES.to_owned(), Some(rules.content.to_vec())),
             (CONFIRMED.to_owned(), Some(encode(&StoredConfirmations::V1(confirmed))?)),
             (LAST_IMPORT.to_owned(), Some(encode(&StoredImport::V1(record))?)),
         ];
+        records.extend(mark.map(Self::mark_record).transpose()?);
         let orphaned = self.accept_with(change, records, Some(&parsed))?;
         Ok((parsed, orphaned))
     }
@@ -108,10 +111,10 @@ impl Checkpoint {
 }
 
 /// Treats a damaged record as absent. An error would block every later import, which is the only way to repair it.
-fn ignore_damage<T>(read: Result<Option<T>, CheckpointError>) -> Result<Option<T>, CheckpointError> {
+pub(super) fn ignore_damage<T>(read: Result<Option<T>, CheckpointError>) -> Result<Option<T>, CheckpointError> {
     match read {
         Err(error @ CheckpointError::Damaged { .. }) => {
-            tracing::warn!(%error, "ignoring a damaged record of earlier imports");
+            tracing::warn!(%error, "ignoring a damaged record of the agent's checkpoint");
             Ok(None)
         }
         read => read,

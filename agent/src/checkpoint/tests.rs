@@ -265,7 +265,7 @@ fn an_import_that_lacks_a_blob_stores_nothing() {
     let absent = Digest::of(b"absent");
     let incomplete = DesiredChange { content: [absent].into(), ..change(1, vec![assignment("web", absent)]) };
     let rules = RulesDocument::new(br#"{"settings": {"a": "b"}}"#.to_vec());
-    assert!(checkpoint.import(import_record(1, 0), &rules, &incomplete).is_err());
+    assert!(checkpoint.import(import_record(1, 0), &rules, &incomplete, None).is_err());
     let restored = checkpoint.restore().unwrap();
     assert!(restored.is_empty() && restored.rules.settings.is_empty());
     assert_eq!(checkpoint.last_import().unwrap(), None);
@@ -288,7 +288,7 @@ fn reported_blobs_stay_exactly_until_an_export_is_based_on_a_later_report() {
             basis = newest.saturating_sub(u64::from(lag % 3)).max(basis);
             let bundle = put_bundle(&checkpoint, &format!("v{}", version % 8));
             checkpoint
-                .import(import_record(step, basis), &rules, &change(step, vec![assignment("web", bundle)]))
+                .import(import_record(step, basis), &rules, &change(step, vec![assignment("web", bundle)]), None)
                 .unwrap();
             all.insert(bundle);
             current = Some(bundle);

@@ -144,9 +144,10 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
 
     let import = ImportRecord { cluster_uid: index.cluster_uid.clone(), order: index.order, report: index.report };
     let (order, document) = (index.order, RulesDocument::new(index.rules.clone().into_bytes()));
+    let mark = index.history.as_ref().and_then(|history| history.newest(index.desired.epoch));
     let change = desired_change(index);
     let position = Position { epoch: change.epoch, generation: change.to };
-    let imported = site.checkpoint.run(move |disk| Ok((disk.import(import, &document, &change)?, change)));
+    let imported = site.checkpoint.run(move |disk| Ok((disk.import(import, &document, &change, mark)?, change)));
     let ((rules, orphaned), change) = imported.await?;
     tracing::info!(export = %order, generation = position.generation.0, "stored new desired state from an export");
 
@@ -200,7 +201,9 @@ async fn verify(site: &Site, record: &IdentityRecord, offered: &OfferedIndex) ->
         order.sequence = order.sequence.saturating_sub(1);
     }
     let (agent_key, desired) = (Digest(record.key()?.public().digest()), (position.epoch, position.generation));
-    Ok(SiteIndex::verify(&offered.text, &export::Site { anchor, agent_key, cluster_uid, imported, desired })?)
+    let index = SiteIndex::verify(&offered.text, &export::Site { anchor, agent_key, cluster_uid, imported, desired })?;
+    index.check_history(site.checkpoint.run(Checkpoint::mark).await?)?;
+    Ok(index)
 }
 
 /// Checks that updates are not on hold, and that a running agent would apply the export.

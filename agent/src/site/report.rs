@@ -123,6 +123,9 @@ async fn add_applications(
         stored.tombstones.iter().map(|it| (it.application.clone(), it.uid.clone())).collect();
     journal.retain(|key| assigned.contains(key), |key| deleted.contains(key));
     (report.epoch, report.generation) = (stored.position.epoch, stored.position.generation);
+    let position = stored.position;
+    report.history = Some(checkpoint.run(move |disk| disk.history_claim(position)).await?);
+    report.releases = stored.releases();
     (report.applications, report.details) = (journal.list(report.number), journal.details());
     for orphan in stored.assignments.into_iter().filter(|record| record.orphaned) {
         let (application, uid) = (orphan.assignment.application, orphan.assignment.uid);

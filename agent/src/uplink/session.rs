@@ -23,6 +23,7 @@ use windlass_model::{
 };
 use windlass_protocol::{
     handshake,
+    history::{HistoryClaim, HistoryMark, RunningReport},
     message::{AgentControl, BlobReply, DOWNLOAD_FACT, HubControl, ReceiptReply, StreamOpen},
     rules::RulesDocument,
     session::{AgentAction, AgentSession, DesiredChange, rules_capability, trust_capability},
@@ -87,6 +88,8 @@ struct Session<'a> {
     renewal: Instant,
     time: SessionTime,
     progress: ProgressReport,
+    /// The newest mark of the hub's history that this session has received.
+    mark: Option<HistoryMark>,
 }
 
 /// Runs a session on a new connection, and returns the reason why it ended.
@@ -116,6 +119,9 @@ pub(super) async fn run(
         RulesDocument::default()
     });
     hello.capabilities.push(rules_capability(&rules));
+    let position = uplink.position;
+    let claim = uplink.checkpoint.run(move |disk| disk.history_claim(position)).await;
+    hello.capabilities.push(claim.unwrap_or_else(|_| HistoryClaim::new((epoch, generation), None)).capability());
     let mut session = Session {
         machine: AgentSession::new(hello, record.incarnation(), epoch, generation),
         time: SessionTime::new(&uplink.shared.time),
@@ -137,6 +143,7 @@ pub(super) async fn run(
         root_asked: false,
         renewal: Instant::now(),
         progress: ProgressReport::default(),
+        mark: None,
     };
     let ended = session.run_to_end(&mut control.1, blobs.1, receipts.1).await;
     connection.close(CloseCode::DONE, "session ended");
@@ -223,7 +230,7 @@ impl Session<'_> {
                 frame = control.recv::<HubControl>() => {
                     let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
                     self.machine.handle_timeout(clock.now());
-                    self.receive_control(frame)?;
+                    self.receive_control(frame).await?;
                 }
                 frame = blobs.recv::<BlobReply>() => {
                     let frame = frame?.context("the hub closed the stream on which it sends manifests to the agent")?;
@@ -281,11 +288,22 @@ impl Session<'_> {
         self.renew_when_due().await
     }
 
-    fn receive_control(&mut self, message: HubControl) -> anyhow::Result<()> {
+    async fn receive_control(&mut self, message: HubControl) -> anyhow::Result<()> {
         self.warn_about_older_epoch(&message);
         match self.received.unpack(message)? {
             HubControl::Bandwidth(limit) => self.connection.set_send_rate(limit),
+            HubControl::Mark(mark) => self.mark = self.mark.max(Some(mark)),
+            HubControl::ListReleases => Box::pin(self.list_releases()).await?,
             message => self.machine.handle_control(message)?,
+        }
+        Ok(())
+    }
+
+    /// Tells a hub that holds Applications which releases the checkpoint has.
+    async fn list_releases(&mut self) -> anyhow::Result<()> {
+        let releases = self.uplink.checkpoint.run(|disk| Ok(disk.restore()?.releases())).await?;
+        for part in RunningReport::parts(releases) {
+            self.control.send(&AgentControl::Releases(part)).await?;
         }
         Ok(())
     }
@@ -371,8 +389,9 @@ impl Session<'_> {
     /// Stores a change of desired state, passes it to the executor, and only then acknowledges it to the hub.
     async fn accept(&mut self, change: DesiredChange) -> anyhow::Result<()> {
         let position = Position { epoch: change.epoch, generation: change.to };
-        let (change, orphaned) =
-            self.uplink.checkpoint.run(move |disk| disk.accept(&change).map(|orphaned| (change, orphaned))).await?;
+        let mark = self.mark;
+        let accept = move |disk: &Checkpoint| disk.accept_marked(&change, mark).map(|orphaned| (change, orphaned));
+        let (change, orphaned) = self.uplink.checkpoint.run(accept).await?;
         let is_complete = change.downloading.is_empty();
         if is_complete {
             self.uplink.position = position;

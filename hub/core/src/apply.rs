@@ -14,6 +14,7 @@ mod audit;
 mod cluster_modes;
 mod dependencies;
 mod freezes;
+mod holds;
 mod idempotency;
 pub mod membership;
 mod notifications;
@@ -180,6 +181,7 @@ impl Transaction {
         self.settle_dependencies(&envelope.command);
         self.announce_cluster_modes();
         self.settle();
+        self.tag_generations(envelope.request);
         let epoch = self.state.meta.epoch;
         let desired = std::mem::take(&mut self.desired).into_iter();
         self.effects.extend(desired.map(|(cluster, generation)| Effect::Desired { cluster, epoch, generation }));
@@ -218,6 +220,7 @@ impl Transaction {
             Command::RenewCertificate { cluster, key, serial } => self.renew_certificate(cluster, *key, *serial),
             Command::Fleet { command } => self.fleet_command(command, source),
             Command::AirGap { command } => self.air_gap_command(command).map(done),
+            Command::Hold { command } => self.hold_command(command).map(done),
             Command::Deletion { command } => self.deletion_command(command).map(done),
             Command::Freeze { command } => self.freeze_command(command).map(done),
             Command::Operate { application, uid, operation } => {
@@ -303,6 +306,7 @@ impl Transaction {
             | Command::AirGap { .. }
             | Command::Deletion { .. }
             | Command::Freeze { .. }
+            | Command::Hold { .. }
             | Command::RenewCertificate { .. }
             | Command::Operate { .. }
             | Command::RefuseOperation { .. }

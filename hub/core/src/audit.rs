@@ -139,6 +139,13 @@ pub(crate) fn audit_events(state: &State, envelope: &Envelope) -> Vec<AuditEvent
         }
         Command::Fleet { command } => command.describe(state),
         Command::AirGap { command } => return command.describe(state).map(deed).into_iter().collect(),
+        Command::Hold { command } => {
+            return command
+                .describe(state)
+                .into_iter()
+                .map(|(verb, object)| deed((verb, object, String::new())))
+                .collect();
+        }
         Command::AdmitHub { hub, .. } => plain("join", &format!("hub {}", hub.name)),
         Command::Withdraw { set, changes, .. } => {
             ("withdraw", set.to_string(), join_details(changes.iter().map(|one| one.name.clone())))

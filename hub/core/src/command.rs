@@ -417,6 +417,8 @@ pub enum Command {
     Dependencies { changes: Vec<crate::dependencies::resolver::DependencyChange> },
     /// Begins or ends a freeze.
     Freeze { command: Box<crate::freeze::FreezeCommand> },
+    /// Begins or ends holds, or records what they depend on.
+    Hold { command: Box<crate::state::holds::HoldCommand> },
 }
 
 impl Command {
@@ -481,7 +483,7 @@ impl Command {
             | Self::AirGap { .. }
             | Self::PluginRun { .. }
             | Self::Notifications { .. } => 7,
-            Self::Deletion { .. } | Self::Dependencies { .. } | Self::Freeze { .. } => 8,
+            Self::Deletion { .. } | Self::Dependencies { .. } | Self::Freeze { .. } | Self::Hold { .. } => 8,
         }
     }
 }

@@ -123,6 +123,8 @@ pub enum Feature {
     OutvotedClocks,
     /// The problems of hubs are subjects of notifications.
     HubProblems,
+    /// Applications are held after a restore, and the generations of clusters have tags.
+    Holds,
     /// The leader resolves `windlass.io/depends-on`, and the affected Applications wait until it has.
     LeaderDependencies,
     /// Users can freeze Applications.
@@ -192,6 +194,7 @@ impl Feature {
             | Self::ExactLookups
             | Self::OutvotedClocks
             | Self::HubProblems
+            | Self::Holds
             | Self::LeaderDependencies
             | Self::Freezes
             | Self::LedgerExtensions

@@ -26,6 +26,7 @@
 //! | how many Applications a bad commit can reach | `gating/reach.rs` |
 //! | when a step's window opens | `gating/window.rs`; only the leader evaluates the schedule, because hubs can have different time zone data |
 //! | whether a Rollout without a policy has finished | `apply/rollout/lifecycle.rs`; it has no decisions, so `apply` releases it with the plan |
+//! | what a hold forgets, and which release an Application has after it | `state/holds.rs`, whose module states the invariant |
 //! | whether an agent may open a session | `apply/membership/identity.rs` |
 //! | whether an absent cluster is on schedule or disconnected | `state/sites.rs`, evaluated by `hub/decide/src/planner/reachability.rs` |
 //! | whether a fleet token may register a Cluster | `fleet_tokens.rs`, whose module states the invariants |
@@ -79,7 +80,7 @@ pub mod testing;
 pub use self::{
     command::{Command, Envelope, Precondition, Rejection, Reply},
     effect::{Change, ChangeType, Effect},
-    state::{ObjectKey, ObjectRecord, State, deletions},
+    state::{ObjectKey, ObjectRecord, State, deletions, holds},
 };
 
 /// The newest state version that this build supports. The state version selects how `apply` behaves, and a command

@@ -37,7 +37,8 @@ impl State {
     /// Returns the restraint of an Application. A hold takes precedence over a freeze, because it permits less.
     #[must_use]
     pub fn restraint(&self, application: &NamespacedName) -> Option<Restraint> {
-        self.frozen(application).map(|_| Restraint::Frozen)
+        let held = self.application_hold(application).map(|_| Restraint::Held);
+        held.or_else(|| self.frozen(application).map(|_| Restraint::Frozen))
     }
 
     /// Returns whether a restraint forbids the sync in an Application's `operation`, unless that is a dry run.
@@ -60,7 +61,7 @@ impl State {
     pub fn restraint_message(&self, application: &NamespacedName) -> Option<String> {
         Some(match self.restraint(application)? {
             Restraint::Frozen => self.freeze_message(application),
-            Restraint::Held => "the Application is held".to_owned(),
+            Restraint::Held => self.hold_message(application)?,
         })
     }
 }

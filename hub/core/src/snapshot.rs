@@ -87,6 +87,7 @@ enum Record {
     Deletion(String, Named<DeletionRecord>),
     Spec(NamespacedName, Named<crate::state::SpecRecord>),
     Freeze(Box<crate::freeze::FreezeRecord>),
+    Hold(Box<Named<crate::state::holds::HoldRecord>>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -184,6 +185,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
     state.fleet.records().try_for_each(|record| put(&Record::Fleet(Box::new(record))))?;
     state.deletions().try_for_each(|(uid, it)| put(&Record::Deletion(uid.clone(), Named(it.clone()))))?;
     state.freezes.records().try_for_each(|record| put(&Record::Freeze(Box::new(record))))?;
+    state.holds.records().try_for_each(|record| put(&Record::Hold(Box::new(Named(record)))))?;
     let end = Record::End { records };
     let encoded = codec::to_bytes(&end, RECORD_BYTES_MAX)
         .map_err(|error| E::from(SnapshotError::Record { index: records, message: error.to_string() }))?;
@@ -364,6 +366,7 @@ impl Reader {
             Record::ControlNamespace(name) => state.control_namespace = Some(name.into()),
             Record::Deletion(uid, Named(record)) => state.deletions.insert_mut(uid, Arc::new(record)),
             Record::Freeze(record) => state.freezes.load(*record),
+            Record::Hold(record) => state.holds.load(record.0),
             Record::End { records } => {
                 self.announced = Some(records);
                 return Ok(());
@@ -403,6 +406,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         Record::Parent(_, record) => {
             Ok(record.part.iter().flat_map(AssignmentRecord::bundles).map(|bundle| bundle.digest).collect())
         }
+        Record::Hold(record) => Ok(record.0.bundles()),
         Record::Gates(_, record) => Ok(record.frozen.to_vec()),
         Record::Quarantined(_, record) => Ok(record.repeats.map(|failed| failed.digest).into_iter().collect()),
         Record::Staged(_, changes) => {

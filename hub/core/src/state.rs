@@ -9,6 +9,7 @@ mod control_namespace;
 pub mod deletions;
 mod disconnection;
 mod failures;
+pub mod holds;
 mod hubs;
 mod indexes;
 mod inexact_searches;
@@ -368,6 +369,8 @@ pub struct State {
     /// The deletions of Applications and ApplicationSets, by UID, from state version 8.
     pub(crate) deletions: Map<String, deletions::DeletionRecord>,
     pub(crate) freezes: crate::freeze::Freezes,
+    /// The holds and the histories of clusters, from state version 8.
+    pub(crate) holds: holds::HoldState,
     /// Plans that are staged or in progress, by the UID of their Rollout.
     pub(crate) plans: Map<String, PlanRecord>,
     /// Parts of plans that have not been carried out yet, by plan and part number.
@@ -578,7 +581,7 @@ impl State {
         // Later targets are compared with the failed bundle.
         let failed = self.quarantined.iter().filter_map(|(_, held)| held.repeats.as_ref());
         let named = current.chain(withdrawn).chain(ending).chain(staged).chain(failed);
-        named.map(|bundle| bundle.digest).chain(frozen).chain(self.gated_rollouts.bundles())
+        named.map(|bundle| bundle.digest).chain(frozen).chain(self.gated_rollouts.bundles()).chain(self.holds.bundles())
     }
 
     /// Returns the assignments of Applications that are being deleted, or whose deletion can still be undone.

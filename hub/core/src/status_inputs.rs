@@ -41,6 +41,7 @@ pub struct StatusInputs<'a> {
     pub stored: Option<(&'a State, &'a NamespacedName)>,
     /// Whether the target is not deployed because only a Windlass upgrade changed it.
     pub is_rerendered: bool,
+    knowledge: summary::Knowledge,
     /// The Application's record in gated rollouts.
     pub track: Option<&'a windlass_rollout::Track>,
 }
@@ -57,7 +58,9 @@ impl State {
         let owner = ObjectKey::application(application);
         let quarantine = target.and_then(|target| self.quarantine(&owner, &target.digest));
         let released = assignment.and_then(|record| record.released.as_ref()).map(|bundle| bundle.digest);
-        let is_waiting = quarantine.is_none() && target.is_some_and(|target| Some(target.digest) != released);
+        let is_held = self.application_hold(application).is_some();
+        let is_waiting =
+            !is_held && quarantine.is_none() && target.is_some_and(|target| Some(target.digest) != released);
         StatusInputs {
             version: self.meta().version,
             waiting: (is_waiting && self.has(Feature::WaitingReasons))
@@ -65,6 +68,7 @@ impl State {
                 .flatten()
                 .map(|(application, _)| (self, application)),
             stored: self.objects.get_key_value(&owner).map(|(key, _)| (self, &key.name)),
+            knowledge: self.knowledge(application),
             is_rerendered: self.has_held_target(application),
             track: self.ledger().track(application).map(|(_, _, track)| track).filter(|track| track.uid == uid),
             assignment,
@@ -86,6 +90,7 @@ impl<'a> StatusInputs<'a> {
             unreachable_since: self.unreachable_since,
             is_failing: self.is_failing(),
             is_quarantined: self.quarantine.is_some(),
+            knowledge: self.knowledge,
             track: self.track,
         }
     }
@@ -139,7 +144,12 @@ impl<'a> StatusInputs<'a> {
             receipt.target == Some(target.digest)
                 && (receipt.sync != SyncStatus::Unknown || !receipt.message.is_empty())
         });
-        !is_compared && !self.is_failing() && self.cluster.is_some_and(|cluster| cluster.session.is_some())
+        // The agent does not get the target of a withheld Application.
+        let is_withheld = self.stored.is_some_and(|(state, name)| state.is_withheld(name));
+        !is_compared
+            && !is_withheld
+            && !self.is_failing()
+            && self.cluster.is_some_and(|cluster| cluster.session.is_some())
     }
 
     /// Returns the revision for `status.sync.revision`: the latest one that the hub rendered or tried to render.
@@ -215,7 +225,9 @@ impl<'a> StatusInputs<'a> {
         let record = self.assignment?;
         let target = record.target.as_ref().filter(|target| target.digest == *digest);
         let same = self.tried.filter(|tried| target.is_some() && tried.outcome == TriedOutcome::Same);
-        let named = record.bundles().chain(self.replaced).find(|bundle| bundle.digest == *digest);
+        let hold = self.stored.and_then(|(state, name)| state.application_hold(name));
+        let held = hold.into_iter().flat_map(|hold| hold.running_bundle().into_iter().chain(&hold.known));
+        let named = record.bundles().chain(self.replaced).chain(held).find(|bundle| bundle.digest == *digest);
         same.map(|tried| tried.revision.as_str()).or_else(|| named.map(|bundle| bundle.revision.as_str()))
     }
 

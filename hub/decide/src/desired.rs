@@ -11,7 +11,8 @@ const PART_ASSIGNMENTS_MAX: usize = 50;
 /// message is marked as complete. The list is empty if the cluster is unknown.
 ///
 /// The agent gets the full state if it has none, comes from another epoch, or is ahead of the hub. The full state lists
-/// all assignments, so that the agent can report any others as `Orphaned`.
+/// all assignments, so that the agent can report any others as `Orphaned`. A held Application is listed, but neither its
+/// assignment nor its tombstone is sent.
 #[must_use]
 pub fn delta(state: &State, cluster: &str, epoch: Epoch, generation: Generation) -> Vec<Delta> {
     parts(state, cluster, (epoch, generation), false)
@@ -26,13 +27,17 @@ pub fn delta_with_deletions(state: &State, cluster: &str, epoch: Epoch, generati
 
 fn parts(state: &State, cluster: &str, (epoch, generation): (Epoch, Generation), is_recalling: bool) -> Vec<Delta> {
     let Some(record) = state.cluster(cluster) else { return Vec::new() };
-    let whole = generation == Generation::ZERO || epoch != state.meta().epoch || generation > record.generation;
+    let full_since = state.cluster_history(cluster).map(|history| history.full_since).unwrap_or_default();
+    let is_continuous = (full_since.max(Generation(1))..=record.generation).contains(&generation);
+    let whole = !is_continuous || epoch != state.meta().epoch;
     let from = if whole { Generation::ZERO } else { generation };
     let mut changed: Vec<_> =
         state.assignments_of(cluster).filter(|(_, assignment)| whole || assignment.changed_at > from).collect();
+    changed.retain(|(name, _)| !state.is_withheld(name));
     changed.sort_by_key(|(_, assignment)| assignment.changed_at);
     let ended =
         state.endings_of(cluster).filter(|(name, _)| is_recalling && whole && !is_assigned(state, cluster, name));
+    let ended = ended.filter(|(name, _)| state.application_hold(name).is_none());
     let assigned = changed.iter().map(|(name, assignment)| assignment.assignment(name));
     let assignments: Vec<Assignment> = assigned.chain(ended.map(|(name, record)| as_applied(name, record))).collect();
     let part = || Delta { epoch: state.meta().epoch, from, to: record.generation, ..Delta::default() };
@@ -43,9 +48,10 @@ fn parts(state: &State, cluster: &str, (epoch, generation): (Epoch, Generation),
     let mut last = parts.pop().unwrap_or_else(part);
     // Resending a tombstone is safe, because deletion is idempotent.
     let tombstones = record.tombstones.iter().filter(|(ended_at, _)| whole || **ended_at > from);
-    last.tombstones = tombstones.map(|(_, tombstone)| tombstone.clone()).collect();
+    last.tombstones = tombstones.map(|(_, it)| it).filter(|it| !state.is_tombstone_withheld(it)).cloned().collect();
     if whole {
-        last.known = Some(state.assignments_of(cluster).map(|(name, _)| name.clone()).collect());
+        let held = record.tombstones.values().filter(|it| state.is_tombstone_withheld(it)).map(|it| &it.application);
+        last.known = Some(state.assignments_of(cluster).map(|(name, _)| name).chain(held).cloned().collect());
     }
     last.complete = true;
     parts.push(last);

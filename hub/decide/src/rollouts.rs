@@ -12,6 +12,7 @@ mod diff;
 mod evidence;
 mod explain;
 mod fleet;
+pub(crate) mod holds;
 mod messages;
 mod objects;
 mod orders;

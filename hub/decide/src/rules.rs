@@ -8,6 +8,7 @@ pub mod access;
 mod accounts;
 pub(crate) mod deletions;
 mod freezes;
+mod holds;
 mod kinds;
 pub(crate) mod modes;
 mod origins;
@@ -129,13 +130,16 @@ impl CommonRules {
         let orphans = orphans::of_cluster(state, cluster);
         let sops = sops::policies(state, cluster);
         let of = |detail: WindowDetail| {
-            let ClusterApplicationRules { applications, projects, checks } =
+            let ClusterApplicationRules { mut applications, projects, checks } =
                 applications(state, cluster, moment, detail, &names);
+            let hold = holds::restrict(state, cluster, &mut applications);
             let newcomers = deletions::incoming_applications(state, cluster);
             if applications.is_empty()
                 && newcomers.is_empty()
                 && !self.differs_by_cluster
                 && !observes
+                && hold.is_none()
+                && !state.is_restored_with_holds()
                 && orphans.is_empty()
                 && sops.is_empty()
             {
@@ -147,6 +151,8 @@ impl CommonRules {
                 newcomers,
                 checks,
                 observes,
+                hold,
+                is_restored_with_holds: state.is_restored_with_holds(),
                 orphans: orphans.clone(),
                 sops: sops.clone(),
                 group_keys: if sops.is_empty() { BTreeMap::new() } else { sops::group_keys(state, cluster) },

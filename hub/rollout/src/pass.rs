@@ -9,6 +9,7 @@ mod catch_up;
 mod dependencies;
 mod failures;
 mod guards;
+mod holds;
 mod idle_steps;
 mod joining;
 mod observe;
@@ -156,6 +157,7 @@ impl<'a> Pass<'a> {
 
     /// Runs the rules. Everything that can stop a release comes before everything that releases.
     fn run(&mut self) {
+        self.end_outdated_rollouts();
         self.update_tracks();
         self.record_commits();
         self.note_manual_rollbacks();

@@ -59,6 +59,9 @@ pub struct RolloutExtension {
     /// false for a failure under state version 7, so that an upgrade permits no prune.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub completes_after_fix: bool,
+    /// Whether the rollout is from before a hold, so that no cluster may get its change any more.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
 }
 
 /// A step that passes without testing the change.
@@ -270,7 +273,7 @@ impl Rollout {
     pub fn offers(&self, step: usize) -> bool {
         use Outcome::{Succeeded, Superseded};
         let is_valid = matches!(self.stage, Stage::Waiting | Stage::Running | Stage::Ended(Succeeded | Superseded));
-        is_valid && step < self.step
+        is_valid && step < self.step && !self.extension.is_outdated
     }
 
     /// Returns whether a user has removed the gates with an emergency.

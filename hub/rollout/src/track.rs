@@ -64,6 +64,12 @@ pub struct TrackExtension {
     /// Whether the Application came from another scope with an unfinished change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_moved: bool,
+    /// Whether the hub holds the Application, so that the version that it runs is not known. It starts no rollout.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
+    /// Whether the scope's rollouts are from before the Application's hold, and have yet to be ended.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_outdated_rollouts: bool,
 }
 
 /// A version that an Application has received.

@@ -21,6 +21,7 @@ use windlass_hub_api::accounts::{ADMIN_ACCOUNT, AdminToken, new_accounts, token_
 use windlass_hub_core::{
     Command, Envelope, State,
     command::{HubAnnouncement, Write},
+    holds::HoldCommand,
     snapshot, state,
 };
 use windlass_hub_state::{live::snapshot_source, sealing::Sealer, trust::Trust};
@@ -305,6 +306,7 @@ pub(crate) fn take_over(
     apply(state, Command::Restored { cluster_id: cluster.to_string(), node, hub })?;
     // The version can be raised at once, because this hub is the only member.
     apply(state, Command::RaiseVersion { version: known })?;
+    apply(state, HoldCommand::Begin.into())?;
     if access == AdminAccess::Keep {
         return Ok(None);
     }

@@ -8,6 +8,7 @@
 mod admission;
 mod blobs;
 mod compression;
+mod history;
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -28,6 +29,7 @@ use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq};
 use windlass_protocol::{
     agent_feature::AgentFeature,
     handshake,
+    history::HistoryClaim,
     message::{
         AgentControl, BlobRequest, COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY, ENDED_CAPABILITY,
         FACTS_BYTES_MAX, GoAway, HubControl, Receipt, ReceiptUpload, StreamOpen,
@@ -104,6 +106,11 @@ struct Session {
     capabilities: Vec<String>,
     /// Whether the agent accepts a deleted Application's last assignment together with its tombstone.
     takes_ended: bool,
+    /// The history in the agent's hello. Agents of an earlier Windlass version present none.
+    claim: Option<HistoryClaim>,
+    is_history_compared: bool,
+    /// The number of parts that the agent's list of releases may still have.
+    awaited_reports: usize,
     /// The admission or commit that the outbox is processing for this session. There is at most one at a time.
     waiting: Option<BoxFuture<'static, OutboxResult>>,
     /// Status reports that arrived during the current commit. They are committed together afterwards.
@@ -154,6 +161,9 @@ pub(super) async fn serve(
         connection: connection.clone(),
         capabilities: Vec::new(),
         takes_ended: false,
+        claim: None,
+        is_history_compared: false,
+        awaited_reports: 0,
         waiting: None,
         gathered: Vec::new(),
         blobs: BlobStream::new(blobs),
@@ -245,7 +255,7 @@ impl Session {
                 frame = streams.from_control.recv::<AgentControl>() => {
                     // This is also how an agent that was asked to move ends its session.
                     let Some(frame) = frame? else { bail!("the agent closed the control stream of its connection") };
-                    self.receive_control(frame)?;
+                    self.receive_control(frame).await?;
                 }
                 frame = streams.from_blobs.recv::<BlobRequest>(), if self.blobs.has_room() => {
                     self.machine.handle_blob_request(frame?.context("the agent closed the stream on which it receives manifests")?)?;
@@ -341,6 +351,7 @@ impl Session {
                 self.send_time();
                 self.send_trust();
                 self.send_rules(&self.gateway.replica.state());
+                self.request_releases();
                 // Pick up any changes since the session started.
                 self.command(SessionCommand::StateChanged)
             }
@@ -372,6 +383,9 @@ impl Session {
                     self.admit(incarnation).await?;
                 }
                 HubAction::Acknowledged { epoch, generation } => {
+                    if !self.is_history_compared {
+                        Box::pin(self.compare_history(HistoryClaim::new((epoch, generation), None))).await?;
+                    }
                     self.gateway.outbox.acknowledged(&self.cluster, epoch, generation);
                 }
                 HubAction::Delta { epoch, generation } => Box::pin(self.send_delta(epoch, generation)).await,
@@ -434,6 +448,9 @@ impl Session {
             && let Some((epoch, generation)) = newest
         {
             self.machine.handle_withheld(epoch, generation);
+        }
+        if let Some(mark) = state.history_mark(&self.cluster).filter(|_| self.claim.is_some()) {
+            self.machine.send_control(HubControl::Mark(mark));
         }
         self.machine.handle_delta(parts);
     }

@@ -22,6 +22,7 @@ use windlass_encryption::Recipient;
 use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, Epoch, Generation};
 use windlass_protocol::{
+    history::{HistoryClaim, RunningApplication},
     message::{Detail, FACTS_BYTES_MAX, RECEIPT_BYTES_MAX},
     site_status::{PAST_SYNCS_MAX, SITE_RESULTS_MAX, SiteInventory, SiteStatus},
 };
@@ -66,6 +67,12 @@ pub struct SiteReport {
     pub inventory: SiteInventory,
     /// The age recipient to which exports must encrypt Secrets.
     pub recipient: String,
+    /// The site's history. Older agents omit it, and `releases` too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistoryClaim>,
+    /// The releases in the site's checkpoint.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<RunningApplication>,
 }
 
 /// The JSON of a report file.
@@ -150,6 +157,7 @@ impl SiteReport {
             ("number", self.number > 0),
             ("facts", self.facts.to_string().len() <= FACTS_BYTES_MAX),
             ("applications", self.applications.len() <= STATUSES_MAX && self.applications.iter().all(is_within_limits)),
+            ("releases", self.releases.len() <= STATUSES_MAX),
             ("inventory", self.inventory.is_within_limits()),
             ("recipient", self.recipient.parse::<Recipient>().is_ok()),
         ];

@@ -281,7 +281,10 @@ impl AgentSession {
                 Ok(())
             }
             HubControl::Rules { digest, offset, total, content } => self.handle_rules(digest, offset, total, content),
-            HubControl::Compressed { .. } | HubControl::Bandwidth(_) => Err(super::NOT_NEGOTIATED),
+            HubControl::Compressed { .. }
+            | HubControl::Bandwidth(_)
+            | HubControl::Mark(_)
+            | HubControl::ListReleases => Err(super::NOT_NEGOTIATED),
             HubControl::Time { now } => {
                 self.actions.push_back(AgentAction::Time(now));
                 Ok(())

@@ -175,7 +175,7 @@ impl HubSession {
                 self.actions.push_back(HubAction::Facts(facts));
                 Ok(())
             }
-            (Phase::Ready, AgentControl::Compressed { .. }) => Err(super::NOT_NEGOTIATED),
+            (Phase::Ready, AgentControl::Compressed { .. } | AgentControl::Releases(_)) => Err(super::NOT_NEGOTIATED),
             (Phase::Ready, AgentControl::Renew { signing_request }) => {
                 self.actions.push_back(HubAction::Renew(signing_request));
                 Ok(())
@@ -244,6 +244,13 @@ impl HubSession {
     pub fn handle_leave(&mut self, reason: GoAway) {
         if self.phase == Phase::Ready {
             self.actions.push_back(HubAction::Control(HubControl::GoAway { reason }));
+        }
+    }
+
+    /// Sends a message whose capability the caller has checked, after those that are queued. Ignored before admission.
+    pub fn send_control(&mut self, message: HubControl) {
+        if self.phase == Phase::Ready {
+            self.actions.push_back(HubAction::Control(message));
         }
     }
 

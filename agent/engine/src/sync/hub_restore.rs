@@ -1,4 +1,5 @@
-//! Keeps resources with data after the hub is restored from a backup, whose manifests can be older than the cluster.
+//! Keeps resources with data after a hub of an earlier Windlass version is restored from a backup, whose manifests can
+//! be older than the cluster. Later hubs hold the Applications instead, and the reconciler then gets no epoch.
 //!
 //! Invariant: a resource that may contain data, and that the Application had when the epoch changed, is pruned
 //! automatically only after the restored hub has released a bundle that contains it. Digests have no order, so that

@@ -22,7 +22,7 @@ impl Session<'_> {
             // The checkpoint could not even be read, so the hello has not been sent.
             self.perform().await?;
             let hello = control.recv_within::<HubControl>(self.connection.scaled_timeout(HELLO_DEADLINE)).await?;
-            self.receive_control(hello.context("the hub closed the control stream of the agent's connection")?)?;
+            self.receive_control(hello.context("the hub closed the control stream of the agent's connection")?).await?;
             if let Some(ended) = self.perform().await? {
                 return Ok(Some(ended));
             }

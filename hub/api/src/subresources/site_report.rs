@@ -9,10 +9,12 @@ use windlass_formats::{json::Json, time::Millis};
 use windlass_hub_core::{
     Command, ObjectKey,
     air_gap::{AirGapCommand, ReportHeader, ReportRefusal, split_statuses},
+    holds::HoldCommand,
 };
 use windlass_model::{ids::Digest, resource::Kind};
 use windlass_protocol::{
     clock::SKEW_TOLERATED,
+    history::{HistoryClaim, RunningReport},
     message::{AssignmentReceipt, Receipt},
 };
 
@@ -120,6 +122,7 @@ impl ApiServer {
         header: ReportHeader,
         mut report: SiteReport,
     ) -> Result<(), ApiError> {
+        self.compare_site_history(request, &header, &mut report).await?;
         let details = prepare_statuses(&mut report, self.context.replica.time_of_day());
         let _leases = self.context.backend.store_details(details).await?;
         let SiteReport { applications, created_at, recipient, facts, inventory, .. } = report;
@@ -132,6 +135,31 @@ impl ApiServer {
         let facts = Json(facts);
         let command = AirGapCommand::Reported { report: header, parts, created_at, recipient, facts, inventory };
         self.propose_for_site(request, command).await
+    }
+
+    /// Holds the site's Applications if the hub does not know its history, and records the releases of held ones.
+    async fn compare_site_history(
+        &self,
+        request: &ApiRequest,
+        header: &ReportHeader,
+        report: &mut SiteReport,
+    ) -> Result<(), ApiError> {
+        let (replica, cluster) = (&self.context.replica, &header.cluster);
+        let claim = report.history.unwrap_or_else(|| HistoryClaim::new((header.epoch, header.generation), None));
+        let state = replica.state();
+        let is_known = state.knows_history(cluster, &claim);
+        let mut commands =
+            Vec::from_iter((!is_known).then(|| HoldCommand::Diverged { cluster: cluster.clone(), claim }));
+        // After a report of an earlier epoch, the site may have imported exports that the hubs have lost.
+        let is_current = report.history.is_some() && claim.epoch == state.meta().epoch;
+        if is_current && (!is_known || state.awaits_releases(cluster)) {
+            let parts = RunningReport::parts(std::mem::take(&mut report.releases));
+            commands.extend(parts.into_iter().map(|report| HoldCommand::Report { cluster: cluster.clone(), report }));
+        }
+        for command in commands {
+            replica.propose(&request.subject, &request.source, Vec::new(), command.into()).await?;
+        }
+        Ok(())
     }
 
     async fn propose_for_site(&self, request: &ApiRequest, command: AirGapCommand) -> Result<(), ApiError> {

@@ -41,6 +41,7 @@ impl State {
             | Command::AirGap { .. }
             | Command::Deletion { .. }
             | Command::Freeze { .. }
+            | Command::Hold { .. }
             | Command::RenewCertificate { .. }
             | Command::Reserved7
             | Command::Reserved8

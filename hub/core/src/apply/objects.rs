@@ -279,6 +279,7 @@ impl Transaction {
         json::set(&mut value, &["metadata", "resourceVersion"], json!(revision.to_string()));
         let object = Arc::new(record(&value, revision, previous.sealed.clone()));
         self.state.remove_object(key);
+        self.state.holds.objects.remove_mut(key);
         if key.kind == Kind::Application {
             self.state.sync_counters.applications.remove_mut(&key.name);
             self.state.freezes.applications.remove_mut(&key.name);

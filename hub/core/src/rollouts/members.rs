@@ -32,7 +32,8 @@ pub fn requested_placement(change: &TargetChange) -> Option<Placement> {
 
 /// Keeps the destination of a deployed Application in a planned change, because only its rollout may move it.
 pub fn keep_placement(state: &State, change: &mut TargetChange) {
-    let record = state.assignment(&change.application).filter(|it| it.uid == change.uid && it.released.is_some());
+    let is_deployed = |it: &AssignmentRecord| it.released.is_some() || state.is_withheld(&change.application);
+    let record = state.assignment(&change.application).filter(|it| it.uid == change.uid && is_deployed(it));
     let Some((record, cluster)) = record.zip(change.cluster.as_mut()) else { return };
     // Whether the hub or the agent of `in-cluster` syncs an Application is not part of its destination.
     if *cluster != app_of_apps::CLUSTER && record.cluster != app_of_apps::CLUSTER {

@@ -2,6 +2,7 @@
 
 use windlass_formats::time::Millis;
 use windlass_model::{
+    ids::NamespacedName,
     resource::Kind,
     status::{HealthStatus, SyncStatus},
 };
@@ -23,8 +24,35 @@ pub struct StatusSummary<'a> {
     /// Whether the newest revision failed to produce manifests.
     pub is_failing: bool,
     pub(super) is_quarantined: bool,
+    pub(super) knowledge: Knowledge,
     /// The Application's record in gated rollouts.
     pub track: Option<&'a Track>,
+}
+
+/// The extent to which the hub knows an Application's state, which a hold limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Knowledge {
+    Complete,
+    /// The target may be from before a hold.
+    NoTarget,
+    /// The agent may run the Application, but has not reported on it since a hold began.
+    NoReport,
+}
+
+impl State {
+    pub(super) fn knowledge(&self, application: &NamespacedName) -> Knowledge {
+        if !self.is_withheld(application) {
+            return Knowledge::Complete;
+        }
+        let receipt = self.assignment(application).and_then(|record| record.receipt.as_ref());
+        if receipt.is_none_or(|it| it.sync == SyncStatus::Unknown && it.health == HealthStatus::Unknown) {
+            Knowledge::NoReport
+        } else if self.has_fresh_target(application) {
+            Knowledge::Complete
+        } else {
+            Knowledge::NoTarget
+        }
+    }
 }
 
 impl StatusSummary<'_> {
@@ -33,6 +61,7 @@ impl StatusSummary<'_> {
     pub fn sync(&self) -> SyncStatus {
         match self.assignment {
             Some(_) if self.is_failing || self.unreachable_since.is_some() => SyncStatus::Unknown,
+            Some(_) if self.knowledge != Knowledge::Complete => SyncStatus::Unknown,
             // After a rollback the cluster runs an older revision, whatever the last status report compared against.
             Some(_) if self.is_quarantined => SyncStatus::OutOfSync,
             // The agent does not know about a new destination that is waiting for its rollout.
@@ -50,7 +79,9 @@ impl StatusSummary<'_> {
     #[must_use]
     pub fn health(&self) -> HealthStatus {
         match self.assignment {
-            Some(record) if self.unreachable_since.is_none() => status::health_status(record),
+            Some(record) if self.unreachable_since.is_none() && self.knowledge != Knowledge::NoReport => {
+                status::health_status(record)
+            }
             _ => HealthStatus::Unknown,
         }
     }
@@ -80,6 +111,7 @@ impl State {
                 unreachable_since: on_agent.and_then(|record| self.silent(&record.cluster)).map(|record| record.since),
                 is_failing: tried.seek(name).is_some_and(|it| it.uid == *uid && it.outcome == TriedOutcome::Failed),
                 is_quarantined: quarantine.is_some_and(|record| record.uid == *uid),
+                knowledge: self.knowledge(name),
                 track: scope.and_then(|scope| scope.track(name)).map(|it| &**it).filter(|track| track.uid == *uid),
             };
             (key, &**object, summary, scope)

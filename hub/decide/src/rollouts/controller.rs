@@ -33,7 +33,7 @@ use windlass_rollout::{
 pub(crate) use self::preview::Preview;
 use super::{
     fleet::{HubFleet, Surroundings},
-    objects,
+    holds, objects,
     orders::{Orders, ScopeMembers},
     wanted_removals::WantedRemovals,
 };
@@ -178,6 +178,7 @@ impl Controller {
             };
             work.commands.extend(transition.map(|transition| objects::commands(hub, id, &scope, transition)));
         }
+        work.commands.extend(Some(holds::commands(state, renders, calendar)).filter(|it| !it.is_empty()));
         self.recorded_gates = recorded_gates;
         if !is_joining {
             self.memory.joins.clear();

@@ -56,11 +56,14 @@ impl ComputedConditions for StatusInputs<'_> {
                     .push(Condition::new(conditions::ROLLOUT_PENDING, format!("commit {} {why}", target.revision)));
             }
         }
-        if let Some((state, application)) =
-            self.stored.filter(|_| self.track.is_some_and(|it| it.is_leaving() || self.quarantine.is_none()))
+        let held = self.stored.and_then(|(state, application)| crate::rollouts::holds::condition(state, application));
+        if let Some((state, application)) = self
+            .stored
+            .filter(|_| held.is_none() && self.track.is_some_and(|it| it.is_leaving() || self.quarantine.is_none()))
         {
             conditions.extend(crate::rollouts::condition(state, application));
         }
+        conditions.extend(held);
         if let Some((state, application)) = self.stored {
             conditions.extend(crate::freezes::condition(state, application));
             conditions.extend(crate::deletions::condition(state, application));

@@ -191,8 +191,12 @@ impl Pass<'_> {
     /// Records what a scope runs when its policy is attached, so that clusters can join before its first rollout.
     pub(super) fn record_baseline(&mut self) {
         let tracks = || self.scope.tracks().map(|(_, track)| track);
-        let has_recipe = self.scope.rollouts().any(|(id, _)| self.scope.recipe(id).is_some());
-        let is_quiet = || tracks().all(|track| !track.is_unsettled()) && tracks().any(|track| track.target.is_some());
+        let has_recipe =
+            self.scope.rollouts().any(|(id, it)| !it.extension.is_outdated && self.scope.recipe(id).is_some());
+        let is_quiet = || {
+            tracks().all(|it| !it.is_unsettled() && !it.extension.is_held)
+                && tracks().any(|track| track.target.is_some())
+        };
         if has_recipe || !is_quiet() || !self.fleet.is_consistent() {
             return;
         }

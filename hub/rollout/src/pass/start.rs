@@ -79,7 +79,7 @@ impl<'a> Pass<'a> {
             let is_eligible = facts.is_governed && !facts.is_held && matches!(facts.render, Render::Done(_));
             let last = if track.last == newest { members.seek(name) } else { self.scope.member(track.last, name) };
             let is_new = last.is_none_or(|member| !member.deploys(target));
-            if !is_eligible {
+            if !is_eligible || track.extension.is_held {
                 continue;
             }
             if (track.runs(target) && self.is_abandoned(name, track, &fixed))

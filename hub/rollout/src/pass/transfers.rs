@@ -33,6 +33,7 @@ impl Pass<'_> {
                 gates: old.extension.gates.clone(),
                 is_rolled_back_by_user: old.extension.is_rolled_back_by_user,
                 has_moved: old.is_unsettled(),
+                is_held: old.extension.is_held,
                 ..TrackExtension::default()
             },
             ..Track::default()

@@ -39,6 +39,10 @@ impl Session {
         if self.gateway.fitness.redirects(&self.cluster) {
             return Err(refused("this hub has a problem, and another hub has none: see `windlass hub status`"));
         }
+        if let Some(claim) = self.claim {
+            // This comes first, because the admission sends the deletions that are due.
+            Box::pin(self.compare_history(claim)).await?;
+        }
         let (outbox, cluster) = (self.gateway.outbox.clone(), self.cluster.clone());
         let admission = Admission { cluster, incarnation, serial: self.serial, key: self.key };
         self.waiting = Some(Box::pin(async move { OutboxResult::Admitted(outbox.connected(admission).await) }));
@@ -76,7 +80,7 @@ impl Session {
         Ok(self.gateway.replica.state().probe(&self.cluster, &self.key))
     }
 
-    async fn catch_up(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn catch_up(&mut self) -> anyhow::Result<()> {
         match tokio::time::timeout(BARRIER, self.gateway.replica.read_barrier()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(refused(&error.to_string())),

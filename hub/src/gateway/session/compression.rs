@@ -5,6 +5,7 @@ use anyhow::{Context as _, ensure};
 use windlass_compression::{MessageHistory, decompress_delta};
 use windlass_model::ids::Digest;
 use windlass_protocol::{
+    history::HistoryClaim,
     message::{AgentControl, DetailBase, HubControl, ReceiptUpload},
     session::BLOB_BYTES_MAX,
 };
@@ -29,9 +30,14 @@ impl Session {
     }
 
     /// Passes a message of the control stream to the state machine.
-    pub(super) fn receive_control(&mut self, mut message: AgentControl) -> anyhow::Result<()> {
+    pub(super) async fn receive_control(&mut self, mut message: AgentControl) -> anyhow::Result<()> {
         if let Some(histories) = self.histories.as_mut().filter(|_| self.admitted) {
             message = histories.from_control.unpack(message)?;
+        }
+        match message {
+            AgentControl::Releases(report) => return Box::pin(self.store_releases(report)).await,
+            AgentControl::Hello { ref hello, .. } => self.claim = HistoryClaim::of(hello),
+            _ => {}
         }
         Ok(self.machine.handle_control(message)?)
     }

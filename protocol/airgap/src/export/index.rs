@@ -9,7 +9,10 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, Epoch, Generation};
-use windlass_protocol::message::Delta;
+use windlass_protocol::{
+    history::{History, HistoryMark},
+    message::Delta,
+};
 use windlass_transport::identity::{IdentityError, KeyMaterial, RootPin, SubjectKey, TrustBundle};
 
 use super::{BlobEntry, Refusal, text};
@@ -67,6 +70,9 @@ pub struct SiteIndex {
     /// The digest of each container image that the export contains, by image name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
+    /// The hubs' history of the site's desired state. Older hubs send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<History>,
 }
 
 /// The root certificates that a site trusts.
@@ -127,6 +133,14 @@ impl SiteIndex {
             return Err(Refusal::Older { order });
         }
         Ok(index)
+    }
+
+    /// Checks that the hubs know the desired state with the site's mark. Otherwise the export could undo it.
+    pub fn check_history(&self, mark: Option<HistoryMark>) -> Result<(), Refusal> {
+        match self.history.as_ref().zip(mark.filter(|mark| mark.epoch == self.desired.epoch)) {
+            Some((history, mark)) if !history.contains(&mark) => Err(Refusal::OtherHistory { order: self.order }),
+            _ => Ok(()),
+        }
     }
 
     /// Checks that the site has every blob that the export omits.

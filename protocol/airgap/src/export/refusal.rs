@@ -53,6 +53,12 @@ pub enum Refusal {
     /// The site has a newer desired state, from a later export or from a connection to a hub.
     #[error("export {order} is older than the desired state that this site already has: import a newer export")]
     Older { order: ExportOrder },
+    /// The hubs have lost a desired state that the site has.
+    #[error(
+        "export {order} is from hubs that have no record of this site's desired state, as after a reverted data \
+         directory: import a new report from this site, then create the export again"
+    )]
+    OtherHistory { order: ExportOrder },
     /// The export omits blobs that the site's report confirmed, but the site no longer has them.
     #[error(
         "the export omits {count} manifests that this site does not have (the first is {first}): create it again with \

@@ -73,6 +73,7 @@ impl Hub {
             blobs: BTreeMap::new(),
             omitted: BTreeSet::new(),
             images: BTreeMap::new(),
+            history: None,
         }
     }
 

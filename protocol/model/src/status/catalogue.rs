@@ -76,6 +76,12 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "Wait, or [end the freeze](../how-to/freeze.md#end-a-freeze).",
     },
     CatalogueEntry {
+        name: conditions::HELD,
+        meaning: "The hub was restored, recovered or reverted, and may be behind the agent. It sends no release or \
+            deletion for the Application.",
+        next_step: "Run `windlass recovery review`, then `windlass recovery resume`.",
+    },
+    CatalogueEntry {
         name: conditions::INVALID_SPEC_ERROR,
         meaning: "The Application's spec is invalid, or its project does not permit it.",
         next_step: "Correct the field that the message names, or permit the source and destination in the AppProject.",

@@ -21,6 +21,8 @@ pub const DEPENDENCY_ERROR: &str = "DependencyError";
 pub const EXCLUDED_RESOURCE_WARNING: &str = "ExcludedResourceWarning";
 /// Windlass only: a user has frozen the Application, so it is not updated, pruned or deleted automatically.
 pub const FROZEN: &str = "Frozen";
+/// Windlass only: the hub may be behind the agent, as after a restore, so it sends nothing for the Application.
+pub const HELD: &str = "Held";
 /// The Application's spec is invalid or not permitted by its project.
 pub const INVALID_SPEC_ERROR: &str = "InvalidSpecError";
 /// Windlass only: the destination cluster is in observe mode, so the Application is compared but never synced.

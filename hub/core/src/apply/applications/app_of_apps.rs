@@ -74,6 +74,7 @@ impl Transaction {
             rollout: None,
             ..(*whole).clone()
         };
+        self.end_withholding(application, &part);
         self.put_parent(application, ParentRecord { part: Some(part), ..record });
         Ok(())
     }
@@ -154,7 +155,7 @@ impl Transaction {
         else {
             return;
         };
-        if receipt.ordinal > part.ordinal {
+        if receipt.ordinal > part.ordinal && !self.state.is_withheld(application) {
             return;
         }
         if is_proven(self.state.meta.version, &part, receipt) {

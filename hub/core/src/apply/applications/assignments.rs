@@ -156,6 +156,7 @@ impl Transaction {
     pub(crate) fn put_assignment(&mut self, application: &NamespacedName, mut record: AssignmentRecord) {
         let cluster = record.cluster.clone();
         record.changed_at = self.next_generation(&cluster);
+        self.end_withholding(application, &record);
         self.state.insert_assignment(application.clone(), record);
         self.dirty_applications.insert(application.clone());
     }
@@ -229,6 +230,7 @@ impl Transaction {
         self.state.renderings.remove_mut(application);
         self.state.plugin_runs.remove_mut(application);
         self.state.specs.remove_mut(application);
+        self.state.holds.unreleased.remove_mut(application);
         self.state.deletions.remove_mut(uid);
         self.forget_quarantine(&ObjectKey::application(application));
         if self.state.assignment(application).is_some_and(|record| record.uid == uid) {

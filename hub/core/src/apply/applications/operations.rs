@@ -11,7 +11,7 @@ use windlass_model::{
 use windlass_protocol::message::{BundleRef, Operation};
 
 use crate::{
-    apply::{Transaction, not_found},
+    apply::{Transaction, holds::REFUSED_BY_HOLD, not_found},
     command::Rejection,
     effect::Effect,
     feature::Feature,
@@ -40,6 +40,9 @@ impl Transaction {
         }
         let no_assignment = || Rejection::Precondition(format!("{key} has no assignment yet: see its conditions"));
         let mut record = (*known.ok_or_else(no_assignment)?).clone();
+        if self.state.application_hold(application).is_some() {
+            return self.refuse_operation(application, uid, REFUSED_BY_HOLD);
+        }
         // The restraint began after the planner had admitted the request. The planner now refuses it.
         let is_request = || self.state.object(&key).is_some_and(|it| it.has_operation()) && subject == HUB;
         if !operation.terminate && !operation.dry_run && self.state.is_sync_restrained(application) && is_request() {
@@ -110,6 +113,18 @@ impl Transaction {
             }
             json::set(value, &["status"], status);
         })
+    }
+
+    /// Ends a requested operation that no agent has reported on, because a hold drops the request.
+    pub(in crate::apply) fn end_shown_operation(&mut self, key: &ObjectKey) {
+        if self.state.assignment(&key.name).is_some_and(|record| record.operation.is_some()) {
+            let now = self.wall.rfc3339();
+            self.edit_status(key, |status| {
+                if operation::awaits_first_report(status) {
+                    end(status, &now);
+                }
+            });
+        }
     }
 
     /// Marks a pending operation as terminated when a write removes it from the Application, so that waiting clients

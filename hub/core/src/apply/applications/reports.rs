@@ -78,11 +78,15 @@ impl Transaction {
             return;
         }
         // Ignore a report from another cluster, about an earlier Application of the same name, or about an unknown
-        // ordinal.
-        if record.cluster != cluster || record.uid != receipt.uid || receipt.ordinal > record.ordinal {
+        // ordinal. The agent of a withheld Application may be ahead of the hub.
+        let is_unknown = receipt.ordinal > record.ordinal && !self.state.is_withheld(&receipt.application);
+        if record.cluster != cluster || record.uid != receipt.uid || is_unknown {
             return;
         }
         let mut record = (*record).clone();
+        if receipt.ordinal > record.ordinal {
+            self.follow_ordinal(&receipt.application, &mut record, receipt.ordinal);
+        }
         let detail = record.receipt.as_ref().and_then(|receipt| receipt.detail);
         if detail != receipt.detail {
             // The resource details have changed, so watchers need an event even if the stored JSON is the same.
@@ -151,7 +155,7 @@ impl Transaction {
         self.dirty_applications.insert(application.clone());
     }
 
-    fn orphaned(&mut self, cluster: &str, application: &NamespacedName, uid: &str) {
+    pub(in crate::apply) fn orphaned(&mut self, cluster: &str, application: &NamespacedName, uid: &str) {
         let Some(record) = self.state.cluster(cluster).cloned() else { return };
         if record.orphaned.len() < ORPHANED_MAX {
             let mut record = (*record).clone();

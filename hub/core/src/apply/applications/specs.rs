@@ -10,7 +10,7 @@ use windlass_model::{
 };
 use windlass_protocol::{
     clock::SKEW_TOLERATED,
-    message::{BundleRef, Operation},
+    message::{AssignmentPolicy, BundleRef, Operation},
 };
 use windlass_rollout::{Placement, Sources, SyncRules, Track, Version};
 
@@ -21,7 +21,7 @@ use crate::{
     command::TargetChange,
     feature::Feature,
     rollouts,
-    state::{AssignmentRecord, ObjectKey, PostponedChange, RequestedSettings, SpecRecord, TriedOutcome},
+    state::{AssignmentRecord, ObjectKey, ObjectRecord, PostponedChange, RequestedSettings, SpecRecord, TriedOutcome},
 };
 
 /// The settings that were released to a gated Application.
@@ -91,6 +91,25 @@ impl Transaction {
         let released = ReleasedSettings { rules: rules.clone(), parameters: record.policy.parameters };
         record.policy = self.state.requested_policy(application, record);
         self.restrict_policy(application, record, Some(&released));
+    }
+
+    /// Gives an assignment the settings that its agent has kept during a hold, as far as the current spec permits them.
+    pub(in crate::apply) fn adopt_settings(
+        &mut self,
+        application: &NamespacedName,
+        record: &mut AssignmentRecord,
+        running: &AssignmentPolicy,
+    ) {
+        let released = ReleasedSettings { rules: SyncRules::of(running, ""), parameters: running.parameters };
+        record.policy = self.state.requested_policy(application, record);
+        self.restrict_policy(application, record, Some(&released));
+    }
+
+    /// Makes an Application's annotation `deletion-approved` confirm nothing, until it is written again.
+    pub(in crate::apply) fn void_deletion_approval(&mut self, application: &NamespacedName, object: &ObjectRecord) {
+        if object.has_annotation(DELETION_APPROVED_ANNOTATION) {
+            self.edit_spec_record(application, &object.uid, |known| known.has_approval_from_git = true);
+        }
     }
 
     /// Gives an assignment the settings of a version that a rollout releases. The hash of the sources changes only with

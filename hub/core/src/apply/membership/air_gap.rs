@@ -78,6 +78,7 @@ impl Transaction {
             AirGapCommand::Exported { generation, .. } => {
                 let export = ExportRecord { at: wall, epoch, generation: *generation };
                 self.edit_air_gap(uid, |site| site.export = Some(export));
+                self.note_offered(uid, *generation);
             }
             AirGapCommand::Enrol { key, replaces, .. } => self.enrol_site(uid, *key, *replaces)?,
             AirGapCommand::Statuses { report, part, statuses } => self.store_site_statuses(report, *part, statuses)?,
@@ -213,7 +214,9 @@ fn is_unknown(state: &State, cluster: &str, status: &Receipt) -> bool {
     let Some(receipt) = status.assignment() else { return false };
     let is_assigned = state.assignment(&receipt.application).is_some_and(|it| {
         it.cluster == app_of_apps::CLUSTER
-            || (it.cluster == cluster && it.uid == receipt.uid && receipt.ordinal <= it.ordinal)
+            || (it.cluster == cluster
+                && it.uid == receipt.uid
+                && (receipt.ordinal <= it.ordinal || state.is_withheld(&receipt.application)))
     });
     let mut tombstones = state.cluster(cluster).into_iter().flat_map(|record| record.tombstones.values());
     !is_assigned && !tombstones.any(|it| it.application == receipt.application && it.uid == receipt.uid)

@@ -64,7 +64,7 @@ impl Transaction {
 }
 
 /// Returns the assignment with its sync and health status set to Unknown. The deployed bundle is kept.
-fn with_unknown_status(record: &AssignmentRecord) -> AssignmentRecord {
+pub(in crate::apply) fn with_unknown_status(record: &AssignmentRecord) -> AssignmentRecord {
     let receipt = record.receipt.clone().map(|receipt| AssignmentReceipt {
         sync: SyncStatus::Unknown,
         health: HealthStatus::Unknown,

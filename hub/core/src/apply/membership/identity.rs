@@ -212,6 +212,9 @@ impl Transaction {
                     record.previous_serial = None;
                 }
                 self.put_cluster(cluster, record);
+                if let Some(mark) = self.state.history_mark(cluster) {
+                    self.note_offered(cluster, mark.generation);
+                }
                 // The gateway sends nothing before this entry is committed.
                 self.send_deletions(cluster);
             }
@@ -268,6 +271,7 @@ impl Transaction {
         self.state.remove_cluster(uid);
         self.state.silent.remove_mut(uid);
         self.state.air_gaps.remove_mut(uid);
+        self.state.holds.histories.remove_mut(uid);
         let endings: Vec<_> = self.state.endings_of(uid).map(|(name, _)| (uid.to_owned(), name.clone())).collect();
         for ending in endings {
             self.state.endings.remove_mut(&ending);

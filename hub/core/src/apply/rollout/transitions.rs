@@ -105,6 +105,15 @@ impl Transaction {
         self.state.restraint(name).is_some_and(|restraint| !restraint.allows_rollback() || !track.is_rolled_back)
     }
 
+    /// Stores the remaining parts of an accepted transition of an Application's scope, which would overwrite its track.
+    pub(in crate::apply) fn finish_transition_of(&mut self, application: &NamespacedName) {
+        let Some(scope) = self.state.ledger().track(application).map(|(scope, ..)| scope.clone()) else { return };
+        let pending = self.state.pending_transition(&scope);
+        for index in pending.and_then(|it| Some(it.next?..it.parts)).unwrap_or_default() {
+            self.store_part(&scope, index);
+        }
+    }
+
     fn store_part(&mut self, scope: &ScopeId, index: u32) {
         let state = &mut self.state.gated_rollouts;
         let key = (scope.clone(), index);

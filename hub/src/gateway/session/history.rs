@@ -1,0 +1,58 @@
+//! Compares an agent's history with the hub's, and records the releases of an agent whose Applications are held.
+//!
+//! Invariant: an agent that presents its history gets no rules and no desired state before that comparison.
+
+use anyhow::Context as _;
+use windlass_hub_core::holds::HoldCommand;
+use windlass_protocol::{
+    history::{HistoryClaim, RunningReport},
+    message::HubControl,
+};
+
+use super::Session;
+
+/// The maximum number of parts in one list of releases. It allows 1,000 Applications of the largest size.
+const REPORTS_MAX: usize = 350;
+
+impl Session {
+    /// Holds the cluster's Applications if its agent has a desired state that the hubs have no record of.
+    pub(super) async fn compare_history(&mut self, claim: HistoryClaim) -> anyhow::Result<()> {
+        self.is_history_compared = true;
+        if self.gateway.replica.state().knows_history(&self.cluster, &claim) {
+            return Ok(());
+        }
+        // The agent may come from a hub that has applied more of the log.
+        self.catch_up().await?;
+        if self.gateway.replica.state().knows_history(&self.cluster, &claim) {
+            return Ok(());
+        }
+        tracing::warn!(
+            cluster = self.cluster,
+            "the agent has a desired state that this hub has no record of, as after a reverted data directory; its \
+             Applications are held: run `windlass recovery review`"
+        );
+        self.propose_hold(HoldCommand::Diverged { cluster: self.cluster.clone(), claim }).await
+    }
+
+    /// Requests the agent's releases if the hub needs them. An agent of a later epoch would ignore any result.
+    pub(super) fn request_releases(&mut self) {
+        let state = self.gateway.replica.state();
+        if self.claim.is_some_and(|claim| claim.epoch <= state.meta().epoch) && state.awaits_releases(&self.cluster) {
+            self.awaited_reports = REPORTS_MAX;
+            self.machine.send_control(HubControl::ListReleases);
+        }
+    }
+
+    pub(super) async fn store_releases(&mut self, report: RunningReport) -> anyhow::Result<()> {
+        let left = self.awaited_reports.checked_sub(1);
+        let left = left.context("protocol error: the agent listed releases that the hub has not requested")?;
+        self.awaited_reports = if matches!(report, RunningReport::Complete(_)) { 0 } else { left };
+        self.propose_hold(HoldCommand::Report { cluster: self.cluster.clone(), report }).await
+    }
+
+    async fn propose_hold(&mut self, command: HoldCommand) -> anyhow::Result<()> {
+        let (replica, subject) = (self.gateway.replica.clone(), format!("cluster:{}", self.cluster));
+        replica.propose(&subject, &self.source, Vec::new(), command.into()).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! The rules of a hub that may be behind the agent.
+//!
+//! Invariant: an agent keeps its own rules for every Application that the hub holds or does not know. The hub's rules
+//! for those come from a backup, and could end a pause or the protection of data.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use windlass_model::ids::{Digest, NamespacedName, OperationId};
+
+use super::ClusterRules;
+use crate::message::{Assignment, history::RunningApplication};
+
+/// The extent to which a rules document applies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct HoldRules {
+    /// The UIDs of the Applications whose rules apply. The other entries only pause agents that lack this field.
+    pub current: BTreeSet<String>,
+    /// The UIDs of the other Applications whose reconciliation a user has stopped.
+    pub paused: BTreeSet<String>,
+}
+
+impl ClusterRules {
+    /// Returns the rules that an agent stores when it receives these. `previous` are its stored rules, and `running` the
+    /// name and UID of each of its Applications.
+    #[must_use]
+    pub fn keeping(mut self, previous: &Self, running: &[(NamespacedName, String)]) -> Self {
+        let Some(hold) = self.hold.clone() else { return self };
+        self.applications.retain(|_, rules| hold.current.contains(&rules.uid));
+        if hold.current.is_empty() && !running.is_empty() {
+            self.settings.clone_from(&previous.settings);
+            self.sops.clone_from(&previous.sops);
+            self.group_keys.clone_from(&previous.group_keys);
+            self.observes |= previous.observes;
+        }
+        for (name, uid) in running.iter().filter(|(_, uid)| !hold.current.contains(uid)) {
+            let name = name.to_string();
+            let mut own = previous.applications.get(&name).filter(|own| own.uid == *uid).cloned().unwrap_or_default();
+            own.uid.clone_from(uid);
+            if previous.observes && !self.observes {
+                own.pause();
+            }
+            self.applications.entry(name).or_insert(own);
+        }
+        self
+    }
+
+    /// Returns a digest of the rules that decide what an agent writes for an Application, apart from its assignment.
+    #[must_use]
+    pub fn write_permissions(&self, application: &NamespacedName, uid: &str, is_paused: bool) -> Digest {
+        let own = self.applications.get(&application.to_string()).filter(|own| own.uid == uid);
+        let windows = own.and_then(|own| own.windows.as_ref()).map(|windows| &windows.definitions);
+        let identity = own.and_then(|own| own.acts_as.as_ref());
+        // Serializing maps with string keys cannot fail.
+        Digest::of(
+            &serde_json::to_vec(&(&self.settings, self.observes, is_paused, windows, identity)).unwrap_or_default(),
+        )
+    }
+}
+
+impl RunningApplication {
+    /// Describes a stored assignment. `progress` is its last applied bundle and its last started operation.
+    #[must_use]
+    pub fn new(assignment: Assignment, rules: &ClusterRules, progress: (Option<Digest>, OperationId)) -> Self {
+        let own = rules.of(&assignment.application, &assignment.uid);
+        let requested = assignment.operation.as_ref().map(|operation| operation.id).unwrap_or_default();
+        Self {
+            applied: progress.0,
+            last_operation: progress.1.max(requested),
+            keeps_data: own.keeps_data || own.has_pending_prune || own.freeze.is_some(),
+            permissions: rules.write_permissions(&assignment.application, &assignment.uid, own.skip_reconcile),
+            assignment: Assignment { operation: None, ..assignment },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::rules::ApplicationRules;
+
+    fn name(name: &str) -> NamespacedName {
+        NamespacedName::new("argocd", name)
+    }
+
+    fn rules(applications: &[&str], each: &ApplicationRules) -> ClusterRules {
+        let entry = |it: &&str| (name(it).to_string(), ApplicationRules { uid: (*it).to_owned(), ..each.clone() });
+        ClusterRules { applications: applications.iter().map(entry).collect(), ..ClusterRules::default() }
+    }
+
+    fn hold(current: &[&str], paused: &[&str]) -> Option<HoldRules> {
+        let set = |uids: &[&str]| uids.iter().map(|uid| (*uid).to_owned()).collect();
+        Some(HoldRules { current: set(current), paused: set(paused) })
+    }
+
+    #[test]
+    fn an_agent_keeps_its_rules_for_held_and_unknown_applications() {
+        let all = ["held", "paused", "unknown", "current"];
+        let running = all.map(|it| (name(it), it.to_owned()));
+        let previous = rules(&all, &ApplicationRules { keeps_data: true, ..ApplicationRules::default() });
+        let sent =
+            rules(&["held", "paused"], &ApplicationRules { skip_reconcile: true, ..ApplicationRules::default() });
+        let kept = ClusterRules { hold: hold(&["current"], &["paused"]), ..sent }.keeping(&previous, &running);
+        let shown = all.map(|it| kept.of(&name(it), it)).map(|it| (it.keeps_data, it.skip_reconcile));
+        assert_eq!(shown, [(true, false), (true, true), (true, false), (false, false)]);
+    }
+
+    #[test]
+    fn a_backup_ends_neither_observe_mode_nor_a_setting() {
+        let running = [(name("held"), "held".to_owned())];
+        let settings = BTreeMap::from([("resource.exclusions".to_owned(), "new".to_owned())]);
+        let previous = ClusterRules { settings, observes: true, ..ClusterRules::default() };
+        let sent = |current| ClusterRules { hold: hold(current, &[]), ..ClusterRules::default() };
+        let kept = sent(&[]).keeping(&previous, &running);
+        assert_eq!((&kept.settings, kept.observes), (&previous.settings, true));
+        let permissions = |rules: &ClusterRules| rules.write_permissions(&name("held"), "held", false);
+        assert_ne!(permissions(&kept), permissions(&sent(&[])));
+        assert!(sent(&["resumed"]).keeping(&kept, &running).of(&name("held"), "held").skip_reconcile);
+    }
+}
