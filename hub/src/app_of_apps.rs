@@ -32,10 +32,7 @@ use std::{
 use futures::{FutureExt as _, StreamExt as _, stream};
 use tokio::sync::broadcast::error::{RecvError, TryRecvError};
 use tokio_util::sync::CancellationToken;
-use windlass_decide::{
-    access::hub_objects,
-    rules::{self, AffectedClusters},
-};
+use windlass_decide::rules::{self, AffectedClusters};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{Change, Command, Effect, State, app_of_apps, command::ENVELOPE_OBJECTS_MAX};
 use windlass_hub_state::{
@@ -156,12 +153,6 @@ impl Syncer {
         syncer.commit_reports(Vec::new()).await.ok()?;
         tracing::info!(incarnation = %syncer.incarnation, "this hub is the leader, and now syncs the Applications that create objects on the \
              hub (app-of-apps)");
-        for (object, application) in hub_objects::managed_settings(&port.replica.state()) {
-            let annotation = app_of_apps::HUB_OBJECTS;
-            tracing::warn!(%object, %application, annotation, "an Application manages a ConfigMap or Secret with hub settings without explicit \
-                 permission; list the object in the annotation windlass.io/hub-objects of the Application's \
-                 AppProject");
-        }
         Some(syncer)
     }
 

@@ -14,6 +14,7 @@ use futures::StreamExt as _;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
+    access::Rights,
     secret_mirror::{MIRRORED_SECRETS_MAX, MirrorChange, MirrorSource, is_reserved},
     validate::{Scope, validate},
 };
@@ -81,7 +82,8 @@ impl SecretMirror {
             | MirrorChange::Conflict(name)
             | MirrorChange::HubIdentity(name)) = &change;
             let key = ObjectKey::new(Kind::Secret, state.control_namespace(), name.as_str());
-            if let Err(error) = self.carry_out(&state, source, key.clone(), change).await {
+            if let Err(error) = self.carry_out(&state, source, (key.clone(), stored.get(&key.name.name)), change).await
+            {
                 problems.insert(format!("{key}: {error:#}"));
             }
         }
@@ -107,12 +109,12 @@ impl SecretMirror {
         Ok(secrets)
     }
 
-    /// Proposes one change, on condition that the Secret is as it was in `state`.
+    /// Proposes one change, on condition that the Secret is as it was in `state`. `stored` is that Secret with its values.
     async fn carry_out(
         &self,
         state: &State,
         source: &MirrorSource,
-        key: ObjectKey,
+        (key, stored): (ObjectKey, Option<&Value>),
         change: MirrorChange,
     ) -> anyhow::Result<()> {
         let old = state.object(&key);
@@ -137,8 +139,12 @@ impl SecretMirror {
                     "the Secret would use the hub's cloud identity, so an administrator must create it on the hub"
                 )
             }
-            MirrorChange::Delete(_) => Write::Delete { key },
+            MirrorChange::Delete(_) => {
+                Rights::of_mirror(state).authorize_change(state, &key, stored, None)?;
+                Write::Delete { key }
+            }
             MirrorChange::Store(_, mut secret) => {
+                Rights::of_mirror(state).authorize_change(state, &key, stored, Some(&secret))?;
                 let sealed = Some(self.sealer.split_secret(&mut secret)?);
                 validate(&key, Scope::Main, &secret)
                     .map_err(|errors| anyhow!(errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")))?;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::{Method, StatusCode};
 use serde_json::Value;
-use windlass_decide::access::{Authorizer, Identity, Permission, Verb};
+use windlass_decide::access::{Authorizer, Identity, Permission, Verb, WriteDenied};
 use windlass_hub_core::{
     ObjectKey, Precondition, Rejection,
     apply::MODIFIED,
@@ -165,15 +165,18 @@ impl ApiServer {
                 let revision = (verb == Verb::Update).then_some(record.revision);
                 preconditions.push(Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision });
             }
-            if let Some(lack) = view.guarded(|objects| request.rights.missing_permission(&objects.on_write(write))) {
-                if mode == WriteMode::Commit {
-                    self.recorder.enqueue(request.audit_event(verb.action(), key.to_string(), Some(&lack)));
-                }
-                let user = &request.account;
-                return Err(Rejection::Forbidden(format!(
-                    "{kind} {name:?} is forbidden: User {user:?}: permission denied: {lack}"
-                )));
+            let Err(denied) = view.guarded(|objects| request.rights.authorize(key, &objects.on_write(write))) else {
+                continue;
+            };
+            let (lack, message) = if let WriteDenied::Permission(lack) = &denied {
+                (lack.clone(), format!("{kind} {name:?} is forbidden: User {:?}: {denied}", request.account))
+            } else {
+                (denied.to_string(), denied.to_string())
+            };
+            if mode == WriteMode::Commit {
+                self.recorder.enqueue(request.audit_event(verb.action(), key.to_string(), Some(&lack)));
             }
+            return Err(Rejection::Forbidden(message));
         }
         Ok(())
     }

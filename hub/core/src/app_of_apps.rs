@@ -5,6 +5,7 @@
 //! [`CLUSTER`], which has a record in the state but no Cluster object.
 
 mod installation;
+mod ownership;
 mod trust;
 
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,11 @@ use windlass_model::{
 
 pub use self::{
     installation::installs_argo_cd,
-    trust::{TRUSTED_PROJECTS, is_trusted, trusted_in},
+    ownership::{
+        BOUND_KINDS, HUB_DATA_PREFIX, HUB_SETTINGS, KEPT_SETTINGS, PARENT_ANNOTATION, binding, bound_parent,
+        is_hub_setting,
+    },
+    trust::{TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, is_revoked, is_trusted, trusted_in},
 };
 use crate::{
     applications::parameters,
@@ -32,7 +37,7 @@ use crate::{
 pub const CHILD_PROJECTS: &str = "windlass.io/child-projects";
 
 /// The AppProject annotation that lists, as comma-separated globs, the protected ConfigMaps and Secrets that its
-/// Applications may write. Protected objects are the hub's settings and objects that another project or a user created.
+/// Applications may write. Protected objects are those that affect the whole hub or that the project did not create.
 pub const HUB_OBJECTS: &str = "windlass.io/hub-objects";
 
 /// The placeholder that replaces the Cluster UID in assignments that the hub syncs itself.

@@ -19,6 +19,7 @@ mod idempotency;
 pub mod membership;
 mod notifications;
 mod objects;
+mod parent_bindings;
 mod rollout;
 mod statuses;
 
@@ -403,6 +404,7 @@ impl Transaction {
         self.mark_targets_outdated(previous);
         self.set_notification_baseline(previous);
         self.refresh_sites(previous);
+        self.bind_to_parents(previous);
         Ok(())
     }
 }

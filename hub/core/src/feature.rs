@@ -121,6 +121,8 @@ pub enum Feature {
     StepRollbacks,
     /// The report of a clock that the other hubs outvote does not move the replicated wall-clock time.
     OutvotedClocks,
+    /// A parent owns a hub object through a binding to its UID, and a setting only through a grant of its project.
+    BoundParents,
     /// The problems of hubs are subjects of notifications.
     HubProblems,
     /// Applications are held after a restore, and the generations of clusters have tags.
@@ -193,6 +195,7 @@ impl Feature {
             | Self::RepositoryIdentities
             | Self::ExactLookups
             | Self::OutvotedClocks
+            | Self::BoundParents
             | Self::HubProblems
             | Self::Holds
             | Self::LeaderDependencies

@@ -5,20 +5,26 @@
 //! an object, or a change to it -----> Permission, made of Needs -------+-> allowed, or the missing permission
 //! ```
 //!
+//! A parent Application gets its [`Rights`] from its project instead, and [`Rights::authorize`] decides every write.
+//!
 //! Policies have Argo CD's format and semantics. The caller is responsible for authentication.
 
 mod applications;
+mod effects;
 mod freezes;
-pub mod hub_objects;
+mod gate;
+mod grants;
 mod identity;
 mod lines;
 mod list_filter;
 mod need;
 mod objects;
+mod ownership;
 mod pattern;
 mod plans;
 mod policy;
 mod rights;
+mod set_limits;
 pub mod sets;
 #[cfg(test)]
 mod tests;
@@ -27,11 +33,14 @@ mod writes;
 pub use windlass_hub_core::audit::POLICY_CONFIG_MAP;
 
 pub use self::{
+    gate::{WriteDenied, check_hub_object, check_manifest},
+    grants::{GRANT_ANNOTATIONS, ProjectGrant},
     identity::{ADMIN_ACCOUNT, Identity, Origin},
     need::{Need, Permission, Resource, UnknownNeed},
     objects::{Authorizer, Verb, qualified},
     plans::PlanAccess,
     policy::Policy,
     rights::Rights,
+    set_limits::SetLimits,
 };
 pub use crate::projects::without_password;

@@ -6,7 +6,10 @@
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_hub_core::state::{ObjectRecord, State};
+use windlass_hub_core::{
+    app_of_apps::{bound_parent, is_trusted},
+    state::{ObjectRecord, State},
+};
 use windlass_model::{application, ids::Digest, manifest, resource::Kind};
 
 use crate::set_projects;
@@ -29,10 +32,10 @@ pub(crate) enum AdoptionRefused {
 }
 
 /// Checks that `set` may adopt an Application for which its template specifies `project`.
-pub(crate) fn check(set: &Value, existing: &ObjectRecord, project: &str) -> Result<(), AdoptionRefused> {
+pub(crate) fn check(state: &State, set: &Value, existing: &ObjectRecord, project: &str) -> Result<(), AdoptionRefused> {
     if existing.deleting || existing.owner_flags().has_controller {
         Err(AdoptionRefused::Owned)
-    } else if existing.project() == application::project_or_default(project) || is_by_administrator(set) {
+    } else if existing.project() == application::project_or_default(project) || is_by_administrator(state, set) {
         Ok(())
     } else {
         Err(AdoptionRefused::OtherProject)
@@ -59,8 +62,10 @@ pub(crate) fn claims_administrator(old: Option<&Value>, new: &Value) -> bool {
     !claimed.is_empty() && old.is_none_or(|old| json::text(old, &PATH) != claimed)
 }
 
-fn is_by_administrator(set: &Value) -> bool {
+/// Returns whether an administrator wrote the spec. A parent is one only while its project is trusted.
+fn is_by_administrator(state: &State, set: &Value) -> bool {
     manifest::annotation(set, ADMINISTRATOR_SPEC).is_some_and(|digest| digest == spec_digest(set))
+        && bound_parent(state, set).is_none_or(|(_, parent)| is_trusted(state, parent.project()))
 }
 
 fn spec_digest(set: &Value) -> String {

@@ -19,7 +19,7 @@
 //! | which rules a project inherits | `projects/global.rs` |
 //! | which namespaces are enabled, and which policy an ApplicationSet has | `parameters.rs` |
 //! | which live objects a request may read or change | `rules/access.rs`, enforced by `hub/api/src/subresources/live/access.rs` and `agent/src/ask/scope.rs` |
-//! | which objects an Application may create in the hub's API | `access/hub_objects.rs` |
+//! | whether a user, a parent or the Secret mirror may write an object of the hub's API | `access/gate.rs` |
 //! | which Argo CD settings and REST parameters get a warning | `settings.rs`, `hub/api/src/argo/routes.rs` |
 //! | which signatures a commit needs | `projects/integrity.rs`, enforced for all rendering and generation by `hub/state/src/repositories/reader.rs` |
 //! | what a manual sync or refresh does | `planner/operations.rs` |

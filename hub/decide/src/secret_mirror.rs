@@ -10,7 +10,11 @@ use std::{
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_hub_core::{names::is_cluster_name, state::State};
+use windlass_hub_core::{
+    app_of_apps::{PARENT_ANNOTATION, is_hub_setting},
+    names::is_cluster_name,
+    state::State,
+};
 use windlass_model::{
     manifest::{self, OWNER_LABEL, TRACKING_ANNOTATION},
     resource::{
@@ -29,16 +33,15 @@ pub const MIRRORED_FROM_ANNOTATION: &str = "windlass.io/mirrored-from";
 pub const MIRRORED_SECRETS_MAX: usize = 5_000;
 
 /// The labels and annotations that are not copied. `skip-reconcile` is how a cutover stops Argo CD, so it must not stop the hub too.
-const NOT_COPIED: [&str; 6] = [
+const NOT_COPIED: [&str; 7] = [
     CLUSTER_ALIAS_ANNOTATION,
     CLUSTER_MADE_ANNOTATION,
     OWNER_LABEL,
+    PARENT_ANNOTATION,
     SKIP_RECONCILE_ANNOTATION,
     TRACKING_ANNOTATION,
     "kubectl.kubernetes.io/last-applied-configuration",
 ];
-/// The Secrets that the hub finds by name, whatever their labels are.
-const RESERVED_NAMES: [&str; 2] = ["argocd-secret", "argocd-notifications-secret"];
 /// The prefix of the Secrets in which the hub keeps its own data.
 const RESERVED_PREFIX: &str = "windlass";
 
@@ -140,7 +143,7 @@ impl MirrorSource {
 /// Returns whether a name belongs to the hub's own Secrets, which the mirror never changes, whatever their annotations.
 #[must_use]
 pub fn is_reserved(name: &str) -> bool {
-    RESERVED_NAMES.contains(&name) || name.starts_with(RESERVED_PREFIX)
+    is_hub_setting(name) || name.starts_with(RESERVED_PREFIX)
 }
 
 impl fmt::Display for MirrorSource {

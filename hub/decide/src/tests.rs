@@ -4,3 +4,4 @@ mod app_of_apps;
 pub(crate) mod apply;
 pub(crate) mod legacy;
 mod migration;
+mod write_gate;

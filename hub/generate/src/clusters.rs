@@ -57,6 +57,13 @@ impl ClusterView {
         Self { name: IN_CLUSTER_NAME.to_owned(), server: IN_CLUSTER_SERVER.to_owned(), ..Self::default() }
     }
 
+    /// Returns whether a cluster generator with this selector selects the cluster.
+    #[must_use]
+    pub fn is_selected_by(&self, selector: &windlass_model::resource::LabelSelector) -> bool {
+        let selects = !selector.match_labels.is_empty() || !selector.match_expressions.is_empty();
+        !selects || (!self.is_local() && selector.matches(|key| self.label(key)))
+    }
+
     /// Returns whether this is the implicit `in-cluster` entry, which no label selector matches.
     fn is_local(&self) -> bool {
         self.name == IN_CLUSTER_NAME && self.labels.is_empty()
@@ -93,9 +100,7 @@ const OWN_ANNOTATIONS: [&str; 7] = [
 pub(super) fn sets<'a>(generator: &ClusterGenerator, inputs: &Inputs<'a>) -> Result<ParameterSets<'a>, GenerateCause> {
     let Inputs { clusters, engine, budget, .. } = inputs;
     let selector = generator.selector.clone().unwrap_or_default();
-    let selects = !selector.match_labels.is_empty() || !selector.match_expressions.is_empty();
-    let is_selected =
-        |cluster: &&ClusterView| !selects || (!cluster.is_local() && selector.matches(|key| cluster.label(key)));
+    let is_selected = |cluster: &&ClusterView| cluster.is_selected_by(&selector);
     // As in Argo CD, the last of several clusters with the same name wins. This happens during a migration or after a
     // duplicate registration.
     let selected: BTreeMap<&str, &ClusterView> =

@@ -19,6 +19,9 @@ pub struct GenerateError {
 }
 
 impl GenerateError {
+    /// The reason in the conditions of an ApplicationSet that needs more rights than its parent has.
+    pub const NOT_PERMITTED: &'static str = "ParentNotPermitted";
+
     pub(super) const fn new(generator: usize, kind: &'static str, cause: GenerateCause) -> Self {
         Self { generator: Some(generator), kind, cause }
     }
@@ -31,6 +34,7 @@ impl GenerateError {
     #[must_use]
     pub const fn reason(&self) -> &'static str {
         match self.cause {
+            GenerateCause::NotPermitted(_) => Self::NOT_PERMITTED,
             GenerateCause::Template(_) | GenerateCause::Patch { .. } => "RenderTemplateParamsError",
             GenerateCause::DuplicateName { .. } | GenerateCause::Field { .. } => "ApplicationValidationError",
             _ => "ApplicationGenerationFromParamsError",
@@ -64,6 +68,9 @@ impl std::error::Error for GenerateError {}
 /// The cause of a [`GenerateError`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GenerateCause {
+    /// The project of the parent that wrote the ApplicationSet lacks a right. The message names the command that grants it.
+    #[error("{0}")]
+    NotPermitted(String),
     /// An entry of `spec.generators` has no supported generator type.
     #[error("the entry has no supported generator type; existing Applications are left unchanged")]
     NoKind,

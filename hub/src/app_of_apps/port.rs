@@ -1,12 +1,12 @@
 //! Presents the hub's own API to the sync engine as a cluster.
 //!
-//! Reads come from this hub's state. Writes are checked against the parent Application's project, and then go through
-//! the API server with its usual validation.
+//! Reads come from this hub's state. Writes go through the API server, which authorizes them with the rights of the
+//! parent Application's project.
 
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use windlass_decide::{access::hub_objects, status::RollingView};
+use windlass_decide::status::RollingView;
 use windlass_engine::{
     Apply, DryRun, Failure, FailureReason, GroupKind, Kinds, Outcome, Propagation, ResumePoint, Scope,
 };
@@ -148,8 +148,6 @@ impl HubApiAdapter {
     pub(super) async fn apply(&self, application: &NamespacedName, apply: &Apply) -> Outcome {
         let applied = async {
             let key = object_key(&apply.key)?;
-            let allowed = hub_objects::authorize(&self.replica.state(), application, &key, &apply.manifest);
-            allowed.map_err(|error| Failure::new(FailureReason::Rejected, error.to_string()))?;
             let written = self.api.apply_for(application, &key, apply).await?;
             // Return the object with recomputed health, because the health from before the change may be stale.
             let live = live(&self.sealer, &self.replica.state(), &key).filter(|_| apply.dry_run == DryRun::No);

@@ -50,9 +50,9 @@ impl OperationFailure<'_> {
     pub(crate) fn is_in(self, message: &str) -> bool {
         match self {
             Self::DryRun => message.contains(DRY_RUN),
-            Self::HubWriteDenied => {
-                message.contains("windlass.io/hub-objects") || message.contains("windlass.io/child-projects")
-            }
+            Self::HubWriteDenied => ["windlass.io/hub-objects", "windlass.io/child-projects", "windlass proj trust"]
+                .iter()
+                .any(|it| message.contains(it)),
             Self::NotPermitted(error) => message.contains(&error.to_string()),
         }
     }

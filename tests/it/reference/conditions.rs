@@ -128,6 +128,11 @@ const GENERATION_REASONS: &[CatalogueEntry] = &[
         "See the reason of the condition `ErrorOccurred`.",
     ),
     entry(
+        "ParentNotPermitted",
+        "The ApplicationSet needs a right that the project of its parent Application lacks. Its Applications are kept.",
+        "Run the command in the message, or [grant the permission](../how-to/app-of-apps.md#grant-permissions-to-the-parent).",
+    ),
+    entry(
         "Planning",
         "The hub has not yet processed the ApplicationSet's Applications. Only a parent \
          [app-of-apps](../how-to/app-of-apps.md) Application sees this reason.",

@@ -33,7 +33,7 @@ pub(crate) fn is_enabled(state: &windlass_hub_core::State) -> bool {
 
 impl ApiServer {
     pub(crate) async fn badge(&self, uri: &Uri) -> Result<Response<Body>, ApiError> {
-        let (query, view) = (Query::of(uri)?, self.view(self.context.replica.state(), Rights::unlimited().into()));
+        let (query, view) = (Query::of(uri)?, self.view(self.context.replica.state(), Rights::none().into()));
         let is_enabled = is_enabled(&view.state);
         let words = match (query.get("name"), query.get("project")) {
             (Some(name), _) if is_enabled => of_application(&view, name, &query),

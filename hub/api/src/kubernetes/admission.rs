@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use windlass_decide::{
-    access::{Permission, sets},
-    adoption,
     planner::cluster_secrets,
     settings,
     validate::{Scope, prune, validate},
@@ -77,28 +75,12 @@ pub(crate) fn set_defaults(request: &ApiRequest, key: &ObjectKey, value: &mut Va
     }
 }
 
-/// Sets the fields that depend on the caller: the initiator of an Application's operation, and the project restrictions
-/// of an ApplicationSet.
-fn set_caller_fields(request: &ApiRequest, key: &ObjectKey, value: &mut Value, old: Option<&Value>) {
-    let is_new =
-        |field| value.get(field).is_some_and(|new| new.is_object() && old.and_then(|old| old.get(field)) != Some(new));
-    if key.kind == Kind::Application && is_new("operation") && !request.rights.are_unlimited() {
+/// Records the caller as the initiator of an Application's new operation. Only `admin` may name another initiator.
+fn set_initiator(request: &ApiRequest, key: &ObjectKey, value: &mut Value, old: Option<&Value>) {
+    let operation = value.get("operation").filter(|operation| operation.is_object());
+    let is_new = operation.is_some() && old.and_then(|old| old.get("operation")) != operation;
+    if key.kind == Kind::Application && is_new && !request.rights.are_unlimited() {
         json::set(value, &["operation", "initiatedBy"], json!({"username": request.account}));
-    } else if key.kind == Kind::ApplicationSet
-        && (is_new("spec") || old.is_some_and(|old| sets::marks(old) != sets::marks(value)))
-    {
-        restrict_to_project(request, value);
-    }
-}
-
-/// Annotates an ApplicationSet so that its generators use only its project's repositories and clusters, unless the
-/// caller has wider access.
-pub(crate) fn restrict_to_project(request: &ApiRequest, set: &mut Value) {
-    if !request.has_permission(&Permission::administrators()) && sets::has_generator(set, "git") {
-        json::set(set, &sets::OWN_REPOSITORIES, json!("true"));
-    }
-    if request.has_partial_access(Kind::Cluster) && sets::has_generator(set, "clusters") {
-        json::set(set, &sets::OWN_CLUSTERS, json!("true"));
     }
 }
 
@@ -120,10 +102,9 @@ pub(crate) fn check(
         wording::restore_status(key.kind, old, value);
     }
     let unknown = prune(key.kind, scope, value);
-    set_caller_fields(request, key, value, old);
-    if key.kind == Kind::ApplicationSet && part == TargetPart::Whole {
-        let is_administrator = request.has_permission(&Permission::administrators());
-        adoption::record_author(state, &key.name.namespace, old, value, is_administrator);
+    set_initiator(request, key, value, old);
+    if part == TargetPart::Whole {
+        request.rights.set_author_fields(state, key, old, value);
     }
     let mut errors = validate(key, scope, value).err().unwrap_or_default();
     if let Some(old) = old.filter(|_| !errors.is_empty()) {

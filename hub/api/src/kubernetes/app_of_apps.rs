@@ -1,15 +1,15 @@
-//! Writes that the hub makes to its own API when it syncs an app-of-apps. They are validated like any other write and
-//! attributed to the Application. The caller must have authorized them.
+//! Writes that the hub makes to its own API when it syncs an app-of-apps. They are validated and authorized like any other
+//! write, with the rights of the Application's project.
 
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, Uri, header};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
-use windlass_decide::access::{Identity, Rights};
+use windlass_decide::access::{Identity, Rights, check_manifest};
 use windlass_engine::{Apply, ApplyMode, DryRun, Failure, FailureReason, Propagation, action::Validation};
 use windlass_formats::json as fields;
-use windlass_hub_core::ObjectKey;
+use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{ids::NamespacedName, manifest::FIELD_MANAGER};
 
 use super::query::Query;
@@ -33,20 +33,29 @@ impl ApiServer {
         key: &ObjectKey,
         apply: &Apply,
     ) -> Result<Value, Failure> {
+        let allowed = check_manifest(&self.context.replica.state(), application, key, &apply.manifest);
+        allowed.map_err(|denied| Failure::new(FailureReason::Rejected, denied.to_string()))?;
         let mut query = format!("fieldManager={FIELD_MANAGER}");
         query.push_str(if apply.validation == Validation::Strict { "&fieldValidation=Strict" } else { "" });
         query.push_str(if apply.dry_run == DryRun::Server { "&dryRun=All" } else { "" });
         let bytes = Bytes::from(apply.manifest.to_string());
         let written = match apply.mode {
             ApplyMode::ServerSide | ApplyMode::ClientSide => {
-                let request = internal_request(application, Method::PATCH, &format!("{query}&force=true"), "")?;
+                let request = internal_request(
+                    &self.context.replica.state(),
+                    application,
+                    Method::PATCH,
+                    &format!("{query}&force=true"),
+                    "",
+                )?;
                 self.server_side_apply(&request, key, TargetPart::Whole, &bytes).await
             }
             ApplyMode::Create => self.create_for(application, key, &query, &bytes).await,
             ApplyMode::Replace | ApplyMode::Recreate(_) => {
                 match self.create_for(application, key, &query, &bytes).await {
                     Err(error) if error.reason == "AlreadyExists" => {
-                        let request = internal_request(application, Method::PUT, &query, "")?;
+                        let request =
+                            internal_request(&self.context.replica.state(), application, Method::PUT, &query, "")?;
                         self.replace(&request, key, TargetPart::Whole, &bytes).await
                     }
                     created => created,
@@ -63,7 +72,7 @@ impl ApiServer {
         query: &str,
         bytes: &Bytes,
     ) -> Result<Response<Body>, ApiError> {
-        let request = internal_request(application, Method::POST, query, "")?;
+        let request = internal_request(&self.context.replica.state(), application, Method::POST, query, "")?;
         self.create(&request, key.kind, &key.name.namespace, bytes).await
     }
 
@@ -75,7 +84,13 @@ impl ApiServer {
         patch: &Value,
     ) -> Result<Value, Failure> {
         let query = format!("fieldManager={FIELD_MANAGER}");
-        let request = internal_request(application, Method::PATCH, &query, "application/merge-patch+json")?;
+        let request = internal_request(
+            &self.context.replica.state(),
+            application,
+            Method::PATCH,
+            &query,
+            "application/merge-patch+json",
+        )?;
         let patched = self.patch(&request, key, TargetPart::Whole, &Bytes::from(patch.to_string())).await;
         self.object_of(patched).await
     }
@@ -97,7 +112,7 @@ impl ApiServer {
         if let Some(uid) = uid {
             fields::set(&mut options, &["preconditions", "uid"], json!(uid));
         }
-        let request = internal_request(application, Method::DELETE, "", "")?;
+        let request = internal_request(&self.context.replica.state(), application, Method::DELETE, "", "")?;
         self.delete(&request, key, &Bytes::from(options.to_string())).await.map(drop).map_err(failure)
     }
 
@@ -107,8 +122,9 @@ impl ApiServer {
     }
 }
 
-/// Builds an internal request with unrestricted permissions that is attributed to an Application.
+/// Builds an internal request that has the rights of an Application and is attributed to it.
 fn internal_request(
+    state: &State,
     application: &NamespacedName,
     method: Method,
     query: &str,
@@ -128,7 +144,7 @@ fn internal_request(
         path: String::new(),
         is_for_argo: false,
         identity: Identity::account(""),
-        rights: Rights::unlimited().into(),
+        rights: Rights::of_parent(state, application).into(),
         account: String::new(),
         subject: format!("application:{application}"),
         source: SOURCE.to_owned(),

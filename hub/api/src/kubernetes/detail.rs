@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
 use serde_json::{Value, json, value::RawValue};
 use windlass_decide::{
-    access::hub_objects::check_hub_object,
+    access::check_hub_object,
     rules::redaction::{self, Corrections},
 };
 use windlass_formats::json;

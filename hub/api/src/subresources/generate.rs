@@ -6,14 +6,11 @@ use serde_json::json;
 use windlass_formats::json;
 use windlass_model::resource::{Kind, KindInfo};
 
-use crate::{
-    kubernetes::admission::restrict_to_project,
-    server::{
-        body,
-        entry::{ApiRequest, ApiServer, require_method},
-        error::ApiError,
-        response,
-    },
+use crate::server::{
+    body,
+    entry::{ApiRequest, ApiServer, require_method},
+    error::ApiError,
+    response,
 };
 
 impl ApiServer {
@@ -33,7 +30,7 @@ impl ApiServer {
             return Err(ApiError::bad_request("the body of the request is not an ApplicationSet"));
         }
         json::set(&mut set, &["metadata", "namespace"], json!(namespace));
-        restrict_to_project(request, &mut set);
+        request.rights.restrict_set(&mut set);
         let made = self.context.backend.generate(namespace, set).await?;
         let mut response = response::json_text(StatusCode::OK, made.list);
         response::warn(&mut response, &made.warnings);

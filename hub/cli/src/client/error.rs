@@ -99,6 +99,11 @@ impl ApiError {
         matches!(self, Self::NotFound { .. })
     }
 
+    /// Returns whether the user lacks the permission for the request.
+    pub(crate) const fn is_forbidden(&self) -> bool {
+        matches!(self, Self::Forbidden { .. })
+    }
+
     /// Returns whether an object with the same name already exists.
     pub(crate) fn is_already_exists(&self) -> bool {
         matches!(self, Self::Refused { reason, .. } if reason == "AlreadyExists")

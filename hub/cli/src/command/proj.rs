@@ -5,6 +5,7 @@
 
 mod create;
 mod edit;
+mod exposure;
 mod lint;
 mod lists;
 mod options;
@@ -99,9 +100,9 @@ pub(crate) enum Proj {
     ///
     /// Every user who can commit to the repositories of these Applications can then administer the hub.
     Trust(trust::TrustedProject),
-    /// Remove a project from the trusted projects
+    /// Remove a project's trust, and its grants for the hub's settings
     ///
-    /// Its Applications can still change the ConfigMaps and Secrets that they already manage.
+    /// The objects that its Applications have created are kept. Only `windlass proj trust` restores the trust.
     Untrust(trust::TrustedProject),
     /// Check projects for Applications that they deny and for invalid role policies
     ///

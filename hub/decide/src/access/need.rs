@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use super::grants::ProjectGrant;
+
 /// A resource type in an RBAC policy, such as `applications` or `clusters`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
@@ -186,6 +188,8 @@ pub enum Permission {
     Somewhere(Resource, &'static str, Option<String>),
     /// The action is allowed on every object, including future ones.
     Everywhere(Resource, &'static str),
+    /// The principal is a parent whose project has this grant.
+    Granted(ProjectGrant),
     All(Vec<Self>),
     /// At least one of these permissions is granted. A denial names the first.
     Any(Vec<Self>),

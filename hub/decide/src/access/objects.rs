@@ -5,6 +5,7 @@ use windlass_formats::json;
 pub(super) use windlass_hub_core::changes::sync_request::items;
 use windlass_hub_core::{
     ObjectKey, ObjectRecord, State,
+    app_of_apps::is_hub_setting,
     fleet_tokens::ClusterRequest,
     ownership::{PROJECTS_LABEL, projects_label},
 };
@@ -245,7 +246,8 @@ impl Authorizer<'_> {
         if key.kind == Kind::Secret { (self.unseal)(record) } else { record.value() }
     }
 
-    pub(super) fn on(&self, verb: Verb, key: &ObjectKey, object: &Value) -> Permission {
+    /// Returns the permission that a user needs for `verb` on an object.
+    pub(super) fn on_by_role(&self, verb: Verb, key: &ObjectKey, object: &Value) -> Permission {
         let NamespacedName { namespace, name } = &key.name;
         let to = |resource, object: String| Permission::to(resource, verb.action(), object);
         match (key.kind, verb) {
@@ -398,8 +400,7 @@ fn on_secret(verb: Verb, name: &str, secret: &Value) -> Permission {
         ("argocd-secret" | "windlass-accounts", _) if verb == Verb::Get => {
             Permission::Everywhere(Resource::Accounts, "get")
         }
-        ("argocd-secret" | "argocd-notifications-secret", _) => Permission::administrators(),
-        _ if name.starts_with("windlass-") => Permission::administrators(),
+        _ if is_hub_setting(name) => Permission::administrators(),
         _ if matches!(verb, Verb::Create | Verb::Update) && crate::settings::uses_hub_identity(secret) => {
             on_hub_identity()
         }

@@ -64,6 +64,11 @@ impl Policy {
         Self { switches, ..Self::in_namespace(state.control_namespace(), &config(POLICY_CONFIG_MAP), projects) }
     }
 
+    /// Returns a policy without rules and projects.
+    pub(super) fn empty(control_namespace: &str) -> Self {
+        Self { control_namespace: control_namespace.to_owned(), ..Self::default() }
+    }
+
     /// Returns a cache key that changes whenever an object that the policy is built from changes.
     #[must_use]
     pub fn version(state: &State) -> (usize, StateRevision) {

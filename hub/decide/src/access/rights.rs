@@ -9,10 +9,12 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use windlass_hub_core::{State, app_of_apps::is_trusted};
 use windlass_model::ids::NamespacedName;
 
 use super::{
-    identity::{ADMIN_ACCOUNT, Identity, Origin},
+    grants::{Delegate, ParentGrants, ProjectGrant, grant_for},
+    identity::{Identity, Origin},
     lines::{Effect, PolicyLines, PolicyRule},
     list_filter::ApplicationFilter,
     need::{Need, Permission, Resource},
@@ -42,6 +44,8 @@ struct IdentityGrants {
     in_projects: BTreeMap<String, Vec<Grant>>,
     /// The project of a project role's token, which has no rights of its own in other projects.
     confined_to: Option<String>,
+    /// The principal, if it is not a user. No policy rule applies to it.
+    delegate: Option<Delegate>,
 }
 
 /// The rules of one subject or group, including those of its roles.
@@ -59,10 +63,59 @@ impl Rights {
         Self { policy, given, lists: OnceLock::new() }
     }
 
-    /// Returns unrestricted rights, for the hub's own actions that were authorized earlier.
+    /// Returns the rights of a caller whom no policy rule allows anything.
     #[must_use]
-    pub fn unlimited() -> Self {
-        Self::new(Arc::default(), &Identity::account(ADMIN_ACCOUNT))
+    pub fn none() -> Self {
+        Self { policy: Arc::default(), given: IdentityGrants::default(), lists: OnceLock::new() }
+    }
+
+    /// Returns the rights of an app-of-apps parent, which are those of an administrator if its project is trusted.
+    #[must_use]
+    pub fn of_parent(state: &State, parent: &NamespacedName) -> Self {
+        let grants = ParentGrants::of(state, parent);
+        let is_admin = grants.project.as_deref().is_some_and(|project| is_trusted(state, project));
+        Self::of_delegate(state, Delegate::Parent(Box::new(grants)), is_admin)
+    }
+
+    /// Returns the rights of the Secret mirror.
+    #[must_use]
+    pub fn of_mirror(state: &State) -> Self {
+        Self::of_delegate(state, Delegate::Mirror, false)
+    }
+
+    fn of_delegate(state: &State, delegate: Delegate, is_admin: bool) -> Self {
+        let given = IdentityGrants { is_admin, delegate: Some(delegate), ..IdentityGrants::default() };
+        Self { policy: Arc::new(Policy::empty(state.control_namespace())), given, lists: OnceLock::new() }
+    }
+
+    /// Returns the parent Application whose rights these are.
+    pub(super) fn parent(&self) -> Option<&ParentGrants> {
+        match self.given.delegate.as_ref()? {
+            Delegate::Parent(parent) => Some(parent),
+            Delegate::Mirror => None,
+        }
+    }
+
+    /// Returns an entry of a project annotation that would give a parent the first part of `permission` that it lacks.
+    pub(super) fn missing_grant(&self, permission: &Permission) -> Option<ProjectGrant> {
+        match permission {
+            Permission::Need(need) => match grant_for(need)? {
+                ProjectGrant::Project(name) | ProjectGrant::ChildProject(name) => {
+                    Some(ProjectGrant::ChildProject(name))
+                }
+                _ => None,
+            },
+            Permission::Granted(grant @ (ProjectGrant::HubObject(_) | ProjectGrant::Annotation(..))) => {
+                Some(grant.clone())
+            }
+            Permission::All(all) => self.missing_grant(all.iter().find(|one| !self.have(one))?),
+            Permission::Any(any) => any.iter().find_map(|one| self.missing_grant(one)),
+            Permission::Because(inner, _) | Permission::Concealed(inner, _) => self.missing_grant(inner),
+            Permission::Granted(_)
+            | Permission::NotDenied(_)
+            | Permission::Somewhere(..)
+            | Permission::Everywhere(..) => None,
+        }
     }
 
     #[must_use]
@@ -70,7 +123,7 @@ impl Rights {
         &self.policy
     }
 
-    /// Returns whether these are the rights of the `admin` account, which need no checks.
+    /// Returns whether these are the rights of the `admin` account or of a trusted parent, which need no checks.
     #[must_use]
     pub const fn are_unlimited(&self) -> bool {
         self.given.is_admin
@@ -93,7 +146,9 @@ impl Rights {
 
     #[must_use]
     pub fn allow(&self, need: &Need) -> bool {
-        self.given.is_admin || self.grants(need.resource.project_of(&need.object)).any(|grant| grant.allows(need))
+        self.given.is_admin
+            || self.grants(need.resource.project_of(&need.object)).any(|grant| grant.allows(need))
+            || self.given.delegate.as_ref().is_some_and(|delegate| delegate.allows(need))
     }
 
     /// Answers a `can-i` query. Unlike [`Self::allow`], it considers that `sync` can imply `rollback`, and that most
@@ -128,6 +183,7 @@ impl Rights {
                     self.somewhere(*resource, action, namespace.as_deref())
                 }
                 Permission::Everywhere(resource, action) => self.everywhere(*resource, action),
+                Permission::Granted(grant) => self.given.delegate.as_ref().is_some_and(|it| it.has(grant)),
                 Permission::All(all) => all.iter().all(|one| self.have(one)),
                 Permission::Any(any) => any.iter().any(|one| self.have(one)),
                 Permission::Because(inner, _) | Permission::Concealed(inner, _) => self.have(inner),
@@ -154,6 +210,7 @@ impl Rights {
             Permission::All(parts) | Permission::Any(parts) => {
                 parts.iter().find_map(|one| self.missing_permission(one)).unwrap_or_default()
             }
+            Permission::Granted(_) => "a grant of the parent's project is required".to_owned(),
             Permission::Concealed(_, why) => why.clone(),
             Permission::Because(inner, why) => {
                 format!("{} ({why})", self.missing_permission(inner).unwrap_or_default())
@@ -274,6 +331,7 @@ impl IdentityGrants {
             .map(|(name, project)| (name.clone(), grants(&[&policy.common, &project.lines], Some(default_role))));
         Self {
             is_admin: false,
+            delegate: None,
             by_default: Grant::of(default_role, &common),
             common: grants(&common, None),
             in_projects: in_projects.collect(),

@@ -1,9 +1,9 @@
 //! The permissions for writing an ApplicationSet. Generators read with the hub's access and templates can reveal the
 //! result, so an ApplicationSet may refer only to data that its author could read directly.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use windlass_formats::json;
-use windlass_hub_core::{ObjectKey, ObjectRecord, State};
+use windlass_hub_core::ObjectKey;
 use windlass_model::{
     ids::NamespacedName,
     repository_url::RepositoryUrl,
@@ -11,7 +11,7 @@ use windlass_model::{
 };
 
 use super::{
-    Identity, Policy, Rights,
+    grants::ProjectGrant,
     need::{Permission, Resource},
     objects::{Authorizer, Verb},
 };
@@ -36,20 +36,6 @@ pub fn has_generator(set: &Value, kind: &str) -> bool {
 #[must_use]
 pub fn marks(set: &Value) -> [bool; 2] {
     MARKS.map(|mark| json::text(set, &mark) == "true")
-}
-
-/// Returns the permission that a tenant with read access to only `namespace` would lack for this change to an
-/// ApplicationSet.
-pub(crate) fn beyond_tenant(
-    state: &State,
-    namespace: &str,
-    name: &NamespacedName,
-    (old, new): (&Value, &Value),
-) -> Option<String> {
-    let config = json!({"data": {"policy.csv": format!("p, tenant, namespaces, get, {namespace}, allow")}});
-    let policy = Policy::in_namespace(state.control_namespace(), &config, []);
-    let permission = Authorizer { state, policy: &policy, unseal: &ObjectRecord::value }.on_generators(name, old, new);
-    Rights::new(policy.into(), &Identity::account("tenant")).missing_permission(&permission)
 }
 
 impl Authorizer<'_> {
@@ -97,7 +83,12 @@ impl Authorizer<'_> {
         let secret = |namespace: &str, name: &str| {
             let key = ObjectKey::new(Kind::Secret, namespace, name);
             // Another user could create the Secret later.
-            let absent = || self.on(Verb::Get, &ObjectKey::new(Kind::Secret, namespace, ""), &Value::Null);
+            let absent = || {
+                let any = self.on_by_role(Verb::Get, &ObjectKey::new(Kind::Secret, namespace, ""), &Value::Null);
+                let is_listable = namespace == self.state.control_namespace();
+                let listed = is_listable.then(|| Permission::Granted(ProjectGrant::HubObject(name.to_owned())));
+                Permission::Any(std::iter::once(any).chain(listed).collect())
+            };
             self.state
                 .object(&key)
                 .map_or_else(absent, |record| self.on_values(&key, record))
@@ -124,6 +115,6 @@ impl Authorizer<'_> {
     }
 }
 
-fn is_template(text: &str) -> bool {
+pub(super) fn is_template(text: &str) -> bool {
     text.contains("{{")
 }

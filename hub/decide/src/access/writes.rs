@@ -1,31 +1,27 @@
 //! Computes the permission for a write from the fields that it changes. In the Kubernetes API, a refresh, a sync and a
 //! spec change are all updates.
 
-use serde::Deserialize as _;
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_generate::normalize;
 use windlass_hub_core::{
     ObjectKey, ObjectRecord,
-    app_of_apps::{CHILD_PROJECTS, HUB_OBJECTS},
     changes::{self, FieldChange},
     command::{Part, Write},
 };
 use windlass_model::{
     application, application_status, manifest,
     resource::{
-        AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision,
-        IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, OWN_SCHEME, SECRET_TYPE_LABEL,
+        CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision, Kind, SETTINGS_CONFIG_MAP,
     },
-    sops::PRIVILEGED_ANNOTATIONS,
 };
 
 use super::{
+    effects::{on_claim, on_grants, on_trust},
+    grants::ProjectGrant,
     need::{Permission, Resource},
     objects::{Authorizer, Verb, items, scoped, servers},
     sets,
 };
-use crate::projects::{self, ResolvedDestination};
 
 impl Authorizer<'_> {
     #[must_use]
@@ -58,9 +54,10 @@ impl Authorizer<'_> {
         self.on(Verb::Get, key, &old).and(self.on_change(key, Part::Main, &old, &new).or(self.on_creation(key, object)))
     }
 
-    fn on_creation(&self, key: &ObjectKey, new: &Value) -> Permission {
-        let mut all =
-            vec![self.on(Verb::Create, key, new), self.on_place(key, new), self.on_reach(key, &Value::Null, new)];
+    pub(super) fn on_creation(&self, key: &ObjectKey, new: &Value) -> Permission {
+        let own = self.on(Verb::Create, key, new);
+        let own = if key.kind == Kind::RolloutPolicy { own.or(self.on_new_policy(key)) } else { own };
+        let mut all = vec![own, self.on_place(key, new), self.on_reach(key, &Value::Null, new)];
         if key.kind == Kind::Application && new.get("operation").is_some_and(Value::is_object) {
             let mut made = new.clone();
             json::remove(&mut made, &["status"]);
@@ -70,7 +67,7 @@ impl Authorizer<'_> {
         Permission::All(all)
     }
 
-    fn on_change(&self, key: &ObjectKey, part: Part, old: &Value, new: &Value) -> Permission {
+    pub(super) fn on_change(&self, key: &ObjectKey, part: Part, old: &Value, new: &Value) -> Permission {
         let mut all: Vec<Permission> = Vec::new();
         let mut is_update = false;
         for change in changes::of_write(part, old, new) {
@@ -95,7 +92,7 @@ impl Authorizer<'_> {
         all.extend(
             Some(self.on_frozen_write(key, old, new)).filter(|it| part == Part::Main && *it != Permission::NONE),
         );
-        Permission::All(all)
+        Permission::Any(std::iter::once(Permission::All(all)).chain(self.on_untracking(part, old, new)).collect())
     }
 
     /// Returns the permission for a field that has its own rule, such as a sync request, or `None` for an ordinary
@@ -152,12 +149,15 @@ impl Authorizer<'_> {
         let namespace = &key.name.namespace;
         let strangers = projects.into_iter().filter(|project| !self.policy.admits(project, namespace));
         let why = |project| format!("the sourceNamespaces of project {project} do not include {namespace}");
-        Permission::All(strangers.map(|project| Permission::administrators().because(why(project))).collect())
+        let granted = || Permission::Granted(ProjectGrant::Namespace(namespace.clone()));
+        Permission::All(
+            strangers.map(|project| Permission::administrators().because(why(project)).or(granted())).collect(),
+        )
     }
 
     /// Requires administrator access to use another cluster's URL, ignoring trailing slashes. A duplicate URL would
     /// break deployments to both.
-    fn on_taken(&self, cluster: &str, server: &str) -> Permission {
+    pub(super) fn on_taken(&self, cluster: &str, server: &str) -> Permission {
         let url = server.trim_end_matches('/');
         let is_taken = self
             .state
@@ -194,17 +194,18 @@ impl Authorizer<'_> {
                          deleting the owner would delete this object",
             ));
         }
-        let privileged = [CHILD_PROJECTS, HUB_OBJECTS, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION];
-        for annotation in privileged.into_iter().chain(PRIVILEGED_ANNOTATIONS) {
+        all.push(on_grants(old, new));
+        for annotation in [CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION] {
             if manifest::annotation(old, annotation) != manifest::annotation(new, annotation) {
                 all.push(
                     Permission::administrators().because(format!("the write changes the annotation {annotation}")),
                 );
             }
         }
+        let is_control = key.name.namespace == self.state.control_namespace();
         all.push(match key.kind {
             Kind::ApplicationSet => self.on_generators(&key.name, old, new),
-            Kind::AppProject => on_widening(&key.name.name, old, new),
+            Kind::AppProject => self.on_project_effects(key, old, new),
             Kind::Cluster => {
                 let project = json::text(new, &["spec", "project"]);
                 let added = servers(new).filter(|server| servers(old).all(|known| known != *server));
@@ -215,56 +216,10 @@ impl Authorizer<'_> {
                 });
                 Permission::All(each.chain(old.is_null().then(|| on_claim(&key.name.name))).collect())
             }
-            Kind::Secret
-                if key.name.namespace == self.state.control_namespace()
-                    && manifest::label(new, SECRET_TYPE_LABEL) == Some("cluster") =>
-            {
-                let text = |key| json::text(new, &["stringData", key]).trim();
-                let named = ObjectKey::new(Kind::Cluster, "", text("name"));
-                let named = self.state.object(&named).map(|record| {
-                    self.on_record(Verb::Update, &named, record).concealed("another cluster already has this name")
-                });
-                let taken = named.into_iter().chain([self.on_taken(text("name"), text("server"))]);
-                let is_alias = normalize(text("name")).replace('.', "-") != text("name");
-                let alias = is_alias
-                    .then(|| Permission::administrators().because("the cluster name is not a valid object name"));
-                Permission::All(
-                    ["name", "server"].map(text).map(on_claim).into_iter().chain(alias).chain(taken).collect(),
-                )
-            }
+            Kind::Secret if is_control => self.on_secret_effects(key, old, new),
+            Kind::ConfigMap if is_control && key.name.name == SETTINGS_CONFIG_MAP => on_trust(old, new),
             _ => Permission::NONE,
         });
         Permission::All(all)
     }
-}
-
-/// Requires administrator access if a project gains source namespaces or its access to `in-cluster` changes.
-fn on_widening(name: &str, old: &Value, new: &Value) -> Permission {
-    let [old, new] = [old, new].map(|project| {
-        let spec = project.get("spec").and_then(|spec| AppProjectSpec::deserialize(spec).ok()).unwrap_or_default();
-        let at_hub = projects::permitted(name, &spec, &ResolvedDestination::in_cluster()).namespaces;
-        let is_open = projects::is_cluster_permitted(name, &spec, &ResolvedDestination::in_cluster());
-        let kinds = (spec.namespace_resource_whitelist, spec.namespace_resource_blacklist);
-        (spec.source_namespaces, is_open.then_some((at_hub, kinds)))
-    });
-    if new.0.iter().any(|namespace| !old.0.contains(namespace)) {
-        Permission::administrators().because(
-            "spec.sourceNamespaces grants access to namespaces of the hub, because \
-             it lets Applications there use this project",
-        )
-    } else if new.1.is_some() && new.1 != old.1 {
-        Permission::administrators().because(
-            "the destination in-cluster lets the project write objects to the hub itself: remove that \
-                 destination, or exclude it with name: '!in-cluster'",
-        )
-    } else {
-        Permission::NONE
-    }
-}
-
-/// Requires administrator access for reserved cluster names and URLs, which refer to `in-cluster` or to other clusters.
-fn on_claim(claimed: &str) -> Permission {
-    let is_reserved = [IN_CLUSTER_NAME, IN_CLUSTER_SERVER].contains(&claimed.trim_end_matches('/'))
-        || claimed.starts_with(OWN_SCHEME);
-    if is_reserved { Permission::administrators().because(format!("{claimed} is reserved")) } else { Permission::NONE }
 }

@@ -18,7 +18,7 @@ use windlass_model::{
 
 use super::{Finding, ProblemType};
 use crate::{
-    adoption,
+    access::{Rights, check_manifest},
     planner::{owners, regeneration, sets},
     removal_gate::{Dependents, RemovalGate},
     validate::{Scope, prune, validate},
@@ -94,27 +94,35 @@ impl Draft {
         regeneration::batches(writes).into_iter().try_for_each(|writes| self.apply(Command::Write { writes }))
     }
 
-    /// Applies a manifest that an app-of-apps parent is authorized to write. `previous` is its manifest before the change.
+    /// Applies a manifest with the rights of an app-of-apps parent. `previous` is its manifest before the change.
     ///
     /// # Errors
     /// Returns the reason for which the hub would reject the manifest.
     pub fn apply_manifest(
         &mut self,
+        parent: &NamespacedName,
         key: &ObjectKey,
         previous: Option<&Value>,
         manifest: &Value,
     ) -> Result<(), String> {
-        if key.kind == Kind::Secret {
-            // A plan uses only the credentials and clusters of the live state.
-            return Ok(());
+        check_manifest(&self.state, parent, key, manifest).map_err(|denied| denied.to_string())?;
+        let mut stored = self.state.object(key).map(|record| record.value());
+        if let Some(secret) = stored.as_mut().filter(|_| key.kind == Kind::Secret) {
+            // A plan cannot decrypt the stored values, so it assumes those of the previous manifest.
+            merge(secret, None, previous.unwrap_or(manifest));
         }
-        let stored = self.state.object(key).map(|record| record.value());
         let mut value = stored.clone().unwrap_or_else(|| json!({}));
         merge(&mut value, previous, manifest);
         json::set(&mut value, &["metadata", "namespace"], json!(key.name.namespace));
         prune(key.kind, Scope::Main, &mut value);
-        if key.kind == Kind::ApplicationSet {
-            adoption::record_author(&self.state, &key.name.namespace, stored.as_ref(), &mut value, true);
+        let rights = Rights::of_parent(&self.state, parent);
+        rights.set_author_fields(&self.state, key, stored.as_ref(), &mut value);
+        rights
+            .authorize_change(&self.state, key, stored.as_ref(), Some(&value))
+            .map_err(|denied| denied.to_string())?;
+        if key.kind == Kind::Secret {
+            // A plan uses only the credentials and clusters of the live state.
+            return Ok(());
         }
         let known = stored.as_ref().and_then(|stored| validate(key, Scope::Main, stored).err()).unwrap_or_default();
         let errors = validate(key, Scope::Main, &value).err().unwrap_or_default();
@@ -138,6 +146,9 @@ impl Draft {
         if record.parent(self.state.control_namespace()) != Some(parent) {
             return Ok(());
         }
+        let allowed =
+            Rights::of_parent(&self.state, parent).authorize_change(&self.state, key, Some(&record.value()), None);
+        allowed.map_err(|denied| denied.to_string())?;
         self.hand_over(key)?;
         self.write(vec![Write::Delete { key: key.clone() }])?;
         if key.kind != Kind::ApplicationSet {

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_generate::normalize;
 use windlass_hub_core::{
+    app_of_apps::PARENT_ANNOTATION,
     command::{Part, Write},
     state::{ObjectKey, ObjectRecord, State},
 };
@@ -229,6 +230,7 @@ fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {
         secret.annotations.iter().chain(&group_keys).map(|(key, value)| (key.as_str(), value.as_str())).collect();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     annotations.remove(CLUSTER_MADE_ANNOTATION);
+    annotations.remove(PARENT_ANNOTATION);
     if !alias.is_empty() && alias != name {
         annotations.insert(CLUSTER_ALIAS_ANNOTATION, &alias);
     }

@@ -74,6 +74,11 @@ impl<'a> SharedInputs<'a> {
 }
 
 impl SetInputs {
+    /// Adds another input, so that the ApplicationSet is generated again when it changes.
+    pub fn include(&mut self, input: &impl std::fmt::Debug) {
+        self.text = format!("{} {input:?}", self.text);
+    }
+
     /// Returns the digest of all inputs of a run. `owned` is the fingerprint of the ApplicationSet's Applications. The
     /// generators read `commits`, the hub's objects of `kinds`, and provider results with the versions `answers`.
     #[must_use]

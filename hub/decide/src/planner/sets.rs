@@ -217,7 +217,7 @@ impl Difference {
                     difference.regenerated.push(Undeletion { name: app.name.name, uid: String::new() });
                 }
                 Some(record) if !record.owners.contains(&set.uid) => {
-                    let allowed = adoption::check(&set_value, record, json::text(&one.spec, &["project"]));
+                    let allowed = adoption::check(state, &set_value, record, json::text(&one.spec, &["project"]));
                     let is_claimed = allowed.is_ok() || (!record.deleting && keeps_placement(record, &content, one));
                     let is_moving = is_claimed && moves.new_owners.get(&app.name) == Some(key);
                     difference.claimed.extend(is_claimed.then(|| app.clone()));

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use windlass_formats::{json, yaml};
 use windlass_hub_core::{
-    app_of_apps::TRUSTED_PROJECTS,
+    app_of_apps::{TRUSTED_PROJECTS, UNTRUSTED_PROJECTS},
     audit::{POLICY_CONFIG_MAP, RETENTION_SETTING},
 };
 use windlass_model::{
@@ -80,6 +80,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     (RETENTION_SETTING, &[]),
     (TRUSTED_PROJECTS, &[]),
     (UNDELETE_HOLD_SETTING, &[]),
+    (UNTRUSTED_PROJECTS, &[]),
 ];
 /// The implemented prefixes of the keys that end in `.GROUP_KIND`.
 const CUSTOMIZATIONS: [&str; 3] =

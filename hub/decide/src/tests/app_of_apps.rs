@@ -1,6 +1,6 @@
 //! Tests which objects an app-of-apps may write to the hub.
 
-use crate::access::hub_objects::{HubObjectDenied, authorize, managed_settings};
+use crate::access::{Rights, WriteDenied, check_manifest};
 use serde_json::json;
 use windlass_formats::json;
 use windlass_model::resource::CONTROL_NAMESPACE;
@@ -56,10 +56,12 @@ fn project(name: &str, children: &str) -> Value {
     })
 }
 
-fn check(state: &State, parent: &str, object: &Value) -> Result<(), HubObjectDenied> {
+fn check(state: &State, parent: &str, object: &Value) -> Result<(), WriteDenied> {
     let kind = Kind::of(manifest::api_version(object), manifest::kind(object)).unwrap();
     let key = ObjectKey::new(kind, CONTROL_NAMESPACE, manifest::name(object));
-    authorize(state, &NamespacedName::new(CONTROL_NAMESPACE, parent), &key, object)
+    let (parent, old) = (NamespacedName::new(CONTROL_NAMESPACE, parent), state.object(&key).map(|it| it.value()));
+    check_manifest(state, &parent, &key, object)?;
+    Rights::of_parent(state, &parent).authorize_change(state, &key, old.as_ref(), Some(object))
 }
 
 #[test]
@@ -70,7 +72,9 @@ fn a_parent_that_manages_the_settings_adds_trust_only_while_it_is_trusted() {
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {TRUSTED_PROJECTS: trusted}})
     };
     for (stored, wanted, is_allowed) in [("a", "a", true), ("a", "", true), ("a", "a,p", false), ("p", "a,p", true)] {
-        let mut state = state(&[project("p", ""), application("top", "p", ""), settings(stored)]);
+        let mut granted = project("p", "");
+        json::set(&mut granted, &["metadata", "annotations", KEPT_SETTINGS], json!("argocd-cm"));
+        let mut state = state(&[granted, application("top", "p", ""), settings(stored)]);
         state.meta_mut().version = windlass_hub_core::STATE_VERSION;
         assert_eq!(check(&state, "top", &settings(wanted)).is_ok(), is_allowed, "{stored} to {wanted}");
     }
@@ -177,9 +181,9 @@ fn settings_of_the_hub_need_permission() {
         ("allowed", "argocd-cm", true),
         ("allowed", "argocd-rbac-cm", true),
         ("allowed", "argocd-tls-certs-cm", false),
-        ("top", "argocd-new", true),
+        ("top", "argocd-new", false),
         ("top", "argocd-by-hand", false),
-        // An object that the project already manages stays writable by its other Applications.
+        // Before state version 8, an object that the project already manages stays writable by its other Applications.
         ("top", "argocd-gpg-keys-cm", true),
         ("sibling", "argocd-gpg-keys-cm", true),
         ("allowed", "argocd-gpg-keys-cm", false),
@@ -187,9 +191,6 @@ fn settings_of_the_hub_need_permission() {
         let result = check(&state, parent, &map(name, ""));
         assert_eq!(result.is_ok(), expected, "{parent} {name}: {result:?}");
     }
-    let managed = managed_settings(&state);
-    assert_eq!(managed.len(), 1);
-    assert!(managed.iter().all(|(key, by)| key.name.name == "argocd-gpg-keys-cm" && by.name == "top"));
 }
 
 #[test]
@@ -204,9 +205,9 @@ fn depth_is_limited_and_cycles_are_rejected() {
     assert_eq!(ancestors(&state, &name("c")), [name("b"), name("a")]);
     let new = application("new", "default", "");
     assert_eq!(check(&state, "d", &new), Ok(()));
-    assert!(matches!(check(&state, "e", &new), Err(HubObjectDenied::TooDeep { .. })));
-    assert_eq!(check(&state, "a", &application("a", "default", "")), Err(HubObjectDenied::Itself(name("a"))));
-    assert_eq!(check(&state, "c", &application("a", "default", "")), Err(HubObjectDenied::Itself(name("a"))));
+    assert!(matches!(check(&state, "e", &new), Err(WriteDenied::TooDeep { .. })));
+    assert_eq!(check(&state, "a", &application("a", "default", "")), Err(WriteDenied::Itself(name("a"))));
+    assert_eq!(check(&state, "c", &application("a", "default", "")), Err(WriteDenied::Itself(name("a"))));
 }
 
 #[test]

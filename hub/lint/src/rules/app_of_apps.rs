@@ -1,13 +1,14 @@
 //! Rules for Applications that create projects, hub settings or Argo CD itself.
 
 use serde_json::Value;
-use windlass_decide::{
-    access::{hub_objects::is_hub_setting, sets},
-    settings::kind_of,
+use windlass_decide::{access::sets, settings::kind_of};
+use windlass_formats::{
+    glob::{self, Dialect},
+    json,
 };
-use windlass_formats::glob::{self, Dialect};
 use windlass_hub_core::app_of_apps::{
-    CHILD_PROJECTS, HUB_OBJECTS, TRUSTED_PROJECTS, installs_argo_cd, is_hub_object, patterns, trusted_in,
+    CHILD_PROJECTS, HUB_OBJECTS, TRUSTED_PROJECTS, installs_argo_cd, is_hub_object, is_hub_setting, patterns,
+    trusted_in,
 };
 use windlass_model::{
     application, manifest,
@@ -86,7 +87,11 @@ fn needs_trust(fleet: &Fleet<'_>, parent: &Application<'_>, object: &Value) -> b
             Some(Kind::Application) => is_foreign(application::project(object)),
             Some(Kind::ApplicationSet) => sets::projects(object).iter().any(|theirs| is_foreign(theirs)),
             Some(Kind::AppProject) => !is_listed(CHILD_PROJECTS, name),
-            Some(Kind::ConfigMap | Kind::Secret) => is_hub_setting(name) && !is_listed(HUB_OBJECTS, name),
+            Some(Kind::ConfigMap) => !is_listed(HUB_OBJECTS, name),
+            Some(Kind::Secret) => {
+                let has_project = ["data", "stringData"].iter().any(|it| json::at(object, &[it, "project"]).is_some());
+                (is_hub_setting(name) || !has_project) && !is_listed(HUB_OBJECTS, name)
+            }
             _ => false,
         }
 }

@@ -8,7 +8,7 @@ use std::{
 use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use windlass_decide::{
-    access::{hub_objects, sets},
+    access::sets,
     change_plan::{Draft, Finding, ProblemType, ResourceAction, SourceUse},
     planner::{Renders, build_options},
     projects::effective_spec,
@@ -226,11 +226,10 @@ fn sync(
         match (resource.action, new) {
             (action, Some(new)) if action.is_applied() => {
                 let (old, new) = (old.map(prepared), prepared(new));
-                let allowed = hub_objects::authorize(draft.state(), parent, &key, &new).map_err(|it| it.to_string());
-                let applied = allowed.and_then(|()| draft.apply_manifest(&key, old.as_ref(), &new));
-                if let Err(rejection) = applied {
-                    let known = old.as_ref().and_then(|old| hub_objects::authorize(live, parent, &key, old).err());
-                    let is_known = known.map(|it| it.to_string()).as_ref() == Some(&rejection);
+                if let Err(rejection) = draft.apply_manifest(parent, &key, old.as_ref(), &new) {
+                    let known =
+                        old.as_ref().and_then(|old| Draft::of(live).apply_manifest(parent, &key, None, old).err());
+                    let is_known = known.as_ref() == Some(&rejection);
                     let kind = if is_known { ProblemType::Existing } else { ProblemType::Denied };
                     findings.push(Finding::new(kind, rejection));
                 }

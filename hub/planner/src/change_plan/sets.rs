@@ -7,14 +7,14 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
 use windlass_decide::{
-    access::{sets, without_password},
+    access::{SetLimits, sets, without_password},
     change_plan::{Finding, ProblemType},
     planner::{Applications, SetOutcome, SetRender},
     projects::SourceRules,
 };
 use windlass_formats::json;
 use windlass_generate::{GenerateCause, GeneratorRun};
-use windlass_hub_core::{ObjectKey, ObjectRecord};
+use windlass_hub_core::{ObjectKey, ObjectRecord, app_of_apps::bound_parent};
 use windlass_model::resource::{ApplicationSetSpec, parse};
 
 use super::{Followed, PlanError, PlanRun, Side, edit, living, off_thread, readable::Refusal};
@@ -104,6 +104,13 @@ impl PlanRun {
                     "its clusters depend on a change to its project, which must be merged first",
                 ));
             }
+        }
+        let draft = followed.draft.state();
+        let has_parent = bound_parent(draft, set).is_some();
+        let limits = has_parent.then(|| SetLimits::of(draft, key, set, &Applications::cluster_views(live)));
+        if let Some(denial) = limits.and_then(|limits| limits.denial()) {
+            let kind = if is_reviewed(&["spec"]) { ProblemType::Existing } else { ProblemType::Denied };
+            return Err(Finding::new(kind, denial.to_string()));
         }
         let mut result = self.generate(key, set, Some(&RequestedInputs::default())).await;
         if let Some(stored) = stored.as_ref().filter(|_| matches!(result, Err(NotGenerated::Refused(_))))

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use windlass_decide::{access::hub_objects::check_hub_object, planner::sets::Moves};
+use windlass_decide::{access::check_hub_object, planner::sets::Moves};
 use windlass_hub_core::{State, app_of_apps};
 use windlass_model::ids::NamespacedName;
 

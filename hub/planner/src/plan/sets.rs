@@ -83,6 +83,8 @@ pub(super) struct SetCache {
     awaited_bytes: Option<usize>,
     /// The commits that the generators read in the last run.
     revisions: BTreeMap<RefKey, PinnedRevision>,
+    /// The limits from the project of the ApplicationSet's parent, in the current pass.
+    limits: access::SetLimits,
 }
 
 impl SetCache {
@@ -136,6 +138,8 @@ impl Planner {
             let owned = self.application_index.owned(&record.uid);
             let mut inputs =
                 shared.of_set(record, &seen.taken, seen.awaited_bytes.is_some_and(|bytes| self.has_room(bytes)));
+            seen.limits = access::SetLimits::of(&state, key, &record.value(), &clusters);
+            inputs.include(&seen.limits);
             let clusters = inputs.own_clusters.take().map_or_else(|| Arc::clone(&clusters), Arc::new);
             wrote |= self.plan_set(&state, (key, record), (&clusters, &inputs, owned), &mut seen, repositories).await;
             if is_involved {
@@ -159,7 +163,8 @@ impl Planner {
         repositories: &Repositories,
     ) -> bool {
         let Ok(mut trees) = Trees::new(Arc::clone(state), self.providers.clone()) else { return false };
-        let value = record.value();
+        let mut value = record.value();
+        seen.limits.restrict(&mut value);
         let reader = repositories.reader_for_set(&self.sources, state, &value);
         let mut commits = String::new();
         let references: Vec<Reference> = seen.requested.references.iter().cloned().collect();
@@ -183,9 +188,10 @@ impl Planner {
         let mut settled = seen.generated.settled(&self.application_index, record);
         for _ in 0..ROUNDS_MAX {
             let (name, shared, clusters) = (key.name.clone(), Arc::clone(&spec), Arc::clone(clusters));
-            let (limits, started) = (self.set_limits, Instant::now());
+            let (limits, of_parent, started) = (self.set_limits, seen.limits.clone(), Instant::now());
             let generating = tokio::task::spawn_blocking(move || {
-                let run = windlass_generate::generate_again(&name, &shared, &clusters, &trees, &limits, &settled);
+                let run = of_parent
+                    .run(|| windlass_generate::generate_again(&name, &shared, &clusters, &trees, &limits, &settled));
                 (run, trees, settled)
             });
             let Ok((mut run, back, still)) = generating.await else {

@@ -9,7 +9,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use windlass_decide::{
-    access::hub_objects::check_hub_object,
+    access::check_hub_object,
     rules::access::{ProjectAccess, masked_annotations},
 };
 use windlass_engine::{Apply, ApplyMode, DryRun, action::Validation, sync::ManagedObject};

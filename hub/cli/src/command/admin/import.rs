@@ -4,6 +4,7 @@
 
 mod argo_cd;
 mod objects;
+mod parents;
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -76,6 +77,8 @@ struct Importer<'a> {
     absent_namespaces: BTreeSet<String>,
     /// The objects in the input, as [`shown`] formats them.
     kept: BTreeSet<String>,
+    /// The projects whose trust was revoked on the hub.
+    revoked: BTreeSet<String>,
     failures: Vec<String>,
 }
 
@@ -97,6 +100,7 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
         namespace,
         absent_namespaces: BTreeSet::new(),
         kept: BTreeSet::new(),
+        revoked: parents::revoked_projects(&client).await?,
         failures: Vec::new(),
     };
     let mut manifests = installation.manifests.clone();
@@ -142,6 +146,9 @@ impl Importer<'_> {
         if source.is_argo_cd() {
             argo_cd::keep_reconciling(self, &mut all).await?;
         }
+        parents::keep_revocations(self, &mut all).await?;
+        let bindable = all.iter().map(|it| &it.object).filter(|it| !self.options.dry_run && parents::is_bindable(it));
+        let bindable: Vec<Value> = bindable.cloned().collect();
         let namespaces = self.missing_namespaces(&all).await?;
         all.extend(namespaces);
         let rank = |kind: Option<Kind>| ORDER.iter().position(|known| Some(*known) == kind);
@@ -158,6 +165,7 @@ impl Importer<'_> {
         for manifest in applications {
             self.write(manifest, output).await?;
         }
+        parents::bind(self, &bindable).await;
         Ok(())
     }
 

@@ -21,6 +21,7 @@ use windlass_model::{
     resource::{AppProjectSpec, ApplicationSpec, CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Kind},
 };
 
+use super::exposure;
 use crate::{
     client::{Client, Query, path},
     failure::Failure,
@@ -45,6 +46,10 @@ pub(crate) struct Lint {
 pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> Result<()> {
     let projects = selected_projects(client, &options, output).await?;
     let applications = client.list(Kind::Application, None, &Query::default()).await?;
+    let sets = match client.list(Kind::ApplicationSet, None, &Query::default()).await {
+        Err(error) if error.is_forbidden() => Vec::new(),
+        listed => listed?,
+    };
     let clusters = destinations(client).await?;
     let control = client.control_namespace().await?;
     let settings = client.control_path(Kind::ConfigMap, Some(windlass_model::resource::SETTINGS_CONFIG_MAP)).await?;
@@ -74,22 +79,9 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
             let denials = denials((name, &spec), app, clusters.as_ref(), control)?;
             found.extend(denials.into_iter().map(|denial| [name.to_owned(), view::qualified(app), denial]));
         }
-        let at_hub = projects::permitted(name, &spec, &ResolvedDestination::in_cluster());
-        // Only a sync can tell whether the namespace already exists, so this is a warning.
-        let new = applications.iter().filter(|app| application::project(app) == name && is_to_create_namespace(app));
-        for app in new.take_while(|_| at_hub.check("", "Namespace", Scope::Cluster, "").is_err()) {
-            let app = view::qualified(app);
-            output.print_message(format!(
-                "warning: project {name} does not allow Namespace resources, so CreateNamespace=true in \
-                 Application {app} will fail unless the namespace already exists"
-            ));
-        }
-        if at_hub.check("argoproj.io", "ApplicationSet", Scope::Namespaced, control).is_ok() {
-            output.print_message(format!(
-                "warning: project {name} can deploy to the hub's own namespace {control}; grant access \
-                 to this project only to administrators"
-            ));
-        }
+        let denied = exposure::denied_sets(name, &sets, &applications).into_iter();
+        found.extend(denied.map(|(set, message)| [name.to_owned(), set, message]));
+        print_warnings((project, &spec), &applications, control, output);
     }
     if let Some(format) = options.output {
         let items =
@@ -103,6 +95,34 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
         output.table(&table)?;
     }
     if found.is_empty() { Ok(()) } else { Err(Failure::quiet(1).into()) }
+}
+
+fn print_warnings(
+    (project, spec): (&Value, &AppProjectSpec),
+    applications: &[Value],
+    control: &str,
+    output: &mut Output,
+) {
+    let name = manifest::name(project);
+    let at_hub = projects::permitted(name, spec, &ResolvedDestination::in_cluster());
+    // Only a sync can tell whether the namespace already exists, so this is a warning.
+    let new = applications.iter().filter(|app| application::project(app) == name && is_to_create_namespace(app));
+    for app in new.take_while(|_| at_hub.check("", "Namespace", Scope::Cluster, "").is_err()) {
+        let app = view::qualified(app);
+        output.print_message(format!(
+            "warning: project {name} does not allow Namespace resources, so CreateNamespace=true in \
+             Application {app} will fail unless the namespace already exists"
+        ));
+    }
+    if at_hub.check("argoproj.io", "ApplicationSet", Scope::Namespaced, control).is_ok() {
+        output.print_message(format!(
+            "warning: project {name} can deploy to the hub's own namespace {control}; grant access \
+             to this project only to administrators"
+        ));
+    }
+    for warning in exposure::warnings(project, &spec.source_repos) {
+        output.print_message(warning);
+    }
 }
 
 fn is_to_create_namespace(app: &Value) -> bool {

@@ -52,7 +52,15 @@ pub(super) async fn add_hub_objects(
             "apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": IN_CLUSTER_NAME}, "spec": {},
         })));
     }
-    let trusted = installation.projects_to_trust();
+    let needing_trust = installation.projects_to_trust();
+    for project in needing_trust.intersection(&importer.revoked) {
+        output.print_message(format!(
+            "Warning: the project {0} stays untrusted, so its Applications cannot manage projects or settings; to allow \
+             that again, run `windlass proj trust {0}`",
+            clean(project)
+        ));
+    }
+    let trusted = &needing_trust - &importer.revoked;
     let is_settings = |it: &Manifest| {
         kind_of(&it.object) == Some(Kind::ConfigMap)
             && manifest::name(&it.object) == SETTINGS_CONFIG_MAP

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 use windlass_decide::adoption::ADMINISTRATOR_SPEC;
 use windlass_formats::json;
+use windlass_hub_core::app_of_apps::PARENT_ANNOTATION;
 use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
 
 use crate::{
@@ -14,6 +15,7 @@ use crate::{
 /// The number of attempts to write an object that the hub changes at the same time.
 const ATTEMPTS_MAX: usize = 10;
 const OWNERS: [&str; 2] = ["metadata", "ownerReferences"];
+const BINDING: [&str; 3] = ["metadata", "annotations", PARENT_ANNOTATION];
 
 /// The effect of importing an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +66,8 @@ async fn put_once(
 ) -> Result<Outcome, ApiError> {
     let mut object = exported.clone();
     strip(&mut object);
+    // A binding names a UID, which differs on each hub.
+    json::remove(&mut object, &BINDING);
     // The UID of an ApplicationSet differs on each hub, and the hub deletes an object whose owner does not exist.
     if view::items(&object, &OWNERS).any(|owner| json::text(owner, &["kind"]) == "ApplicationSet") {
         json::remove(&mut object, &OWNERS);
@@ -73,7 +77,7 @@ async fn put_once(
         client.create(&format!("{}{query}", path(kind, Some(manifest::namespace(&object)), None)), &object).await?;
         return Ok(Outcome::Created);
     };
-    for field in [&OWNERS[..], &["metadata", "annotations", ADMINISTRATOR_SPEC][..]] {
+    for field in [&OWNERS[..], &BINDING[..], &["metadata", "annotations", ADMINISTRATOR_SPEC][..]] {
         if let (None, Some(value)) = (json::at(&object, field), json::at(&live, field)) {
             json::set(&mut object, field, value.clone());
         }

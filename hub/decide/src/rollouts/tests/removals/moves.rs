@@ -6,7 +6,7 @@ use windlass_test_support::{Random, short_or_long};
 
 use super::*;
 use crate::{
-    access::hub_objects::check_hub_object,
+    access::check_hub_object,
     change_plan::{Draft, ProblemType},
 };
 

@@ -1,0 +1,55 @@
+//! The binding of a hub object to the parent that created it, and the list of the objects that configure the hub.
+
+use serde_json::Value;
+use windlass_model::{ids::NamespacedName, manifest, resource::Kind};
+
+use crate::state::{ObjectKey, ObjectRecord, State};
+
+/// The annotation that binds an object to a parent, as `NAMESPACE/NAME/UID`. Only the hub and administrators set it.
+pub const PARENT_ANNOTATION: &str = "windlass.io/parent";
+
+/// The kinds that are bound to their parent. Access to the other kinds depends only on their project.
+pub const BOUND_KINDS: [Kind; 4] = [Kind::ApplicationSet, Kind::ConfigMap, Kind::RolloutPolicy, Kind::Secret];
+
+/// The AppProject annotation that lists the settings that its Applications managed before state version 8. It is separate
+/// from [`HUB_OBJECTS`](super::HUB_OBJECTS), which a parent may be syncing from Git.
+pub const KEPT_SETTINGS: &str = "windlass.io/kept-settings";
+
+/// The ConfigMaps and Secrets that configure the hub. The upgrade to state version 8 reads this list, so it must ignore a
+/// name that is added after that version is released.
+pub const HUB_SETTINGS: [&str; 9] = [
+    "argocd-cm",
+    "argocd-cmd-params-cm",
+    "argocd-gpg-keys-cm",
+    "argocd-notifications-cm",
+    "argocd-notifications-secret",
+    "argocd-rbac-cm",
+    "argocd-secret",
+    "argocd-ssh-known-hosts-cm",
+    "argocd-tls-certs-cm",
+];
+
+/// The name prefix of the objects with the hub's own data, such as accounts, sessions and tokens.
+pub const HUB_DATA_PREFIX: &str = "windlass-";
+
+/// Returns whether a ConfigMap or Secret of this name in the control namespace configures the hub.
+#[must_use]
+pub fn is_hub_setting(name: &str) -> bool {
+    HUB_SETTINGS.contains(&name) || name.starts_with(HUB_DATA_PREFIX)
+}
+
+/// Returns the value of [`PARENT_ANNOTATION`] for a parent.
+#[must_use]
+pub fn binding(parent: &NamespacedName, uid: &str) -> String {
+    format!("{}/{}/{uid}", parent.namespace, parent.name)
+}
+
+/// Returns the parent that an object is bound to, or `None` if that parent no longer exists.
+#[must_use]
+pub fn bound_parent<'a>(state: &'a State, object: &Value) -> Option<(NamespacedName, &'a ObjectRecord)> {
+    let (namespace, rest) = manifest::annotation(object, PARENT_ANNOTATION)?.split_once('/')?;
+    let (name, uid) = rest.split_once('/')?;
+    let parent = NamespacedName::new(namespace, name);
+    let record = state.object(&ObjectKey::application(&parent)).filter(|record| record.uid == uid)?;
+    Some((parent, &**record))
+}

@@ -1,0 +1,185 @@
+//! The authorization of every write to an object of the hub's API, whoever makes it.
+//!
+//! Invariant: an indirect write needs the same [`Permission`] as a direct one. [`Authorizer::on_write`] computes it from the
+//! resulting object, and [`Rights::authorize`] decides for the principal: a user, a parent Application or the Secret mirror.
+//! An ApplicationSet has the rights of its author, which [`super::SetLimits`] checks again if the author is a parent.
+
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_hub_core::{
+    app_of_apps::{CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, is_hub_setting},
+    command::Part,
+    state::{ObjectKey, ObjectRecord, State},
+};
+use windlass_model::{ids::NamespacedName, resource::Kind};
+
+use super::{
+    grants::ProjectGrant,
+    need::Permission,
+    objects::{Authorizer, Verb},
+    rights::Rights,
+};
+use crate::{
+    adoption::{self, ADMINISTRATOR_SPEC},
+    settings,
+};
+
+/// The reason why a write is refused. For a parent, the message has the command that grants the right.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WriteDenied {
+    /// A user or the Secret mirror lacks this permission.
+    #[error("permission denied: {0}")]
+    Permission(String),
+    /// The parent's project does not list the object's project.
+    #[error(
+        "{object} belongs to project '{theirs}', but its parent Application belongs to '{ours}': run `windlass proj trust \
+         {ours}`, or add the child's project to the annotation {CHILD_PROJECTS} of the parent's AppProject"
+    )]
+    Project { object: ObjectKey, theirs: String, ours: String },
+    /// The write changes or uses the ConfigMap, Secret or RolloutPolicy `name`, which is not the project's own.
+    #[error(
+        "{object} {}: an administrator can allow it with `windlass proj trust {ours}`, or by listing '{name}' in the \
+         annotation {HUB_OBJECTS} of AppProject '{ours}'",
+        protection(.object, .name)
+    )]
+    HubObject { object: ObjectKey, name: String, ours: String },
+    /// An AppProject would gain or lose a privilege that the parent's project lacks.
+    #[error(
+        "{object} may not add or remove '{pattern}' in its annotation {annotation}: run `windlass proj trust {ours}`, or first add \
+         that value to the same annotation of the parent Application's AppProject '{ours}'"
+    )]
+    Annotation { object: ObjectKey, annotation: &'static str, pattern: String, ours: String },
+    /// Only a trusted project has the permission `lack`.
+    #[error(
+        "project '{ours}' may not write {object}: {lack}; an administrator can allow it with `windlass proj trust {ours}`"
+    )]
+    Untrusted { object: ObjectKey, lack: String, ours: String },
+    /// The parent has been deleted, so it has no project.
+    #[error("cannot write {0}, because its parent Application no longer exists")]
+    ParentGone(ObjectKey),
+    /// The Application would be its own child or descendant.
+    #[error("application {0} cannot contain itself")]
+    Itself(NamespacedName),
+    /// The nesting of Applications would exceed [`DEPTH_MAX`]. `path` starts with the topmost parent.
+    #[error("{child} would be nested more than {DEPTH_MAX} levels deep in the app-of-apps: {path}")]
+    TooDeep { child: NamespacedName, path: String },
+    /// An ApplicationSet would pass as one that an administrator wrote.
+    #[error("{0} has the annotation {ADMINISTRATOR_SPEC}, which only the hub sets: remove it from the manifest")]
+    Author(ObjectKey),
+}
+
+/// Returns the reason why `object` needs a grant for `name`, as a phrase for the message.
+fn protection(object: &ObjectKey, name: &str) -> String {
+    if object.kind == Kind::ApplicationSet {
+        format!("has a generator that reads '{name}'")
+    } else if is_hub_setting(name) {
+        "contains hub settings".to_owned()
+    } else {
+        "is not managed by this project, or has an effect outside it".to_owned()
+    }
+}
+
+impl Rights {
+    /// Checks that the principal has the permission that a write to `key` needs.
+    ///
+    /// # Errors
+    /// Returns the first permission or grant that is missing.
+    pub fn authorize(&self, key: &ObjectKey, permission: &Permission) -> Result<(), WriteDenied> {
+        let Some(lack) = self.missing_permission(permission) else { return Ok(()) };
+        let Some(parent) = self.parent() else { return Err(WriteDenied::Permission(lack)) };
+        let object = key.clone();
+        let Some(ours) = parent.project.clone() else { return Err(WriteDenied::ParentGone(object)) };
+        Err(match self.missing_grant(permission) {
+            Some(ProjectGrant::ChildProject(theirs)) => WriteDenied::Project { object, theirs, ours },
+            Some(ProjectGrant::HubObject(name)) => WriteDenied::HubObject { object, name, ours },
+            Some(ProjectGrant::Annotation(annotation, pattern)) => {
+                WriteDenied::Annotation { object, annotation, pattern, ours }
+            }
+            Some(_) | None => WriteDenied::Untrusted { object, lack, ours },
+        })
+    }
+
+    /// Authorizes the change of an object from `old` to `new`, where `None` means that it does not exist. Both versions of a
+    /// Secret must include their values.
+    ///
+    /// # Errors
+    /// Same as [`Self::authorize`].
+    pub fn authorize_change(
+        &self,
+        state: &State,
+        key: &ObjectKey,
+        old: Option<&Value>,
+        new: Option<&Value>,
+    ) -> Result<(), WriteDenied> {
+        let objects = self.authorizer(state);
+        let permission = match [old, new].map(|object| object.map(|object| with_texts(key, object))) {
+            [None, None] => Permission::NONE,
+            [None, Some(new)] => objects.on_creation(key, &new),
+            [Some(old), Some(new)] => objects.on_change(key, Part::Main, &old, &new),
+            [Some(old), None] => objects.on(Verb::Delete, key, &old),
+        };
+        self.authorize(key, &permission)
+    }
+
+    /// Returns an authorizer that cannot decrypt stored Secrets. Only users get access to one by its content.
+    pub(super) fn authorizer<'a>(&'a self, state: &'a State) -> Authorizer<'a> {
+        Authorizer { state, policy: self.policy(), unseal: &ObjectRecord::value }
+    }
+}
+
+/// Returns an object in the form that the rules read: a Secret has all its values in `stringData`.
+fn with_texts(key: &ObjectKey, object: &Value) -> Value {
+    let mut result = object.clone();
+    let data = object.get("data").and_then(Value::as_object).filter(|_| key.kind == Kind::Secret);
+    for (field, value) in data.into_iter().flatten() {
+        let path = ["stringData", field.as_str()];
+        if json::at(object, &path).is_none() {
+            json::set(&mut result, &path, settings::decode(value).into());
+        }
+    }
+    result
+}
+
+/// Checks that a parent may apply a manifest at all. The result is authorized separately, unless nothing changes.
+///
+/// # Errors
+/// Fails if the manifest is not valid below this parent, or if the parent may not take the existing object over.
+pub fn check_manifest(
+    state: &State,
+    parent: &NamespacedName,
+    key: &ObjectKey,
+    manifest: &Value,
+) -> Result<(), WriteDenied> {
+    if *key == ObjectKey::application(parent) {
+        return Err(WriteDenied::Itself(parent.clone()));
+    }
+    if matches!(key.kind, Kind::Application | Kind::ApplicationSet) {
+        let above = ancestors(state, parent);
+        if above.contains(&key.name) && key.kind == Kind::Application {
+            return Err(WriteDenied::Itself(key.name.clone()));
+        }
+        // An ApplicationSet does not add a level: its Applications are as deep as direct children.
+        if above.len() + 2 > DEPTH_MAX {
+            let path: Vec<String> = above.iter().rev().chain([parent]).map(ToString::to_string).collect();
+            return Err(WriteDenied::TooDeep { child: key.name.clone(), path: path.join(" > ") });
+        }
+    }
+    let live = state.object(key).map(|record| record.value());
+    if key.kind == Kind::ApplicationSet && adoption::claims_administrator(live.as_ref(), manifest) {
+        return Err(WriteDenied::Author(key.clone()));
+    }
+    let Some(live) = live else { return Ok(()) };
+    let rights = Rights::of_parent(state, parent);
+    rights.authorize(key, &rights.authorizer(state).on(Verb::Update, key, &live))
+}
+
+/// Checks that an Application may see an existing object of the hub's own API: the object must be one that it could take over.
+///
+/// # Errors
+/// Fails if the object belongs to another project or is a setting of the hub.
+pub fn check_hub_object(state: &State, parent: &NamespacedName, key: &ObjectKey) -> Result<(), WriteDenied> {
+    if state.object(key).is_none() || *key == ObjectKey::application(parent) {
+        return Ok(());
+    }
+    check_manifest(state, parent, key, &Value::Null)
+}

@@ -1,0 +1,167 @@
+//! The rights of the writers that are not users: app-of-apps parents and the Secret mirror.
+//!
+//! A parent has the RBAC permissions for the Applications, ApplicationSets and AppProjects that its project may contain.
+//! Everything else is a [`ProjectGrant`], which a rule offers as an alternative to the permission that a user needs.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize as _;
+use windlass_formats::{
+    glob::{self, Dialect},
+    json,
+};
+use windlass_hub_core::{
+    app_of_apps::{CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns, binding, is_hub_setting},
+    state::{ObjectKey, State},
+};
+use windlass_model::{
+    ids::NamespacedName,
+    permitted::{KindPattern, Permitted},
+    resource::{AppProjectSpec, IN_CLUSTER_NAME, Kind},
+    sops::{KEYS_ANNOTATION, SHARED_KEYS_ANNOTATION},
+};
+
+use super::need::{Need, Resource};
+use crate::projects::{self, ResolvedDestination};
+
+/// The AppProject annotations that grant access outside the project.
+pub const GRANT_ANNOTATIONS: [&str; 5] =
+    [CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, KEYS_ANNOTATION, SHARED_KEYS_ANNOTATION];
+
+/// A right that a parent has through its project. No RBAC policy grants one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProjectGrant {
+    /// Every parent has it, and so does the Secret mirror.
+    Always,
+    /// This project is the parent's own, or is listed in its `child-projects`.
+    Project(String),
+    /// This project is listed in the parent's `child-projects`.
+    ChildProject(String),
+    /// This name is listed in the parent's `hub-objects` or `kept-settings`.
+    HubObject(String),
+    /// The parent belongs to this project, whose Application has created the object.
+    Creator(String),
+    /// The parent's project has this entry in one of the [`GRANT_ANNOTATIONS`].
+    Annotation(&'static str, String),
+    /// The parent's project may deploy to every namespace of the hub that matches this pattern.
+    Namespace(String),
+    /// The parent's project does not restrict namespaced kinds.
+    AllKinds,
+    /// This parent tracks the object, or none does.
+    Tracker(Option<NamespacedName>),
+}
+
+/// A principal that is not a user.
+#[derive(Debug, PartialEq)]
+pub(super) enum Delegate {
+    Parent(Box<ParentGrants>),
+    /// The mirror of the repository and cluster Secrets in the namespace that an administrator has chosen.
+    Mirror,
+}
+
+/// A parent with the grants of its project.
+#[derive(Debug, PartialEq)]
+pub(super) struct ParentGrants {
+    pub(super) name: NamespacedName,
+    /// The parent's project, or `None` if the parent no longer exists.
+    pub(super) project: Option<String>,
+    /// The value that binds an object to this parent, if the parent exists.
+    pub(super) binding: Option<String>,
+    annotations: BTreeMap<&'static str, Vec<String>>,
+    at_hub: Option<Permitted>,
+}
+
+impl ParentGrants {
+    pub(super) fn of(state: &State, name: &NamespacedName) -> Self {
+        let record = state.object(&ObjectKey::application(name));
+        let project = record.map(|record| record.project());
+        let listed = |project| GRANT_ANNOTATIONS.map(|it| (it, annotation_patterns(state, project, it)));
+        Self {
+            name: name.clone(),
+            project: project.map(str::to_owned),
+            binding: record.map(|record| binding(name, &record.uid)),
+            annotations: project.into_iter().flat_map(listed).collect(),
+            at_hub: project.and_then(|project| permitted_at_hub(state, project)),
+        }
+    }
+
+    fn has(&self, grant: &ProjectGrant) -> bool {
+        let listed = |annotation: &str| self.annotations.get(annotation).into_iter().flatten();
+        let lists = |annotation: &str, name: &str| {
+            listed(annotation).any(|pattern| glob::matches(pattern, name, Dialect::Text))
+        };
+        match grant {
+            ProjectGrant::Always => self.project.is_some(),
+            ProjectGrant::Project(name) => {
+                self.project.as_ref() == Some(name) || (!name.is_empty() && lists(CHILD_PROJECTS, name))
+            }
+            ProjectGrant::ChildProject(name) => lists(CHILD_PROJECTS, name),
+            ProjectGrant::HubObject(name) => lists(HUB_OBJECTS, name) || lists(KEPT_SETTINGS, name),
+            ProjectGrant::Creator(project) => self.project.as_ref() == Some(project),
+            ProjectGrant::Annotation(annotation, pattern) => listed(annotation).any(|own| covers(own, pattern)),
+            ProjectGrant::Namespace(pattern) => self.at_hub.as_ref().is_some_and(|own| {
+                if is_literal(pattern) {
+                    return own.permits_namespace(pattern);
+                }
+                own.namespaces.iter().any(|own| covers(own, pattern))
+                    && !own.namespaces.iter().any(|own| own.starts_with('!'))
+            }),
+            ProjectGrant::AllKinds => self.at_hub.as_ref().is_some_and(|own| {
+                let allows_all = |list: &[KindPattern]| list.iter().any(|it| it.group == "*" && it.kind == "*");
+                own.namespace_allow.as_deref().is_none_or(allows_all) && own.namespace_deny.is_empty()
+            }),
+            ProjectGrant::Tracker(tracker) => tracker.as_ref().is_none_or(|tracker| *tracker == self.name),
+        }
+    }
+}
+
+impl Delegate {
+    pub(super) fn has(&self, grant: &ProjectGrant) -> bool {
+        match (self, grant) {
+            (Self::Parent(parent), _) => parent.has(grant),
+            (Self::Mirror, ProjectGrant::HubObject(name)) => !is_hub_setting(name),
+            (Self::Mirror, _) => *grant == ProjectGrant::Always,
+        }
+    }
+
+    pub(super) fn allows(&self, need: &Need) -> bool {
+        let is_own_namespace = |parent: &ParentGrants| {
+            need.resource == Resource::Namespaces && need.action == "get" && need.object == parent.name.namespace
+        };
+        matches!(self, Self::Parent(parent) if is_own_namespace(parent))
+            || grant_for(need).is_some_and(|grant| self.has(&grant))
+    }
+}
+
+/// Returns the grant that gives a parent an RBAC permission. None gives `override`, which bypasses rollout policies.
+pub(super) fn grant_for(need: &Need) -> Option<ProjectGrant> {
+    let project = || need.resource.project_of(&need.object).map(str::to_owned);
+    match (need.resource, need.action.as_str()) {
+        (_, "override") => None,
+        (Resource::Applications | Resource::ApplicationSets, _) => project().map(ProjectGrant::Project),
+        (Resource::Projects, _) => project().map(ProjectGrant::ChildProject),
+        (Resource::Namespaces, "get") => Some(ProjectGrant::Namespace(need.object.clone())),
+        _ => None,
+    }
+}
+
+fn permitted_at_hub(state: &State, project: &str) -> Option<Permitted> {
+    let spec = AppProjectSpec::deserialize(projects::effective_spec(state, project)?).ok()?;
+    let cluster = state.object(&ObjectKey::new(Kind::Cluster, "", IN_CLUSTER_NAME)).map(|record| record.value());
+    let cluster = cluster.unwrap_or_default();
+    let scope = json::text(&cluster, &["spec", "project"]);
+    let destination = ResolvedDestination { project: scope.to_owned(), ..ResolvedDestination::in_cluster() };
+    Some(projects::permitted(project, &spec, &destination))
+}
+
+/// Returns whether the glob `own` certainly matches every name that `pattern` matches.
+fn covers(own: &str, pattern: &str) -> bool {
+    own == pattern
+        || (is_literal(pattern) && glob::matches(own, pattern, Dialect::Text))
+        || own.strip_suffix('*').is_some_and(|start| is_literal(start) && pattern.starts_with(start))
+}
+
+/// Returns whether a pattern is neither a glob nor a `/regular expression/`.
+fn is_literal(pattern: &str) -> bool {
+    !pattern.starts_with('/') && !pattern.contains(['*', '?', '[', '{', '\\'])
+}

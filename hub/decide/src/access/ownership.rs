@@ -1,0 +1,135 @@
+//! The objects that belong to a parent: which grants apply to them, and the fields that record an object's author.
+
+use serde_json::{Value, json};
+use windlass_formats::json;
+use windlass_hub_core::{
+    app_of_apps::{BOUND_KINDS, PARENT_ANNOTATION, bound_parent, is_hub_setting, is_revoked, tracker},
+    changes::{self, FieldChange},
+    command::Part,
+    feature::Feature,
+    gating::named_by,
+    state::{ObjectKey, State},
+};
+use windlass_model::{
+    manifest::{self, OWNER_LABEL, TRACKING_ANNOTATION},
+    resource::Kind,
+};
+
+use super::{
+    grants::ProjectGrant,
+    need::{Permission, Resource},
+    objects::{Authorizer, Verb, items},
+    rights::Rights,
+    sets,
+};
+use crate::{adoption, settings};
+
+/// The annotation and the finalizers that the sync engine puts on hooks.
+const HOOK_RUN_ANNOTATION: &str = "windlass.io/hook-run";
+const HOOK_FINALIZERS: [&str; 2] = ["windlass.io/hook", "argocd.argoproj.io/hook-finalizer"];
+
+impl Authorizer<'_> {
+    /// Returns the permission for `verb` on an object: the one that a user needs, or a grant of a parent's project.
+    pub(super) fn on(&self, verb: Verb, key: &ObjectKey, object: &Value) -> Permission {
+        let (by_role, name) = (self.on_by_role(verb, key, object), &key.name.name);
+        if key.kind == Kind::Namespace && verb != Verb::Delete {
+            return by_role.or(Permission::Granted(ProjectGrant::Namespace(name.clone())));
+        }
+        let is_shared =
+            matches!(key.kind, Kind::ConfigMap | Kind::Secret) && key.name.namespace == self.state.control_namespace();
+        if !is_shared && key.kind != Kind::RolloutPolicy {
+            return by_role;
+        }
+        let own = if verb == Verb::Create {
+            let is_scoped = matches!(&by_role, Permission::Need(need) if need.resource != Resource::Hubs);
+            let project = json::text(object, &["stringData", "project"]).trim();
+            (key.kind == Kind::Secret && is_scoped).then(|| ProjectGrant::Project(project.to_owned()))
+        } else {
+            creator(self.state, key, object).map(ProjectGrant::Creator)
+        };
+        let grants = std::iter::once(ProjectGrant::HubObject(name.clone())).chain(own);
+        Permission::Any(std::iter::once(by_role).chain(grants.map(Permission::Granted)).collect())
+    }
+
+    /// Returns the permission with which a parent creates a RolloutPolicy: it could change every object that names the policy.
+    /// Otherwise a tenant could define the gates that an administrator's annotation refers to.
+    pub(super) fn on_new_policy(&self, policy: &ObjectKey) -> Permission {
+        let kinds = [Kind::AppProject, Kind::ApplicationSet, Kind::Application].into_iter();
+        let objects = kinds.flat_map(|kind| self.state.objects(kind, Some(&policy.name.namespace)));
+        let followers = objects.filter(|(key, record)| named_by(key, record).as_ref() == Some(&policy.name));
+        let each = followers.map(|(key, record)| self.on_record(Verb::Update, key, record));
+        Permission::All(std::iter::once(Permission::Granted(ProjectGrant::Always)).chain(each).collect())
+    }
+
+    /// Returns the grant for a write that only removes a parent's own marks. A parent that is denied or deleted must still be
+    /// able to leave its objects behind.
+    pub(super) fn on_untracking(&self, part: Part, old: &Value, new: &Value) -> Option<Permission> {
+        let is_removal = |change: &FieldChange<'_>| match change.path.as_slice() {
+            ["metadata", "annotations", TRACKING_ANNOTATION | HOOK_RUN_ANNOTATION]
+            | ["metadata", "labels", OWNER_LABEL] => change.new.is_null(),
+            ["metadata", "finalizers"] => {
+                let others =
+                    items(Some(change.old)).filter(|it| !HOOK_FINALIZERS.contains(&it.as_str().unwrap_or_default()));
+                others.eq(items(Some(change.new)))
+            }
+            _ => false,
+        };
+        let grant = || Permission::Granted(ProjectGrant::Tracker(tracker(self.state.control_namespace(), old)));
+        let changes = changes::of_write(part, old, new);
+        (!changes.is_empty() && changes.iter().all(is_removal)).then(grant)
+    }
+}
+
+/// Returns the project of the parent that has created a ConfigMap, Secret or RolloutPolicy and still tracks it. A setting, or a
+/// Secret with the hub's cloud identity, has no such owner.
+fn creator(state: &State, key: &ObjectKey, object: &Value) -> Option<String> {
+    let tracker = tracker(state.control_namespace(), object)?;
+    let project = state.object(&ObjectKey::application(&tracker))?.project();
+    let is_setting = key.kind != Kind::RolloutPolicy && is_hub_setting(&key.name.name);
+    let is_owner = if state.has(Feature::BoundParents) {
+        !is_setting && bound_parent(state, object).is_some_and(|(bound, _)| bound == tracker)
+    } else {
+        // The upgrade has not converted the tracking annotations yet.
+        !is_setting || !is_revoked(state, project)
+    };
+    (is_owner && (key.kind != Kind::Secret || !settings::uses_hub_identity(object))).then(|| project.to_owned())
+}
+
+impl Rights {
+    /// Sets the fields that depend on the writer of an object, whatever values the writer has sent.
+    pub fn set_author_fields(&self, state: &State, key: &ObjectKey, old: Option<&Value>, new: &mut Value) {
+        let is_administrator = self.have(&Permission::administrators());
+        if key.kind == Kind::ApplicationSet {
+            if old.is_none_or(|old| old.get("spec") != new.get("spec") || sets::marks(old) != sets::marks(new)) {
+                self.restrict_set(new);
+            }
+            adoption::record_author(state, &key.name.namespace, old, new, is_administrator);
+        }
+        if !BOUND_KINDS.contains(&key.kind) || (is_administrator && self.parent().is_none()) {
+            return;
+        }
+        // A grant to take an object over must not outlast that grant. An ApplicationSet's binding only restricts it.
+        let parent = self.parent().filter(|parent| {
+            tracker(state.control_namespace(), new).as_ref() == Some(&parent.name)
+                && (key.kind == Kind::ApplicationSet
+                    || old.is_none_or(|old| creator(state, key, old) == parent.project))
+        });
+        let stored = old.and_then(|old| manifest::annotation(old, PARENT_ANNOTATION));
+        let path = ["metadata", "annotations", PARENT_ANNOTATION];
+        match parent.and_then(|parent| parent.binding.as_deref()).or(stored) {
+            Some(binding) => json::set(new, &path, json!(binding)),
+            None => drop(json::remove(new, &path)),
+        }
+    }
+
+    /// Annotates an ApplicationSet so that its generators use only its project's repositories and clusters, unless the writer
+    /// has wider access.
+    pub fn restrict_set(&self, set: &mut Value) {
+        if !self.have(&Permission::administrators()) && sets::has_generator(set, "git") {
+            json::set(set, &sets::OWN_REPOSITORIES, json!("true"));
+        }
+        if !self.have(&Authorizer::on_all(Kind::Cluster)) && sets::has_generator(set, "clusters") {
+            json::set(set, &sets::OWN_CLUSTERS, json!("true"));
+        }
+    }
+}
