@@ -3,17 +3,22 @@
 mod applications;
 mod clusters;
 mod commits;
+mod freezes;
+mod outages;
 mod policies;
+mod recovery;
 mod repair;
 mod rollouts;
 mod specs;
+mod trespasses;
 
 use anyhow::Result;
 use windlass_test_support::Random;
 
 pub(crate) use self::{
     policies::{set_policy, with_safeguards},
-    repair::{continue_repair, repair},
+    recovery::{back_up, take_snapshot},
+    repair::{continue_repair, inspect_after_repair, repair},
     rollouts::explain_newest,
 };
 use crate::{blueprint::Layout, world::World};
@@ -31,6 +36,7 @@ pub(crate) struct Kind {
     pub(crate) role: Role,
     /// Returns whether the action is possible in a layout.
     pub(crate) fits: fn(Layout) -> bool,
+    pub(crate) need: Option<Need>,
     /// Performs the action. Returns `false` if there is nothing to do, such as an approval that no rollout waits for.
     pub(crate) play: Play,
 }
@@ -47,11 +53,21 @@ pub(crate) enum Role {
     Other,
 }
 
+/// A preparation that only the episodes with certain kinds of actions make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    Backup,
+    Snapshot,
+    Disks,
+    Clocks,
+    Teams,
+}
+
 type Play = fn(&mut World, &mut Random) -> Result<bool>;
 
 impl Kind {
     const fn new(name: &'static str, play: Play) -> Self {
-        Self { name, role: Role::Other, fits: |_| true, play }
+        Self { name, role: Role::Other, fits: |_| true, need: None, play }
     }
 
     const fn change(name: &'static str, play: Play) -> Self {
@@ -69,11 +85,23 @@ impl Kind {
     const fn only_if(self, fits: fn(Layout) -> bool) -> Self {
         Self { fits, ..self }
     }
+
+    const fn needing(self, need: Need) -> Self {
+        Self { need: Some(need), ..self }
+    }
+
+    /// Returns whether the kind is a failure of a machine, a response to one, or a trespass.
+    pub(crate) fn is_incident(&self) -> bool {
+        INCIDENTS.into_iter().flatten().any(|kind| kind.name == self.name)
+    }
 }
+
+const INCIDENTS: [&[Kind]; 4] = [recovery::KINDS, freezes::KINDS, outages::KINDS, trespasses::KINDS];
 
 pub(crate) fn kinds() -> impl Iterator<Item = &'static Kind> {
     [commits::KINDS, specs::KINDS, rollouts::KINDS, applications::KINDS, policies::KINDS, clusters::KINDS]
         .into_iter()
+        .chain(INCIDENTS)
         .flatten()
 }
 

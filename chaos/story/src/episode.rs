@@ -1,18 +1,23 @@
 //! Plays one episode: it installs the fleet, plays the actions, checks the promises after each, and ends with a repair.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, ensure};
 use serde_json::json;
 use windlass_test_support::Random;
 
 use crate::{
-    Options, actions,
+    Options,
+    actions::{self, Need},
     blueprint::Blueprint,
     history::{Condition, Event, REPAIR},
     manifests::Policy,
     promises::{PROMISES, Promise, Record, Timing, Violation, is_converged},
     script::Script,
+    teams::Teams,
     world::World,
 };
 
@@ -31,6 +36,8 @@ const DEADLINE_SECONDS: u64 = 8;
 pub(crate) struct Outcome {
     /// The kinds of the actions that could be played.
     pub(crate) played: Vec<&'static str>,
+    /// The kinds that were impossible to play, each with the reason.
+    pub(crate) unplayed: BTreeMap<&'static str, String>,
     /// The description of each broken promise.
     pub(crate) failures: Vec<String>,
     /// The history of the Applications that the failures affect.
@@ -51,9 +58,10 @@ pub(crate) fn play(options: &Options, script: &Script, end: Option<Instant>) -> 
     let mut first = Blueprint::first();
     (first.spec.prunes, first.spec.heals) = (random.chance(70), random.chance(80));
     first.spec.ignores_replicas = random.chance(20);
-    let mut world = World::start(options, script.layout, first)?;
+    let mut world = World::start(options, script, first)?;
     let mut played = Vec::new();
-    let result = install(&mut world, &mut random).and_then(|()| act(options, script, end, &mut world, &mut played));
+    let result =
+        install(&mut world, script, &mut random).and_then(|()| act(options, script, end, &mut world, &mut played));
     let found = result.inspect_err(|_| eprintln!("{}", world.history.describe(&[])))?.found;
     let history = match found.as_slice() {
         [] => String::new(),
@@ -62,10 +70,10 @@ pub(crate) fn play(options: &Options, script: &Script, end: Option<Instant>) -> 
     };
     let failures =
         found.iter().map(|(promise, it)| format!("{}: {}\n  promise: {}", promise.name, it.message, promise.rule));
-    Ok(Outcome { played, failures: failures.collect(), history })
+    Ok(Outcome { played, unplayed: std::mem::take(&mut world.unplayed), failures: failures.collect(), history })
 }
 
-fn install(world: &mut World, random: &mut Random) -> Result<()> {
+fn install(world: &mut World, script: &Script, random: &mut Random) -> Result<()> {
     let start = Instant::now();
     while !is_converged(&world.history, world.history.now()) {
         ensure!(start.elapsed() < CONVERGENCE_DEADLINE, "the first version was not deployed");
@@ -74,7 +82,19 @@ fn install(world: &mut World, random: &mut Random) -> Result<()> {
     let defaults = json!({"minReady": random.pick(&["0s", "0s", "1s"])});
     let policy =
         Policy { defaults, needs_approval: random.chance(80), deadline_seconds: DEADLINE_SECONDS, ..Policy::patient() };
-    actions::set_policy(world, actions::with_safeguards(policy, random, 20)).map(drop)
+    actions::set_policy(world, actions::with_safeguards(policy, random, 20))?;
+    if script.needs(Need::Teams) {
+        let teams = Teams::start(world)?;
+        world.record(teams.inspect(world)?);
+        world.teams = Some(teams);
+    }
+    if script.needs(Need::Snapshot) {
+        actions::take_snapshot(world)?;
+    }
+    if script.needs(Need::Backup) {
+        ensure!(actions::back_up(world)?, "the first backup failed");
+    }
+    Ok(())
 }
 
 fn act(
@@ -86,6 +106,9 @@ fn act(
 ) -> Result<Failures> {
     let mut failures = Failures::default();
     for (kind, seed) in script.actions.iter().take_while(|_| end.is_none_or(|end| Instant::now() < end)) {
+        if world.unplayed.contains_key(kind.name) {
+            continue;
+        }
         let mut random = Random::new(*seed);
         let (rest, explains) = (Duration::from_secs(*random.pick(&REST_SECONDS)), random.chance(15));
         world.plans_commits = random.chance(50);
@@ -110,6 +133,10 @@ fn act(
         world.record(Event::Action(REPAIR));
         actions::repair(world)?;
         failures.check(options, world, Some(CONVERGENCE_DEADLINE), actions::continue_repair)?;
+    }
+    if failures.found.is_empty() && script.has_incidents() {
+        actions::inspect_after_repair(world)?;
+        failures.check(options, world, None, World::tick)?;
     }
     Ok(failures)
 }
@@ -157,5 +184,5 @@ fn ensure_running(world: &mut World) -> Result<()> {
         .iter_mut()
         .filter(|(name, _)| is_connected(name))
         .try_for_each(|(_, site)| site.agent.ensure_running())?;
-    world.hub.members.iter_mut().try_for_each(|(process, _)| process.ensure_running())
+    world.hub.members.iter_mut().try_for_each(|member| member.process.ensure_running())
 }

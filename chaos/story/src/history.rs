@@ -12,7 +12,7 @@ use std::{
 };
 
 use crate::{
-    blueprint::{Blueprint, Layout, STAGING, Slot, tenant_of},
+    blueprint::{Blueprint, Field, Layout, STAGING, Slot, tenant_of},
     views::{ApplicationView, RolloutView},
 };
 
@@ -62,6 +62,25 @@ pub(crate) enum Event {
     Converged,
     /// A hub or an agent is about to be killed and started again.
     Restarted(String),
+    /// The hubs are about to start from an earlier state.
+    Restored(Restore),
+    /// The agent of the named cluster is about to continue without its checkpoint, or with an older one.
+    LostCheckpoint(String),
+    /// The content of each object that the trespassing team may not change.
+    Inspected(BTreeMap<String, String>),
+    /// A detail of an action that no promise reads.
+    Noted(String),
+}
+
+/// A return of the hubs to an earlier state.
+#[derive(Clone, Debug)]
+pub(crate) struct Restore {
+    /// The moment of that state.
+    pub(crate) backup: usize,
+    /// Whether the data directories were reverted, which the hubs cannot know. Otherwise, a backup was restored.
+    pub(crate) is_revert: bool,
+    /// Whether nothing had happened for a while when the hubs stopped.
+    pub(crate) was_quiet: bool,
 }
 
 /// A published version of the desired state. Edits through the API have the commit of the previous version.
@@ -90,6 +109,16 @@ pub(crate) enum Request {
     Diff(String),
     Explain(String),
     PreviewRollback(String),
+    Freeze,
+    /// The commands after a restore.
+    Review,
+    Resume,
+    /// `hub status --strict`, with the name of the problem that the hubs have.
+    HubStatus(Option<&'static str>),
+    /// A request of the trespassing team, and whether the hub must refuse it.
+    Trespass {
+        is_forbidden: bool,
+    },
     /// A command that deploys nothing.
     Other,
 }
@@ -127,6 +156,7 @@ pub(crate) enum Condition {
     Paused(String),
     Observed(String),
     Disconnected(String),
+    DiskFull(String),
     /// The cluster is about to get the label of the first step. This condition never ends.
     Relabelled(String),
     /// A sync window blocks the tenant.
@@ -142,7 +172,14 @@ pub(crate) enum Condition {
     /// Every step has `maxFailures: 1`.
     Tolerant,
     /// All rollouts of the shop are paused.
-    Frozen,
+    RolloutsPaused,
+    /// A freeze exists.
+    FreezeRequested,
+    /// The tenant is frozen, and its agent has confirmed that.
+    Frozen(String),
+    /// The hubs have returned to an earlier state, and no user has resumed anything since.
+    Unreviewed,
+    WrongClock,
 }
 
 #[derive(Clone, Debug)]
@@ -309,11 +346,39 @@ impl History {
             || self.between(start, end).any(|event| matches!(event, Event::Switched(it, true) if it == condition))
     }
 
-    /// Returns whether the cluster was paused, observed or disconnected at any moment from `start` to `end`.
+    /// Returns whether the cluster was paused, observed, disconnected or out of disk space at any moment from `start` to `end`.
     pub(crate) fn was_out_of_service(&self, cluster: &str, start: usize, end: usize) -> bool {
-        [Condition::Paused, Condition::Observed, Condition::Disconnected]
+        [Condition::Paused, Condition::Observed, Condition::Disconnected, Condition::DiskFull]
             .into_iter()
             .any(|condition| self.was_on(&condition(cluster.to_owned()), start, end))
+    }
+
+    /// Returns the restores before `moment`, with their moments.
+    pub(crate) fn restores(&self, moment: usize) -> impl Iterator<Item = (usize, &Restore)> {
+        self.before(moment).filter_map(|(at, event)| match event {
+            Event::Restored(restore) => Some((at, restore)),
+            _ => None,
+        })
+    }
+
+    /// Returns whether the hubs returned to an earlier state between `start` and `end`.
+    pub(crate) fn was_restored(&self, start: usize, end: usize) -> bool {
+        self.restores(end).any(|(at, _)| at >= start)
+    }
+
+    /// Returns whether the cluster got a main image between `start` and `end`.
+    pub(crate) fn has_deployed(&self, cluster: &str, start: usize, end: usize) -> bool {
+        let is_image = |slot: &Slot| slot.cluster == cluster && slot.field == Field::Web;
+        self.between(start, end)
+            .any(|event| matches!(event, Event::Wrote { slot, value: Some(_), .. } if is_image(slot)))
+    }
+
+    /// Returns the name that a Rollout has in the history at present. The hubs use the same names again after a restore.
+    pub(crate) fn rollout_key(&self, name: &str) -> String {
+        match self.restores(self.now()).count() {
+            0 => name.to_owned(),
+            restores => format!("{}~{restores}", rollout_name(name)),
+        }
     }
 
     /// Returns whether the cluster has always belonged to a production step.
@@ -362,6 +427,11 @@ impl History {
             _ => None,
         }))
     }
+}
+
+/// Returns the hub's name for the result of [`History::rollout_key`], and any other argument of a command unchanged.
+pub(crate) fn rollout_name(key: &str) -> &str {
+    key.rsplit_once('~').filter(|(_, restores)| restores.parse::<usize>().is_ok()).map_or(key, |(name, _)| name)
 }
 
 /// Returns the last view of each object that was not deleted.

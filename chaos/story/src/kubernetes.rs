@@ -84,6 +84,14 @@ impl Kubernetes {
         is_found
     }
 
+    /// Returns the ConfigMaps and Deployments.
+    pub(crate) fn workloads(&self) -> Vec<Value> {
+        let lists = ["configmaps", "deployments"].map(|plural| {
+            self.store().list(&Key { plural: plural.to_owned(), namespace: String::new(), name: String::new() }, "")
+        });
+        lists.iter().flat_map(|list| crate::views::items(list, "/items")).cloned().collect()
+    }
+
     fn store(&self) -> MutexGuard<'_, Store> {
         self.store.lock().unwrap_or_else(PoisonError::into_inner)
     }

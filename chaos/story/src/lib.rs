@@ -17,14 +17,18 @@ mod episode;
 mod history;
 mod hub;
 mod kubernetes;
+mod machines;
 mod manifests;
 mod promises;
 mod repository;
 mod script;
+mod site;
+mod teams;
 mod views;
 mod world;
 
 use std::{
+    collections::BTreeMap,
     fmt,
     time::{Duration, Instant},
 };
@@ -61,6 +65,8 @@ pub struct Options {
 pub struct Report {
     /// One line for each broken promise, with the command that repeats its episode.
     pub failures: Vec<String>,
+    /// The kinds of actions that this machine or these binaries could not play, each with the reason.
+    unplayed: BTreeMap<&'static str, String>,
     episodes: usize,
     coverage: Coverage,
 }
@@ -68,6 +74,7 @@ pub struct Report {
 impl fmt::Display for Report {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}", self.coverage)?;
+        self.unplayed.iter().try_for_each(|(kind, reason)| writeln!(formatter, "not played: {kind}: {reason}"))?;
         self.failures.iter().try_for_each(|failure| writeln!(formatter, "{failure}"))?;
         write!(formatter, "{} episodes, {} broken promises", self.episodes, self.failures.len())
     }
@@ -90,6 +97,7 @@ pub fn play(options: &Options) -> Result<Report> {
         let repeat = format!("windlass-chaos story --seed {} --episode {number}{flags}", options.seed);
         let outcome = episode::play(options, &script, end).with_context(|| format!("failed to play `{repeat}`"))?;
         report.episodes += 1;
+        report.unplayed.extend(outcome.unplayed);
         report.coverage.add(&outcome.played);
         eprintln!("episode {number}: {:?}: {} actions", script.layout, outcome.played.len());
         eprint!("{}", outcome.history);

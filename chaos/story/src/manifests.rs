@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::blueprint::{Blueprint, Layout, STAGING, Shape, Spec, application};
 
-const ARGO: &str = "argoproj.io/v1alpha1";
+pub(crate) const ARGO: &str = "argoproj.io/v1alpha1";
 const POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
 const LOCAL_SERVER: &str = "https://kubernetes.default.svc";
 
@@ -197,9 +197,10 @@ impl Manifests {
     pub(crate) fn platform(&self) -> Vec<Value> {
         let annotations = json!({"windlass.io/child-projects": "shop", "windlass.io/allow-dependants": "shop"});
         let project = merged(open_project("platform"), &json!({"metadata": {"annotations": annotations}}));
+        let ours = json!({"matchExpressions": [{"key": "ring", "operator": "Exists"}]});
         let databases = json!({"apiVersion": ARGO, "kind": "ApplicationSet",
             "metadata": {"name": "database", "namespace": "argocd", "annotations": {POLICY_ANNOTATION: "careful"}},
-            "spec": {"generators": [{"clusters": {}}], "template": {"metadata": {"name": "database-{{name}}"},
+            "spec": {"generators": [{"clusters": {"selector": ours}}], "template": {"metadata": {"name": "database-{{name}}"},
                 "spec": {"project": "platform", "source": self.source("database"),
                     "destination": {"name": "{{name}}", "namespace": "database-0"},
                     "syncPolicy": {"automated": {"selfHeal": true}, "syncOptions": ["CreateNamespace=true"]}}}}});
@@ -276,7 +277,7 @@ fn claim(name: &str) -> Value {
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}})
 }
 
-fn config_map(name: &str, value: &str) -> Value {
+pub(crate) fn config_map(name: &str, value: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": value}})
 }
 

@@ -20,6 +20,7 @@ mod dry_run;
 mod evidence;
 #[cfg(test)]
 mod example;
+mod fitness;
 mod freeze;
 mod gated_healing;
 mod healing;
@@ -27,28 +28,39 @@ mod hooks;
 mod moves;
 mod observed_deletion;
 mod operations;
+mod pauses;
 mod plan;
 mod quarantine;
+mod restore;
+mod review;
 mod rollback;
 mod rollback_preview;
 mod rollout_diff;
 mod status;
 mod succeeded;
 mod tolerance;
+mod unseen;
+mod untouched;
 mod volume;
 
 use self::moves::Move;
-pub(crate) use self::{advice::recommended_command, convergence::is_converged};
+pub(crate) use self::{advice::recommended_command, convergence::is_converged, restore::held_tenants};
 use crate::history::{History, Request};
 
 pub(crate) const PROMISES: &[Promise] = &[
+    restore::PROMISE,
+    review::PROMISE,
+    freeze::PROMISE,
+    fitness::PROMISE,
+    untouched::PROMISE,
+    unseen::PROMISE,
     direction::PROMISE,
     approval::PROMISE,
     evidence::PROMISE,
     checks::PROMISE,
     hooks::PROMISE,
     canary::PROMISE,
-    freeze::PROMISE,
+    pauses::PROMISE,
     dependency::PROMISE,
     data::PROMISE,
     volume::PROMISE,

@@ -1,5 +1,7 @@
 //! The Git repository of an episode: a checkout, and the bare repository that the hub polls.
 
+mod server;
+
 use std::{
     collections::BTreeMap,
     fs,
@@ -7,23 +9,35 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use windlass_test_host::Workdir;
+
+pub(crate) use self::server::USER;
+use crate::machines::run;
 
 #[derive(Debug)]
 pub(crate) struct Repository {
     pub(crate) checkout: PathBuf,
     pub(crate) url: String,
+    bare: PathBuf,
     files: BTreeMap<String, String>,
 }
 
 impl Repository {
-    pub(crate) fn create(directory: &Workdir) -> Result<Self> {
-        git(directory.path(), &["init", "-q", "-b", "main", "checkout"])?;
-        git(directory.path(), &["init", "-q", "--bare", "-b", "main", "fleet.git"])?;
-        let url = format!("file://{}", directory.join("fleet.git").display());
-        git(&directory.join("checkout"), &["remote", "add", "origin", &url])?;
-        Ok(Self { checkout: directory.join("checkout"), url, files: BTreeMap::new() })
+    pub(crate) fn create(directory: &Workdir, name: &str) -> Result<Self> {
+        let (checkout, bare) = (directory.join(format!("{name}-checkout")), directory.join(format!("{name}.git")));
+        git(directory.path(), &["init", "-q", "-b", "main", &checkout.display().to_string()])?;
+        git(directory.path(), &["init", "-q", "--bare", "-b", "main", &bare.display().to_string()])?;
+        let url = format!("file://{}", bare.display());
+        git(&checkout, &["remote", "add", "origin", &url])?;
+        Ok(Self { checkout, bare, url, files: BTreeMap::new() })
+    }
+
+    /// Commits and pushes further files.
+    pub(crate) fn add(&mut self, files: impl IntoIterator<Item = (String, String)>) -> Result<()> {
+        self.write(self.files.clone().into_iter().chain(files).collect())?;
+        self.commit("more files")?;
+        self.push()
     }
 
     /// Replaces the files of the checkout. Returns whether any has changed.
@@ -55,10 +69,13 @@ impl Repository {
 }
 
 fn git(directory: &Path, arguments: &[&str]) -> Result<String> {
+    Ok(run(git_command(directory).args(arguments))?.trim().to_owned())
+}
+
+fn git_command(directory: &Path) -> Command {
     let mut command = Command::new("git");
     // A Git hook that runs the tests sets variables that would select the developer's repository.
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).env("GIT_CONFIG_NOSYSTEM", "1");
-    let output = command.current_dir(directory).args(arguments).output().context("failed to run git")?;
-    ensure!(output.status.success(), "git {} failed: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    command.current_dir(directory);
+    command
 }

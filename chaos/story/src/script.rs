@@ -12,7 +12,7 @@ use std::{
 use windlass_test_support::Random;
 
 use crate::{
-    actions::{self, Kind, Role},
+    actions::{self, Kind, Need, Role},
     blueprint::{Layout, Shape},
 };
 
@@ -28,6 +28,15 @@ const THEMES: [&[&str]; 4] = [
     &["remove-file", "prune-switch", "remove-tenant", "disconnect", "pause", "move-volume", "move-application"],
     &[],
 ];
+/// The themes with incidents, which replace the theme of every third episode.
+const INCIDENT_THEMES: [&[&str]; 4] = [
+    &["backup", "restore", "restore", "freeze", "remove-file", "lose-checkpoint"],
+    &["trespass", "trespass-by-object", "trespass-by-parent", "trespass-by-parent", "freeze"],
+    &["full-hub-disk", "full-agent-disk", "clock-jump", "failover", "failover"],
+    &["snapshot", "revert-data", "revert-data", "restore", "remove-tenant", "helm-value"],
+];
+/// The number of episodes before each one with a theme of incidents. The first ones have no incidents at all.
+const CALM_EPISODES: usize = 2;
 /// The roles of the kinds in an episode without a theme.
 const ROLES: [Role; 8] = [
     Role::Change,
@@ -57,6 +66,16 @@ pub(crate) struct Script {
     pub(crate) actions: Vec<(&'static Kind, u64)>,
 }
 
+impl Script {
+    pub(crate) fn needs(&self, need: Need) -> bool {
+        self.actions.iter().any(|(kind, _)| kind.need == Some(need))
+    }
+
+    pub(crate) fn has_incidents(&self) -> bool {
+        self.actions.iter().any(|(kind, _)| kind.is_incident())
+    }
+}
+
 /// The endless series of a seed's episodes.
 #[derive(Debug)]
 pub(crate) struct Scripts {
@@ -80,7 +99,9 @@ impl Scripts {
 
     /// Returns the kinds that an episode adds to the ordinary work.
     fn choose_kinds(&mut self, layout: Layout, theme: &[&str]) -> Vec<&'static Kind> {
-        let candidates: Vec<&Kind> = actions::kinds().filter(|kind| (kind.fits)(layout)).collect();
+        let allows_incidents = self.episodes >= CALM_EPISODES || !self.chosen.is_empty();
+        let is_possible = |kind: &&Kind| (kind.fits)(layout) && (allows_incidents || !kind.is_incident());
+        let candidates: Vec<&Kind> = actions::kinds().filter(is_possible).collect();
         let named = |name: &str| candidates.iter().copied().find(|kind| kind.name == name);
         if !self.chosen.is_empty() {
             return self.chosen.iter().filter_map(|name| named(name)).collect();
@@ -165,7 +186,8 @@ impl Iterator for Scripts {
 
     fn next(&mut self) -> Option<Script> {
         let turn = self.offset + self.episodes;
-        let (shape, theme) = (*SHAPES.get(turn % SHAPES.len())?, THEMES.get(turn % THEMES.len())?);
+        let themes = if self.episodes % (CALM_EPISODES + 1) == CALM_EPISODES { &INCIDENT_THEMES } else { &THEMES };
+        let (shape, theme) = (*SHAPES.get(turn % SHAPES.len())?, themes.get(turn % themes.len())?);
         let has_parent = self.random.chance(50) || shape == Shape::Children;
         let (has_database, has_hook) = (self.random.chance(20), self.random.chance(20));
         let layout = Layout { shape, has_parent, has_database, has_hook, has_stores: false };
@@ -252,7 +274,11 @@ mod tests {
 
     #[test]
     fn themes_name_existing_kinds() {
-        let unknown = THEMES.concat().into_iter().filter(|name| actions::kinds().all(|kind| kind.name != *name));
+        let unknown = [THEMES, INCIDENT_THEMES]
+            .concat()
+            .concat()
+            .into_iter()
+            .filter(|name| actions::kinds().all(|kind| kind.name != *name));
         assert_eq!(Vec::from_iter(unknown), [""; 0]);
     }
 

@@ -2,25 +2,31 @@
 
 use std::{
     collections::BTreeMap,
-    process::Command,
+    path::PathBuf,
     thread::sleep,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result};
+use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::runtime::{Builder, Runtime};
-use windlass_test_host::{Process, Programs, START_DEADLINE, Workdir, wait_until};
+use windlass_test_host::{Programs, START_DEADLINE, Workdir, wait_until};
 
 use crate::{
     Options,
+    actions::{self, Need},
     blueprint::{Blueprint, FIRST_CLUSTERS, Layout},
-    history::{Condition, Event, History, Recorder, Request, Verb, Version},
+    history::{Condition, Event, History, Recorder, Request, Verb, Version, rollout_name},
     hub::{APPLICATIONS, CLUSTERS, Hub, ROLLOUTS},
     kubernetes::Kubernetes,
-    manifests::{Manifests, Policy, Project, environment},
+    machines::Machines,
+    manifests::{Manifests, Policy, Project, environment, merged},
     promises::is_converged,
     repository::Repository,
+    script::Script,
+    site::{Launcher, Site},
+    teams::Teams,
     views::{ApplicationView, RolloutView, items, text},
 };
 
@@ -31,18 +37,27 @@ const NOTICE_TIME: Duration = Duration::from_secs(2);
 /// The time without any event after which a running rollout is assumed to be blocked. It exceeds the step deadline.
 const BLOCKED_TIME: Duration = Duration::from_secs(10);
 
-/// A cluster and its agent.
-#[derive(Debug)]
-pub(crate) struct Site {
-    pub(crate) agent: Process,
-    pub(crate) cluster: Kubernetes,
+/// A backup or a snapshot of the hubs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Backup {
+    pub(crate) moment: usize,
+    /// The number of clusters that it contains.
+    pub(crate) clusters: usize,
+}
+
+impl Backup {
+    pub(crate) fn of(world: &World) -> Self {
+        Self { moment: world.history.now(), clusters: world.sites.len() }
+    }
 }
 
 /// The state of an episode. The processes are dropped before the servers and the directory that they use.
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) sites: BTreeMap<String, Site>,
+    pub(crate) teams: Option<Teams>,
     pub(crate) hub: Hub,
+    machines: Machines,
     pub(crate) runtime: Runtime,
     pub(crate) manifests: Manifests,
     pub(crate) blueprint: Blueprint,
@@ -52,22 +67,37 @@ pub(crate) struct World {
     pub(crate) plans_commits: bool,
     pub(crate) history: History,
     pub(crate) recorder: Recorder,
+    pub(crate) backup: Option<Backup>,
+    pub(crate) snapshot: Option<Backup>,
+    /// The kinds of actions that are impossible to play, each with the reason.
+    pub(crate) unplayed: BTreeMap<&'static str, String>,
     repository: Repository,
     programs: Programs,
     edits: u64,
     is_verbose: bool,
-    directory: Workdir,
+    pub(crate) directory: Workdir,
 }
 
 impl World {
     /// Starts the processes and publishes the first version.
-    pub(crate) fn start(options: &Options, layout: Layout, first: Blueprint) -> Result<Self> {
+    pub(crate) fn start(options: &Options, script: &Script, first: Blueprint) -> Result<Self> {
         let directory = Workdir::new("story")?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let repository = Repository::create(&directory)?;
+        let repository = Repository::create(&directory, "fleet")?;
+        let (layout, mut machines, mut unplayed) = (script.layout, Machines::new(directory.path()), BTreeMap::new());
+        for need in [Need::Disks, Need::Clocks].into_iter().filter(|need| script.needs(*need)) {
+            let result =
+                if need == Need::Disks { runtime.block_on(machines.enable_disks()) } else { machines.enable_clocks() };
+            if let Err(error) = result {
+                let kinds = actions::kinds().filter(|kind| kind.need == Some(need));
+                unplayed.extend(kinds.map(|kind| (kind.name, format!("{error:#}"))));
+            }
+        }
         let mut world = Self {
             sites: BTreeMap::new(),
-            hub: runtime.block_on(Hub::start(&options.programs, &directory, options.hubs))?,
+            teams: None,
+            hub: runtime.block_on(Hub::start(&options.programs, &directory, &machines, options.hubs))?,
+            machines,
             runtime,
             manifests: Manifests { layout, url: repository.url.clone() },
             blueprint: Blueprint { has_sets: false, tenants: BTreeMap::new(), ..first.clone() },
@@ -76,6 +106,9 @@ impl World {
             plans_commits: false,
             history: History::new(layout),
             recorder: Recorder::new(),
+            backup: None,
+            snapshot: None,
+            unplayed,
             repository,
             programs: options.programs.clone(),
             edits: 0,
@@ -97,21 +130,35 @@ impl World {
 
     /// Registers a cluster and starts its agent.
     pub(crate) fn add_cluster(&mut self, name: &str) -> Result<()> {
-        let object = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster",
-            "metadata": {"name": name, "labels": {"ring": environment(name)}}, "spec": {}});
-        self.runtime.block_on(self.hub.post(CLUSTERS, &object))?;
-        let join = self.runtime.block_on(self.hub.post(&format!("{CLUSTERS}/{name}/token"), &json!({})))?;
-        let cluster = self.runtime.block_on(Kubernetes::start(name, self.recorder.clone()))?;
-        let mut command = Command::new(self.programs.path("windlass-agent")?);
-        // No variable of the caller may point the agent at a real cluster or a proxy.
-        command.env_clear().env("WINDLASS_AGENT_TOKEN", text(&join, "/status/token"));
-        command.args(["--hub", &self.hub.address, "--root-pin", text(&join, "/status/rootPin")]);
-        command.arg("--kubeconfig").arg(self.directory.write(format!("{name}.kubeconfig"), cluster.kubeconfig())?);
-        command.args(["--endpoint", &format!("shop={}", cluster.url())]);
-        command.arg("--data").arg(self.directory.join(format!("agent-{name}")));
-        let agent = Process::start(&format!("agent-{name}"), self.directory.path(), command)?;
-        self.sites.insert(name.to_owned(), Site { agent, cluster });
+        let cluster = json!({"metadata": {"name": name, "labels": {"ring": environment(name)}}, "spec": {}});
+        let site = self.start_site(&self.hub.token, &cluster)?;
+        self.sites.insert(name.to_owned(), site);
         Ok(())
+    }
+
+    /// Creates a Cluster with the given fields as the owner of `token`, and starts its agent.
+    pub(crate) fn start_site(&self, token: &str, fields: &Value) -> Result<Site> {
+        let name = text(fields, "/metadata/name");
+        let post = |path: &str, body: Value| self.runtime.block_on(self.hub.send(token, Method::POST, path, &body));
+        post(CLUSTERS, merged(json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster"}), fields))?;
+        let join = post(&format!("{CLUSTERS}/{name}/token"), json!({}))?;
+        let cluster = self.runtime.block_on(Kubernetes::start(name, self.recorder.clone()))?;
+        let program = self.programs.path("windlass-agent")?;
+        let launcher = Launcher { name: name.to_owned(), program, hub: self.hub.address.clone(), join };
+        Site::start(launcher, &self.directory, self.machines.add(&format!("agent-{name}"))?, cluster)
+    }
+
+    pub(crate) fn site(&self, name: &str) -> Result<&Site> {
+        self.sites.get(name).context("unknown cluster")
+    }
+
+    /// Returns whether the cluster's agent runs and can write to its disk.
+    pub(crate) fn is_running(&self, name: &str) -> bool {
+        ![Condition::Disconnected, Condition::DiskFull].iter().any(|it| self.is_on(&it(name.to_owned())))
+    }
+
+    pub(crate) fn backup_file(&self) -> PathBuf {
+        self.directory.join("hub.windlass-backup")
     }
 
     /// Waits until the hub shows the cluster as connected, or as no longer connected.
@@ -127,7 +174,7 @@ impl World {
     }
 
     pub(crate) fn apply(&self, object: &Value) -> Result<()> {
-        self.runtime.block_on(self.hub.apply(object)).map(drop)
+        self.runtime.block_on(self.hub.apply_as(&self.hub.token, object)).map(drop)
     }
 
     /// Returns a number that no earlier edit has used.
@@ -146,6 +193,13 @@ impl World {
             self.publish(next, &summary)?;
         }
         Ok(is_changed)
+    }
+
+    /// Commits a new main image without any request to a hub.
+    pub(crate) fn commit_offline(&mut self) -> Result<()> {
+        let web = format!("web:{}", self.next_number());
+        self.plans_commits = false;
+        self.publish(Blueprint { web: web.clone(), ..self.blueprint.clone() }, &web)
     }
 
     /// Pushes the parts of a version that are in Git, and applies the other parts.
@@ -181,7 +235,7 @@ impl World {
         if has_new_specs { self.apply_specs() } else { Ok(()) }
     }
 
-    fn apply_specs(&self) -> Result<()> {
+    pub(crate) fn apply_specs(&self) -> Result<()> {
         self.manifests.specs(&self.blueprint).values().try_for_each(|object| self.apply(object))
     }
 
@@ -194,6 +248,7 @@ impl World {
     /// Runs the CLI between two reads of the API, and returns whether it exited with 0.
     pub(crate) fn run(&mut self, request: Request, arguments: &[&str]) -> Result<bool> {
         self.observe()?;
+        let arguments = &Vec::from_iter(arguments.iter().copied().map(rollout_name));
         self.record(Event::Began { request, line: arguments.join(" ") });
         let result = self.runtime.block_on(self.hub.run_cli(arguments))?;
         let code = result.as_ref().and_then(|result| result.status.code());
@@ -204,12 +259,20 @@ impl World {
         Ok(code == Some(0))
     }
 
+    /// Returns the output of the last command, or null if it is not JSON.
+    pub(crate) fn last_json(&self) -> Value {
+        self.history.commands.last().and_then(|it| serde_json::from_str(&it.output).ok()).unwrap_or_default()
+    }
+
     /// Runs `windlass rollout VERB ROLLOUT FLAGS`.
     pub(crate) fn decide(&mut self, verb: Verb, rollout: &str, flags: &[&str]) -> Result<bool> {
         if !matches!(verb, Verb::Approve | Verb::Pause) {
-            self.switch(Condition::Frozen, false);
+            self.switch(Condition::RolloutsPaused, false);
         }
-        self.run(Request::Decide(verb, rollout.to_owned()), &[&["rollout", &verb.name(), rollout], flags].concat())
+        self.run(
+            Request::Decide(verb, self.history.rollout_key(rollout)),
+            &[&["rollout", &verb.name(), rollout], flags].concat(),
+        )
     }
 
     /// Approves a rollout through the API, which takes much less CPU time than the CLI.
@@ -217,7 +280,8 @@ impl World {
         let line = format!("rollout approve {rollout}    # through the API");
         self.record(Event::Began { request: Request::Decide(Verb::Approve, rollout.to_owned()), line });
         let patch = json!({"metadata": {"annotations": {"windlass.io/decision": "approve"}}});
-        let error = self.runtime.block_on(self.hub.patch(&format!("{ROLLOUTS}/{rollout}"), &patch)).err();
+        let error =
+            self.runtime.block_on(self.hub.patch(&format!("{ROLLOUTS}/{}", rollout_name(rollout)), &patch)).err();
         let errors = error.as_ref().map(ToString::to_string).unwrap_or_default();
         self.record(Event::Ended { code: Some(error.is_some().into()), output: String::new(), errors });
         self.observe().map(|()| error.is_none())
@@ -232,6 +296,18 @@ impl World {
         if self.is_on(&condition) != is_on {
             self.record(Event::Switched(condition, is_on));
         }
+    }
+
+    /// Ends the conditions that match. `matches` also gets the moment since which the condition has been on.
+    pub(crate) fn switch_off(&mut self, matches: impl Fn(&Condition, usize) -> bool) {
+        let now = self.history.now();
+        let conditions = self.history.between(0, now).filter_map(|event| match event {
+            Event::Switched(it, true) if self.history.on_since(it, now).is_some_and(|since| matches(it, since)) => {
+                Some(it.clone())
+            }
+            _ => None,
+        });
+        Vec::from_iter(conditions).into_iter().for_each(|condition| self.switch(condition, false));
     }
 
     /// Performs `change`, which starts or ends the conditions. Each is recorded as on only while it certainly is.
@@ -272,10 +348,13 @@ impl World {
     pub(crate) fn observe(&mut self) -> Result<()> {
         let list = |path| self.runtime.block_on(self.hub.get(path)).with_context(|| self.hub.log_tails());
         let (rollouts, applications, now) = (list(ROLLOUTS)?, list(APPLICATIONS)?, self.history.now());
-        for (name, view) in changes(&self.history.rollouts(now), &rollouts, RolloutView::of) {
+        for (name, view) in
+            changes(&self.history.rollouts(now), &rollouts, |name| self.history.rollout_key(name), RolloutView::of)
+        {
             self.recorder.record(Event::Rollout(name, view));
         }
-        for (name, view) in changes(&self.history.applications(now), &applications, |it| Some(ApplicationView::of(it)))
+        for (name, view) in
+            changes(&self.history.applications(now), &applications, str::to_owned, |it| Some(ApplicationView::of(it)))
         {
             self.recorder.record(Event::Application(name, view));
         }
@@ -294,6 +373,15 @@ impl World {
     pub(crate) fn tick(&mut self) -> Result<()> {
         sleep(POLL_PAUSE);
         self.observe()
+    }
+
+    /// Reads the API repeatedly for `duration`.
+    pub(crate) fn wait(&mut self, duration: Duration) -> Result<()> {
+        let start = Instant::now();
+        while start.elapsed() < duration {
+            self.tick()?;
+        }
+        Ok(())
     }
 
     /// Returns the time since the last event.
@@ -325,10 +413,10 @@ impl World {
 fn changes<T: PartialEq>(
     known: &BTreeMap<&str, &T>,
     list: &Value,
+    key: impl Fn(&str) -> String,
     view: impl Fn(&Value) -> Option<T>,
 ) -> Vec<(String, Option<T>)> {
-    let mut views: BTreeMap<&str, Option<T>> = known.keys().map(|name| (*name, None)).collect();
-    views.extend(items(list, "/items").iter().map(|object| (text(object, "/metadata/name"), view(object))));
-    let changed = views.into_iter().filter(|(name, view)| known.get(name).copied() != view.as_ref());
-    changed.map(|(name, view)| (name.to_owned(), view)).collect()
+    let mut views: BTreeMap<String, Option<T>> = known.keys().map(|name| ((*name).to_owned(), None)).collect();
+    views.extend(items(list, "/items").iter().map(|object| (key(text(object, "/metadata/name")), view(object))));
+    views.into_iter().filter(|(name, view)| known.get(name.as_str()).copied() != view.as_ref()).collect()
 }

@@ -30,7 +30,7 @@ pub(super) const KINDS: &[Kind] = &[
 fn reachable_tenant(world: &World, random: &mut Random) -> Option<String> {
     let tenant = pick_tenant(world, random)?;
     let cluster = world.blueprint.slot(&tenant)?.cluster;
-    let is_blocked = world.is_on(&Condition::Disconnected(cluster.clone())) || world.is_on(&Condition::Paused(cluster));
+    let is_blocked = !world.is_running(&cluster) || world.is_on(&Condition::Paused(cluster));
     (!is_blocked).then_some(tenant)
 }
 
@@ -70,7 +70,7 @@ fn delete(world: &mut World, random: &mut Random) -> Result<bool> {
 /// Deletes the ApplicationSets, or applies them again.
 fn delete_sets(world: &mut World, _: &mut Random) -> Result<bool> {
     let sets = world.manifests.specs(&world.blueprint);
-    world.switch(Condition::Frozen, false);
+    world.switch(Condition::RolloutsPaused, false);
     world.edit(|next, _| {
         next.has_sets = sets.is_empty();
         format!("the ApplicationSets exist: {}", next.has_sets)

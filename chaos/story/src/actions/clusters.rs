@@ -71,12 +71,12 @@ pub(super) fn restore_all(world: &mut World) -> Result<()> {
     Ok(())
 }
 
-fn set_paused(world: &mut World, name: &str, is_on: bool) -> Result<bool> {
+pub(super) fn set_paused(world: &mut World, name: &str, is_on: bool) -> Result<bool> {
     let patch = json!({"metadata": {"annotations": {"argocd.argoproj.io/skip-reconcile": is_on.then_some("true")}}});
     world.change(&[(Condition::Paused(name.to_owned()), is_on)], |world| world.patch_cluster(name, &patch))
 }
 
-fn set_observed(world: &mut World, name: &str, is_on: bool) -> Result<bool> {
+pub(super) fn set_observed(world: &mut World, name: &str, is_on: bool) -> Result<bool> {
     let patch = json!({"spec": {"mode": is_on.then_some("Observe")}});
     world.change(&[(Condition::Observed(name.to_owned()), is_on)], |world| world.patch_cluster(name, &patch))
 }
@@ -90,7 +90,12 @@ fn set_disconnected(world: &mut World, name: &str, is_on: bool) -> Result<bool> 
         } else {
             agent.restart()?;
         }
-        world.wait_for_connection(name, !is_on)
+        // An agent that starts on a full disk may wait for space.
+        if world.is_on(&Condition::DiskFull(name.to_owned())) {
+            Ok(())
+        } else {
+            world.wait_for_connection(name, !is_on)
+        }
     })
 }
 

@@ -6,7 +6,10 @@ use anyhow::Result;
 
 use super::{
     clusters::restore_all,
+    freezes::unfreeze,
+    outages,
     policies::{set_policy, set_project},
+    recovery::{check_hubs, resume, resume_all},
     rollouts::{follow_advice, newest_of_owners},
 };
 use crate::{
@@ -20,9 +23,12 @@ use crate::{
 const STALL: Duration = Duration::from_secs(8);
 
 pub(crate) fn repair(world: &mut World) -> Result<()> {
+    outages::end_all(world)?;
     set_policy(world, Policy { needs_approval: world.policy.needs_approval, ..Policy::patient() })?;
     set_project(world, Project::default())?;
     restore_all(world)?;
+    unfreeze(world)?;
+    resume(world)?;
     let is_pause = |request: &Request| matches!(request, Request::Decide(Verb::Pause, _));
     if world.history.commands.iter().any(|command| is_pause(&command.request)) {
         for name in newest_of_owners(world) {
@@ -47,6 +53,7 @@ pub(crate) fn continue_repair(world: &mut World) -> Result<()> {
         world.approve(&name)?;
     } else if world.quiet_time() >= STALL {
         world.restore_sets()?;
+        resume_all(world)?;
         if let Some(name) = named_retry(world) {
             return world.decide(Verb::Retry, &name, &[]).map(drop);
         }
@@ -55,6 +62,15 @@ pub(crate) fn continue_repair(world: &mut World) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Records the state of the teams and of the hubs, once the fleet has converged.
+pub(crate) fn inspect_after_repair(world: &mut World) -> Result<()> {
+    resume_all(world)?;
+    if let Some(state) = world.teams.as_ref().map(|teams| teams.inspect(world)).transpose()? {
+        world.record(state);
+    }
+    check_hubs(world, None)
 }
 
 /// Returns the rollout that the condition of a quarantined Application tells its user to retry. A fix stays blocked if it

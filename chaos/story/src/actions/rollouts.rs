@@ -120,7 +120,7 @@ pub(super) fn newest_of_owners(world: &World) -> Vec<String> {
 
 /// Pauses all rollouts of the shop, or resumes them.
 fn switch_pause(world: &mut World, _: &mut Random) -> Result<bool> {
-    let is_paused = world.is_on(&Condition::Frozen) || !world.rollouts(|view| view.is_paused).is_empty();
+    let is_paused = world.is_on(&Condition::RolloutsPaused) || !world.rollouts(|view| view.is_paused).is_empty();
     let rollouts = newest_of_owners(world);
     let mut is_accepted = !rollouts.is_empty();
     for name in &rollouts {
@@ -129,7 +129,7 @@ fn switch_pause(world: &mut World, _: &mut Random) -> Result<bool> {
     // A pause ends with its ApplicationSet, whose deletion may already be in progress.
     let now = world.history.now();
     if is_accepted && !is_paused && !was_removed(&world.history, None, now, now) {
-        world.switch(Condition::Frozen, true);
+        world.switch(Condition::RolloutsPaused, true);
     }
     Ok(is_accepted)
 }

@@ -65,6 +65,11 @@ impl Entry {
             Event::Rollout(name, None) => format!("    rollout {name} is gone"),
             Event::Converged => "    converged".to_owned(),
             Event::Restarted(process) => format!("{process} restarts"),
+            Event::Restored(restore) if restore.is_revert => "the hubs start from their snapshots".to_owned(),
+            Event::Restored(_) => "the hubs start from the backup".to_owned(),
+            Event::LostCheckpoint(cluster) => format!("the agent of {cluster} loses its checkpoint"),
+            Event::Inspected(state) => format!("    inspected {} objects", state.len()),
+            Event::Noted(text) => text.clone(),
         };
         format!("{:6.1} s  {}", self.time.as_secs_f64(), text.trim_end())
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     blueprint::{Blueprint, FIRST_CLUSTERS, Field, Layout, Shape, Slot, application, is_broken},
-    history::{Condition, Entry, Event, History, Request, Verb, Version},
+    history::{Condition, Entry, Event, History, Request, Restore, Verb, Version},
     views::{ApplicationView, RolloutView},
 };
 
@@ -109,6 +109,12 @@ impl Example {
 
     pub(super) fn switch(&mut self, condition: Condition, is_on: bool) -> &mut Self {
         self.push(Event::Switched(condition, is_on))
+    }
+
+    /// Restores the backup that was made at the moment `backup`.
+    pub(super) fn restore(&mut self, backup: usize) -> &mut Self {
+        self.push(Event::Restored(Restore { backup, is_revert: false, was_quiet: true }))
+            .switch(Condition::Unreviewed, true)
     }
 
     pub(super) fn begin(&mut self, request: Request) -> &mut Self {

@@ -1,11 +1,11 @@
-//! Checks pauses, step windows, sync windows, paused clusters and observe mode.
+//! Checks `windlass freeze`.
 
-use super::{Promise, Record, Timing, Violation};
-use crate::history::{Condition, Verb};
+use super::{Promise, Record, Timing, Violation, moves::may_roll_back};
+use crate::history::Condition;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "freeze",
-    rule: "a version that is published during a pause, a closed window or observe mode is not deployed until that ends",
+    rule: "nothing of a frozen Application is released, pruned or deleted automatically once its agent has confirmed the freeze",
     timing: Timing::Always,
     check,
     #[cfg(test)]
@@ -14,29 +14,20 @@ pub(super) const PROMISE: Promise = Promise {
 
 fn check(record: &Record<'_>) -> Option<Violation> {
     let history = record.history;
-    record.gated_moves().find_map(|(it, version)| {
-        let cluster = &it.slot.cluster;
-        let mut conditions =
-            vec![Condition::Frozen, Condition::Paused(cluster.clone()), Condition::Observed(cluster.clone())];
-        // Sync windows do not apply to the deletion of an Application.
-        if history.blueprints(version, it.moment).all(|(_, blueprint)| blueprint.has_application(&it.slot.tenant)) {
-            conditions.push(Condition::Denied(it.slot.tenant.clone()));
-        }
-        if history.is_production(cluster, it.moment)
-            && history.decided_version(it.moment, Verb::bypasses_gates) < Some(version)
-        {
-            conditions.push(Condition::WindowClosed);
-        }
-        let is_older = |condition: &&Condition| {
-            history.on_since(condition, it.moment).is_some_and(|since| since < history.published(version))
-        };
-        let condition = conditions.iter().find(is_older)?;
-        Some(it.violation(history, &format!("during {condition:?}")))
-    })
+    let found = record.moves.iter().filter(|it| it.moment >= record.start && !it.is_manual).find(|it| {
+        let Some(since) = history.on_since(&Condition::Frozen(it.slot.tenant.clone()), it.moment) else { return false };
+        // A sync that has started finishes its applies.
+        let was_running = history.tenants(since).get(&*it.slot.tenant).is_some_and(|view| view.operation == "Running");
+        let is_finishing = was_running && it.to.is_some() && it.version <= Some(history.version_at(since));
+        let is_rollback = it.is_return && may_roll_back(history, since, it.moment);
+        !is_finishing && !is_rollback
+    })?;
+    Some(found.violation(history, "during a freeze that its agent had confirmed"))
 }
 
 #[cfg(test)]
 fn example(story: &mut super::example::Example, is_planted: bool) {
-    story.switch(Condition::Frozen, true).commit(|next| drop(next.tenants.remove("west")));
-    story.switch(Condition::Frozen, is_planted).write("west", crate::blueprint::Field::Claim, None);
+    let frozen = Condition::Frozen("east".to_owned());
+    story.commit(|next| next.settings = None).switch(frozen.clone(), true);
+    story.switch(frozen, is_planted).write("east", crate::blueprint::Field::Settings, None);
 }

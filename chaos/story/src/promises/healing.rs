@@ -30,7 +30,11 @@ fn check(record: &Record<'_>) -> Option<Violation> {
         .all(|(_, it)| it.spec.heals && !it.spec.ignores_replicas && it.spec.namespace == slot.namespace);
     let is_managed =
         history.tenants(now).get(slot.tenant.as_str()).is_some_and(|it| !it.is_deleting && it.operation == "Succeeded");
-    let is_blocked = history.was_out_of_service(&slot.cluster, now, now)
+    // A restored hub has nothing that it may send to an agent without a checkpoint.
+    let has_no_manifests = history.was_restored(0, now)
+        && history.between(0, now).any(|event| matches!(event, Event::LostCheckpoint(it) if *it == slot.cluster));
+    let is_blocked = has_no_manifests
+        || history.was_out_of_service(&slot.cluster, now, now)
         || history.is_on(&Condition::Denied(slot.tenant.clone()), now)
         || history.is_on(&Condition::Forbidden, now);
     let is_owed =

@@ -132,8 +132,13 @@ impl<'a> Search<'a> {
         let any = |matches: &dyn Fn(&Request) -> bool| {
             self.history.commands_between(since, moment).any(|it| matches(&it.request))
         };
+        // A manual sync after a restore can use the backup's spec.
+        let is_synced = any(&|it| *it == Request::Sync(tenant.to_owned())) && self.history.was_restored(since, moment);
         (
-            any(&|it| matches!(it, Request::Decide(Verb::Rollback, _)) || *it == Request::RollBack(tenant.to_owned())),
+            is_synced
+                || any(&|it| {
+                    matches!(it, Request::Decide(Verb::Rollback, _)) || *it == Request::RollBack(tenant.to_owned())
+                }),
             any(&|it| matches!(it, Request::Delete(deleted) if deleted.as_ref().is_none_or(|name| name == tenant))),
         )
     }
@@ -172,6 +177,22 @@ impl<'a> Search<'a> {
             }
         }
     }
+}
+
+/// Returns whether a user or a failure can have caused a return at `moment`, since the fleet last converged before `since`.
+pub(super) fn may_roll_back(history: &History, since: usize, moment: usize) -> bool {
+    let calm = history.last_converged(since).unwrap_or_default();
+    let is_requested = history.commands_between(calm, moment).any(|it| {
+        matches!(
+            it.request,
+            Request::Decide(Verb::Rollback, _) | Request::RollBack(_) | Request::Delete(_) | Request::Sync(_)
+        )
+    });
+    let is_undone = |event: &Event| {
+        matches!(event, Event::Rollout(_, Some(view))
+            if !view.failed.is_empty() || matches!(view.phase.as_str(), "RollingBack" | "RolledBack"))
+    };
+    is_requested || history.between(calm, history.now()).any(is_undone)
 }
 
 fn is_deleted_by_user(history: &History, moment: usize, slot: &Slot) -> bool {

@@ -43,7 +43,8 @@ fn check(record: &Record<'_>) -> Option<Violation> {
         });
         let is_still_in_git = history.blueprints(version, found.moment).all(|(_, blueprint)| blueprint.web == *image);
         let is_same_application = !was_removed(history, Some(&found.slot.tenant), command.began, found.moment);
-        (is_still_in_git && is_same_application && !is_lifted)
+        // A restore loses the decisions since its backup.
+        (is_still_in_git && is_same_application && !is_lifted && !history.was_restored(command.began, found.moment))
             .then(|| found.violation(history, "although a user had rolled it back"))
     })
 }

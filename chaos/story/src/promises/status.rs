@@ -20,8 +20,9 @@ fn check(record: &Record<'_>) -> Option<Violation> {
     let now = history.now();
     history.tenants(now).into_iter().find_map(|(tenant, view)| {
         let slot = Slot::within(&view.cluster, &view.namespace, Field::Web)?;
-        let is_stale =
-            [Condition::Paused, Condition::Disconnected].iter().any(|it| history.is_on(&it(slot.cluster.clone()), now));
+        let is_stale = [Condition::Paused, Condition::Disconnected, Condition::DiskFull]
+            .iter()
+            .any(|it| history.is_on(&it(slot.cluster.clone()), now));
         if is_stale || view.is_deleting {
             return None;
         }
