@@ -1,4 +1,5 @@
-//! Tests that nothing is deployed to a Cluster while it has the annotation `argocd.argoproj.io/skip-reconcile`.
+//! Tests that nothing is deployed to a Cluster while it has the annotation `argocd.argoproj.io/skip-reconcile`, or to
+//! a frozen Application.
 
 use std::time::Duration;
 
@@ -7,6 +8,7 @@ use serde_json::{Value, json};
 use windlass_hub_core::{
     ObjectKey,
     command::{Part, Write},
+    freeze::{Freeze, FreezeCommand, FreezeReach},
 };
 use windlass_model::resource::{Kind, ROLLOUT_POLICY_ANNOTATION, SKIP_RECONCILE_ANNOTATION};
 use windlass_tests::{GitRepo, GitServer, WAIT_DEADLINE, scenario, wait_until};
@@ -138,6 +140,42 @@ fn a_paused_first_step_keeps_a_commit_from_the_later_steps() -> Result<()> {
         set_paused(&fleet, false).await?;
         deployed(&east, "trial", "two").await?;
         deployed(&west, "rest", "two").await?;
+        fleet.stop().await;
+        Ok(())
+    })
+}
+
+#[test]
+fn a_frozen_application_gets_a_commit_when_the_freeze_ends() -> Result<()> {
+    scenario(async {
+        let fleet = InProcessFleet::start(Duration::from_millis(200)).await?;
+        let git = GitServer::temporary().await?;
+        let repository = git.create("web")?;
+        commit(&repository, "one")?;
+        let east = fleet.join(1, "east", "https://east.example.com").await?;
+        let mut frozen = application("frozen", "east", &repository);
+        frozen["metadata"]["labels"] = json!({"sale": "yes"});
+        fleet.create(Kind::Application, &frozen).await?;
+        fleet.create(Kind::Application, &application("twin", "east", &repository)).await?;
+        deployed(&east, "frozen", "one").await?;
+
+        let (replica, id) = (&fleet.node.replica, "f1".to_owned());
+        let reach = FreezeReach { is_everywhere: true, ..FreezeReach::default() };
+        let freeze = Freeze { reason: "sale".to_owned(), selector: "sale".to_owned(), reach, ..Freeze::default() };
+        replica.propose("user:admin", "", Vec::new(), FreezeCommand::begin(id.clone(), freeze).into()).await?;
+        let is_confirmed = async || {
+            let views = windlass_decide::freezes::views(&replica.state(), |_| true);
+            Ok(views.first().filter(|view| view.unconfirmed.is_empty()).map(drop))
+        };
+        wait_until(WAIT_DEADLINE, "the agent's confirmation", is_confirmed).await?;
+        let second = commit(&repository, "two")?;
+        deployed(&east, "twin", "two").await?;
+        status_contains(&fleet, "frozen", &second).await?;
+        status_contains(&fleet, "frozen", "OutOfSync").await?;
+        ensure!(content(&east, "frozen") == "one", "deployed during a freeze");
+
+        replica.propose("user:admin", "", Vec::new(), FreezeCommand::End { id }.into()).await?;
+        deployed(&east, "frozen", "two").await?;
         fleet.stop().await;
         Ok(())
     })

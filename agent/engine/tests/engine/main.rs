@@ -10,6 +10,7 @@ mod dependencies;
 mod driver;
 mod dry_run;
 mod failure;
+mod freeze;
 mod full_disk;
 mod health;
 mod hooks;

@@ -2,6 +2,7 @@
 //! policies.
 
 mod fleet_tokens;
+mod freezes;
 mod isolation;
 mod notifications;
 mod records;

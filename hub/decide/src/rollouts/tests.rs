@@ -7,6 +7,7 @@ mod air_gap;
 mod availability;
 mod dependencies;
 mod evidence;
+mod freezes;
 mod order;
 mod placement;
 mod removals;

@@ -258,6 +258,26 @@ fn a_new_application_is_not_announced_as_unknown_and_its_removal_is_announced() 
 }
 
 #[test]
+fn a_freeze_is_announced_once_its_agents_have_had_time_to_confirm_it() {
+    use windlass_hub_core::freeze::{Freeze, FreezeCommand};
+
+    let mut hub = Hub::at_version(8);
+    hub.configure("argocd", settings(&["on-freeze-started"]));
+    hub.queued();
+    hub.apply(FreezeCommand::begin("f1".to_owned(), Freeze { reason: "sale".to_owned(), ..Freeze::default() }).into());
+    assert_eq!(hub.queued(), [""; 0]);
+    let (request, proposed_at) = (RequestId([9; 16]), WALL.plus(Millis::from_secs(5)));
+    let (subject, command) = ("hub".to_owned(), Command::Tick { elapsed: Millis::from_secs(5) });
+    let tick = Envelope { request, subject, source: String::new(), proposed_at, preconditions: Vec::new(), command };
+    hub.state.apply(&tick).result.unwrap();
+    hub.queued();
+    hub.evaluator = None;
+    hub.queued();
+    hub.apply(FreezeCommand::End { id: "f1".to_owned() }.into());
+    assert_eq!(hub.queued(), ["on-freeze-started Freeze f1", "on-freeze-ended Freeze f1"]);
+}
+
+#[test]
 fn a_failed_backup_and_its_recovery_are_each_announced_once() {
     let mut hub = Hub::at_version(7);
     hub.configure("argocd", settings(&["on-backup-failed"]));

@@ -1,0 +1,74 @@
+//! Tests of who may begin, end and override a freeze.
+
+use super::*;
+
+const FREEZES: &str = "/apis/windlass.io/v1alpha1/freezes";
+
+async fn frozen(hub: &Hub) -> Value {
+    hub.get(FREEZES).await.body["items"][0]["applications"].clone()
+}
+
+fn path_of(freeze: &Value) -> String {
+    format!("{FREEZES}/{}", freeze["id"].as_str().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_never_freezes_the_applications_of_another() {
+    let (hub, everything) = (Hub::shared(OWNER).await, json!({"reason": "sale"}));
+    hub.refuses("POST", FREEZES, &json!({"reason": "sale", "project": "bank"}), "override, bank/*").await;
+    let freeze = hub.allows("POST", FREEZES, &everything).await;
+    for project in ["shop", "bank"] {
+        hub.create(APPLICATIONS, &app(&format!("{project}-new"), project)).await;
+    }
+    assert_eq!(frozen(&hub).await, json!(["argocd/shop", "argocd/shop-new", "shop/web"]));
+    hub.allows("DELETE", &path_of(&freeze), &Value::Null).await;
+
+    hub.grant(&["applications, get, */*", "applications, override, shop/*"]).await;
+    hub.refuses("POST", FREEZES, &everything, "override, bank/").await;
+    hub.grant(&["applications, *, shop/shop"]).await;
+    assert_eq!(hub.allows("POST", FREEZES, &everything).await["coversNewApplications"], false);
+    hub.create(APPLICATIONS, &app("later", "shop")).await;
+    assert_eq!(frozen(&hub).await, json!(["argocd/shop"]));
+    for invalid in [json!({}), json!({"reason": "x", "projct": "shop"}), json!({"reason": "x", "selector": "a b"})] {
+        assert_eq!(hub.post(FREEZES, &invalid).await.code, 422, "{invalid}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_sees_its_part_of_a_freeze_and_cannot_end_it() {
+    let hub = Hub::shared(OWNER).await;
+    let other = hub.create(FREEZES, &json!({"reason": "audit", "project": "bank"})).await;
+    let all = hub.create(FREEZES, &json!({"reason": "incident", "until": "1h"})).await;
+    let listed = hub.allows("GET", FREEZES, &Value::Null).await;
+    assert_eq!(listed["items"].as_array().unwrap().len(), 1);
+    assert_eq!(listed["items"][0]["applications"], json!(["argocd/shop", "shop/web"]));
+    assert_eq!(hub.guest("DELETE", &path_of(&other), &Value::Null).await.code, 404);
+    hub.refuses("DELETE", &path_of(&all), &Value::Null, "override").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sync_or_deletion_needs_override_in_the_project_that_was_frozen() {
+    let hub = Hub::shared(&["applications, *, */*", "applications, override, shop/*, deny"]).await;
+    let (path, source) = (format!("{APPLICATIONS}/shop"), application("")["spec"]["source"].clone());
+    let history = json!([{"id": 1, "revision": "old", "source": source, "deployedAt": "2026-01-01T00:00:00Z"}]);
+    assert_eq!(hub.merge(&format!("{path}/status"), &json!({"status": {"history": history}})).await.code, 200);
+    hub.create(FREEZES, &json!({"reason": "sale", "project": "shop"})).await;
+    let sync = |sync: Value| json!({"operation": {"sync": sync}});
+    for harmless in [json!({"dryRun": true}), json!({"revision": "old", "source": source})] {
+        hub.allows("PATCH", &format!("{path}?dryRun=All"), &sync(harmless)).await;
+    }
+    let mut new = app("new", "shop");
+    new["operation"] = json!({"sync": {}});
+    hub.refuses("POST", APPLICATIONS, &new, "frozen").await;
+    for project in ["shop", "bank"] {
+        hub.allows("PATCH", &path, &json!({"spec": {"project": project}})).await;
+        hub.refuses("PATCH", &path, &sync(json!({})), "frozen by admin (sale)").await;
+        hub.refuses("PATCH", &path, &sync(json!({"revision": "old"})), "frozen").await;
+        hub.refuses("POST", "/api/v1/applications/shop/sync", &json!({}), "frozen").await;
+        hub.refuses("DELETE", &path, &Value::Null, "frozen").await;
+        hub.refuses("DELETE", "/api/v1/applications/shop", &Value::Null, "frozen").await;
+    }
+    hub.grant(&["applications, *, */*"]).await;
+    hub.allows("PATCH", &path, &sync(json!({}))).await;
+    hub.allows("DELETE", &path, &Value::Null).await;
+}

@@ -1,0 +1,255 @@
+//! Tests of freezes, through the planner, the rollout controller and `State::apply`.
+
+use proptest::prelude::*;
+use windlass_formats::{json::Json, time::Millis};
+use windlass_hub_core::{
+    Envelope,
+    command::{Part, SessionChange, Write},
+    freeze::{Freeze, FreezeCommand, FreezeReach},
+};
+use windlass_model::{resource::RESOURCES_FINALIZER, status::conditions::FROZEN, windows::Moment};
+use windlass_protocol::rules::FREEZE_FACT;
+
+use super::*;
+use crate::{
+    freezes::{self, UnconfirmedReason},
+    planner::{owners, requests},
+    removal_gate::{Dependents, RemovalGate},
+    windows::tests::Hours,
+};
+
+fn freeze_of(selector: &str) -> Freeze {
+    let reach = FreezeReach { is_everywhere: true, ..FreezeReach::default() };
+    Freeze { reason: "sale".to_owned(), selector: selector.to_owned(), reach, ..Freeze::default() }
+}
+
+impl Site {
+    fn freeze(&mut self, freeze: Freeze) {
+        self.hub.apply(FreezeCommand::begin("f1".to_owned(), freeze).into()).unwrap();
+        self.run();
+    }
+
+    fn unfreeze(&mut self) {
+        self.hub.apply(FreezeCommand::End { id: "f1".to_owned() }.into()).unwrap();
+        self.plan();
+        self.run();
+    }
+
+    fn write_as(&mut self, subject: &str, write: Write) -> Result<(), Rejection> {
+        let envelope = self.hub.envelope(Command::Write { writes: vec![write] }, Vec::new());
+        self.hub.state.apply(&Envelope { subject: subject.to_owned(), ..envelope }).result.map(drop)
+    }
+
+    /// Returns everything that tells an agent what to run.
+    fn deployment(&self, name: &str) -> String {
+        let record = self.state().assignment(&app(name)).unwrap();
+        let (cluster, namespace, policy) = (&record.cluster, &record.namespace, &record.policy);
+        format!("{} on {cluster} in {namespace} with {policy:?}", self.content(name))
+    }
+
+    /// Returns whether an Application's agent may start its current release.
+    fn may_start(&self, name: &str) -> bool {
+        self.rules(name).freeze.is_none_or(|it| self.state().assignment(&app(name)).unwrap().ordinal > it.ordinal)
+    }
+
+    fn change_a(&mut self, step: u8) {
+        let change = self.git.get_mut("a").unwrap();
+        match step {
+            0..=2 => self.set_target("a", ["v1", "v2", "v3"][usize::from(step)], "commit"),
+            3 => change.namespace.push('x'),
+            4 => change.cluster = Some("b".to_owned()),
+            5 => change.policy.parameters += 1,
+            6 => change.policy.automated.as_mut().unwrap().allow_empty = true,
+            7 => self.edit(Kind::Application, "a", |it| it["metadata"]["labels"] = json!({})),
+            8 => self.edit(Kind::Application, "a", |it| it["spec"]["project"] = json!("other")),
+            _ => self.restart_from_snapshot(),
+        }
+        self.plan();
+        self.work(10);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn a_freeze_only_postpones_changes(steps in proptest::collection::vec(0_u8..10, 1..8)) {
+        let mut frozen = Site::without_policy(STATE_VERSION);
+        let (mut twin, before) = (frozen.copy(), frozen.deployment("a"));
+        frozen.freeze(Freeze { project: "default".to_owned(), ..freeze_of("ring=canary") });
+        for step in steps {
+            frozen.change_a(step);
+            twin.change_a(step);
+            prop_assert_eq!(&frozen.deployment("a"), &before);
+            let requests = frozen.hub.requests;
+            frozen.plan();
+            prop_assert_eq!(frozen.hub.requests, requests, "a stored change is not proposed again");
+        }
+        frozen.unfreeze();
+        prop_assert_eq!(frozen.deployment("a"), twin.deployment("a"));
+        prop_assert!(!frozen.state().has_due_change(&app("a")));
+    }
+}
+
+#[test]
+fn a_freeze_needs_state_version_8() {
+    let command = FreezeCommand::begin("f1".to_owned(), freeze_of(""));
+    assert!(matches!(Site::without_policy(7).hub.apply(command.into()), Err(Rejection::Precondition(_))));
+}
+
+#[test]
+fn new_and_relabelled_applications_join_a_freeze_until_its_time_ends() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    site.freeze(Freeze { until: Some(site.hub.clock.plus(Millis::from_secs(30))), ..freeze_of("ring=prod") });
+    site.add("e");
+    site.commit("v2");
+    assert_eq!(site.runs(), "v2 v1 v1 v1 -");
+    site.edit(Kind::Application, "a", |it| it["metadata"]["labels"]["ring"] = json!("prod"));
+    site.commit("v3");
+    site.wait(20);
+    assert_eq!(site.runs(), "v2 v1 v1 v1 -");
+    assert!(site.condition("a", FROZEN).contains("by test until") && site.condition("a", FROZEN).contains("(sale)"));
+    site.wait(10);
+    site.plan();
+    assert_eq!((site.runs().as_str(), site.condition("a", FROZEN).as_str()), ("v3 v3 v3 v3 v3", ""));
+}
+
+#[test]
+fn a_manual_sync_deploys_the_postponed_change_and_a_manual_rollback_outlasts_the_freeze() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    site.commit("v2");
+    site.freeze(freeze_of(""));
+    site.git.get_mut("a").unwrap().namespace = "moved".to_owned();
+    site.commit("v3");
+    assert_eq!((site.sync("a"), site.operate("b", Site::operation(Some("v1"), false))), (None, None));
+    assert!(site.deployment("a").starts_with("v3 on a in moved"), "{}", site.deployment("a"));
+    assert_eq!(["a", "b", "c"].map(|name| site.may_start(name)), [true, true, false]);
+    site.unfreeze();
+    assert_eq!(site.runs(), "v3 v1 v3 v3");
+}
+
+#[test]
+fn only_a_user_can_request_a_sync_during_a_freeze() {
+    for (subject, is_before, is_admitted) in
+        [("user:ops", false, true), ("user:ops", true, false), ("application:argocd/root", false, false)]
+    {
+        let (mut site, key) = (Site::without_policy(STATE_VERSION), ObjectKey::application(&app("a")));
+        if !is_before {
+            site.freeze(freeze_of(""));
+        }
+        let mut value = site.state().object(&key).unwrap().value();
+        value["operation"] = json!({"sync": {}});
+        let write = Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None };
+        site.write_as(subject, write).unwrap();
+        if is_before {
+            site.freeze(freeze_of(""));
+        }
+        let (state, moment) = (site.state(), Moment { calendar: &Hours, now: site.hub.clock });
+        let result = requests::admit(state, (&key.name, state.object(&key).unwrap()), Ok(Box::default()), moment);
+        assert_eq!(result.is_ok(), is_admitted, "{subject}: {result:?}");
+    }
+}
+
+#[test]
+fn a_frozen_member_is_left_out_and_catches_up() {
+    let mut site = site(CANARY);
+    site.edit(Kind::Application, "d", |it| it["metadata"]["labels"]["sale"] = json!("yes"));
+    site.freeze(freeze_of("sale"));
+    site.commit("v2");
+    site.work(200);
+    assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v2 v2 v2 v1", "Succeeded"));
+    site.unfreeze();
+    site.work(30);
+    assert_eq!(site.runs(), "v2 v2 v2 v2");
+}
+
+#[test]
+fn a_frozen_canary_blocks_the_later_steps() {
+    let mut site = site(CANARY);
+    site.freeze(freeze_of("ring=canary"));
+    site.commit("v2");
+    site.work(200);
+    assert_eq!(site.runs(), "v1 v1 v1 v1");
+    assert!(site.message().contains("frozen by test (sale)"), "{}", site.message());
+    site.unfreeze();
+    site.work(200);
+    assert_eq!(site.runs(), "v2 v2 v2 v2");
+}
+
+#[test]
+fn a_canary_that_fails_during_a_freeze_is_rolled_back() {
+    for has_reported in [true, false] {
+        let mut site = site(CANARY);
+        site.commit("bad");
+        if has_reported {
+            site.report("a", Healthy);
+        }
+        site.freeze(freeze_of(""));
+        assert!(!site.may_start("a"));
+        site.report("a", Degraded);
+        site.work(60);
+        assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v1 v1 v1 v1", "RolledBack"));
+        assert!(site.may_start("a"));
+    }
+}
+
+#[test]
+fn a_transition_from_before_the_freeze_is_rejected() {
+    let mut site = site(CANARY);
+    site.push(&[], "v2");
+    let commands: Vec<Command> = site.pass().commands.into_iter().flatten().collect();
+    let mut twin = site.copy();
+    site.hub.apply(FreezeCommand::begin("f1".to_owned(), freeze_of("")).into()).unwrap();
+    for command in commands {
+        twin.hub.apply(command.clone()).unwrap();
+        site.hub.apply(command).unwrap_err();
+    }
+    assert_eq!((twin.content("a"), site.content("a")), ("v2", "v1"));
+}
+
+#[test]
+fn only_a_user_deletes_a_frozen_application() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    let key = |name: &str| ObjectKey::application(&app(name));
+    for name in ["a", "b"] {
+        site.edit(Kind::Application, name, |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
+    }
+    site.set_reachable("a", false);
+    site.delete(Kind::Application, "a");
+    site.freeze(freeze_of(""));
+    site.set_reachable("a", true);
+    site.wait(20);
+    let tombstones = |site: &Site, cluster: &str| site.state().cluster(cluster).unwrap().tombstones.len();
+    assert_eq!(tombstones(&site, "a"), 0, "the deletion from before the freeze was not sent yet");
+
+    let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
+    assert!(RemovalGate::new(site.state()).obstacle(&set, Dependents::Deleted).is_some());
+    site.write_as("application:argocd/root", Write::Delete { key: key("b") }).unwrap_err();
+    site.delete(Kind::ApplicationSet, "fleet");
+    assert_eq!(owners::collect(site.state()), []);
+    site.delete(Kind::Application, "b");
+    assert_eq!(tombstones(&site, "b"), 1);
+
+    site.unfreeze();
+    assert_eq!((tombstones(&site, "a"), owners::collect(site.state()).len()), (1, 2));
+}
+
+#[test]
+fn an_agent_confirms_a_freeze_by_acknowledging_its_generation() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    site.commit("v2");
+    site.freeze(freeze_of("ring=canary"));
+    let reason = |site: &Site| freezes::views(site.state(), |_| true)[0].unconfirmed.first().map(|agent| agent.reason);
+    assert_eq!(reason(&site), Some(UnconfirmedReason::Pending));
+    assert!(site.rules("a").skip_reconcile, "an older agent must not start v2");
+    site.report("a", Healthy);
+    assert!(!site.rules("a").skip_reconcile && site.rules("a").keeps_data);
+
+    let (epoch, generation) = (site.state().meta().epoch, site.state().cluster("a").unwrap().generation);
+    let acknowledged = SessionChange::Acknowledged { cluster: "a".to_owned(), epoch, generation };
+    let facts = SessionChange::Facts { cluster: "a".to_owned(), facts: Json(json!({FREEZE_FACT: true})) };
+    for (change, expected) in [(acknowledged, Some(UnconfirmedReason::OldAgent)), (facts, None)] {
+        site.hub.apply(Command::Batch { hub: 1, sessions: vec![change], receipts: Vec::new() }).unwrap();
+        assert_eq!(reason(&site), expected);
+    }
+}
