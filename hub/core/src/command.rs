@@ -416,7 +416,7 @@ pub enum Command {
     /// Stores the dependencies that the leader has resolved.
     Dependencies { changes: Vec<crate::dependencies::resolver::DependencyChange> },
     /// Begins or ends a freeze.
-    Freeze { command: Box<crate::freeze::FreezeCommand> },
+    Freeze { command: Box<crate::state::freeze::FreezeCommand> },
     /// Begins or ends holds, or records what they depend on.
     Hold { command: Box<crate::state::holds::HoldCommand> },
 }

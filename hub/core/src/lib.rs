@@ -60,14 +60,12 @@ pub mod dependencies;
 pub mod effect;
 pub mod feature;
 pub mod fleet_tokens;
-pub mod freeze;
 pub mod gating;
 pub mod legacy;
 pub mod names;
 pub mod notifications;
 pub mod operations;
 pub mod ownership;
-pub mod restraint;
 pub mod rollouts;
 pub mod snapshot;
 pub mod state;
@@ -80,7 +78,7 @@ pub mod testing;
 pub use self::{
     command::{Command, Envelope, Precondition, Rejection, Reply},
     effect::{Change, ChangeType, Effect},
-    state::{ObjectKey, ObjectRecord, State, deletions, holds},
+    state::{ObjectKey, ObjectRecord, State, deletions, freeze, holds, restraint},
 };
 
 /// The newest state version that this build supports. The state version selects how `apply` behaves, and a command

@@ -86,7 +86,7 @@ enum Record {
     Dependencies(String, crate::dependencies::ClusterDependencies),
     Deletion(String, Named<DeletionRecord>),
     Spec(NamespacedName, Named<crate::state::SpecRecord>),
-    Freeze(Box<crate::freeze::FreezeRecord>),
+    Freeze(Box<crate::state::freeze::FreezeRecord>),
     Hold(Box<Named<crate::state::holds::HoldRecord>>),
 }
 

@@ -9,6 +9,7 @@ mod control_namespace;
 pub mod deletions;
 mod disconnection;
 mod failures;
+pub mod freeze;
 pub mod holds;
 mod hubs;
 mod indexes;
@@ -21,6 +22,7 @@ mod plans;
 mod plugin_runs;
 mod quarantine;
 mod rerendering;
+pub mod restraint;
 mod revision_advance;
 mod sessions;
 mod sets;
@@ -368,7 +370,7 @@ pub struct State {
     pub(crate) withdrawn: Map<NamespacedName, WithdrawnRecord>,
     /// The deletions of Applications and ApplicationSets, by UID, from state version 8.
     pub(crate) deletions: Map<String, deletions::DeletionRecord>,
-    pub(crate) freezes: crate::freeze::Freezes,
+    pub(crate) freezes: freeze::Freezes,
     /// The holds and the histories of clusters, from state version 8.
     pub(crate) holds: holds::HoldState,
     /// Plans that are staged or in progress, by the UID of their Rollout.

@@ -20,8 +20,8 @@ use windlass_model::{
 
 use super::port::{self, HubApiAdapter};
 
-/// Returns the failure for a deletion that must wait for a rollout. The deletion of the parent itself has passed the gate
-/// or is a user's, and a hook is deleted by its own policy.
+/// Returns the failure for a deletion that must wait for a rollout or a restraint. The deletion of the parent itself has
+/// passed the gate or is a user's, and a hook is deleted by its own policy.
 pub(super) fn refusal(
     state: &State,
     parent: &Reconciler,
@@ -29,7 +29,12 @@ pub(super) fn refusal(
     propagation: Propagation,
     reason: DeletionReason,
 ) -> Option<Failure> {
-    let key = port::object_key(key).ok().filter(|_| !parent.is_ending())?;
+    let key = port::object_key(key).ok()?;
+    if parent.is_ending() {
+        let why = state.restraint_message(&key.name).filter(|_| key.kind == Kind::Application)?;
+        let is_living = state.object(&key).is_some_and(|child| !child.deleting);
+        return is_living.then(|| Failure::new(FailureReason::Rejected, format!("cannot delete {key} yet: {why}")));
+    }
     let dependents = if propagation == Propagation::Orphan { Dependents::Kept } else { Dependents::Deleted };
     let obstacle = RemovalGate::new(state).obstacle(&key, dependents)?;
     let message = if reason == DeletionReason::HookReplacement && state.restraint(&obstacle).is_none() {

@@ -14,11 +14,14 @@ use crate::{
     audit::{AuditEvent, AuditOutcome},
     command::{Command, ENVELOPE_OBJECTS_MAX, Rejection},
     feature::Feature,
-    freeze::{
-        FREEZES_MAX, FREEZES_PER_USER_MAX, Freeze, FreezeCommand, FrozenApplication, TEXT_CHARS_MAX, restores_history,
+    state::{
+        ObjectKey, ObjectRecord,
+        freeze::{
+            FREEZES_MAX, FREEZES_PER_USER_MAX, Freeze, FreezeCommand, FrozenApplication, TEXT_CHARS_MAX,
+            restores_history,
+        },
+        restraint::{PLAN_SUBJECT, Restraint},
     },
-    restraint::{PLAN_SUBJECT, Restraint},
-    state::{ObjectKey, ObjectRecord},
 };
 
 impl Transaction {
