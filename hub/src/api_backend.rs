@@ -1,8 +1,10 @@
 //! Implements the API server's [`Backend`] trait with this hub's blobs, Git sources, agent sessions, keys and backups.
 
+mod generators;
 mod requested_sources;
+mod running;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{future::BoxFuture, stream::BoxStream};
@@ -11,21 +13,19 @@ use serde_json::Value;
 use windlass_decide::{
     access::PlanAccess,
     change_plan::{ChangePlan, PlanRequest},
-    planner::Applications,
     projects::SourceRules,
+    recovery::ObjectChange,
     validate::OBJECT_BYTES_MAX,
 };
 use windlass_engine::sync::ManagedObject;
-use windlass_formats::json;
 use windlass_generate::{GenerateCause, GenerateError, GeneratedApplication};
 use windlass_hub_api::{
     AgentResponseStream, ApiContext, ApiLimits, ApiServer, ApplicationSetPreview, Backend, BackendError, BackupStream,
-    JoinToken, RepositoryFields, ScopedRequest,
+    JoinToken, RepositoryFields, RunningManifests, ScopedRequest,
 };
 use windlass_hub_core::{Command, ObjectKey, State};
 use windlass_hub_planner::{
     change_plan::{ChangePlanner, PlanError},
-    generator_trees::{self, Trees},
     polls::Polls,
     previews::Previews,
     providers::Providers,
@@ -41,7 +41,7 @@ use windlass_hub_state::{
 };
 use windlass_model::{
     ids::{Digest, NamespacedName},
-    resource::{ApplicationSetSpec, ApplicationSource, parse},
+    resource::ApplicationSource,
     sources,
     status::conditions,
 };
@@ -52,6 +52,7 @@ use windlass_source::{
 };
 use windlass_transport::identity::RootPin;
 
+use self::generators::GeneratorPreview;
 use crate::{
     airgap_export::Exporter,
     app_of_apps,
@@ -302,57 +303,21 @@ impl Backend for NodeBackend {
         set: Value,
     ) -> BoxFuture<'a, Result<ApplicationSetPreview, BackendError>> {
         Box::pin(async move {
-            let state = self.replica.state();
-            let invalid = |error: &dyn std::fmt::Display| BackendError::Invalid(error.to_string());
-            let spec = parse::<ApplicationSetSpec>("spec", set.get("spec").unwrap_or(&Value::Null));
-            let spec = spec.map_err(|error| invalid(&error))?.value;
-            let repositories = Repositories::new(&state, &self.sealer);
-            let name = NamespacedName::new(namespace, json::text(&set, &["metadata", "name"]));
-            let spec = Arc::new(spec);
-            let trees = Trees::new(Arc::clone(&state), self.providers.clone());
-            // This future is dropped when the client disconnects, and the guard then stops the generators' thread.
-            let (reservation, _guard) = self.previews.begin();
-            let trees = trees.map_err(|error| BackendError::Unavailable(error.to_string()))?;
-            let mut trees = trees.for_preview(Arc::clone(&reservation));
-            let clusters = Applications::cluster_views(&state);
-            let clusters =
-                Arc::new(windlass_decide::access::sets::own_clusters(&state, &set, &clusters).unwrap_or(clusters));
-            let reader = repositories.reader_for_set(&self.sources, &state, &set);
-            let project = json::text(&set, &["spec", "template", "spec", "project"]);
-            let run = loop {
-                let (name, spec, clusters) = (name.clone(), Arc::clone(&spec), Arc::clone(&clusters));
-                let (limits, turn) = (self.previews.limits, self.previews.turn(project).await);
-                let generating = tokio::task::spawn_blocking(move || {
-                    let _turn = turn;
-                    (
-                        windlass_generate::generate_again(&name, &spec, &clusters, &trees, &limits, &BTreeMap::new()),
-                        trees,
-                    )
-                });
-                let (run, back) = generating.await.map_err(|error| BackendError::Internal(error.to_string()))?;
-                trees = back;
-                let asked = trees.take_requested();
-                // The loop ends because each round adds Git trees, and their number is limited.
-                let missing = trees.missing(&asked);
-                if missing.is_empty() {
-                    break run;
-                }
-                for reference in missing {
-                    let repository = reader.repository(&reference.0);
-                    let revision = generator_trees::reference(&reference.1);
-                    let tree = match self.sources.resolve(&repository, revision).await {
-                        Ok(commit) => reader.tree(&repository, revision, &commit).await,
-                        Err(error) => Err(error),
-                    };
-                    trees.insert(reference, tree.map_err(|error| error.to_string()));
-                }
-            };
+            let GeneratorPreview { run, reservation, .. } = self.run_generators(namespace, &set).await?;
             let warnings = run.notes();
             let generated = run.result.map_err(|error| preview_error(&error))?;
             let writing = tokio::task::spawn_blocking(move || reservation.attach(application_list(generated)));
             let list = writing.await.map_err(|error| BackendError::Internal(error.to_string()))?;
             Ok(ApplicationSetPreview { list, warnings })
         })
+    }
+
+    fn running_manifests<'a>(&'a self, name: &'a NamespacedName) -> BoxFuture<'a, Option<RunningManifests>> {
+        Box::pin(self.find_running(name))
+    }
+
+    fn set_changes<'a>(&'a self, set: &'a ObjectKey) -> BoxFuture<'a, Result<Vec<ObjectChange>, BackendError>> {
+        Box::pin(self.compare_generated(set))
     }
 
     fn plan(

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `compare` | Read-only comparison of desired and live objects, for API requests |
 //! | `deletions` | The deletions of children that wait, or that their parent takes back |
+//! | `holds` | The parents that are held after a restore |
 //! | `slot` | The reconciler of one Application, and its status reports |
 //! | `port` | The adapter that presents the hub's API to the engine as a cluster |
 //! | `removals` | The prunes that wait for a rollout, because they delete Applications under a RolloutPolicy |
@@ -18,6 +19,7 @@
 mod compare;
 mod deletions;
 mod dependencies;
+mod holds;
 mod part;
 mod port;
 mod removals;
@@ -43,8 +45,8 @@ use windlass_interpreter::JqScheduler;
 use windlass_model::ids::{Digest, Incarnation, NamespacedName, Ordinal, ReceiptSeq};
 use windlass_protocol::message::{AssignmentReceipt, Receipt};
 
-use self::slot::ParentSync;
-pub(crate) use self::{compare::compare, port::HubApiAdapter};
+pub(crate) use self::{compare::compare, part::store_share, port::HubApiAdapter};
+use self::{holds::HeldParents, slot::ParentSync};
 
 /// The delay after a state change, so that a burst of changes is handled in one pass.
 const DEBOUNCE: Duration = Duration::from_millis(10);
@@ -130,6 +132,7 @@ struct Syncer {
     reload_at: Millis,
     /// The UIDs of deleted children that their parent still lacks at this release and target.
     upheld_deletions: BTreeSet<(String, Ordinal, Option<Digest>)>,
+    held: HeldParents,
 }
 
 impl Syncer {
@@ -149,6 +152,7 @@ impl Syncer {
             assignments_changed: true,
             reload_at: clock.now(),
             upheld_deletions: BTreeSet::new(),
+            held: HeldParents::new(),
         };
         syncer.commit_reports(Vec::new()).await.ok()?;
         tracing::info!(incarnation = %syncer.incarnation, "this hub is the leader, and now syncs the Applications that create objects on the \
@@ -160,7 +164,8 @@ impl Syncer {
     fn wait(&self) -> Duration {
         let due =
             self.slots.values().filter_map(ParentSync::next_wake).min().unwrap_or(self.reload_at).min(self.reload_at);
-        Duration::from_millis(due.since(self.clock.now()).0)
+        let wait = due.since(self.clock.now());
+        Duration::from_millis(if self.held.is_empty() { wait } else { wait.min(RETRY) }.0)
     }
 
     /// Passes the effects of an applied command to the reconcilers. `None` means that effects were missed, and
@@ -194,11 +199,13 @@ impl Syncer {
     /// Runs all reconcilers that have work and reports their status. Returns `false` if another hub has taken over.
     async fn pass(&mut self) -> bool {
         let (state, now) = (self.port.replica.state(), self.clock.now());
+        self.assignments_changed |= self.note_holds(&state);
         if std::mem::take(&mut self.assignments_changed) || self.reload_at <= now {
             self.reload_at = now.plus(PERIOD);
             self.assign(&state, now);
         }
         self.cancel_deletions(&state).await;
+        self.continue_parents().await;
         self.slots.values_mut().for_each(|slot| slot.wake(&self.port, &state, now));
         let (port, clock, incarnation) = (&self.port, self.clock, self.incarnation);
         self.jq.begin_round();
@@ -216,7 +223,7 @@ impl Syncer {
             state.parent(application).filter(|record| record.uid == uid).map(|record| record.resume.clone())
         };
         let mut current = BTreeMap::new();
-        for tombstone in hub.tombstones.values() {
+        for tombstone in hub.tombstones.values().filter(|it| !self.held.contains_key(&it.application)) {
             let key = (tombstone.application.clone(), tombstone.uid.clone());
             let known = self.slots.remove(&key);
             let mut slot = known.unwrap_or_else(|| {
@@ -231,7 +238,7 @@ impl Syncer {
         for (application, record) in state.assignments_of(app_of_apps::CLUSTER) {
             // Finish deleting an earlier Application of the same name first, because its objects have the same tracking
             // ID.
-            if current.keys().any(|(name, _)| name == application) {
+            if self.held.contains_key(application) || current.keys().any(|(name, _)| name == application) {
                 continue;
             }
             let key = (application.clone(), record.uid.clone());

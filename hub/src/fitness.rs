@@ -88,6 +88,7 @@ impl FitnessMonitor {
             certificates: trust.expiries().into_iter().filter_map(life).collect(),
             tls_certificate: certificate.as_ref().and_then(|certificate| certificate.problem()),
             backup_overdue_since: self.backup.as_ref().and_then(|it| overdue_since(&replica.state(), it, now)),
+            held: replica.state().holds().count(),
         });
     }
 

@@ -762,5 +762,5 @@ declare namespace Api {
   type WatchEvent =
     | { type: "ADDED" | "MODIFIED" | "DELETED" | "BOOKMARK"; watch: number; object: Table<unknown> }
     | { type: "ERROR"; object: Status }
-    | { type: "HUB"; object: { problems: HubProblem[] } };
+    | { type: "HUB"; object: { problems: HubProblem[]; held?: HubProblem } };
 }

@@ -10,7 +10,7 @@ import { button, icon, loading, notice, renderResult, status } from "./lib/parts
 import { may } from "./lib/rights.js";
 import { isFinished, pendingApprovalId } from "./lib/status.js";
 import { define, redraw, View } from "./lib/view.js";
-import { number } from "./lib/words.js";
+import { formatMessage, number } from "./lib/words.js";
 import { announcement } from "./views/banner.js";
 import { fleet } from "./views/fleet.js";
 import { freezeBanners } from "./views/freezes.js";
@@ -127,7 +127,8 @@ function banners() {
   const problems = (live.hubProblems ?? []).map(({ reason, message }) =>
     notice("bad", PROBLEM_TITLES[reason] ?? "A hub has a problem", message),
   );
-  return [offline, problems];
+  const held = live.heldProblem && notice("warn", "Applications are held", formatMessage(live.heldProblem.message));
+  return [offline, problems, held];
 }
 
 function connection() {

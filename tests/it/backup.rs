@@ -1,6 +1,7 @@
 //! Tests backup and restore with real hubs, including scheduled backups to a directory and to S3.
 
 mod aws_mock;
+mod held;
 mod identities;
 mod incomplete;
 mod lost_hub;

@@ -91,7 +91,7 @@ pub use self::kubernetes::object::application_with_status;
 pub use self::server::{
     backend::{
         AgentResponseStream, ApplicationSetPreview, Backend, BackendError, BackupStream, JoinToken, RepositoryFields,
-        ScopedRequest,
+        RunningManifests, ScopedRequest,
     },
     concurrency::ApiLoad,
     context::{ApiContext, ApiLimits},

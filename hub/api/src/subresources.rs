@@ -12,6 +12,7 @@ pub(crate) mod live;
 pub(crate) mod manifests;
 pub(crate) mod notifications;
 pub(crate) mod plan;
+mod recovery;
 mod repository_check;
 pub(crate) mod rollout_diff;
 pub(crate) mod site_report;

@@ -156,6 +156,12 @@ pub(crate) enum Command {
     /// Back up, restore, export and import the hub's data, and test settings
     #[command(subcommand)]
     Admin(command::admin::Admin),
+    /// Review and resume the Applications that are held after a restore
+    ///
+    /// A hub that may be behind its agents holds all changes. Applications whose cluster already runs the manifests in
+    /// Git continue automatically.
+    #[command(subcommand)]
+    Recovery(command::recovery::Recovery),
     /// Move from Argo CD to Windlass
     #[command(subcommand)]
     Migrate(command::migrate::Migrate),

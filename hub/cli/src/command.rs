@@ -22,6 +22,7 @@ pub(crate) mod migrate;
 pub(crate) mod notifications;
 pub(crate) mod plan;
 pub(crate) mod proj;
+pub(crate) mod recovery;
 pub(crate) mod render;
 pub(crate) mod repo;
 pub(crate) mod repocreds;
@@ -81,6 +82,7 @@ async fn dispatch(Arguments { global, command }: Arguments, output: &mut Output)
         Command::Audit(command) => audit::run(&global, command, output).await,
         Command::Notifications(command) => notifications::run(&client().await?, command, output).await,
         Command::Admin(command) => admin::run(&global, command, output).await,
+        Command::Recovery(command) => recovery::run(&global, command, output).await,
         Command::Migrate(command) => Box::pin(migrate::run(&global, command, output)).await,
         Command::Hub(hub::Hub::UpdateKubeconfig) => Box::pin(hub::update_kubeconfig(&global, output)).await,
         Command::Hub(command) => hub::run(&client().await?, command, output).await,

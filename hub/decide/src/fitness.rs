@@ -42,6 +42,8 @@ pub struct LocalFacts {
     pub tls_certificate: Option<String>,
     /// The time at which a scheduled backup was due, if it is overdue.
     pub backup_overdue_since: Option<Millis>,
+    /// The number of held Applications and ApplicationSets.
+    pub held: usize,
 }
 
 /// The result of the last request to another hub.
@@ -143,6 +145,7 @@ impl HubFacts {
                 .filter(|(_, life)| *life < CERTIFICATE_LIFE_MIN)
                 .map(|(certificate, life)| Problem::CertificateExpiring { certificate, life }),
             local.backup_overdue_since.map(|due| Problem::BackupOverdue { due }),
+            (local.held > 0).then_some(Problem::HeldApplications { count: local.held }),
         ];
         problems.into_iter().flatten()
     }

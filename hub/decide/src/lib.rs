@@ -33,6 +33,7 @@
 //! | why a Rollout is waiting, and how to continue it | `rollouts/messages.rs`; `rollouts/explain.rs` for each member |
 //! | which steps of a policy select no Application, and which sets nothing orders | `step_coverage.rs` |
 //! | which problems the hubs have, and when a hub hands over | `fitness.rs`, `fitness/handover.rs` |
+//! | what resuming a held object would change, and whether it must wait | `recovery.rs`; `planner/sets/held.rs` for ApplicationSets |
 //! | whether a manual sync is refused | `rollouts/applications.rs` |
 
 pub mod access;
@@ -49,6 +50,7 @@ mod legacy;
 pub mod parameters;
 pub mod planner;
 pub mod projects;
+pub mod recovery;
 pub mod removal_gate;
 pub mod rollouts;
 pub mod rules;

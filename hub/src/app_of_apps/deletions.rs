@@ -28,11 +28,14 @@ impl Syncer {
             let Some(assignment) = state.assignment(&parent).filter(|it| it.cluster == app_of_apps::CLUSTER) else {
                 continue;
             };
+            if !state.has_fresh_target(&parent) {
+                continue;
+            }
             let target = assignment.target.as_ref().map(|bundle| bundle.digest);
             let inputs = (uid.clone(), assignment.ordinal, target);
             let is_back = match self.upheld_deletions.contains(&inputs) {
                 true => Ok(false),
-                false => self.has_child_again(assignment, record).await,
+                false => self.has_child_again(assignment, record, self.held.contains_key(&parent)).await,
             };
             let error = match is_back {
                 Ok(false) => {
@@ -54,10 +57,15 @@ impl Syncer {
         self.upheld_deletions = upheld;
     }
 
-    /// Returns whether a parent's release has a child that it deleted.
-    async fn has_child_again(&self, parent: &AssignmentRecord, record: &DeletionRecord) -> Result<bool, BundleError> {
+    /// Returns whether a parent's release has a child that it deleted. A held parent has only a target.
+    async fn has_child_again(
+        &self,
+        parent: &AssignmentRecord,
+        record: &DeletionRecord,
+        is_held: bool,
+    ) -> Result<bool, BundleError> {
         // A sync of selected resources prunes by the target, and leaves the release as it was.
-        let target = parent.target.as_ref().filter(|_| record.parent_ordinal == Some(parent.ordinal));
+        let target = parent.target.as_ref().filter(|_| is_held || record.parent_ordinal == Some(parent.ordinal));
         let bundles: BTreeSet<Digest> = parent.released.iter().chain(target).map(|bundle| bundle.digest).collect();
         for bundle in &bundles {
             let manifests = self.port.bundles.manifests(bundle).await?;
@@ -72,7 +80,7 @@ impl Syncer {
                 return Ok(false);
             }
         }
-        Ok(parent.released.is_some())
+        Ok(parent.released.is_some() || (is_held && target.is_some()))
     }
 
     /// Records the children that parents with a new status are waiting to prune.

@@ -18,7 +18,7 @@ use windlass_engine::{
 };
 use windlass_formats::{json as fields, time::Millis};
 use windlass_hub_core::{Command, ObjectKey, State, app_of_apps, state::AssignmentRecord};
-use windlass_hub_state::blobs::BundleError;
+use windlass_hub_state::blobs::{BundleError, Bundles};
 use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::ResourceKey,
@@ -108,6 +108,20 @@ fn waves(manifests: &[Value], hubs: impl Iterator<Item = i64>) -> Vec<(i64, Vec<
         chosen.map(|(manifest, _)| manifest.clone()).collect()
     };
     at.into_iter().map(|now| (now, up_to(now))).collect()
+}
+
+/// Stores the bundle that the agent has after a complete sync of a parent's manifests.
+pub(crate) async fn store_share(
+    bundles: &Bundles,
+    manifests: Vec<Value>,
+    namespace: &str,
+    control: &str,
+) -> Result<(Digest, BlobLease), BundleError> {
+    let (own, rest): (Vec<Value>, Vec<Value>) =
+        manifests.into_iter().partition(|manifest| app_of_apps::is_hub_object(manifest, namespace, control));
+    let (bundles, (_, last)) = (bundles.clone(), waves(&rest, own.iter().map(order::wave)).pop().unwrap_or_default());
+    let storing = tokio::task::spawn_blocking(move || bundles.put(&last));
+    storing.await.map_err(|error| BundleError::Worker(error.to_string()))?
 }
 
 impl AgentWaves {

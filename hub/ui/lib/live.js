@@ -108,6 +108,8 @@ export const inventory = new LiveList("applications", inventoryOf, "Inventory");
 export let connectionError = "";
 /** The problems that the hub reports; undefined until its first report. @type {Api.HubProblem[] | undefined} */
 export let hubProblems;
+/** The problem that Applications are held after a restore. @type {Api.HubProblem | undefined} */
+export let heldProblem;
 let isFollowing = false;
 let drawnAt = 0;
 let isRedrawScheduled = false;
@@ -201,7 +203,7 @@ async function watch(lists) {
       for (const event of events) {
         // The resource version is too old, or the user's permissions have changed.
         if (event.type === "ERROR") return resetLists();
-        if (event.type === "HUB") hubProblems = event.object.problems;
+        if (event.type === "HUB") [hubProblems, heldProblem] = [event.object.problems, event.object.held];
         else lists[event.watch].applyEvent(event.type, event.object);
       }
       // A hub of an older version reports no problems.

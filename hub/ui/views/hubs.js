@@ -73,7 +73,7 @@ function quorumStatus(cluster) {
 function problems(cluster) {
   const banners = new Set(asArray(cluster.problems).map(({ message }) => message));
   return asArray(cluster.allProblems)
-    .filter(({ message }) => !banners.has(message))
+    .filter(({ reason, message }) => !banners.has(message) && reason !== "HeldApplications")
     .map(({ reason, message }) => notice("warn", PROBLEM_TITLES[reason] ?? "A hub has a problem", formatMessage(message)));
 }
 

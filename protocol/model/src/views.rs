@@ -11,6 +11,7 @@ mod cluster;
 mod diff;
 mod explanation;
 mod field;
+mod recovery;
 mod rollback;
 mod rollout;
 #[cfg(test)]
@@ -24,6 +25,7 @@ pub use self::{
     diff::*,
     explanation::*,
     field::{Field, OpenEnum, Shape},
+    recovery::*,
     rollback::*,
     rollout::*,
 };

@@ -52,6 +52,10 @@ fn the_survivor_keeps_every_write_and_stops_the_old_hubs() -> Result<()> {
         runbook.run(3, "").await?.succeeded("Leader")?;
         expect_secret(&group, SURVIVOR, "last").await?;
         site.connected(&group, Some(0)).await?;
+        // A commit that arrives before the Application has continued would wait for a resume.
+        let kubeconfig = group.data(SURVIVOR).join("admin.kubeconfig");
+        let review = async || run("windlass", &kubeconfig, &["recovery", "review"])?.expect_success().map(Some);
+        wait_until(WAIT_DEADLINE, "the Application to continue", review).await?;
         delivery.commit("blue")?;
         delivery.settled(&group, &site, "blue").await?;
         site.stop().await?;

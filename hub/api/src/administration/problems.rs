@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, Stream};
-use serde_json::json;
+use serde_json::{Value, json};
 use windlass_decide::fitness::{HubProblem, ProblemReason};
 
-use crate::server::context::ApiContext;
+use crate::server::{context::ApiContext, response};
 
 /// The interval at which the problems are checked for a client that watches them.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -23,16 +23,24 @@ impl ApiContext {
         self.fitness.problems().into_iter().filter(|problem| problem.reason == ProblemReason::OperatorKeyFile).collect()
     }
 
-    /// Returns a stream of `HUB` watch events: one immediately, and one whenever the critical problems change.
+    /// Returns the `HUB` watch event with the problems that every view of the web UI shows.
+    fn banner_event(&self) -> Value {
+        let mut object = json!({"problems": self.critical_problems()});
+        if let Some(held) = self.fitness.problems().iter().find(|it| it.reason == ProblemReason::HeldApplications) {
+            response::put(&mut object, "held", json!(held));
+        }
+        json!({"type": "HUB", "object": object})
+    }
+
+    /// Returns a stream of `HUB` watch events: one immediately, and one whenever those problems change.
     pub(crate) fn follow_problems(self) -> impl Stream<Item = Bytes> + Send {
-        stream::unfold((self, None), |(context, sent): (Self, Option<Vec<HubProblem>>)| async move {
-            let mut problems = context.critical_problems();
-            while sent.as_ref() == Some(&problems) {
+        stream::unfold((self, Value::Null), |(context, sent): (Self, Value)| async move {
+            let mut event = context.banner_event();
+            while sent == event {
                 tokio::time::sleep(CHECK_PERIOD).await;
-                problems = context.critical_problems();
+                event = context.banner_event();
             }
-            let event = json!({"type": "HUB", "object": {"problems": problems}});
-            Some((Bytes::from(format!("{event}\n")), (context, Some(problems))))
+            Some((Bytes::from(format!("{event}\n")), (context, event)))
         })
     }
 }

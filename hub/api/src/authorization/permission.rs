@@ -60,9 +60,8 @@ impl Route {
             Self::AuditRecords => whole_audit(),
             Self::RolloutDecisions => whole_audit().or(some_application()),
             Self::Resource(target) => resource(target, input.method, objects),
-            Self::JoinToken { cluster } => objects.on_join_token(cluster),
             // An export reveals as much as the cluster's agent can download.
-            Self::Export { cluster } => objects.on_join_token(cluster),
+            Self::JoinToken { cluster } | Self::Export { cluster } => objects.on_join_token(cluster),
             Self::Fleet(route) => fleet_tokens::permission(route, input.method, objects),
             Self::Freezes(_) => freezes::permission(input.method, objects),
             // A report can enrol an agent, as a join token does.
@@ -96,6 +95,10 @@ impl Route {
             Self::CancelDeletion { namespace, name } => {
                 let to = |verb| named(verb, Kind::Application, namespace, name);
                 to(Verb::Update).and(to(Verb::Create))
+            }
+            // Each held object is checked separately.
+            Self::RecoveryReview | Self::RecoveryResume => {
+                some_application().or(objects.on_some(Verb::Get, Kind::ApplicationSet, None))
             }
             Self::Plan => PlanAccess::permission(),
             Self::RepositoryCheck => objects

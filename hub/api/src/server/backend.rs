@@ -10,6 +10,7 @@ use serde_json::Value;
 use windlass_decide::{
     access::PlanAccess,
     change_plan::{ChangePlan, PlanRequest},
+    recovery::ObjectChange,
 };
 use windlass_engine::sync::ManagedObject;
 use windlass_formats::time::Millis;
@@ -91,6 +92,12 @@ pub trait Backend: Send + Sync {
         namespace: &'a str,
         set: Value,
     ) -> BoxFuture<'a, Result<ApplicationSetPreview, BackendError>>;
+
+    /// Returns the manifests that the agent of a held Application runs, or `None` if the hub cannot reproduce them.
+    fn running_manifests<'a>(&'a self, name: &'a NamespacedName) -> BoxFuture<'a, Option<RunningManifests>>;
+
+    /// Returns the changes that a stored ApplicationSet would make to its Applications, without storing anything.
+    fn set_changes<'a>(&'a self, set: &'a ObjectKey) -> BoxFuture<'a, Result<Vec<ObjectChange>, BackendError>>;
 
     /// Returns the effect that merging a change would have on `live`, without storing anything.
     fn plan(
@@ -186,6 +193,19 @@ pub struct ApplicationSetPreview {
     pub list: Bytes,
     /// Warnings about Applications that would be rejected, and about likely mistakes in the ApplicationSet.
     pub warnings: Vec<String>,
+}
+
+/// The manifests that the agent of a held Application runs. Secret values are not masked: the API masks them.
+pub struct RunningManifests {
+    pub manifests: Vec<Value>,
+    /// Set if the manifests were rendered again. It keeps them on a majority of the hubs until it is dropped.
+    pub lease: Option<Box<dyn Send + Sync>>,
+}
+
+impl fmt::Debug for RunningManifests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RunningManifests").finish_non_exhaustive()
+    }
 }
 
 /// A new join token, with the other information that an agent needs to connect.

@@ -282,6 +282,8 @@ impl ApiServer {
             Route::HubToken => self.hub_token(&request, body).await,
             Route::RepositoryCheck => self.repository_check(&request, body).await,
             Route::Plan => self.plan(&request, body).await,
+            Route::RecoveryReview => Box::pin(self.review_holds(&request, body)).await,
+            Route::RecoveryResume => Box::pin(self.resume_holds(&request, body)).await,
             Route::RolloutDecisions => self.rollout_decisions(&request).await,
             Route::AuditRecords => self.audit_records(&request).await,
             Route::NotificationDeliveries => self.notification_deliveries(&request).await,

@@ -102,6 +102,9 @@ pub(crate) enum Route {
     RepositoryCheck,
     /// The plan of an unmerged change, at `/apis/windlass.io/v1alpha1/plans`.
     Plan,
+    /// The changes that resuming the held objects would make, at `/apis/windlass.io/v1alpha1/recovery/review`.
+    RecoveryReview,
+    RecoveryResume,
     /// The audit records about Rollouts, at `/apis/windlass.io/v1alpha1/rolloutdecisions`.
     RolloutDecisions,
     /// The audit log, at `/apis/windlass.io/v1alpha1/auditrecords`.
@@ -250,6 +253,8 @@ impl Route {
             ["apis", "windlass.io", "v1alpha1", "hubtokens"] => Some(Self::HubToken),
             ["apis", "windlass.io", "v1alpha1", "repositorychecks"] => Some(Self::RepositoryCheck),
             ["apis", "windlass.io", "v1alpha1", "plans"] => Some(Self::Plan),
+            ["apis", "windlass.io", "v1alpha1", "recovery", "review"] => Some(Self::RecoveryReview),
+            ["apis", "windlass.io", "v1alpha1", "recovery", "resume"] => Some(Self::RecoveryResume),
             ["apis", "windlass.io", "v1alpha1", "rolloutdecisions"] => Some(Self::RolloutDecisions),
             ["apis", "windlass.io", "v1alpha1", "auditrecords"] => Some(Self::AuditRecords),
             ["apis", "windlass.io", "v1alpha1", "notificationdeliveries"] => Some(Self::NotificationDeliveries),

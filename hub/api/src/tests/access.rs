@@ -84,6 +84,8 @@ routes! {
     ],
     // `/terminal` is served before routing, so no path leads to this route.
     Route::Terminal { .. } => Admin [],
+    Route::RecoveryReview => Admin ["/apis/windlass.io/v1alpha1/recovery/review"],
+    Route::RecoveryResume => Admin ["/apis/windlass.io/v1alpha1/recovery/resume"],
     Route::Plan => Admin ["/apis/windlass.io/v1alpha1/plans"],
     Route::Generate { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applicationsets/generate"],
     Route::CancelDeletion { .. } => Admin ["/apis/argoproj.io/v1alpha1/namespaces/a/applications/b/undelete"],

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     access::PlanAccess,
     change_plan::{ChangePlan, PlanRequest},
+    recovery::ObjectChange,
 };
 use windlass_engine::sync::ManagedObject;
 use windlass_formats::time::Millis;
@@ -199,6 +200,14 @@ impl Backend for Stub {
         &'a self,
         _application: &'a NamespacedName,
     ) -> BoxFuture<'a, Result<Vec<(ObjectKey, ManagedObject)>, BackendError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn running_manifests<'a>(&'a self, _: &'a NamespacedName) -> BoxFuture<'a, Option<RunningManifests>> {
+        Box::pin(async { None })
+    }
+
+    fn set_changes<'a>(&'a self, _: &'a ObjectKey) -> BoxFuture<'a, Result<Vec<ObjectChange>, BackendError>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 

@@ -6,6 +6,7 @@ mod freezes;
 mod isolation;
 mod notifications;
 mod records;
+mod recovery;
 mod visibility;
 
 use axum::body::Body;

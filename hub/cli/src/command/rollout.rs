@@ -2,7 +2,7 @@
 
 mod choice;
 mod decide;
-mod diff;
+pub(crate) mod diff;
 mod explain;
 mod history;
 mod labels;

@@ -64,6 +64,9 @@ impl MemberExplainer<'_> {
         deadline: &str,
         exits: &Wait,
     ) -> Wait {
+        if let Some(hold) = self.state.hold_message(application) {
+            return Wait::new(hold);
+        }
         if let Some(silence) = self.disconnection_message(&record.cluster) {
             return Wait::new(silence).and(exits);
         }

@@ -29,6 +29,9 @@ pub enum Problem {
     BackupOverdue {
         due: Millis,
     },
+    HeldApplications {
+        count: usize,
+    },
 }
 
 /// The type of a problem. The names are public, in the API, the metrics and notifications.
@@ -44,6 +47,7 @@ pub enum ProblemReason {
     Unreachable,
     CertificateExpiring,
     BackupOverdue,
+    HeldApplications,
     /// A problem that only a newer hub knows.
     #[serde(other)]
     Other,
@@ -130,13 +134,20 @@ impl Problem {
                     due.rfc3339()
                 ),
             ),
+            Self::HeldApplications { count } => (
+                ProblemReason::HeldApplications,
+                format!(
+                    "Applications or ApplicationSets are held ({count}), because the hub may be behind its agents after \
+                     a restore. They get no changes. Run `windlass recovery review`, then `windlass recovery resume`"
+                ),
+            ),
         }
     }
 }
 
 impl ProblemReason {
     /// Every reason.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::MajorityLost,
         Self::OperatorKeyFile,
         Self::TlsCertificate,
@@ -147,6 +158,7 @@ impl ProblemReason {
         Self::Unreachable,
         Self::CertificateExpiring,
         Self::BackupOverdue,
+        Self::HeldApplications,
         Self::Other,
     ];
 
@@ -165,7 +177,7 @@ impl ProblemReason {
     /// Returns whether the problem belongs to the whole hub cluster. It is listed once, however many hubs find it.
     #[must_use]
     pub const fn is_cluster_wide(self) -> bool {
-        matches!(self, Self::BackupOverdue)
+        matches!(self, Self::BackupOverdue | Self::HeldApplications)
     }
 }
 

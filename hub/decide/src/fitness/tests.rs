@@ -29,7 +29,7 @@ fn listed(facts: &HubFacts) -> Vec<(ProblemReason, u64)> {
 #[test]
 fn each_fault_is_listed_by_every_hub_and_only_some_make_a_hub_unfit() {
     type Fault = fn(&mut HubFacts);
-    let faults: [(Fault, ProblemReason, bool); 8] = [
+    let faults: [(Fault, ProblemReason, bool); 9] = [
         (|facts| facts.has_lost_majority = true, ProblemReason::MajorityLost, false),
         (|facts| facts.local.tls_certificate = Some("expired".to_owned()), ProblemReason::TlsCertificate, false),
         (|facts| facts.local.disk_available = Some(DISK_BYTES_MIN - 1), ProblemReason::DiskSpace, true),
@@ -38,6 +38,7 @@ fn each_fault_is_listed_by_every_hub_and_only_some_make_a_hub_unfit() {
         (|facts| facts.lag = Some(3), ProblemReason::Lagging, true),
         (|facts| facts.local.certificates.push(("issuer", HOUR)), ProblemReason::CertificateExpiring, false),
         (|facts| facts.local.backup_overdue_since = Some(HOUR), ProblemReason::BackupOverdue, false),
+        (|facts| facts.local.held = 2, ProblemReason::HeldApplications, false),
     ];
     assert_eq!(listed(&healthy(2)), []);
     for (fault, reason, is_unfit) in faults {

@@ -367,7 +367,7 @@ impl RenderableApplication {
         self.in_cluster.is_some()
     }
 
-    pub(super) const fn change(&self) -> &TargetChange {
+    pub(crate) const fn change(&self) -> &TargetChange {
         &self.change
     }
 

@@ -13,6 +13,7 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     ids::Digest,
+    manifest,
     resource::{APPROVED_ANNOTATION, Kind, WITHHELD_ANNOTATION},
     status::conditions,
 };
@@ -68,7 +69,10 @@ impl<'a> SharedInputs<'a> {
         let taken: Vec<_> =
             taken.iter().map(|key| state.object(key).map(|it| (it.deleting, &it.owners, it.project()))).collect();
         let safeguard = safeguard_inputs(state, &value) + &gate_inputs(state, &value);
-        let text = format!("{} {} {} {safeguard} {taken:?} {names:?} {fits}", set.uid, set.generation, self.text);
+        let key = ObjectKey::new(Kind::ApplicationSet, manifest::namespace(&value), manifest::name(&value));
+        let is_held = state.hold(&key).is_some();
+        let text =
+            format!("{} {} {} {safeguard} {taken:?} {names:?} {fits} {is_held}", set.uid, set.generation, self.text);
         SetInputs { own_clusters, text }
     }
 }
@@ -106,7 +110,9 @@ fn gate_inputs(state: &State, set: &Value) -> String {
     let Some(waiting) = current.find(|it| json::text(it, &["status"]) == "False") else { return String::new() };
     let is_pending = json::text(waiting, &["reason"]) == conditions::DELETION_PENDING;
     let period = if is_pending { state.meta().now.as_secs() / GATE_PERIOD_SECONDS } else { 0 };
-    format!("{} {period}", RemovalGate::new(state).fingerprint())
+    // A deletion waits for the end of its Application's hold.
+    let holds = if json::text(waiting, &["reason"]) == conditions::HELD { 0 } else { state.holds().count() };
+    format!("{} {period} {holds}", RemovalGate::new(state).fingerprint())
 }
 
 /// Returns a string that changes whenever an object of this kind is created, changed or deleted.

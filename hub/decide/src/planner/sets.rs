@@ -7,6 +7,7 @@
 
 pub mod capacity;
 mod content;
+pub(crate) mod held;
 mod moves;
 mod report;
 mod withdrawals;
@@ -129,7 +130,13 @@ fn plan_behind(
         return SetPlan { report: report.writes(run), ..SetPlan::default() };
     }
     let difference = Difference::of((state, moves), (key, set), spec, (generated, run), new_uid);
-    let wanted = record_wanted(state, key, &difference.withdrawn);
+    let undeletions = undeletions(key, set, &difference.regenerated);
+    let is_held = gate.is_some() && state.hold(key).is_some();
+    if is_held && !(difference.changes_nothing() && undeletions.is_empty()) {
+        return difference.into_held_plan(undeletions, report, run);
+    }
+    let mut wanted = record_wanted(state, key, &difference.withdrawn);
+    wanted.extend(is_held.then(|| held::continuation(key, set)));
     let dropped = difference.withdrawn.iter().filter(|change| change.body.is_none()).cloned().collect();
     let (mut withdrawn, mut obstacles) = (difference.withdrawn, Vec::new());
     withdrawn.retain(|change| {
@@ -147,13 +154,7 @@ fn plan_behind(
         report.problems.push(format!("and {more} more"));
     }
     let mut plan = SetPlan { first: wanted, settled: difference.settled, dropped: Some(dropped), ..SetPlan::default() };
-    plan.first.extend(difference.regenerated.chunks(ENVELOPE_OBJECTS_MAX).map(|applications| Command::Undelete {
-        set: key.clone(),
-        set_uid: set.uid.clone(),
-        applications: applications.to_vec(),
-        rollout: key.name.clone(),
-        rollout_uid: String::new(),
-    }));
+    plan.first.extend(undeletions);
     plan.written = difference.written;
     (plan.taken, plan.claimed) = (difference.taken, difference.claimed);
     let made = difference.writes.iter().filter(|write| matches!(write, Write::Create { .. })).count();
@@ -168,6 +169,18 @@ fn plan_behind(
     }
     plan.report = report.writes(run);
     plan
+}
+
+/// Returns the commands that cancel the deletions of Applications that are generated again.
+fn undeletions(key: &ObjectKey, set: &ObjectRecord, regenerated: &[Undeletion]) -> Vec<Command> {
+    let command = |applications: &[Undeletion]| Command::Undelete {
+        set: key.clone(),
+        set_uid: set.uid.clone(),
+        applications: applications.to_vec(),
+        rollout: key.name.clone(),
+        rollout_uid: String::new(),
+    };
+    regenerated.chunks(ENVELOPE_OBJECTS_MAX).map(command).collect()
 }
 
 /// Returns the commands that record the deletions among `changes`, before a budget or a gate can delay them.

@@ -43,7 +43,7 @@ impl ApiServer {
 
     /// Returns the desired and live state of an Application's objects in the hub's own API. The live state is omitted
     /// if the project does not permit the object, or if the Application may not adopt it.
-    pub(super) async fn hub_resources(&self, application: &NamespacedName) -> Result<Vec<LiveObject>, ApiError> {
+    pub(crate) async fn hub_resources(&self, application: &NamespacedName) -> Result<Vec<LiveObject>, ApiError> {
         let compared = self.context.backend.hub_objects(application).await?;
         let state = self.context.replica.state();
         let found = state.object(&ObjectKey::application(application)).zip(state.assignment(application));

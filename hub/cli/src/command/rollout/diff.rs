@@ -82,6 +82,11 @@ fn print_group(group: DiffGroupRef<'_>, most: usize, output: &mut Output) -> Res
             group.example()
         )))?;
     }
+    print_changes(group, "The rollout deletes these Applications.", output)
+}
+
+/// Prints the changes of a group's example. `deleted` is the line for Applications that are deleted.
+pub(crate) fn print_changes(group: DiffGroupRef<'_>, deleted: &str, output: &mut Output) -> Result<()> {
     let states =
         |change: ChangeRef<'_>| [change.before(), change.after()].map(|side| side.cloned().unwrap_or_default());
     for (title, change) in [("destination", group.destination()), ("spec", group.spec())] {
@@ -89,7 +94,7 @@ fn print_group(group: DiffGroupRef<'_>, most: usize, output: &mut Output) -> Res
         let text = |state: Value| if state.is_null() { String::new() } else { yaml::to_yaml(&state) };
         let [before, after] = states(change).map(text);
         if after.is_empty() && title == "destination" {
-            output.line("The rollout deletes these Applications.")?;
+            output.line(deleted)?;
         }
         output.line(format!("\n===== {title} ======"))?;
         unified::diff(&before, &after).iter().try_for_each(|line| output.diff_line(line))?;
@@ -102,7 +107,7 @@ fn print_group(group: DiffGroupRef<'_>, most: usize, output: &mut Output) -> Res
 }
 
 /// Warns about the changes that the hub left out, because an approval deploys them too.
-fn warn_incomplete(omitted: usize, groups: &[DiffGroupRef<'_>], output: &mut Output) {
+pub(crate) fn warn_incomplete(omitted: usize, groups: &[DiffGroupRef<'_>], output: &mut Output) {
     if omitted > 0 {
         output.print_message(format!(
             "Warning: the diff is too large, so it omits {}; use `windlass app diff` for single Applications",

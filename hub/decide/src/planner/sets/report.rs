@@ -9,7 +9,10 @@ use windlass_hub_core::{
     command::{Part, Write},
     state::{ObjectKey, ObjectRecord},
 };
-use windlass_model::resource::{APPROVED_ANNOTATION, GENERATORS_ANNOTATION, WITHHELD_ANNOTATION};
+use windlass_model::{
+    resource::{APPROVED_ANNOTATION, GENERATORS_ANNOTATION, WITHHELD_ANNOTATION},
+    status::conditions::{DELETION_PENDING, HELD},
+};
 
 /// A builder for an ApplicationSet's updated status and annotations.
 #[derive(Debug)]
@@ -21,6 +24,8 @@ pub(super) struct SetReport<'a> {
     pub(super) problems: Vec<String>,
     /// The message about deletions that wait for a rollout.
     pub(super) waiting: Option<String>,
+    /// The reason of the condition that shows `waiting`.
+    waiting_reason: &'static str,
 }
 
 /// One generator's entry in the annotation that stores result counts.
@@ -35,7 +40,7 @@ struct GeneratorCountEntry {
 impl<'a> SetReport<'a> {
     pub(super) fn new(key: &'a ObjectKey, set: &ObjectRecord, wall: Millis) -> Self {
         let old = set.value();
-        Self { key, new: old.clone(), old, wall, problems: Vec::new(), waiting: None }
+        Self { key, new: old.clone(), old, wall, problems: Vec::new(), waiting: None, waiting_reason: DELETION_PENDING }
     }
 
     fn known(&self) -> Vec<GeneratorCountEntry> {
@@ -71,6 +76,15 @@ impl<'a> SetReport<'a> {
              windlass.io/deletion-budget, or the generators return a different result"
         ));
         self.annotate(WITHHELD_ANNOTATION, Some(approval));
+    }
+
+    /// Records that the run waits for a resume. An approval from before the hold is removed.
+    pub(super) fn hold(&mut self) {
+        let message = "the ApplicationSet is held after a restore, and would change its Applications: run `windlass \
+             recovery review`";
+        (self.waiting, self.waiting_reason) = (Some(message.to_owned()), HELD);
+        self.annotate(WITHHELD_ANNOTATION, None);
+        self.annotate(APPROVED_ANNOTATION, None);
     }
 
     /// Records that the run takes effect. The approval is removed if `done`, which means that no deletion or move is
@@ -139,7 +153,7 @@ impl<'a> SetReport<'a> {
                 json::set(condition, &["message"], json!(message));
             } else {
                 json::set(condition, &["status"], json!("False"));
-                json::set(condition, &["reason"], json!(windlass_model::status::conditions::DELETION_PENDING));
+                json::set(condition, &["reason"], json!(self.waiting_reason));
                 json::set(condition, &["message"], json!(waiting));
             }
         }

@@ -1,5 +1,6 @@
 //! Tests of the gate for Applications that an ApplicationSet or a parent deletes.
 
+mod held;
 mod moves;
 mod steps;
 

@@ -1,0 +1,84 @@
+//! Plans an ApplicationSet that is held after a restore.
+//!
+//! Invariant: it writes no Application, and only cancels deletions. Its hold ends once a run would change nothing.
+
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_generate::GeneratorRun;
+use windlass_hub_core::{
+    command::{Command, Write},
+    holds::{Continuation, HoldCommand},
+    state::{ObjectKey, ObjectRecord, State},
+};
+use windlass_model::resource::{ApplicationSetSpec, Kind};
+
+use super::{Difference, Moves, SetPlan, report::SetReport};
+
+/// An object that an ApplicationSet or a parent would create, change or delete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObjectChange {
+    pub key: ObjectKey,
+    pub before: Option<Value>,
+    pub after: Option<Value>,
+}
+
+impl Difference {
+    pub(super) const fn changes_nothing(&self) -> bool {
+        self.writes.is_empty() && self.withdrawn.is_empty()
+    }
+
+    /// Returns the plan of a held ApplicationSet that would change its Applications.
+    pub(super) fn into_held_plan(
+        self,
+        undeletions: Vec<Command>,
+        mut report: SetReport<'_>,
+        run: &GeneratorRun,
+    ) -> SetPlan {
+        report.hold();
+        SetPlan {
+            first: undeletions,
+            report: report.writes(run),
+            settled: self.settled,
+            taken: self.taken,
+            claimed: self.claimed,
+            // No rollout may release a deletion.
+            dropped: Some(Vec::new()),
+            ..SetPlan::default()
+        }
+    }
+}
+
+/// Returns the command that ends the hold of an ApplicationSet.
+pub(super) fn continuation(key: &ObjectKey, set: &ObjectRecord) -> Command {
+    let objects = vec![Continuation { object: key.clone(), uid: set.uid.clone(), bundle: None }];
+    HoldCommand::Continue { objects }.into()
+}
+
+/// Returns the changes that a generator run would make to the Applications, once all gates and approvals have passed.
+#[must_use]
+pub fn set_changes(state: &State, key: &ObjectKey, spec: &ApplicationSetSpec, run: &GeneratorRun) -> Vec<ObjectChange> {
+    let Some((set, generated)) = state.object(key).zip(run.result.as_ref().ok()) else { return Vec::new() };
+    let difference = Difference::of((state, &Moves::default()), (key, set), spec, (generated, run), String::new);
+    let written = difference.writes.into_iter().map(|write| match write {
+        Write::Create { key, body, .. } | Write::Replace { key, body, .. } => (key, Some(body)),
+        Write::Delete { key } => (key, None),
+    });
+    let namespace = key.name.namespace.as_str();
+    let withdrawn =
+        difference.withdrawn.into_iter().map(|it| (ObjectKey::new(Kind::Application, namespace, it.name), it.body));
+    let change = |(key, body): (ObjectKey, Option<String>)| ObjectChange {
+        before: state.object(&key).map(|record| shown(record.value())),
+        after: body.map(|body| shown(serde_json::from_str(&body).unwrap_or_default())),
+        key,
+    };
+    written.chain(withdrawn).map(change).collect()
+}
+
+/// Returns an Application without the fields that the hub maintains.
+fn shown(mut application: Value) -> Value {
+    json::remove(&mut application, &["status"]);
+    for field in ["managedFields", "resourceVersion", "generation", "creationTimestamp", "uid"] {
+        json::remove(&mut application, &["metadata", field]);
+    }
+    application
+}
