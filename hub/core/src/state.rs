@@ -9,6 +9,7 @@ mod control_namespace;
 pub mod deletions;
 mod disconnection;
 mod failures;
+mod footprint;
 pub mod freeze;
 pub mod holds;
 mod hubs;
@@ -54,6 +55,7 @@ pub use self::{
     clocks::{CLOCKS_DIFFER_MAX, apart},
     disconnection::DisconnectionRecord,
     failures::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
+    footprint::Footprint,
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},
     keys::{GroupKey, HeldKeys, KeyId},
     lookups::{OwnerFlags, SpecFlags, StatusFlags},

@@ -50,6 +50,7 @@ mod legacy;
 pub mod parameters;
 pub mod planner;
 pub mod projects;
+pub mod quotas;
 pub mod recovery;
 pub mod removal_gate;
 pub mod rollouts;

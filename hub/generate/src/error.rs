@@ -80,6 +80,9 @@ pub enum GenerateCause {
         /// The message, in Argo CD's wording.
         problem: &'static str,
     },
+    /// The Applications would exceed a quota of their project.
+    #[error("existing Applications are left unchanged: {0}")]
+    Quota(String),
     /// A matrix or merge generator is nested more than one level deep.
     #[error("matrix and merge generators can be nested only once")]
     TooDeep,

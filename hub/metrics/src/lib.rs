@@ -19,6 +19,7 @@ mod applications;
 mod clusters;
 mod fields;
 mod freezes;
+mod projects;
 mod rollouts;
 mod sets;
 mod settings;
@@ -71,6 +72,7 @@ pub fn write_fleet(
     let sizes = applications.write_aggregates(out)?;
     sets.write(out, &settings.applicationset_labels, &sizes.by_set)?;
     clusters.write(out)?;
+    projects::write(out, state)?;
     rollouts::write(out, state, settings.aggregates_only)?;
     freezes::write(out, state)?;
     let hubs = state.hubs().filter(|(_, hub)| !hub.removed).count();

@@ -95,6 +95,8 @@ pub struct Planner {
     application_index: ApplicationIndex,
     /// The cluster Secrets that have been processed, each with its revision at that time.
     cluster_secrets: BTreeMap<ObjectKey, StateRevision>,
+    /// The cluster Secrets that a quota refused in the last pass.
+    secrets_over_quota: BTreeSet<ObjectKey>,
     /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
     /// retried until the next full pass.
     unrendered: BTreeMap<NamespacedName, String>,
@@ -142,6 +144,7 @@ impl Planner {
             cluster_cache: ClusterCache::default(),
             application_index: ApplicationIndex::default(),
             cluster_secrets: BTreeMap::new(),
+            secrets_over_quota: BTreeSet::new(),
             unrendered: BTreeMap::new(),
             pending_prunes: BTreeMap::new(),
             removals: WantedRemovals::default(),

@@ -102,6 +102,10 @@ async fn certify(
         Err(error) => return refused(error.to_string(), Retry::Later),
     };
     let command = command(Digest(key.digest()), serial);
+    let state = gateway.replica.state();
+    if let Err(exceeded) = windlass_decide::quotas::Growth::of_command(&state, &command).check(&state) {
+        return refused(exceeded.to_string(), Retry::Later);
+    }
     let approval = approval_message(&command);
     let reply = match gateway.replica.propose_unauthenticated(subject, source, command).await {
         Ok(reply) => reply,

@@ -3,9 +3,10 @@
 use axum::body::Body;
 use http::{Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_formats::json;
+use windlass_decide::quotas::Growth;
+use windlass_formats::{fair::FairPermit, json};
 use windlass_hub_core::{
-    Command, Envelope, ObjectKey, ObjectRecord, Precondition, Reply,
+    Command, Envelope, ObjectKey, ObjectRecord, Precondition, Rejection, Reply,
     command::{Part, Write},
     state::ParsedFields,
 };
@@ -108,6 +109,7 @@ impl ApiServer {
         }
         let keys: Vec<ObjectKey> = writes.iter().map(|write| write.key().clone()).collect();
         let command = Command::Write { writes };
+        let _turn = self.check_quotas(&command).await?;
         if mode == WriteMode::Commit {
             return replica.propose(&request.subject, &request.source, preconditions, command).await;
         }
@@ -134,6 +136,18 @@ impl ApiServer {
             *body = value.to_string();
         }
         Ok(reply)
+    }
+
+    /// Refuses a command that would exceed a project's quota. Keep the result until the command is applied, so that
+    /// concurrent requests cannot all take the last place.
+    pub(crate) async fn check_quotas(&self, command: &Command) -> Result<Option<FairPermit>, CommandError> {
+        let replica = &self.context.replica;
+        let growth = Growth::of_command(&replica.state(), command);
+        let Some(project) = growth.limited_project() else { return Ok(None) };
+        let turn = self.quota_checks.acquire(project).await;
+        let state = replica.state();
+        Growth::of_command(&state, command).check(&state).map_err(|error| Rejection::Forbidden(error.to_string()))?;
+        Ok(Some(turn))
     }
 
     /// Builds the response to a write, which contains the object after the write.

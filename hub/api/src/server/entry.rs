@@ -52,6 +52,8 @@ pub struct ApiServer {
     /// A cache of encoded watch events, shared by all watches.
     pub(crate) encoded_events: Arc<EncodedEvents>,
     pub(crate) connection_states: argo::connection_states::ConnectionStates,
+    /// Lets one write at a time through for each project that grows within a quota.
+    pub(crate) quota_checks: windlass_formats::fair::FairPool,
     pub(crate) webhooks: ConcurrencyLimit,
     pub(crate) directory: Mutex<HubDirectory>,
 }
@@ -101,6 +103,7 @@ impl ApiServer {
             snapshots: Arc::default(),
             encoded_events: Arc::default(),
             connection_states: argo::connection_states::ConnectionStates::default(),
+            quota_checks: windlass_formats::fair::FairPool::limited(usize::MAX, 1),
             // One client network cannot take the last slot.
             webhooks: ConcurrencyLimit::new(limits.webhooks.saturating_add(1), limits.webhooks),
             context,

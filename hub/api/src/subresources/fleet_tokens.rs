@@ -75,7 +75,9 @@ impl ApiServer {
                 FleetCommand::Reject { cluster: name.clone(), key: self.reviewed_key(request, name, body).await? }
             }
         };
-        self.context.replica.propose(&request.subject, &request.source, Vec::new(), command.into()).await?;
+        let command = command.into();
+        let _turn = self.check_quotas(&command).await?;
+        self.context.replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
         let status = json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 200});
         Ok(response::json(StatusCode::OK, &status))
     }

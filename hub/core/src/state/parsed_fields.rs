@@ -17,7 +17,7 @@ use windlass_model::{
 };
 use windlass_protocol::dependencies::DEPENDS_ON_ANNOTATION;
 
-use super::{Body, ObjectRecord, OwnerFlags, SpecFlags, StatusFlags, body::BodyLayout, sites::SiteFields};
+use super::{Body, Footprint, ObjectRecord, OwnerFlags, SpecFlags, StatusFlags, body::BodyLayout, sites::SiteFields};
 use crate::{app_of_apps, summary};
 
 /// The cached values of one object. They are not replicated, and a clone starts empty because its JSON may be replaced.
@@ -41,6 +41,7 @@ struct HeadFields {
     parent: OnceLock<Option<Box<NamespacedName>>>,
     spec: OnceLock<SpecFlags>,
     owners: OnceLock<OwnerFlags>,
+    footprint: OnceLock<Footprint>,
 }
 
 /// The identity of an object's metadata and spec within this process. If two revisions have equal IDs, they differ only
@@ -111,6 +112,12 @@ impl ObjectRecord {
             return OwnerFlags::default();
         }
         *self.known.head().owners.get_or_init(|| OwnerFlags::of(self))
+    }
+
+    /// Returns the project and size by which the object counts against a quota.
+    #[must_use]
+    pub fn footprint(&self) -> &Footprint {
+        self.known.head().footprint.get_or_init(|| Footprint::of(&self.value_without_status()))
     }
 
     /// Returns `metadata.creationTimestamp`.

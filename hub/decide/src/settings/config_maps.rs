@@ -15,6 +15,7 @@ use super::{BOOLEANS, GO_BOOLEANS, SettingWarning, WarningKind, alternatives, cl
 use crate::{
     parameters::{self, PARAMETERS_CONFIG_MAP},
     projects::{GLOBAL_PROJECTS, GlobalProjects},
+    quotas::{QUOTAS_SETTING, Quotas},
     rules::terminal,
     secret_mirror::{MIRROR_SETTING, MirrorSource},
 };
@@ -77,6 +78,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     (super::CASCADE_SETTING, BOOLEANS),
     (DELETION_BUDGET_SETTING, &[]),
     (MIRROR_SETTING, &[]),
+    (QUOTAS_SETTING, &[]),
     (RETENTION_SETTING, &[]),
     (TRUSTED_PROJECTS, &[]),
     (UNDELETE_HOLD_SETTING, &[]),
@@ -191,6 +193,12 @@ fn check_setting(key: &str, value: &str) -> Vec<SettingWarning> {
     }
     if key == MIRROR_SETTING && !value.trim().is_empty() && MirrorSource::parse(value).is_none() {
         let message = format!("{subject} has no effect: the value must be CLUSTER/NAMESPACE");
+        return vec![SettingWarning::unsupported(&[], message)];
+    }
+    if key == QUOTAS_SETTING && Quotas::parse(value).is_none() {
+        let message = format!(
+            "{subject} has no effect: each project must have whole numbers for applications, clusters or storedBytes"
+        );
         return vec![SettingWarning::unsupported(&[], message)];
     }
     if key == GLOBAL_PROJECTS && GlobalProjects::parse(value).is_none() {

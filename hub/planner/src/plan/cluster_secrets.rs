@@ -1,7 +1,7 @@
 //! Converts Argo CD's cluster Secrets to Cluster objects. This happens here because only a hub can decrypt Secrets. A
 //! Secret is processed again only when it changes.
 
-use windlass_decide::planner::cluster_secrets;
+use windlass_decide::{planner::cluster_secrets, quotas::Growth};
 use windlass_hub_core::{Command, ObjectKey, ObjectRecord, Precondition, command::Write};
 use windlass_hub_state::replica::CommandError;
 use windlass_model::resource::{ClusterSecret, Kind, SECRET_TYPE_LABEL};
@@ -12,6 +12,7 @@ impl Planner {
     pub(super) async fn plan_cluster_secrets(&mut self) {
         let state = self.replica.state();
         let mut seen = std::mem::take(&mut self.cluster_secrets);
+        let reported = std::mem::take(&mut self.secrets_over_quota);
         for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
             let is_cluster = record.labels.get(SECRET_TYPE_LABEL).is_some_and(|kind| kind == "cluster");
             let (true, Some(sealed)) = (is_cluster && !record.deleting, &record.sealed) else { continue };
@@ -28,6 +29,16 @@ impl Planner {
                 (Some(cluster), Ok(uid)) => cluster_secrets::plan(&state, key, record, &cluster, uid),
                 _ => Vec::new(),
             };
+            let (now, command) = (self.replica.state(), Command::Write { writes: writes.clone() });
+            if !writes.is_empty()
+                && let Err(error) = Growth::of_command(&now, &command).check(&now)
+            {
+                if !reported.contains(key) {
+                    tracing::warn!(secret = %key, %error, "a cluster Secret waits for room in its project's quota");
+                }
+                self.secrets_over_quota.insert(key.clone());
+                continue;
+            }
             // A successful write is followed by one more pass over the Secret, which finds nothing to do.
             if writes.is_empty() || self.is_refused(key, record, writes).await {
                 self.cluster_secrets.insert(key.clone(), record.revision);

@@ -17,6 +17,7 @@ use windlass_decide::{
         regeneration::{self, SetInputs, SharedInputs},
         sets::{self, Moves, capacity},
     },
+    quotas,
 };
 use windlass_formats::json;
 use windlass_generate::{ClusterView, GeneratorRun};
@@ -81,6 +82,8 @@ pub(super) struct SetCache {
     has_refused: bool,
     /// The bytes that the last run would have added, if it failed on the hub-wide size limit.
     awaited_bytes: Option<usize>,
+    /// The growth of the last run, if a quota refused it.
+    awaited_quota: Option<quotas::Growth>,
     /// The commits that the generators read in the last run.
     revisions: BTreeMap<RefKey, PinnedRevision>,
     /// The limits from the project of the ApplicationSet's parent, in the current pass.
@@ -136,8 +139,9 @@ impl Planner {
             seen.fingerprint.take_if(|_| own_moves != seen.moves);
             seen.moves = own_moves;
             let owned = self.application_index.owned(&record.uid);
-            let mut inputs =
-                shared.of_set(record, &seen.taken, seen.awaited_bytes.is_some_and(|bytes| self.has_room(bytes)));
+            let has_room = seen.awaited_bytes.is_some_and(|bytes| self.has_room(bytes))
+                || seen.awaited_quota.as_ref().is_some_and(|growth| growth.check(&state).is_ok());
+            let mut inputs = shared.of_set(record, &seen.taken, has_room);
             seen.limits = access::SetLimits::of(&state, key, &record.value(), &clusters);
             inputs.include(&seen.limits);
             let clusters = inputs.own_clusters.take().map_or_else(|| Arc::clone(&clusters), Arc::new);
@@ -206,6 +210,7 @@ impl Planner {
                 return false;
             }
             if missing.is_empty() {
+                seen.awaited_quota = quotas::enforce_on_run(&self.replica.state(), &key.name.namespace, &mut run);
                 seen.awaited_bytes = self.reserve_room(key, &mut run);
                 let result = SetRender::of(key, record, &run, self.note_revisions(record, seen, &reader));
                 let (taken, outcome) = self.propose_set((state, repositories), (key, record), &spec, run, seen).await;
