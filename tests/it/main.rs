@@ -32,6 +32,7 @@ mod downloads;
 mod edge_sites;
 mod embedded;
 mod enrolment;
+mod fair_share;
 mod fleet;
 mod formation;
 mod harness_services;

@@ -112,10 +112,11 @@ fn is_in_future(scrape: &Scrape, selector: &str) -> Result<bool> {
 
 /// Checks the combined scrape of one hub and one agent that have deployed an ApplicationSet.
 fn check_all_metrics(all: &Scrape) -> Result<()> {
-    // One hub has no peers, nothing is frozen, and nothing subscribes to notifications.
+    // One hub has no peers, no quota is set, nothing is frozen, and nothing subscribes to notifications.
     all.compare_with_reference(&[
         "windlass_raft_peer_up",
         "windlass_raft_peer_lag_entries",
+        "windlass_project_quota",
         "windlass_freeze_applications",
         "windlass_freeze_unconfirmed_agents",
         "argocd_notifications_deliveries_total",
