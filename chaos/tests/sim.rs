@@ -98,11 +98,11 @@ fn new_clusters_get_the_verified_revision() {
 #[test]
 fn dependants_sync_after_their_dependencies() {
     // The dependants have their own rollouts, share those of the fleet, and have no policy.
-    for seed in (1..=3).chain(sample(4..=24)) {
+    for seed in 1..=short_or_long(3, 24) {
         let coverage = holds(&Options { trouble: Some(Trouble::Dependencies), ..Options::new(seed) });
         assert!(coverage.ordered > 0, "seed {seed} does not test dependencies: {coverage}");
     }
-    is_found_with(Some(Trouble::Dependencies), Plant::AcceptsAnyCommit, 3..=6);
+    is_found_at_length(Some(Trouble::Dependencies), Plant::AcceptsAnyCommit, 3..=6);
 }
 
 #[test]
@@ -118,6 +118,13 @@ fn the_same_seed_gives_the_same_trace() {
 
 fn is_found(plant: Plant, seeds: RangeInclusive<u64>) {
     is_found_with(None, plant, seeds);
+}
+
+/// Searches for a bug that takes many seeds to find, and therefore only in a long run.
+fn is_found_at_length(trouble: Option<Trouble>, plant: Plant, seeds: RangeInclusive<u64>) {
+    if short_or_long(false, true) {
+        is_found_with(trouble, plant, seeds);
+    }
 }
 
 fn is_found_with(trouble: Option<Trouble>, plant: Plant, seeds: RangeInclusive<u64>) {
@@ -140,7 +147,7 @@ fn planted_bugs_of_agents_are_found() {
         is_found(plant, 1..=12);
     }
     // This needs a manifest to be removed from an Application without pruning, which few seeds do.
-    is_found(Plant::PrunesAlways, 29..=56);
+    is_found_at_length(None, Plant::PrunesAlways, 29..=56);
 }
 
 #[test]
@@ -148,8 +155,8 @@ fn planted_bugs_of_gateways_are_found() {
     for plant in [Plant::OlderGeneration, Plant::AcknowledgesEarly] {
         is_found(plant, 1..=6);
     }
-    is_found(Plant::PipelinesReceipts, 1..=12);
-    is_found(Plant::RefusesFromMemory, 5..=24);
+    is_found_at_length(None, Plant::PipelinesReceipts, 1..=12);
+    is_found_at_length(None, Plant::RefusesFromMemory, 5..=24);
 }
 
 #[test]
@@ -157,7 +164,7 @@ fn planted_bugs_of_misplaced_trust_are_found() {
     is_found_with(Some(Trouble::BadAgent), Plant::BelievesReceipts, 1..=2);
     is_found_with(Some(Trouble::BadCommits), Plant::CountsOldHealth, 1..=3);
     is_found_with(Some(Trouble::BadCommits), Plant::TakesSilenceForGood, 1..=3);
-    is_found_with(Some(Trouble::BadCommits), Plant::ForgetsBadAnswers, 1..=6);
+    is_found_at_length(Some(Trouble::BadCommits), Plant::ForgetsBadAnswers, 1..=6);
     for plant in [Plant::TrustsAnyClock, Plant::IssuesByOwnClock] {
         is_found_with(Some(Trouble::WrongClock), plant, 1..=3);
     }
