@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::{ObjectKey, State, freeze::FrozenApplication};
+use windlass_hub_core::{ObjectKey, State, freeze::FrozenApplication, state::AssignmentRecord};
 use windlass_model::{
     ids::NamespacedName,
     resource::Kind,
@@ -118,6 +118,14 @@ fn unconfirmed_agent(state: &State, frozen: &FrozenApplication) -> Option<Unconf
         UnconfirmedReason::Pending
     };
     Some(UnconfirmedAgent { cluster: cluster.name.clone(), reason })
+}
+
+/// Returns whether a report shows that the agent has begun to sync an assignment's release, or there is no release.
+pub(crate) fn has_started_release(record: &AssignmentRecord) -> bool {
+    let Some(released) = record.released.as_ref().map(|bundle| bundle.digest) else { return true };
+    let receipt = record.receipt.as_ref().filter(|receipt| receipt.ordinal == record.ordinal);
+    receipt
+        .is_some_and(|it| it.applied == Some(released) || it.operation.as_ref().is_some_and(|it| it.bundle == released))
 }
 
 /// Returns the `Frozen` condition of a frozen Application.

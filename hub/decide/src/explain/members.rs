@@ -67,6 +67,10 @@ impl MemberExplainer<'_> {
         if let Some(hold) = self.state.hold_message(application) {
             return Wait::new(hold);
         }
+        let is_frozen = self.state.frozen(application).is_some_and(|frozen| record.ordinal <= frozen.ordinal);
+        if is_frozen && !crate::freezes::has_started_release(record) {
+            return Wait::new(self.state.freeze_message(application)).and(exits);
+        }
         if let Some(silence) = self.disconnection_message(&record.cluster) {
             return Wait::new(silence).and(exits);
         }

@@ -6,6 +6,8 @@ use windlass_hub_core::{State, app_of_apps, state::AssignmentRecord};
 use windlass_model::ids::{NamespacedName, Ordinal};
 use windlass_protocol::rules::{ApplicationRules, FreezeRules};
 
+use crate::freezes::has_started_release;
+
 /// Returns the limits of a frozen Application for the engine that syncs it on `cluster`.
 pub(super) fn of_application(state: &State, cluster: &str, name: &NamespacedName) -> Option<FreezeRules> {
     let frozen = state.frozen(name)?;
@@ -47,15 +49,10 @@ pub(super) fn add(state: &State, cluster: &str, rules: &mut BTreeMap<String, App
 
 /// Returns whether an assignment has a release or an operation from before the freeze that no report shows as started.
 fn has_forbidden_sync(record: &AssignmentRecord, freeze: FreezeRules) -> bool {
-    let receipt = record.receipt.as_ref();
-    let reported = receipt.and_then(|receipt| receipt.operation.as_ref());
+    let reported = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref());
     if let Some(requested) = record.operation.as_ref().filter(|it| !it.dry_run && !it.terminate && !record.has_ended())
     {
         return requested.id <= freeze.operation && reported.is_none_or(|report| report.id != Some(requested.id));
     }
-    let Some(released) = record.released.as_ref().map(|bundle| bundle.digest) else { return false };
-    let is_started = receipt.is_some_and(|receipt| receipt.ordinal == record.ordinal)
-        && (receipt.and_then(|receipt| receipt.applied) == Some(released)
-            || reported.is_some_and(|report| report.bundle == released));
-    record.policy.automated.is_some() && record.ordinal <= freeze.ordinal && !is_started
+    record.policy.automated.is_some() && record.ordinal <= freeze.ordinal && !has_started_release(record)
 }
