@@ -199,16 +199,7 @@ impl Transaction {
             Command::Bootstrap { cluster_id, trust_domain, uids } => {
                 self.bootstrap(cluster_id, trust_domain, uids).map(done)
             }
-            Command::Tick { elapsed } => {
-                let elapsed = (*elapsed).min(TICK_MAX);
-                self.state.meta.now = self.state.meta.now.plus(elapsed);
-                self.end_holds();
-                self.review_deletions_after(elapsed);
-                self.forget_plans();
-                self.forget_records();
-                self.legacy_tick(elapsed);
-                Ok(Reply::default())
-            }
+            Command::Tick { elapsed } => Ok(self.tick(*elapsed)),
             Command::SetControlNamespace { name, uids } => self.set_control_namespace(name, uids).map(done),
             Command::RaiseVersion { version } => self.raise_version(*version).map(done),
             Command::Write { writes } if writes.len() > ENVELOPE_OBJECTS_MAX => {
@@ -266,6 +257,17 @@ impl Transaction {
             | Command::Join { .. } => self.legacy_command(command).map(done),
             hubs => self.hub_command(hubs),
         }
+    }
+
+    fn tick(&mut self, elapsed: Millis) -> Reply {
+        let elapsed = elapsed.min(TICK_MAX);
+        self.state.meta.now = self.state.meta.now.plus(elapsed);
+        self.end_holds();
+        self.review_deletions_after(elapsed);
+        self.forget_plans();
+        self.forget_records();
+        self.legacy_tick(elapsed);
+        Reply::default()
     }
 
     fn hub_command(&mut self, command: &Command) -> Result<Reply, Rejection> {

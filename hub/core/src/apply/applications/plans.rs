@@ -246,9 +246,7 @@ impl Transaction {
         let mut state = None;
         let is_held =
             |target: &BundleRef| self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
-        if draft.is_new && change.target.as_ref().is_some_and(is_held) {
-            state = Some(MemberState::Superseded);
-        } else if is_restrained {
+        if is_restrained || (draft.is_new && change.target.as_ref().is_some_and(is_held)) {
             state = Some(MemberState::Superseded);
         } else if draft.is_new && (is_gated || self.legacy_target(&change.application, &draft.record)) {
             // The Application got a rollout policy after this change was planned.

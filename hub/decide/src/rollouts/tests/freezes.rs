@@ -35,7 +35,7 @@ impl Site {
         self.run();
     }
 
-    fn write_as(&mut self, subject: &str, write: Write) -> Result<(), Rejection> {
+    fn propose_as(&mut self, subject: &str, write: Write) -> Result<(), Rejection> {
         let envelope = self.hub.envelope(Command::Write { writes: vec![write] }, Vec::new());
         self.hub.state.apply(&Envelope { subject: subject.to_owned(), ..envelope }).result.map(drop)
     }
@@ -140,7 +140,7 @@ fn only_a_user_can_request_a_sync_during_a_freeze() {
         let mut value = site.state().object(&key).unwrap().value();
         value["operation"] = json!({"sync": {}});
         let write = Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None };
-        site.write_as(subject, write).unwrap();
+        site.propose_as(subject, write).unwrap();
         if is_before {
             site.freeze(freeze_of(""));
         }
@@ -224,7 +224,7 @@ fn only_a_user_deletes_a_frozen_application() {
 
     let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
     assert!(RemovalGate::new(site.state()).obstacle(&set, Dependents::Deleted).is_some());
-    site.write_as("application:argocd/root", Write::Delete { key: key("b") }).unwrap_err();
+    site.propose_as("application:argocd/root", Write::Delete { key: key("b") }).unwrap_err();
     site.delete(Kind::ApplicationSet, "fleet");
     assert_eq!(owners::collect(site.state()), []);
     site.delete(Kind::Application, "b");
