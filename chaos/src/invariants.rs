@@ -15,15 +15,29 @@ mod plans;
 mod releases;
 mod replicas;
 mod requests;
+mod restores;
 mod rollout_steps;
 mod rollouts;
 mod statuses;
 
 pub(crate) use self::{
-    acknowledged::AcknowledgedWrites, agent_isolation::AgentIsolation, checks::Checks,
-    deletion_budget::DeletionBudgets, deletions::Deletions, generations::Generations, hub_time::HubTime,
-    manual::ManualSync, operations::Operations, plans::Plans, releases::Releases, replicas::Replicas,
-    requests::Requests, rollout_steps::RolloutSteps, rollouts::Rollouts, statuses::check_summaries,
+    acknowledged::AcknowledgedWrites,
+    agent_isolation::AgentIsolation,
+    checks::Checks,
+    deletion_budget::DeletionBudgets,
+    deletions::Deletions,
+    generations::Generations,
+    hub_time::HubTime,
+    manual::ManualSync,
+    operations::Operations,
+    plans::Plans,
+    releases::Releases,
+    replicas::Replicas,
+    requests::Requests,
+    restores::{Restores, WatchedAgent},
+    rollout_steps::RolloutSteps,
+    rollouts::Rollouts,
+    statuses::check_summaries,
 };
 
 /// An invariant violation.
@@ -49,4 +63,5 @@ pub(crate) struct Invariants {
     pub(crate) releases: Releases,
     pub(crate) replicas: Replicas,
     pub(crate) requests: Requests,
+    pub(crate) restores: Restores,
 }

@@ -46,10 +46,12 @@ pub enum Plant {
     ForgetsBadAnswers,
     /// The agent accepts a healthy dependency at any commit
     AcceptsAnyCommit,
+    /// A restored hub holds nothing, and no hub compares histories
+    TrustsBackups,
 }
 
 impl Plant {
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::AbsenceDeletes,
         Self::NoPreconditions,
         Self::OlderGeneration,
@@ -69,6 +71,7 @@ impl Plant {
         Self::TakesSilenceForGood,
         Self::ForgetsBadAnswers,
         Self::AcceptsAnyCommit,
+        Self::TrustsBackups,
     ];
 
     /// Returns the value of `--plant` that selects this bug.

@@ -7,6 +7,7 @@
 //! | `agent`, `kubernetes` | the agent's process, disk and sessions; its API server |
 //! | `client`, `git`, `fault` | users, commits, injected faults |
 //! | `bad_agent`, `clocks`, `gated_rollouts`, `checks` | a misbehaving agent; a wrong clock; gated rollouts and their checks |
+//! | `restores` | a restore from an earlier backup, and a reverted data directory |
 //! | `history`, `liveness` | the reference data for invariants; the final convergence phase |
 
 mod agent;
@@ -30,6 +31,7 @@ mod planner;
 mod profile;
 mod recording;
 mod report;
+mod restores;
 mod rollouts;
 mod timeline;
 
@@ -40,7 +42,7 @@ use std::{
 
 use windlass_formats::time::Millis;
 use windlass_hub_core::{Command, Envelope};
-use windlass_model::ids::{Digest, ReceiptSeq, uuid_v4};
+use windlass_model::ids::{Digest, ReceiptSeq, RequestId, uuid_v4};
 
 use self::{
     agent::Agent,
@@ -49,6 +51,7 @@ use self::{
     git::Git,
     hub::{Hub, Waiter},
     outbox::Outbox,
+    restores::RestoreStage,
     timeline::Timeline,
 };
 pub(crate) use self::{checks::is_good, event::Key, history::History, kubernetes::tracked_by};
@@ -89,6 +92,11 @@ pub(crate) struct World {
     /// The clusters that were removed at some point or whose agent lost its disk. They may have leftover resources that
     /// no Application manages.
     clusters_with_leftovers: BTreeSet<String>,
+    restore: RestoreStage,
+    /// The requests that were proposed since the start or the restore.
+    proposed_requests: BTreeSet<RequestId>,
+    /// The requests of the hubs from before the restore, which can no longer be committed.
+    lost_requests: BTreeSet<RequestId>,
     history: History,
     invariants: Invariants,
     coverage: Coverage,
@@ -138,6 +146,9 @@ impl World {
             next_link: 0,
             outboxes: BTreeMap::new(),
             clusters_with_leftovers: BTreeSet::new(),
+            restore: RestoreStage::default(),
+            proposed_requests: BTreeSet::new(),
+            lost_requests: BTreeSet::new(),
             history: History::default(),
             invariants: Invariants::default(),
             coverage: Coverage::default(),
@@ -185,6 +196,9 @@ impl World {
         for event in [Event::Tick, Event::Client, Event::Fault] {
             self.time.after(Millis(100), event);
         }
+        if self.has_restores() {
+            self.schedule_restore_stage();
+        }
         if self.trouble == Some(Trouble::BadAgent) {
             self.time.after(Millis(100), Event::Misbehave);
         }
@@ -210,6 +224,7 @@ impl World {
             Event::Misbehave => self.misbehave(),
             Event::TellClock(hub) => self.report_clock(hub),
             Event::Restore => self.restore(),
+            Event::RestoreStage => self.advance_restore(),
             Event::StartAgent(agent) => self.start_agent(&agent),
             Event::Enrol(agent) => self.enrol(&agent),
             Event::Dial { agent, incarnation } => self.dial(&agent, incarnation),

@@ -15,12 +15,16 @@ pub enum Trouble {
     Newcomers,
     /// Like bad-commits, with a second Application on each cluster that depends on the first
     Dependencies,
+    /// The hubs are restored from an earlier backup or, with an even seed, their data directories are reverted
+    Restores,
+    /// Like bad-commits, and the hubs are restored from an earlier backup
+    RestoredRollouts,
 }
 
 impl Trouble {
     /// Returns whether users only run gated rollouts to one fleet, instead of the general workload.
     pub(crate) const fn is_in_rings(self) -> bool {
-        matches!(self, Self::BadCommits | Self::Newcomers | Self::Dependencies)
+        matches!(self, Self::BadCommits | Self::Newcomers | Self::Dependencies | Self::RestoredRollouts)
     }
 
     /// Returns the value of `--trouble` that selects this misbehaviour.

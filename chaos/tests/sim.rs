@@ -106,6 +106,16 @@ fn dependants_sync_after_their_dependencies() {
 }
 
 #[test]
+fn a_restore_or_a_reverted_hub_changes_nothing_until_a_user_resumes() {
+    for trouble in [Trouble::Restores, Trouble::RestoredRollouts] {
+        let run = |seed| holds(&Options { trouble: Some(trouble), ..Options::new(seed) });
+        let restores: u64 = (1..=1).chain(sample(2..=24)).map(|seed| run(seed).restores).sum();
+        assert!(restores > 0, "{} restores no backup", trouble.name());
+    }
+    is_found_with(Some(Trouble::Restores), Plant::TrustsBackups, 1..=6);
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     let options = Options { steps: STEPS, ..Options::new(42) };
     let (first, second) = (simulate(&options), simulate(&options));

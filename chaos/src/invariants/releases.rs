@@ -71,6 +71,12 @@ impl Releases {
         Ok(())
     }
 
+    /// Forgets all ordinals after the hubs have returned to an earlier state.
+    pub(crate) fn forget_ordinals(&mut self) {
+        self.state.clear();
+        self.disks.clear();
+    }
+
     /// Forgets the on-disk ordinal of a deleted assignment, or all ordinals of the cluster if `application` is `None`.
     pub(crate) fn forget(&mut self, cluster: &str, application: Option<&str>) {
         self.disks.retain(|(uid, on), _| on != cluster || application.is_some_and(|application| uid != application));

@@ -84,7 +84,9 @@ impl World {
     pub(super) fn follow_rules(&mut self, name: &str, document: RulesDocument) {
         let Some(agent) = self.agents.get_mut(name) else { return };
         let Some(process) = agent.process.as_mut() else { return };
-        agent.disk.rules = document.rules().unwrap_or_default();
+        let running: Vec<_> =
+            agent.disk.assignments.iter().map(|(name, it)| (name.clone(), it.0.uid.clone())).collect();
+        agent.disk.rules = document.rules().unwrap_or_default().keeping(&agent.disk.rules, &running);
         process.check_runner.follow(document);
         if !std::mem::replace(&mut process.check_runner.is_due, true) {
             let (agent, incarnation) = (name.to_owned(), process.incarnation);

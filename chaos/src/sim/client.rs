@@ -14,7 +14,7 @@ use windlass_model::{
     resource::{APPROVED_ANNOTATION, Kind, RESOURCES_FINALIZER, UNDELETE_HOLD_ANNOTATION, WITHHELD_ANNOTATION},
 };
 
-use super::{World, event::Event, gated_rollouts::FLEET_LABEL, hub::Waiter};
+use super::{World, event::Event, gated_rollouts::FLEET_LABEL, hub::Waiter, restores::RestoreStage};
 use crate::Trouble;
 
 const SUBJECT: &str = "user:admin";
@@ -35,7 +35,7 @@ impl World {
             return;
         }
         self.time.after(pause, Event::Client);
-        let Some(hub) = self.any_hub() else { return };
+        let Some(hub) = self.any_hub().filter(|_| !matches!(self.restore, RestoreStage::Idle)) else { return };
         if self.trouble.is_some_and(Trouble::is_in_rings) {
             return self.release_in_rings(hub);
         }

@@ -153,6 +153,13 @@ impl World {
     }
 }
 
+/// Returns the record of the hub that restores a backup.
+pub(super) fn first_hub() -> HubRecord {
+    let HubAnnouncement { name, address, agents, software, state_version } = announcement(FOUNDER);
+    let (store, key) = (store(FOUNDER), key(FOUNDER));
+    HubRecord { store, name, address, agents, key, software, state_version, joined_at: WALL, removed: false }
+}
+
 fn announcement(node: u64) -> HubAnnouncement {
     HubAnnouncement {
         name: format!("hub-{node}"),

@@ -47,6 +47,8 @@ pub(crate) enum Event {
     TellClock(u64),
     /// The hub cluster is restored from a backup.
     Restore,
+    /// The next step of a run with a backup; see `restores`.
+    RestoreStage,
     StartAgent(String),
     /// This agent redeems its join token.
     Enrol(String),

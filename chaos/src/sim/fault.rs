@@ -82,9 +82,12 @@ impl World {
 
     /// Occasionally restarts an agent with an empty disk. It loses its key too, so it needs a new join token.
     fn lose_disk(&mut self, name: &str, downtime: Millis) {
-        if !self.time.random.chance_per_mille(300) {
-            return;
+        if self.time.random.chance_per_mille(300) {
+            self.wipe_disk(name, downtime);
         }
+    }
+
+    pub(super) fn wipe_disk(&mut self, name: &str, downtime: Millis) {
         self.stop_agent(name, downtime);
         let Some(agent) = self.agents.get_mut(name) else { return };
         let Some(uid) = agent.cluster_uid().map(ToOwned::to_owned) else { return };
@@ -94,6 +97,7 @@ impl World {
         self.time.note(format_args!("agent {name} loses its disk"));
         self.invariants.generations.disk_lost(&uid);
         self.invariants.operations.disk_lost(&uid);
+        self.invariants.restores.disk_lost(name);
         self.invariants.releases.forget(&uid, None);
         debug_assert_eq!(agent.disk.position, (Epoch::ZERO, Generation::ZERO));
     }

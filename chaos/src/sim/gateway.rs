@@ -16,6 +16,7 @@ use windlass_hub_core::{
 use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq};
 use windlass_protocol::{
     codec, handshake,
+    history::HistoryClaim,
     message::{
         AssignmentReceipt, BlobReply, BundleIndex, CHUNK_BYTES, GoAway, HubControl, Receipt, ReceiptReply, Retry,
     },
@@ -46,6 +47,8 @@ pub(crate) struct Link {
     incarnation: Incarnation,
     pub(super) session: HubSession,
     pub(crate) admitted: bool,
+    /// The history in the agent's hello. Agents present one only in runs with a backup.
+    pub(super) claim: Option<HistoryClaim>,
     /// The latest (epoch, generation) that the agent acknowledged.
     acknowledged: (Epoch, Generation),
     /// Whether the connection still delivers frames. A hub keeps the session until it detects the loss.
@@ -89,6 +92,7 @@ impl World {
             incarnation,
             session,
             admitted: false,
+            claim: None,
             acknowledged: (Epoch::ZERO, Generation::ZERO),
             open: true,
             last: BTreeMap::new(),
@@ -167,11 +171,18 @@ impl World {
         for link in stale {
             self.break_link(link);
         }
+        self.request_releases(hub);
         self.time.after(REVIEW, Event::Review(hub));
     }
 
     /// Delivers a frame from the agent to the hub.
     pub(crate) fn hub_receives(&mut self, id: u64, frame: &Frame) {
+        if frame.stream == Stream::AgentControl
+            && self.has_restores()
+            && decode(&frame.bytes).is_ok_and(|message| self.receive_history(id, message))
+        {
+            return;
+        }
         let Some(link) = self.links.get_mut(&id).filter(|link| link.open) else { return };
         let session = &mut link.session;
         let handled = match frame.stream {
@@ -229,7 +240,11 @@ impl World {
                         let newest = node.state.cluster(&cluster).map(|record| record.generation).unwrap_or_default();
                         parts.iter_mut().for_each(|part| part.to = newest);
                     }
+                    let mark = state.history_mark(&cluster);
                     if let Some(link) = self.links.get_mut(&id) {
+                        if let Some(mark) = mark.filter(|_| link.claim.is_some()) {
+                            link.session.send_control(HubControl::Mark(mark));
+                        }
                         link.session.handle_delta(parts);
                     }
                 }
@@ -242,6 +257,11 @@ impl World {
     }
 
     fn admit(&mut self, id: u64, incarnation: Incarnation) {
+        // A real hub waits until the hold is committed. Here the agent connects again.
+        if !self.compare_history(id) {
+            let message = HubControl::Refused { reason: "unknown history".to_owned(), retry: Retry::Later };
+            return self.send(id, Stream::HubControl, encode(&message));
+        }
         let has_dependants = self.has_dependants();
         let Some(link) = self.links.get_mut(&id) else { return };
         let Some(node) = self.hubs.get(&link.hub) else { return };

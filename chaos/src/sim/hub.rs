@@ -127,6 +127,7 @@ impl World {
             command,
         });
         node.waiters.insert(request, waiter);
+        self.proposed_requests.insert(request);
         time.after(PROPOSAL_TIMEOUT, Event::GiveUp { hub, request });
         let profile = time.profile.clone();
         if time.fault(profile.lost) {
@@ -157,6 +158,9 @@ impl World {
 
     /// Appends an entry to the log and schedules all hubs to apply it.
     pub(crate) fn append(&mut self, envelope: Arc<Envelope>) {
+        if self.lost_requests.contains(&envelope.request) {
+            return;
+        }
         self.time.note(format_args!("log {} {}", self.log.len(), describe(&envelope)));
         // Round-trip the entry through the codec. An entry that cannot be decoded would be lost on every restart.
         let stored = codec::to_bytes(&*envelope, ENVELOPE_BYTES_MAX);

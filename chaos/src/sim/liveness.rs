@@ -77,6 +77,7 @@ impl World {
             }
         }
         self.invite();
+        self.resume_holds();
         self.unblock_rollouts();
     }
 

@@ -138,7 +138,9 @@ impl World {
         let (clusters, version) = memory.clusters.views();
         let shared = SharedInputs::new(state, (&clusters, version), CREDENTIALS);
         let wall = self.wall_of(hub);
-        for (key, set) in state.objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting) {
+        for (key, set) in
+            state.objects(Kind::ApplicationSet, None).filter(|(key, set)| !set.deleting && state.hold(key).is_none())
+        {
             let (generated, taken) = memory.sets.entry(set.uid.clone()).or_default();
             let owned = memory.index.owned(&set.uid);
             let digest = shared.of_set(set, taken, false).digest(state, owned, "", &BTreeSet::new(), &[]);

@@ -58,8 +58,8 @@ impl Profile {
             // One of these hundred agents misbehaves.
             Trouble::BadAgent => (self.clusters, self.applications) = (100, 40),
             Trouble::BadCommits | Trouble::Newcomers => self.clusters = 6,
-            Trouble::WrongClock => {}
-            Trouble::Dependencies => self.clusters = 4,
+            Trouble::WrongClock | Trouble::Restores => {}
+            Trouble::Dependencies | Trouble::RestoredRollouts => self.clusters = 4,
         }
     }
 

@@ -37,10 +37,10 @@ pub(crate) struct RolloutLoop {
 }
 
 impl World {
-    /// Schedules a pass on a hub that considers itself the leader. Only runs with gated rollouts need one.
+    /// Schedules a pass on a hub that considers itself the leader. Only runs with gated rollouts or holds need one.
     pub(super) fn control_soon(&mut self, hub: u64) {
-        let has_policy = self.trouble.is_some_and(Trouble::is_in_rings);
-        let Some(node) = self.hubs.get_mut(&hub).filter(|node| has_policy && node.up && node.leading) else { return };
+        let is_needed = self.trouble.is_some_and(Trouble::is_in_rings) || self.has_restores();
+        let Some(node) = self.hubs.get_mut(&hub).filter(|node| is_needed && node.up && node.leading) else { return };
         if !std::mem::replace(&mut node.rollouts.is_due, true) {
             let delay = Millis(self.time.random.between(1, DELAY_MAX.0));
             self.time.after(delay, Event::Control(hub));

@@ -52,10 +52,9 @@ impl ClusterRules {
         let own = self.applications.get(&application.to_string()).filter(|own| own.uid == uid);
         let windows = own.and_then(|own| own.windows.as_ref()).map(|windows| &windows.definitions);
         let identity = own.and_then(|own| own.acts_as.as_ref());
+        let stops = (self.observes, is_paused, own.is_some_and(|own| own.freeze.is_some()));
         // Serializing maps with string keys cannot fail.
-        Digest::of(
-            &serde_json::to_vec(&(&self.settings, self.observes, is_paused, windows, identity)).unwrap_or_default(),
-        )
+        Digest::of(&serde_json::to_vec(&(&self.settings, stops, windows, identity)).unwrap_or_default())
     }
 }
 
@@ -68,7 +67,7 @@ impl RunningApplication {
         Self {
             applied: progress.0,
             last_operation: progress.1.max(requested),
-            keeps_data: own.keeps_data || own.has_pending_prune || own.freeze.is_some(),
+            keeps_data: own.keeps_data || own.has_pending_prune,
             permissions: rules.write_permissions(&assignment.application, &assignment.uid, own.skip_reconcile),
             assignment: Assignment { operation: None, ..assignment },
         }

@@ -10,6 +10,7 @@ use windlass_engine::ResumePoint;
 use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
 use windlass_protocol::{
     codec,
+    history::{HistoryMark, RunningApplication},
     message::{Assignment, BundleIndex, Tombstone},
     rules::ClusterRules,
     session::{BLOB_BYTES_MAX, DesiredChange},
@@ -21,6 +22,7 @@ use crate::sim::event::Key;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk {
     pub(crate) position: (Epoch, Generation),
+    pub(crate) mark: Option<HistoryMark>,
     /// Each assignment, and whether it is orphaned (unknown to the hub's current epoch).
     pub(crate) assignments: BTreeMap<NamespacedName, (Assignment, bool)>,
     pub(crate) tombstones: BTreeMap<Key, Tombstone>,
@@ -75,6 +77,16 @@ impl Disk {
             self.tombstones.insert(key, tombstone.clone());
         }
         Ok(orphans)
+    }
+
+    /// Returns the releases of the Applications that are not being deleted.
+    pub(crate) fn releases(&self) -> Vec<RunningApplication> {
+        let all = self.assignments.iter().map(|(name, (it, _))| ((name.clone(), it.uid.clone()), it));
+        let releases = all.filter(|(key, _)| !self.tombstones.contains_key(key)).map(|(key, assignment)| {
+            let progress = self.resume.get(&key).map(|it| (it.applied.as_ref().map(|it| it.digest), it.last_requested));
+            RunningApplication::new(assignment.clone(), &self.rules, progress.unwrap_or_default())
+        });
+        releases.collect()
     }
 
     /// Removes a deleted assignment. Its tombstone remains until the hub acknowledges the deletion.

@@ -8,7 +8,8 @@ use windlass_hub_core::{Command, Rejection, Reply};
 use windlass_model::ids::{Incarnation, NamespacedName, ReceiptSeq};
 use windlass_protocol::{
     handshake,
-    message::{ReceiptReply, ReceiptUpload, Retry},
+    history::{HistoryClaim, HistoryMark},
+    message::{HubControl, ReceiptReply, ReceiptUpload, Retry},
     session::{AgentAction, AgentSession, DesiredChange, rules_capability},
 };
 
@@ -29,6 +30,7 @@ pub(super) struct Uplink {
     pub(super) session: AgentSession,
     connected: bool,
     cursor: ReceiptSeq,
+    mark: Option<HistoryMark>,
 }
 
 impl World {
@@ -75,7 +77,7 @@ impl World {
         if agent.cluster_uid().is_some_and(|known| known != uid) {
             // The cluster was registered again and its generations restart, so the old position on disk must not
             // outrank them.
-            agent.disk.position = Default::default();
+            (agent.disk.position, agent.disk.mark) = Default::default();
         }
         agent.identity = Some((serial, uid.clone()));
         agent.certificate = certificate;
@@ -94,6 +96,7 @@ impl World {
         let again = Millis(self.time.random.between(200, 3_000));
         let Some(agent) = self.agents.get_mut(name) else { return };
         let (identity, position) = (agent.identity.clone(), agent.disk.position);
+        let claim = HistoryClaim::new(position, agent.disk.mark);
         let ready = agent.process(incarnation).filter(|it| it.uplink.is_none() && !it.refused);
         let Some(rules) = ready.map(|process| rules_capability(&process.check_runner.rules)) else { return };
         let Some((serial, uid)) = identity else { return };
@@ -106,8 +109,9 @@ impl World {
         self.time.note(format_args!("agent {name} connects to hub {} on link {link}", hub.unwrap_or_default()));
         let mut hello = handshake::hello("agent");
         hello.capabilities.push(rules);
+        hello.capabilities.extend(self.has_restores().then(|| claim.capability()));
         let session = AgentSession::new(hello, incarnation, position.0, position.1);
-        let uplink = Uplink { link, session, connected: false, cursor: ReceiptSeq::ZERO };
+        let uplink = Uplink { link, session, connected: false, cursor: ReceiptSeq::ZERO, mark: None };
         if let Some(process) = self.agents.get_mut(name).and_then(|agent| agent.process(incarnation)) {
             process.uplink = Some(uplink);
         }
@@ -132,8 +136,19 @@ impl World {
         let Some(uplink) = process.uplink.as_mut().filter(|uplink| uplink.link == link) else { return };
         let session = &mut uplink.session;
         let handled = match frame.stream {
-            Stream::HubControl => decode(&frame.bytes)
-                .and_then(|message| session.handle_control(message).map_err(|error| error.to_string())),
+            Stream::HubControl => match decode(&frame.bytes) {
+                Ok(HubControl::Mark(mark)) => {
+                    uplink.mark = uplink.mark.max(Some(mark));
+                    Ok(())
+                }
+                Ok(HubControl::ListReleases) => {
+                    for message in self.list_releases(name) {
+                        self.send(link, Stream::AgentControl, encode(&message));
+                    }
+                    Ok(())
+                }
+                other => other.and_then(|message| session.handle_control(message).map_err(|error| error.to_string())),
+            },
             Stream::HubBlobs => {
                 decode(&frame.bytes).and_then(|message| session.handle_blob(message).map_err(|error| error.to_string()))
             }
@@ -230,7 +245,8 @@ impl World {
             }
         };
         let position = (change.epoch, change.to);
-        let mut findings = vec![self.invariants.generations.on_disk(&uid, position)];
+        let mut findings =
+            vec![self.invariants.generations.on_disk(&uid, position), self.invariants.restores.stored(name, &change)];
         for assignment in change.assignments.values() {
             findings.push(self.invariants.releases.on_disk(&uid, &assignment.uid, assignment.ordinal));
         }
@@ -245,6 +261,7 @@ impl World {
             process.delete_unlisted(&known);
         }
         if let Some(uplink) = &mut process.uplink {
+            agent.disk.mark = uplink.mark.or(agent.disk.mark);
             uplink.session.handle_checkpointed();
         }
         self.coverage.checkpoints += 1;

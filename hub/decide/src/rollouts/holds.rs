@@ -93,7 +93,8 @@ impl HeldApplication<'_> {
             && keeps_parameters
     }
 
-    /// Returns whether no sync or prune of the agent's release waits for a rule that the end of the hold could lift.
+    /// Returns whether the agent's release is synced and its rollout has succeeded. Otherwise the end of the hold could
+    /// start a sync or a prune, or count an unverified canary as good.
     fn is_at_rest(&self) -> bool {
         let own = &self.running.assignment;
         let released = own.released.as_ref().map(|bundle| bundle.digest);
@@ -101,8 +102,7 @@ impl HeldApplication<'_> {
         let status = self.record.receipt.as_ref().filter(|receipt| receipt.sync != SyncStatus::Unknown);
         let is_applied = self.running.applied == released || status.is_some_and(|it| it.applied == released);
         let is_manual = own.policy.automated.is_none() && !self.state.is_tracked(self.name);
-        let is_synced = status.is_some_and(|it| it.target == released && it.sync == SyncStatus::Synced);
-        (is_applied || is_manual) && (is_synced || !self.running.keeps_data)
+        (is_applied || is_manual) && !self.running.keeps_data
     }
 }
 
@@ -125,7 +125,7 @@ fn obstacle(state: &State, application: &NamespacedName, hold: &Hold) -> String 
         _ if cluster == app_of_apps::CLUSTER => "It continues once a sync would change nothing",
         AgentReport::Runs(_) => match hold.running_bundle() {
             Some(own) if record.target.as_ref().is_some_and(|target| target.digest == own.digest) => {
-                "Its agent has Git's manifests, but other settings or an unfinished sync"
+                "Its agent has Git's manifests, but other settings, or a sync or rollout that has not succeeded"
             }
             Some(own) => return format!("Its agent runs revision {}, whose manifests differ from Git's", own.revision),
             None => "Its agent has no release of it",

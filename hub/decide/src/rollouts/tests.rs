@@ -8,6 +8,7 @@ mod availability;
 mod dependencies;
 mod evidence;
 mod freezes;
+mod holds;
 mod order;
 mod placement;
 mod removals;

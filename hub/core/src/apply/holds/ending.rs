@@ -5,6 +5,7 @@ use std::sync::Arc;
 use windlass_model::{
     ids::{NamespacedName, OperationId, Ordinal},
     resource::Kind,
+    status::HealthStatus,
 };
 use windlass_protocol::message::BundleRef;
 use windlass_rollout::{Entry, Guard, RolloutId, SyncRules, Track, Version, Write};
@@ -64,11 +65,22 @@ impl Transaction {
             }
             AgentReport::Runs(_) | AgentReport::Unknown | AgentReport::Absent => None,
         };
+        if object.kind != Kind::Application {
+            return self.end_hold(object, &hold, None);
+        }
+        self.forget_outdated_target(object);
         self.end_hold(object, &hold, baseline.as_ref());
-        let assigned = self.state.assignment(&object.name).filter(|_| object.kind == Kind::Application).cloned();
-        if assigned.is_some_and(|record| !self.is_gated(&object.name, &record.cluster)) {
-            // The planner releases the target once it has rendered it again, because the stored one may be the backup's.
-            self.postpone_change(&object.name, true, None);
+        // This makes the planner render the Application again, and release the result unless it has gates.
+        self.postpone_change(&object.name, true, None);
+    }
+
+    /// Drops a target that may be from the backup, so that no sync deploys it. A quarantined one is blocked anyway.
+    fn forget_outdated_target(&mut self, key: &ObjectKey) {
+        let record = self.state.assignment(&key.name).filter(|_| !self.state.has_fresh_target(&key.name)).cloned();
+        let is_blocked =
+            |it: &AssignmentRecord| it.target.iter().any(|it| self.state.quarantine(key, &it.digest).is_some());
+        if let Some(record) = record.filter(|record| !is_blocked(record)) {
+            self.keep_assignment(&key.name, AssignmentRecord { target: None, ..(*record).clone() });
         }
     }
 
@@ -120,7 +132,6 @@ impl Transaction {
         record.last_good = record.released.clone().filter(|_| kept.is_settled);
         let Some(running) = hold.running().filter(|_| record.cluster != app_of_apps::CLUSTER) else { return };
         self.adopt_settings(name, record, &running.policy);
-        record.ordinal = running.ordinal;
         record.namespace.clone_from(&running.namespace);
         record.policy.namespace_labels.clone_from(&running.policy.namespace_labels);
         record.policy.namespace_annotations.clone_from(&running.policy.namespace_annotations);
@@ -138,10 +149,11 @@ impl Transaction {
     fn restart_track(&mut self, name: &NamespacedName, record: &AssignmentRecord, baseline: Option<&Baseline>) {
         let object = self.state.object(&ObjectKey::application(name));
         let rules = SyncRules::of(&record.policy, object.map_or("", |object| object.depends_on()));
+        let is_healthy = record.receipt.as_ref().is_some_and(|receipt| receipt.health == HealthStatus::Healthy);
         let entry = baseline.map(|Baseline { bundle, is_settled }| Entry {
             version: Arc::new(Version::new(bundle.clone(), rollouts::placement(record)).with_rules(rules)),
             rollout: RolloutId::default(),
-            is_healthy: true,
+            is_healthy: *is_settled || is_healthy,
             is_settled: *is_settled,
             is_manual: false,
         });
