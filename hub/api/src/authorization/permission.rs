@@ -79,12 +79,7 @@ impl Route {
                 let exec = objects.on_application(Resource::Exec, "create", &application);
                 exec.and(live_permission(&application, LiveSubresource::ResourceTree, input, objects))
             }
-            Self::Generate { namespace } => {
-                // Check the ApplicationSet with the project restrictions that the handler will apply, as for a write.
-                let mut set = input.body.clone();
-                sets::MARKS.iter().for_each(|mark| json::set(&mut set, mark, "true".into()));
-                objects.on_preview(&ObjectKey::new(Kind::ApplicationSet, namespace, manifest::name(&set)), &set)
-            }
+            Self::Generate { namespace } => generate_permission(namespace, input, objects),
             Self::Explanation { namespace, name } | Self::RolloutDiff { namespace, name } => {
                 named(Verb::Get, Kind::Rollout, namespace, name)
             }
@@ -158,6 +153,13 @@ fn resource(target: &ResourceTarget, method: &Method, objects: &Authorizer<'_>) 
         return objects.on_name(verb, &key).or(objects.on_name(Verb::Create, &key));
     }
     objects.on_name(verb, &key)
+}
+
+fn generate_permission(namespace: &str, input: &PermissionInput<'_>, objects: &Authorizer<'_>) -> Permission {
+    // Check the ApplicationSet with the project restrictions that the handler will apply, as for a write.
+    let mut set = input.body.clone();
+    sets::MARKS.iter().for_each(|mark| json::set(&mut set, mark, "true".into()));
+    objects.on_preview(&ObjectKey::new(Kind::ApplicationSet, namespace, manifest::name(&set)), &set)
 }
 
 fn live_permission(

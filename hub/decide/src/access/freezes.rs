@@ -79,13 +79,13 @@ impl Authorizer<'_> {
             return rights.have(&Self::on_some_freeze());
         }
         reach.projects.iter().all(|project| rights.allow_in_project(OVERRIDE, project))
-            && others.all(|(name, project)| rights.have(&self.to_override(project, name)))
+            && others.all(|(name, project)| rights.have(&self.on_override(project, name)))
     }
 
     /// Returns the extra permission to delete a frozen Application or one of its resources.
     pub(super) fn on_frozen(&self, key: &ObjectKey) -> Permission {
         match self.state.object(key).filter(|_| key.kind == Kind::Application) {
-            Some(record) => self.to_override_freezes(&key.name, record.project(), false),
+            Some(record) => self.on_override_of_freezes(&key.name, record.project(), false),
             None => Permission::NONE,
         }
     }
@@ -109,12 +109,12 @@ impl Authorizer<'_> {
         let labels = json::at(new, &["metadata", "labels"]).and_then(|labels| BTreeMap::deserialize(labels).ok());
         let (uid, project) = (json::text(old, &["metadata", "uid"]), application::project(new));
         let joins = !self.state.matching_freezes(uid, &labels.unwrap_or_default(), project).is_empty();
-        self.to_override_freezes(&key.name, project, joins)
+        self.on_override_of_freezes(&key.name, project, joins)
     }
 
     /// Requires `override` in the Application's project, and in those that it had when it was frozen. Moving it to a project
     /// with fewer restrictions therefore does not help. `joins` is whether the write makes it match a freeze.
-    fn to_override_freezes(&self, name: &NamespacedName, project: &str, joins: bool) -> Permission {
+    fn on_override_of_freezes(&self, name: &NamespacedName, project: &str, joins: bool) -> Permission {
         let frozen = self.state.frozen(name);
         if frozen.is_none() && !joins {
             return Permission::NONE;
@@ -125,10 +125,10 @@ impl Authorizer<'_> {
             Some(_) => self.state.freeze_message(name),
             None => "the Application would be frozen; see `windlass freeze list`".to_owned(),
         };
-        Permission::All(projects.into_iter().map(|project| self.to_override(project, name)).collect()).because(why)
+        Permission::All(projects.into_iter().map(|project| self.on_override(project, name)).collect()).because(why)
     }
 
-    fn to_override(&self, project: &str, name: &NamespacedName) -> Permission {
+    fn on_override(&self, project: &str, name: &NamespacedName) -> Permission {
         Permission::to(Resource::Applications, OVERRIDE, self.qualified(project, name))
     }
 }

@@ -212,10 +212,7 @@ impl Surroundings<'_> {
         {
             link = Link::Lost;
         }
-        let restrained = state.restraint(name).map(|restraint| match restraint {
-            Restraint::Frozen => Restrained::Frozen(link),
-            Restraint::Held => Restrained::Held,
-        });
+        let restrained = restrained(state, name, link);
         // The deadline of a user's rollback runs during a window that allows it.
         let may_roll_back = || {
             let moment = Moment { calendar: self.calendar, now: state.meta().wall };
@@ -277,6 +274,13 @@ impl Surroundings<'_> {
                 !table.problem.is_empty() || table.at(now).is_some()
             })
     }
+}
+
+fn restrained(state: &State, name: &NamespacedName, link: Link) -> Option<Restrained> {
+    state.restraint(name).map(|restraint| match restraint {
+        Restraint::Frozen => Restrained::Frozen(link),
+        Restraint::Held => Restrained::Held,
+    })
 }
 
 /// Returns the sync rules of a policy that `choose` derives from an assignment, if a version can record them.
