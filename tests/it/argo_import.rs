@@ -162,8 +162,11 @@ fn an_argo_cd_installation_is_checked_and_imported() -> Result<()> {
         .await?;
         ensure!(site.look.find("configmaps", "kube-public", "web").await?.is_none(), "deployed outside the limit");
 
+        ensure!(hub.windlass(&["proj", "untrust", "default"]).await?.0 == 0, "cannot revoke the trust");
         let repeated = import(&hub, &[&live[..], &["--observe"][..]].concat()).await?;
         ensure!(repeated.contains("argocd/argocd-cmd-params-cm created"), "{repeated}");
+        let settings = hub.look.get("configmaps", "argocd", "argocd-cm").await?;
+        ensure!(settings["data"]["windlass.trustedProjects"].is_null(), "the import has restored the trust");
         same(&hub.look.get("clusters", "", "east").await?, "/spec/mode", "Observe")?;
         let again = hub.until("north", |north| same(north, "/spec/source/path", "north")).await?;
         same(&again, "/metadata/uid", north["metadata"]["uid"].clone())

@@ -44,6 +44,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Hub {
     pub(super) router: Router,
+    pub(super) context: ApiContext,
     pub(super) replica: Replica,
     pub(super) live: Arc<LiveState>,
     pub(super) operator_key_file: PathBuf,
@@ -101,7 +102,8 @@ impl Hub {
             limits,
             addresses: Addresses::default(),
         };
-        Self { router: ApiServer::new(context).router(), replica, live, operator_key_file, _directory: directory }
+        let router = ApiServer::new(context.clone()).router();
+        Self { router, context, replica, live, operator_key_file, _directory: directory }
     }
 
     /// Sends a request without adding credentials.

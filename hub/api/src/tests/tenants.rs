@@ -5,6 +5,7 @@ mod fleet_tokens;
 mod freezes;
 mod isolation;
 mod notifications;
+mod parents;
 mod records;
 mod recovery;
 mod visibility;
