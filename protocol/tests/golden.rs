@@ -336,6 +336,15 @@ fn terminals(lines: &mut Lines) {
     lines.add("ask.input", &AskRequest::TerminalInput { of, id, inputs });
 }
 
+fn histories(lines: &mut Lines) {
+    use windlass_protocol::history::{HistoryMark, RunningReport};
+
+    lines.add("hub.mark", &HubControl::Mark(HistoryMark { epoch: Epoch(2), generation: Generation(3), tag: 4 }));
+    lines.add("hub.list", &HubControl::ListReleases);
+    lines.add("agent.releases", &AgentControl::Releases(RunningReport::Applications(Vec::new())));
+    lines.add("agent.listed", &AgentControl::Releases(RunningReport::Complete(vec![application()])));
+}
+
 #[test]
 fn no_message_has_changed_its_bytes() {
     let mut lines = Lines(Vec::new());
@@ -347,6 +356,7 @@ fn no_message_has_changed_its_bytes() {
     compressed(&mut lines);
     downloads(&mut lines);
     terminals(&mut lines);
+    histories(&mut lines);
     let golden: Vec<&str> = include_str!("golden/messages.txt").lines().collect();
     for (number, line) in lines.0.iter().enumerate() {
         assert_eq!(Some(&line.as_str()), golden.get(number), "line {}:\n{line}", number + 1);
