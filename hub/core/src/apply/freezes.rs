@@ -98,11 +98,8 @@ impl Transaction {
     /// Returns the record of an Application that was not frozen so far, and sends new rules to its agent.
     fn first_frozen_record(&mut self, name: &NamespacedName, object: &ObjectRecord) -> FrozenApplication {
         let mut frozen = FrozenApplication { sent_with: self.resend_rules(name, object), ..Default::default() };
-        if object.has_operation() {
-            let value = object.value();
-            frozen.has_permitted_operation =
-                value.pointer("/operation/sync").is_some_and(|sync| restores_history(&value, sync));
-        }
+        frozen.has_rollback_request = has_rollback_request(object);
+        frozen.has_permitted_operation = frozen.has_rollback_request;
         let Some(record) = self.state.assignment(name) else { return frozen };
         // A rollback that the agent has not started yet is still carried out.
         let target = record.target.as_ref().map(|target| target.digest);
@@ -189,7 +186,10 @@ impl Transaction {
         }
         if has_new_operation {
             let is_permitted = self.is_by_user() && object.has_operation();
-            self.edit_frozen(&key.name, |frozen| frozen.has_permitted_operation = is_permitted);
+            self.edit_frozen(&key.name, |frozen| {
+                (frozen.has_permitted_operation, frozen.has_rollback_request) =
+                    (is_permitted, has_rollback_request(&object));
+            });
         }
     }
 
@@ -217,6 +217,14 @@ impl Transaction {
         self.edit_frozen(name, |frozen| (frozen.ordinal, frozen.operation) = (record.ordinal, record.last_operation));
     }
 
+    /// Keeps a dry run or a termination, which needs no `override`, from looking like a permitted sync. `previous` is the
+    /// operation before it.
+    pub(super) fn skip_frozen_operation(&mut self, name: &NamespacedName, previous: OperationId, id: OperationId) {
+        if self.state.frozen(name).is_some_and(|frozen| frozen.operation >= previous) {
+            self.edit_frozen(name, |frozen| frozen.operation = id);
+        }
+    }
+
     fn is_by_user(&self) -> bool {
         self.subject.starts_with("user:")
     }
@@ -226,4 +234,9 @@ impl Transaction {
         edit(&mut frozen);
         self.state.freezes.applications.insert_mut(name.clone(), Arc::new(frozen));
     }
+}
+
+fn has_rollback_request(object: &ObjectRecord) -> bool {
+    let value = object.has_operation().then(|| object.value());
+    value.is_some_and(|value| value.pointer("/operation/sync").is_some_and(|sync| restores_history(&value, sync)))
 }

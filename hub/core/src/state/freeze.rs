@@ -111,6 +111,8 @@ pub struct FrozenApplication {
     pub sent_with: Option<(String, Generation)>,
     /// Whether the Application's `operation` is a rollback, or a user wrote it during the freeze.
     pub has_permitted_operation: bool,
+    /// Whether that operation is a rollback. It needs no `override`, so it must not deploy an edit that has waited.
+    pub has_rollback_request: bool,
     /// Whether a user deleted the Application during the freeze.
     pub has_permitted_deletion: bool,
 }

@@ -44,8 +44,19 @@ impl State {
     /// Returns whether a restraint forbids the sync in an Application's `operation`, unless that is a dry run.
     #[must_use]
     pub fn is_sync_restrained(&self, application: &NamespacedName) -> bool {
-        let is_permitted = || self.frozen(application).is_some_and(|frozen| frozen.has_permitted_operation);
+        let is_permitted = || {
+            self.frozen(application).is_some_and(|frozen| frozen.has_permitted_operation)
+                && !self.would_rollback_move(application)
+        };
         self.restraint(application).is_some_and(|restraint| restraint != Restraint::Frozen || !is_permitted())
+    }
+
+    /// Returns whether a frozen Application's requested rollback would be rendered for a namespace that it has not moved to.
+    #[must_use]
+    pub fn would_rollback_move(&self, application: &NamespacedName) -> bool {
+        let namespaces = self.postponed_placement(application).zip(self.assignment(application));
+        self.frozen(application).is_some_and(|frozen| frozen.has_rollback_request)
+            && namespaces.is_some_and(|(postponed, record)| postponed.namespace != record.namespace)
     }
 
     /// Returns whether a restraint stops the deletion of a Terminating Application.

@@ -132,6 +132,9 @@ pub fn admit(
 fn restraint_message(state: &State, name: &NamespacedName) -> String {
     let why = state.restraint_message(name).unwrap_or_default();
     match state.restraint(name) {
+        Some(Restraint::Frozen) if state.would_rollback_move(name) => {
+            format!("cannot roll back to another namespace: undo the edit of the destination first, because {why}")
+        }
         Some(Restraint::Frozen) => {
             format!("cannot sync: {why}. Until then, only a user with the permission `override` can request a sync")
         }

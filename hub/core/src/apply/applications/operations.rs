@@ -51,9 +51,13 @@ impl Transaction {
         if let Some(why) = self.legacy_sync_rejection(application, &record, operation) {
             return self.refuse_operation(application, uid, &why);
         }
-        let is_rollback = self.note_requested_sources(application, uid, operation);
+        let is_rollback = self.note_requested_sources(application, uid, operation)
+            || self.state.frozen(application).is_some_and(|frozen| frozen.has_rollback_request);
         let mut operation = operation.clone();
         operation.id = self.next_operation(application, Some(&record));
+        if operation.dry_run || operation.terminate {
+            self.skip_frozen_operation(application, record.last_operation, operation.id);
+        }
         record.last_operation = operation.id;
         if operation.initiated_by.is_empty() {
             subject.clone_into(&mut operation.initiated_by);

@@ -151,6 +151,23 @@ fn only_a_user_can_request_a_sync_during_a_freeze() {
 }
 
 #[test]
+fn a_rollback_does_not_deploy_a_destination_that_the_freeze_has_postponed() {
+    let (mut site, key) = (Site::without_policy(STATE_VERSION), ObjectKey::application(&app("a")));
+    site.freeze(freeze_of(""));
+    let (mut value, source) = (site.state().object(&key).unwrap().value(), json!({"path": "a"}));
+    value["status"]["history"] = json!([{"id": 1, "revision": "r", "source": source}]);
+    site.propose_as("hub", Write::Replace { key, part: Part::Status, body: value.to_string(), sealed: None }).unwrap();
+    site.edit(Kind::Application, "a", |it| it["operation"] = json!({"sync": {"revision": "r", "source": source}}));
+    let mut other_namespace = site.copy();
+    other_namespace.change_a(3);
+    assert!(other_namespace.state().is_sync_restrained(&app("a")));
+    site.change_a(4);
+    assert!(!site.state().is_sync_restrained(&app("a")));
+    site.sync("a");
+    assert!(site.deployment("a").starts_with("v1 on a in shop"), "{}", site.deployment("a"));
+}
+
+#[test]
 fn a_frozen_member_is_left_out_and_catches_up() {
     let mut site = site(CANARY);
     site.edit(Kind::Application, "d", |it| it["metadata"]["labels"]["sale"] = json!("yes"));
