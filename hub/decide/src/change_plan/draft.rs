@@ -184,6 +184,22 @@ impl Draft {
         self.write(writes)
     }
 
+    /// Returns the other ApplicationSets that may already generate an Application that `set` drops. Such a set reports an error.
+    #[must_use]
+    pub fn rivals_of(&self, set: &ObjectKey) -> Vec<ObjectKey> {
+        let sets = self.state.objects(Kind::ApplicationSet, Some(set.name.namespace.as_str()));
+        let failing = sets.filter(|(key, it)| *key != set && set_error(&it.value()).is_some());
+        failing.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// Returns whether a run generates one of the gated Applications that `set` has dropped.
+    #[must_use]
+    pub fn takes_dropped(&self, set: &ObjectKey, run: &GeneratorRun) -> bool {
+        let dropped: BTreeSet<&str> =
+            self.gated_drops.get(set).into_iter().flatten().map(|key| key.name.name.as_str()).collect();
+        run.result.iter().flatten().any(|it| dropped.contains(it.name.as_str()))
+    }
+
     /// Gives the gated Applications that were dropped to the ApplicationSets that claim them. Returns whether any has moved.
     fn hand_over_dropped(&mut self) -> Result<bool, String> {
         let dropped = self.gated_drops.values().flatten();

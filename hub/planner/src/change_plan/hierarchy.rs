@@ -175,7 +175,7 @@ impl PlanRun {
 }
 
 impl Followed {
-    fn schedule(&mut self, key: ObjectKey) {
+    pub(super) fn schedule(&mut self, key: ObjectKey) {
         let state = self.draft.state();
         let is_due = match key.kind {
             Kind::ApplicationSet => living(state, &key).is_some(),

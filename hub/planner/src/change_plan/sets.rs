@@ -62,7 +62,10 @@ impl PlanRun {
                 })
                 .await?;
                 followed.renders.record_set(followed.draft.state(), result, SetOutcome::Applied);
-                followed.deferred.extend(changes.is_deferred.then(|| key.clone()));
+                if changes.is_deferred {
+                    followed.deferred.insert(key.clone());
+                    Box::pin(self.schedule_takers(followed, key)).await;
+                }
                 (changes.findings, changes.has_conflicts)
             }
             Err(finding) => (vec![finding], false),
@@ -75,6 +78,20 @@ impl PlanRun {
         }
         followed.findings.insert(key.clone(), findings);
         Ok(has_conflicts)
+    }
+
+    /// Schedules the ApplicationSets that take over Applications from `giver` although the change does not affect them.
+    async fn schedule_takers(self: &Arc<Self>, followed: &mut Followed, giver: &ObjectKey) {
+        for key in followed.draft.rivals_of(giver) {
+            let Some(set) = living(followed.draft.state(), &key).map(|record| record.value()) else { continue };
+            if followed.findings.contains_key(&key) || !self.access.may_plan_set(&self.live.state, &key.name, &set) {
+                continue;
+            }
+            let generated = self.generate_permitted(followed, &key, &set).await;
+            if generated.is_ok_and(|it| followed.draft.takes_dropped(giver, &it.run)) {
+                followed.schedule(key);
+            }
+        }
     }
 
     async fn generate_permitted(

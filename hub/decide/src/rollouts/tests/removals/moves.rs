@@ -112,6 +112,18 @@ fn a_plan_counts_a_gated_application_against_the_budget_only_if_no_set_takes_it(
 }
 
 #[test]
+fn a_plan_finds_a_set_that_already_generates_a_dropped_application() {
+    let mut site = two_sets();
+    assert_eq!(Draft::of(site.state()).rivals_of(&fleet()), []);
+    site.run_set(&other(), &["d"]);
+    let (mut draft, (spec, run)) = (Draft::of(site.state()), site.generator_run(&WITHOUT_D));
+    assert!(draft.apply_generated(&fleet(), &spec, &run).is_deferred);
+    assert_eq!(draft.rivals_of(&fleet()), [other()]);
+    assert!(draft.takes_dropped(&fleet(), &site.generator_run(&["d"]).1));
+    assert!(!draft.takes_dropped(&fleet(), &site.generator_run(&["c"]).1));
+}
+
+#[test]
 fn a_change_that_comes_with_a_move_waits_for_its_approval() {
     let mut site = two_sets();
     site.push(&["d"], "v2");
