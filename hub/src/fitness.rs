@@ -8,7 +8,7 @@ use windlass_decide::fitness::{AgentHandover, Handover, LocalFacts, ProblemReaso
 use windlass_formats::time::Millis;
 use windlass_hub_state::{fitness::Fitness, membership::yield_leadership, replica::Replica, sealing::Sealer};
 use windlass_protocol::message::GoAway;
-use windlass_store::{StoreError, disk};
+use windlass_store::disk;
 use windlass_transport::clock::system_time;
 
 use crate::{
@@ -74,16 +74,16 @@ impl FitnessMonitor {
 
     /// Records the facts about this hub. Blocks on disk IO.
     fn measure(&self) {
-        let NodeBackend { replica, bundles, trust, certificate, fitness, .. } = &*self.backend;
+        let NodeBackend { replica, bundles, sources, trust, certificate, fitness, .. } = &*self.backend;
         let now = replica.time_of_day();
-        let available = |directory: &str| match disk::available_bytes(&self.data.join(directory)) {
-            Ok(bytes) => Some(bytes),
-            Err(StoreError::LogOnly { .. }) => Some(0),
-            Err(_) => None,
+        let available = |directory: &str| {
+            let folder = self.data.join(directory);
+            disk::available_bytes(&folder).ok().filter(|_| disk::accepts_files(&folder)).unwrap_or_default()
         };
         let life = |(name, expiry): (&'static str, Option<u64>)| Some((name, Millis::from_secs(expiry?).since(now)));
         fitness.record(LocalFacts {
-            disk_available: DIRECTORIES.into_iter().filter_map(available).min(),
+            disk_available: DIRECTORIES.into_iter().map(available).min(),
+            disk_lacked: sources.lacked_disk(),
             missing_manifests: bundles.missing_manifests(),
             certificates: trust.expiries().into_iter().filter_map(life).collect(),
             tls_certificate: certificate.as_ref().and_then(|certificate| certificate.problem()),

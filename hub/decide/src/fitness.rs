@@ -32,8 +32,11 @@ const CERTIFICATE_LIFE_MIN: Millis = Millis::from_secs(30 * 24 * 3600);
 /// The facts that a hub measures periodically, because reading them takes time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalFacts {
-    /// The free bytes above the reserve of the Raft log, or `None` if they could not be read.
+    /// The free bytes above the reserve of the Raft log, or `None` before the first measurement. It is zero for a disk that
+    /// accepts no new files.
     pub disk_available: Option<u64>,
+    /// A value of `disk_available` that was too small for a recent fetch.
+    pub disk_lacked: Option<u64>,
     /// The number of missing or damaged manifests that a repair has not restored.
     pub missing_manifests: usize,
     /// The name and the remaining lifetime of each certificate that the hubs issue themselves.
@@ -137,7 +140,10 @@ impl HubFacts {
         let problems = [
             self.has_lost_majority.then_some(Problem::MajorityLost),
             local.tls_certificate.clone().map(Problem::TlsCertificate),
-            local.disk_available.filter(|available| *available < DISK_BYTES_MIN).map(|_| Problem::DiskSpace),
+            local
+                .disk_available
+                .filter(|available| available.saturating_sub(local.disk_lacked.unwrap_or_default()) < DISK_BYTES_MIN)
+                .map(|_| Problem::DiskSpace),
             self.clock_problem(),
             (local.missing_manifests > 0).then_some(Problem::MissingManifests { count: local.missing_manifests }),
             self.lag.map(|entries| Problem::Lagging { entries }),

@@ -211,6 +211,12 @@ impl Sources {
         Ok(resolved.commit)
     }
 
+    /// Returns the free disk space in bytes that was too small for a recent fetch.
+    #[must_use]
+    pub fn lacked_disk(&self) -> Option<u64> {
+        self.backend.lacked_disk()
+    }
+
     #[must_use]
     pub fn metrics(&self) -> &SourceMetrics {
         &self.backend.config().metrics

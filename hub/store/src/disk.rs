@@ -9,6 +9,8 @@ use std::{
     path::Path,
 };
 
+use rustix::fs::{StatVfs, StatVfsMountFlags};
+
 use super::StoreError;
 
 /// Creates or truncates a file and sets its mode to 0600.
@@ -95,11 +97,22 @@ pub fn available_bytes(folder: &Path) -> Result<u64, StoreError> {
     }
 }
 
+/// Returns whether the file system of `folder` is writable and has inodes for new files.
+#[must_use]
+pub fn accepts_files(folder: &Path) -> bool {
+    // A file system without a fixed number of inodes reports none.
+    file_system(folder).is_ok_and(|found| {
+        !found.f_flag.contains(StatVfsMountFlags::RDONLY) && (found.f_files == 0 || found.f_favail >= INODES_MIN)
+    })
+}
+
 fn free(folder: &Path) -> Result<u64, StoreError> {
+    file_system(folder).map(|found| found.f_bavail.saturating_mul(found.f_frsize))
+}
+
+fn file_system(folder: &Path) -> Result<StatVfs, StoreError> {
     let existing = folder.ancestors().find(|ancestor| ancestor.exists()).unwrap_or_else(|| Path::new("."));
-    let found = rustix::fs::statvfs(existing)
-        .map_err(|error| StoreError::io("check the free space of", existing)(error.into()))?;
-    Ok(found.f_bavail.saturating_mul(found.f_frsize))
+    rustix::fs::statvfs(existing).map_err(|error| StoreError::io("check the free space of", existing)(error.into()))
 }
 
 /// Removes the file at `path`. A missing file is not an error.
@@ -113,6 +126,8 @@ pub fn remove_file(path: &Path) -> Result<(), StoreError> {
 /// Free disk space that a hub needs to start: enough for a few journal segments and a small snapshot. A hub that runs
 /// out of space later stops with an error.
 pub const START_BYTES: u64 = 64 << 20;
+/// The free inodes that a hub needs: enough for a new Git mirror and the manifests of one commit.
+const INODES_MIN: u64 = 256;
 /// Disk space reserved for the Raft log and its snapshots. It lasts a busy fleet for hours, which gives an operator
 /// time to free space.
 const LOG_RESERVE_BYTES: u64 = 256 << 20;

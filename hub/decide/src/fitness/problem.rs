@@ -85,8 +85,8 @@ impl Problem {
             Self::TlsCertificate(text) => (ProblemReason::TlsCertificate, text),
             Self::DiskSpace => (
                 ProblemReason::DiskSpace,
-                "the disk of the data directory is almost full, so the hub cannot fetch from Git or store manifests. \
-                 Free some space, or enlarge the volume"
+                "the disk of the data directory is too full, lacks inodes or is read-only, so the hub cannot fetch from \
+                 Git or store manifests. Free some space, or enlarge or repair the volume"
                     .to_owned(),
             ),
             Self::Clock { difference } => (

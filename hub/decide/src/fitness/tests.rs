@@ -29,10 +29,11 @@ fn listed(facts: &HubFacts) -> Vec<(ProblemReason, u64)> {
 #[test]
 fn each_fault_is_listed_by_every_hub_and_only_some_make_a_hub_unfit() {
     type Fault = fn(&mut HubFacts);
-    let faults: [(Fault, ProblemReason, bool); 9] = [
+    let faults: [(Fault, ProblemReason, bool); 10] = [
         (|facts| facts.has_lost_majority = true, ProblemReason::MajorityLost, false),
         (|facts| facts.local.tls_certificate = Some("expired".to_owned()), ProblemReason::TlsCertificate, false),
         (|facts| facts.local.disk_available = Some(DISK_BYTES_MIN - 1), ProblemReason::DiskSpace, true),
+        (|facts| facts.local.disk_lacked = facts.local.disk_available, ProblemReason::DiskSpace, true),
         (|facts| facts.members = [(3, member(&healthy(3), HOUR))].into(), ProblemReason::Clock, true),
         (|facts| facts.local.missing_manifests = 1, ProblemReason::MissingManifests, true),
         (|facts| facts.lag = Some(3), ProblemReason::Lagging, true),

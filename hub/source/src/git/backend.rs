@@ -42,6 +42,8 @@ pub(crate) struct Backend {
     charts: Arc<Charts>,
     /// Set once unused mirrors have been deleted at startup. That must happen before the first mirror is opened.
     swept: OnceCell<()>,
+    /// The free disk space that was last too small for a fetch, and the time of that fetch.
+    lacked_disk: Mutex<Option<(u64, Instant)>>,
     shutdown: CancellationToken,
 }
 
@@ -50,6 +52,8 @@ impl Backend {
     const GRACE: Duration = Duration::from_secs(5);
     /// The interval between two checks for idle mirrors.
     const TIDY_EVERY: Duration = Duration::from_secs(3600);
+    /// The time for which a fetch that lacked disk space is remembered. A poller repeats its fetch sooner.
+    const LACK_REMEMBERED: Duration = Duration::from_secs(3600);
 
     pub(crate) fn new(config: SourceConfig, shutdown: CancellationToken) -> Self {
         let permits = Permits::new(config.max_concurrent, config.stall_window);
@@ -62,6 +66,7 @@ impl Backend {
             probe: Probe::default(),
             lazy_fetches: LazyFetches::default(),
             swept: OnceCell::new(),
+            lacked_disk: Mutex::default(),
             shutdown,
         }
     }
@@ -76,6 +81,11 @@ impl Backend {
 
     pub(crate) const fn charts(&self) -> &Arc<Charts> {
         &self.charts
+    }
+
+    pub(crate) fn lacked_disk(&self) -> Option<u64> {
+        let lacked = *self.lacked_disk.lock().unwrap_or_else(PoisonError::into_inner);
+        lacked.filter(|(_, at)| at.elapsed() < Self::LACK_REMEMBERED).map(|(bytes, _)| bytes)
     }
 
     pub(crate) fn probe(&self) -> &Probe {
@@ -230,6 +240,9 @@ impl Backend {
                 }
             }
         };
+        if let Some(bytes) = guard.lacked_disk() {
+            *self.lacked_disk.lock().unwrap_or_else(PoisonError::into_inner) = Some((bytes, Instant::now()));
+        }
         joined.map_err(|error| SourceError::Disk {
             repository: remote.label.clone(),
             reason: format!("the Git operation ended abnormally: {error}"),

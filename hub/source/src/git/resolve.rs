@@ -274,9 +274,9 @@ impl Job {
         })?;
         let left = self.config.max_repository_bytes.saturating_sub(used);
         Ok(if room < left {
-            Allowance { limit: "the free space on the hub's disk in bytes", bytes: room }
+            Allowance { limit: "the free space on the hub's disk in bytes", bytes: room, is_disk: true }
         } else {
-            Allowance { limit: "max_repository_bytes", bytes: left }
+            Allowance { limit: "max_repository_bytes", bytes: left, is_disk: false }
         })
     }
 

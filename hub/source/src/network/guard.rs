@@ -51,6 +51,8 @@ struct Progress {
 pub(crate) struct Allowance {
     pub(crate) limit: &'static str,
     pub(crate) bytes: u64,
+    /// Whether the limit is the free disk space.
+    pub(crate) is_disk: bool,
 }
 
 impl Guard {
@@ -71,7 +73,11 @@ impl Guard {
                     waited: Duration::ZERO,
                     received: 0,
                     total: 0,
-                    allowance: Allowance { limit: "max_listing_bytes", bytes: config.max_listing_bytes },
+                    allowance: Allowance {
+                        limit: "max_listing_bytes",
+                        bytes: config.max_listing_bytes,
+                        is_disk: false,
+                    },
                 }),
                 runtime: Handle::current(),
             }),
@@ -96,6 +102,13 @@ impl Guard {
         let mut progress = self.progress();
         progress.total = 0;
         progress.allowance = allowance;
+    }
+
+    /// Returns the free disk space in bytes, if the operation has needed more.
+    pub(crate) fn lacked_disk(&self) -> Option<u64> {
+        let progress = self.progress();
+        let Allowance { bytes, is_disk, .. } = progress.allowance;
+        (is_disk && progress.total > bytes).then_some(bytes)
     }
 
     /// Stops the operation and records `fault` unless an error is already recorded. Returns the first recorded error.
@@ -135,7 +148,7 @@ impl Guard {
         let mut progress = self.progress();
         progress.received = progress.received.saturating_add(bytes);
         progress.total = progress.total.saturating_add(bytes);
-        let Allowance { limit, bytes: allowed } = progress.allowance;
+        let Allowance { limit, bytes: allowed, .. } = progress.allowance;
         let exceeded = progress.total > allowed;
         drop(progress);
         if exceeded {
