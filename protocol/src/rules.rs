@@ -98,6 +98,9 @@ pub struct ApplicationRules {
     /// Whether the agent must not change any resource, filled in from [`ClusterRules::observes`].
     #[serde(skip)]
     pub observes: bool,
+    /// Whether the hub holds or does not know the Application, filled in from [`ClusterRules::hold`].
+    #[serde(skip)]
+    pub is_withheld: bool,
     /// Whether the Application is being deleted but can still be restored. Automated sync and self-heal are suspended,
     /// because another Application may have taken over its resources.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -342,6 +345,7 @@ impl ClusterRules {
             keeps_data: rules.keeps_data && !rules.keeps_data_in_older_agents,
             keeps_data_in_older_agents: false,
             observes: self.observes,
+            is_withheld: self.hold.as_ref().is_some_and(|hold| !hold.current.contains(uid)),
             ..rules
         }
     }
@@ -432,6 +436,7 @@ mod tests {
                 skip_reconcile: true,
                 skips_in_older_agents: true,
                 observes: true,
+                is_withheld: true,
                 held: true,
                 unread: true,
                 unverified: true,

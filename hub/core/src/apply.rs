@@ -181,6 +181,7 @@ impl Transaction {
         self.settle_freezes(&envelope.command);
         self.settle_dependencies(&envelope.command);
         self.announce_cluster_modes();
+        self.record_stops();
         self.settle();
         self.tag_generations(envelope.request);
         let epoch = self.state.meta.epoch;

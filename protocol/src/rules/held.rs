@@ -34,11 +34,13 @@ impl ClusterRules {
             self.group_keys.clone_from(&previous.group_keys);
             self.observes |= previous.observes;
         }
+        // Settings and the mode apply to the whole cluster, so the other Applications must stop if they change.
+        let loses_own_rules = (previous.observes && !self.observes) || previous.settings != self.settings;
         for (name, uid) in running.iter().filter(|(_, uid)| !hold.current.contains(uid)) {
             let name = name.to_string();
             let mut own = previous.applications.get(&name).filter(|own| own.uid == *uid).cloned().unwrap_or_default();
             own.uid.clone_from(uid);
-            if previous.observes && !self.observes {
+            if loses_own_rules {
                 own.pause();
             }
             self.applications.entry(name).or_insert(own);
@@ -118,5 +120,8 @@ mod tests {
         let permissions = |rules: &ClusterRules| rules.write_permissions(&name("held"), "held", false);
         assert_ne!(permissions(&kept), permissions(&sent(&[])));
         assert!(sent(&["resumed"]).keeping(&kept, &running).of(&name("held"), "held").skip_reconcile);
+        let managing = ClusterRules { observes: false, ..kept };
+        assert!(!sent(&[]).keeping(&managing, &running).of(&name("held"), "held").skip_reconcile);
+        assert!(sent(&["resumed"]).keeping(&managing, &running).of(&name("held"), "held").skip_reconcile);
     }
 }

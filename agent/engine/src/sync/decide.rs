@@ -99,7 +99,7 @@ impl Decider<'_> {
         self.decisions.guard = None;
         self.decisions.blocked_reason = None;
         self.operations.clear_successor();
-        hub_restore::note_released(view_of!(self), self.record);
+        hub_restore::update(view_of!(self), self.record);
         super::lost_takeovers::update(view_of!(self), self.record);
         rollback::update(view_of!(self), self.record);
         super::postponed::update(view_of!(self), self.record);

@@ -1,9 +1,11 @@
-//! Keeps resources with data after a hub of an earlier Windlass version is restored from a backup, whose manifests can
-//! be older than the cluster. Later hubs hold the Applications instead, and the reconciler then gets no epoch.
+//! Keeps resources with data after a hub is restored from a backup, whose manifests and policies can be older than the
+//! cluster.
 //!
-//! Invariant: a resource that may contain data, and that the Application had when the epoch changed, is pruned
-//! automatically only after the restored hub has released a bundle that contains it. Digests have no order, so that
-//! bundle is the only evidence that a later absence is a removal and not the age of the backup.
+//! Invariant: a protected resource is pruned automatically only after the restored hub has released a bundle that
+//! contains it. Digests have no order, so that bundle is the only evidence that a later absence is a removal.
+//!
+//! A hold protects the resources that the agent's release lacks, because a review of the manifests cannot show their
+//! deletion. A hub of an earlier Windlass version has no holds, so a new epoch protects all resources with data.
 
 use windlass_model::{ids::Epoch, manifest::ResourceKey};
 
@@ -34,14 +36,20 @@ pub(super) fn recall_kept(record: &mut Record, extraneous: &[ResourceKey]) {
     }
 }
 
-/// Ends the protection of resources that the released bundle contains, or that the Application no longer has.
-pub(super) fn note_released(view: View<'_>, record: &mut Record) {
+/// Protects the resources with data that the released bundle lacks during a hold, and ends the protection of those that
+/// it contains or that the Application no longer has.
+pub(super) fn update(view: View<'_>, record: &mut Record) {
     let released = view.inputs.assignment.released.as_ref().and_then(|bundle| view.bundles.comparison(bundle.digest));
+    let is_released = |key: &ResourceKey| released.is_some_and(|released| released.has(key));
     record.update(|point| {
         let (kept, inventory) = (&mut point.kept_after_restore, view.cache.inventory());
         let count = kept.len();
-        kept.retain(|key| inventory.contains_key(key) && !released.is_some_and(|released| released.has(key)));
-        kept.len() != count
+        kept.retain(|key| inventory.contains_key(key) && !is_released(key));
+        let retained = kept.len();
+        if view.inputs.rules.is_withheld {
+            kept.extend(inventory.keys().filter(|key| may_own_data(key) && !is_released(key)).cloned());
+        }
+        retained != count || kept.len() != retained
     });
 }
 

@@ -2,6 +2,7 @@
 
 use windlass_formats::time::Millis;
 use windlass_model::{ids::Epoch, status::PruneSkipReason};
+use windlass_protocol::rules::ApplicationRules;
 
 use crate::{driver::*, rollback::claim};
 
@@ -61,4 +62,21 @@ fn the_first_epoch_of_an_older_checkpoint_is_not_a_restore() {
     driver.reconciler.handle_epoch(Epoch(7));
     driver.run(LONG);
     assert!(driver.live(CLAIM, "data").is_none());
+}
+
+#[test]
+fn the_end_of_a_hold_prunes_no_claim_that_the_release_already_lacked() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[claim("kept", "1Gi"), claim("reviewed", "1Gi"), config("a", "1")]);
+    driver.run(LONG);
+    let keeping = ApplicationRules { keeps_data: true, ..ApplicationRules::default() };
+    driver.reconciler.handle_rules(keeping.clone());
+    driver.release(&[claim("reviewed", "1Gi"), config("a", "2")]);
+    driver.run(LONG);
+    driver.reconciler.handle_rules(ApplicationRules { is_withheld: true, ..keeping });
+    driver.run(LONG);
+    driver.reconciler.handle_rules(ApplicationRules::default());
+    driver.release(&[config("a", "3")]);
+    driver.run(LONG);
+    assert!(driver.live(CLAIM, "kept").is_some() && driver.live(CLAIM, "reviewed").is_none());
 }

@@ -41,7 +41,7 @@ impl Transaction {
     }
 }
 
-fn changes_mode(change: &Change) -> bool {
+pub(super) fn changes_mode(change: &Change) -> bool {
     change.kind() == Kind::Cluster && (pause::is_toggled_by(change) || observe::is_toggled_by(change))
 }
 

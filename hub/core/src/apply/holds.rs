@@ -14,13 +14,15 @@ use windlass_protocol::{
 };
 use windlass_rollout::{Guard, RolloutId, Track, Write};
 
-use super::{Transaction, membership::disconnection::with_unknown_status, within_limit};
+use super::{Transaction, cluster_modes::changes_mode, membership::disconnection::with_unknown_status, within_limit};
 use crate::{
     app_of_apps::{self, ParentRecord},
+    applications::is_skipped,
     command::Rejection,
+    effect::{Change, Effect},
     feature::Feature,
     state::{
-        AssignmentRecord, ClusterRecord, ObjectKey,
+        AssignmentRecord, ClusterRecord, ObjectKey, State,
         holds::{AgentReport, ClusterHistory, Hold, HoldCause, HoldCommand},
     },
 };
@@ -231,6 +233,22 @@ impl Transaction {
         Ok(())
     }
 
+    /// Gives a cluster a new generation when a user has stopped its agent's work or cancelled a deletion. That changes only
+    /// the rules, so a reverted hub could otherwise undo it without noticing.
+    pub(in crate::apply) fn record_stops(&mut self) {
+        if !self.state.has(Feature::Holds) {
+            return;
+        }
+        let clusters = self.effects.iter().filter_map(|effect| match effect {
+            Effect::Object(change) if !change.is_status_only() => stopped_cluster(&self.state, change),
+            _ => None,
+        });
+        let clusters: BTreeSet<String> = clusters.filter(|it| !self.desired.contains_key(it)).collect();
+        for cluster in clusters.iter().filter(|it| *it != app_of_apps::CLUSTER) {
+            self.next_generation(cluster);
+        }
+    }
+
     /// Gives the newest generation of each changed cluster a tag. The request ID is random, so a hub that repeats a
     /// generation after its data directory was reverted gives it another tag.
     pub(in crate::apply) fn tag_generations(&mut self, request: RequestId) {
@@ -277,5 +295,17 @@ impl Transaction {
         } else if let Some(record) = self.state.object(key).cloned() {
             self.put(key, record.value(), record.sealed.clone());
         }
+    }
+}
+
+/// Returns the UID of the cluster whose mode a change toggles, or of one whose Application it pauses or undeletes.
+fn stopped_cluster(state: &State, change: &Change) -> Option<String> {
+    let (before, after) = (change.previous.as_deref()?, &*change.object);
+    match change.kind() {
+        Kind::Cluster => changes_mode(change).then(|| after.uid.clone()),
+        Kind::Application if (before.deleting && !after.deleting) || (is_skipped(after) && !is_skipped(before)) => {
+            state.on_agent(&change.key.name).map(|record| record.cluster.clone())
+        }
+        _ => None,
     }
 }

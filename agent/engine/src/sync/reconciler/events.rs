@@ -62,6 +62,10 @@ impl Reconciler {
         let last = rules.last.take().filter(|_| self.record.take_blank());
         let rules = self.site.effective_rules(&self.record, rules);
         let is_new = self.inputs.rules != rules;
+        // A paused Application makes no decisions, so protect its resources before its hold ends.
+        if self.inputs.rules.is_withheld {
+            hub_restore::update(view_of!(self), &mut self.record);
+        }
         self.inputs.rules = rules;
         if is_blank {
             lost_takeovers::recall(&self.inputs, &mut self.record, last.as_deref());

@@ -275,3 +275,17 @@ fn a_reverted_hub_notices_an_agent_even_after_its_counter_has_passed_it() {
     site.plan();
     assert_eq!(sent(&site), "v5 v5 v5 v5");
 }
+
+#[test]
+fn a_reverted_hub_notices_a_lost_pause() {
+    let mut lost = Site::without_policy(STATE_VERSION);
+    let site = lost.copy();
+    let key = ObjectKey::application(&app("a"));
+    let mut body = lost.state().object(&key).unwrap().value();
+    body["metadata"]["annotations"] = serde_json::json!({"argocd.argoproj.io/skip-reconcile": "true"});
+    let part = windlass_hub_core::command::Part::Main;
+    let write = windlass_hub_core::command::Write::Replace { key, part, body: body.to_string(), sealed: None };
+    lost.hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    let claim = HistoryClaim::new((Epoch::ZERO, Generation::ZERO), lost.state().history_mark("a"));
+    assert!(lost.state().knows_history("a", &claim) && !site.state().knows_history("a", &claim));
+}

@@ -305,7 +305,7 @@ fn undelete_restores_the_same_application_during_the_undelete_period() {
     assert_eq!(back["metadata"]["uid"], before["metadata"]["uid"]);
     assert_eq!(back["metadata"]["finalizers"], before["metadata"]["finalizers"]);
     assert!(back["metadata"]["deletionTimestamp"].is_null() && back["status"]["conditions"].is_null());
-    assert_eq!((fleet.hub.generation(), fleet.hub.state.withdrawn_by(SET)), (generation, 0));
+    assert_eq!((fleet.hub.generation(), fleet.hub.state.withdrawn_by(SET)), (generation.next(), 0));
     // The ApplicationSet does not touch a restored Application until it generates that Application again.
     fleet.generate(&all[..9]);
     assert_eq!(fleet.living().len(), 10);
