@@ -85,18 +85,19 @@ impl Transaction {
     }
 
     fn join_freeze(&mut self, name: &NamespacedName, object: &ObjectRecord, id: &str) {
-        let mut frozen = match self.state.frozen(name) {
-            Some(known) if known.freezes.contains_key(id) => return,
-            Some(known) => known.clone(),
-            None => self.first_frozen_record(name, object),
-        };
+        let freezes = self.state.frozen(name).map(|known| known.freezes.clone()).unwrap_or_default();
+        if freezes.contains_key(id) {
+            return;
+        }
+        // A permission covers only the freezes that existed when it was given.
+        let mut frozen = FrozenApplication { freezes, ..self.new_frozen_record(name, object) };
         frozen.freezes.insert(id.to_owned(), object.project().to_owned());
         self.state.freezes.applications.insert_mut(name.clone(), Arc::new(frozen));
         self.state.freezes.unannounced.insert_mut(name.clone(), Arc::new(()));
     }
 
-    /// Returns the record of an Application that was not frozen so far, and sends new rules to its agent.
-    fn first_frozen_record(&mut self, name: &NamespacedName, object: &ObjectRecord) -> FrozenApplication {
+    /// Returns a record that permits only the rollbacks that have begun, and sends new rules to its agent.
+    fn new_frozen_record(&mut self, name: &NamespacedName, object: &ObjectRecord) -> FrozenApplication {
         let mut frozen = FrozenApplication { sent_with: self.resend_rules(name, object), ..Default::default() };
         frozen.has_rollback_request = has_rollback_request(object);
         frozen.has_permitted_operation = frozen.has_rollback_request;

@@ -5,7 +5,7 @@
 //! - **A freeze covers only Applications for which its user had the permission `override`.** The API evaluates that
 //!   once, and stores the result as the freeze's [`FreezeReach`].
 //! - **Every release and operation during a freeze is permitted.** An agent therefore only needs the counters at which
-//!   the freeze began.
+//!   the Application joined its newest freeze.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

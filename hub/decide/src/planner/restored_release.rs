@@ -9,7 +9,9 @@ use windlass_hub_core::state::{AssignmentRecord, ObjectRecord, State};
 use windlass_model::{
     application_status::{ApplicationStatus, has_unverified_source},
     ids::NamespacedName,
-    resource::{APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, ApplicationSpec, parse},
+    resource::{
+        APPLY_ONLY_OPTION, APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, ApplicationSpec, parse,
+    },
 };
 use windlass_protocol::message::{BundleRef, Operation};
 use windlass_rollout::{Sources, Track, Version};
@@ -27,6 +29,10 @@ pub fn restore_release(
     asked: &ApplicationOperation,
     mut operation: Operation,
 ) -> Result<Operation, String> {
+    if state.frozen(name).is_some_and(|frozen| frozen.has_rollback_request) {
+        // Its options are those of the spec, which may be waiting for the freeze. The agent adds the released ones.
+        operation.sync_options.retain(|option| option == APPLY_ONLY_OPTION);
+    }
     let Some(((.., track), assignment)) = state.ledger().track(name).zip(state.assignment(name)) else {
         return Ok(operation);
     };

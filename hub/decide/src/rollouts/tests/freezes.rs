@@ -151,7 +151,7 @@ fn only_a_user_can_request_a_sync_during_a_freeze() {
 }
 
 #[test]
-fn a_rollback_does_not_deploy_a_destination_that_the_freeze_has_postponed() {
+fn a_rollback_does_not_deploy_an_edit_that_the_freeze_has_postponed() {
     let (mut site, key) = (Site::without_policy(STATE_VERSION), ObjectKey::application(&app("a")));
     site.freeze(freeze_of(""));
     let (mut value, source) = (site.state().object(&key).unwrap().value(), json!({"path": "a"}));
@@ -163,8 +163,29 @@ fn a_rollback_does_not_deploy_a_destination_that_the_freeze_has_postponed() {
     assert!(other_namespace.state().is_sync_restrained(&app("a")));
     site.change_a(4);
     assert!(!site.state().is_sync_restrained(&app("a")));
+    let (mut forced, record) = (Site::operation(None, false), site.state().object(&ObjectKey::application(&app("a"))));
+    forced.sync_options.push("Force=true".to_owned());
+    let restored = requests::restore_release(site.state(), (&app("a"), record.unwrap()), &Default::default(), forced);
+    assert_eq!(restored.unwrap().sync_options, [""; 0]);
     site.sync("a");
     assert!(site.deployment("a").starts_with("v1 on a in shop"), "{}", site.deployment("a"));
+}
+
+#[test]
+fn a_second_freeze_stops_what_was_permitted_during_the_first() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    site.edit(Kind::Application, "b", |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
+    site.freeze(freeze_of(""));
+    site.commit("v2");
+    site.sync("a");
+    site.delete(Kind::Application, "b");
+    let permitted = |site: &Site| (site.may_start("a"), !site.state().is_deletion_restrained(&app("b")));
+    let generation = |site: &Site| site.state().frozen(&app("c")).unwrap().sent_with.clone();
+    let first = generation(&site);
+    assert_eq!(permitted(&site), (true, true));
+    site.hub.apply(FreezeCommand::begin("f2".to_owned(), freeze_of("")).into()).unwrap();
+    assert_eq!(permitted(&site), (false, false));
+    assert!(generation(&site) > first, "the agent must confirm again");
 }
 
 #[test]
