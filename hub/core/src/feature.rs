@@ -131,6 +131,8 @@ pub enum Feature {
     LeaderDependencies,
     /// Users can freeze Applications.
     Freezes,
+    /// A dry run with `--approve-prune` stores no approval.
+    HarmlessDryRuns,
 }
 
 impl Feature {
@@ -200,6 +202,7 @@ impl Feature {
             | Self::Holds
             | Self::LeaderDependencies
             | Self::Freezes
+            | Self::HarmlessDryRuns
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::StepRollbacks => 8,

@@ -3,7 +3,11 @@
 use std::collections::BTreeSet;
 
 use windlass_formats::time::Millis;
-use windlass_model::{manifest::ResourceKey, resource::APPLY_ONLY_OPTION, status::OperationPhase};
+use windlass_model::{
+    manifest::ResourceKey,
+    resource::{APPLY_ONLY_OPTION, APPROVE_PRUNE_OPTION},
+    status::OperationPhase,
+};
 use windlass_protocol::message::{BundleRef, Operation as RequestedOperation};
 
 use super::{
@@ -130,7 +134,7 @@ impl Runner<'_> {
             only: Some(&only).filter(|only| !only.is_empty()),
             requested: requested.filter(|_| !operation.resumed),
             changes: &running.changes,
-            approved: self.inputs.is_prune_approved(&running.bundle),
+            approved: self.inputs.is_prune_approved(&running.bundle) || requested.is_some_and(previews_approval),
             prunes_last: running.prunes_last,
             hooks: self.hooks_of(running),
             run: &run,
@@ -227,4 +231,9 @@ fn restore_hook_results(tasks: &mut [Task], running: &RunningPoint) {
             task.message.clone_from(message);
         }
     }
+}
+
+/// Returns whether an operation is the dry run of an approved prune. The hub stores no approval for it.
+fn previews_approval(requested: &RequestedOperation) -> bool {
+    requested.dry_run && requested.sync_options.iter().any(|option| option == APPROVE_PRUNE_OPTION)
 }

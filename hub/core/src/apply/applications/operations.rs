@@ -71,9 +71,8 @@ impl Transaction {
             self.edit_status(&key, |status| end(status, &now));
         }
         self.select_partial_sync_bundle(application, &record, &mut operation);
-        // An approval makes the agent sync again, which a dry run must not cause during a freeze.
         let approves = operation.sync_options.iter().any(|option| option == APPROVE_PRUNE_OPTION)
-            && (!operation.dry_run || self.state.restraint(application).is_none());
+            && (!operation.dry_run || !self.state.has(Feature::HarmlessDryRuns));
         if approves {
             let bundle = operation.bundle.as_ref().or(record.released.as_ref());
             record.policy.prune_approval = bundle.map(|bundle| bundle.digest.to_string());

@@ -7,7 +7,11 @@ use windlass_hub_core::{
     command::{Part, SessionChange, Write},
     freeze::{Freeze, FreezeCommand, FreezeReach},
 };
-use windlass_model::{resource::RESOURCES_FINALIZER, status::conditions::FROZEN, windows::Moment};
+use windlass_model::{
+    resource::{APPROVE_PRUNE_OPTION, RESOURCES_FINALIZER},
+    status::conditions::FROZEN,
+    windows::Moment,
+};
 use windlass_protocol::rules::FREEZE_FACT;
 
 use super::*;
@@ -186,6 +190,16 @@ fn a_second_freeze_stops_what_was_permitted_during_the_first() {
     site.hub.apply(FreezeCommand::begin("f2".to_owned(), freeze_of("")).into()).unwrap();
     assert_eq!(permitted(&site), (false, false));
     assert!(generation(&site) > first, "the agent must confirm again");
+}
+
+#[test]
+fn a_dry_run_approves_no_prune() {
+    for dry_run in [true, false] {
+        let (mut site, mut operation) = (Site::without_policy(STATE_VERSION), Site::operation(None, false));
+        (operation.dry_run, operation.sync_options) = (dry_run, vec![APPROVE_PRUNE_OPTION.to_owned()]);
+        site.operate("a", operation);
+        assert_eq!(site.state().assignment(&app("a")).unwrap().policy.prune_approval.is_none(), dry_run);
+    }
 }
 
 #[test]
