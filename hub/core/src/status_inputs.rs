@@ -203,6 +203,9 @@ impl<'a> StatusInputs<'a> {
 
     /// Returns the message for an operation that has been requested but that no agent has reported on yet.
     pub fn pending_operation_message(&self) -> String {
+        if self.has_frozen_operation() {
+            return "waiting for the freeze to end; `windlass app terminate-op` cancels the sync".to_owned();
+        }
         let Some(cluster) = self.cluster else {
             let by_hub = self.assignment.is_some_and(|record| record.cluster == app_of_apps::CLUSTER);
             let what = if by_hub { "the hub" } else { "a cluster that is not registered any more" };
@@ -235,6 +238,13 @@ impl<'a> StatusInputs<'a> {
     pub(crate) fn sources_of(&self, digest: Digest, revision: &str) -> Option<serde_json::Value> {
         let ((state, name), record) = self.stored.zip(self.assignment)?;
         Some(state.sources_of((name, &record.uid), digest, revision)?.to_value())
+    }
+
+    /// Returns whether the requested sync is from before a freeze, so that the agent does not start it.
+    fn has_frozen_operation(&self) -> bool {
+        let frozen = self.stored.and_then(|(state, name)| state.frozen(name));
+        let requested = self.assignment.and_then(|record| record.operation.as_ref());
+        frozen.zip(requested).is_some_and(|(frozen, it)| it.id <= frozen.operation && !it.dry_run && !it.terminate)
     }
 
     fn awaits_dependencies(&self) -> bool {

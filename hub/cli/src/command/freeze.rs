@@ -1,6 +1,6 @@
 //! `freeze` and `unfreeze`: begin, list and end freezes.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::Result;
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
@@ -131,6 +131,33 @@ pub(crate) async fn unfreeze(client: &Client, options: Unfreeze, output: &mut Ou
     let last = failures.pop();
     failures.iter().for_each(|error| output.print_message(format!("error: {error:#}")));
     last.map_or(Ok(()), Err)
+}
+
+/// Warns that the sync of a parent only edits its frozen children. A failed request is ignored, because an older hub has
+/// no freezes.
+pub(crate) async fn warn_of_frozen_children(client: &Client, parent: &Value, output: &mut Output) {
+    let resources = view::items(parent, &["status", "resources"]);
+    let children = resources.filter(|it| json::text(it, &["group"]) == "argoproj.io");
+    let kinds: Vec<&str> = children.map(|it| json::text(it, &["kind"])).collect();
+    if !kinds.contains(&"Application") && !kinds.contains(&"ApplicationSet") {
+        return;
+    }
+    let freezes = fetch(client).await.unwrap_or_default();
+    let frozen = freezes.iter().flat_map(|freeze| view::items(freeze, &["applications"])).filter_map(Value::as_str);
+    let is_child = |name: &&str| {
+        let is_named =
+            |it: &Value| *name == format!("{}/{}", json::text(it, &["namespace"]), json::text(it, &["name"]));
+        view::items(parent, &["status", "resources"])
+            .any(|it| json::text(it, &["kind"]) == "Application" && is_named(it))
+    };
+    let named: BTreeSet<&str> = frozen.filter(is_child).collect();
+    let advice = "Roll each back with `windlass app rollback NAME`, or end the freeze";
+    if !named.is_empty() {
+        let names = Vec::from_iter(named).join(", ");
+        output.print_message(format!("Warning: these children are frozen, and keep what they run: {names}. {advice}"));
+    } else if freezes.iter().any(|freeze| application_count(freeze) > 0) {
+        output.print_message(format!("Warning: frozen Applications below this parent keep what they run. {advice}"));
+    }
 }
 
 async fn fetch(client: &Client) -> Result<Vec<Value>> {

@@ -226,6 +226,13 @@ impl Transaction {
         }
     }
 
+    /// Returns whether a freeze keeps the deletion of a Terminating Application from being sent.
+    pub(super) fn is_deletion_frozen(&self, name: &NamespacedName) -> bool {
+        self.state.restraint(name) == Some(Restraint::Frozen)
+            && self.state.is_deletion_restrained(name)
+            && self.state.assignment(name).is_some()
+    }
+
     fn is_by_user(&self) -> bool {
         self.subject.starts_with("user:")
     }

@@ -164,6 +164,7 @@ pub(super) async fn rollback(client: &Client, options: Rollback, output: &mut Ou
     // accepted.
     let asked = start_operation(client, app.clone(), false, async |_| Ok(operation.clone())).await?;
     warn_disconnected(&clusters(client).await, std::slice::from_ref(&asked), output);
+    crate::command::freeze::warn_of_frozen_children(client, &app, output).await;
     let before = std::iter::once((key, OperationTracker::of(&asked))).collect();
     let again = format!("run `windlass app rollback {} {}` again with", options.name, id(entry));
     follow(client, before, options.timeout, options.output, Some(&again), output).await

@@ -294,6 +294,11 @@ impl Transaction {
         let is_held = self.is_held(&value);
         if is_held && !self.state.has(Feature::WholeHeldStatus) {
             status::set_undelete_hold(&mut value, self.held_for(application), &self.wall.rfc3339());
+        } else if !is_held && self.is_deletion_frozen(application) {
+            // The agent keeps running the Application, and the deletion does not wait for a connection.
+            let status = self.current_status(application, &record).to_text();
+            json::set(&mut value, &["status"], serde_json::from_str(&status).unwrap_or_default());
+            status::deletion(&mut value, DeletingAgent::Connected, &self.wall.rfc3339());
         } else if !is_held {
             let Some(agent) = self.deleting_agent(application, &record.uid) else {
                 drop_resource_finalizers(&mut value);

@@ -189,6 +189,7 @@ fn a_second_freeze_stops_what_was_permitted_during_the_first() {
     assert_eq!(permitted(&site), (true, true));
     site.hub.apply(FreezeCommand::begin("f2".to_owned(), freeze_of("")).into()).unwrap();
     assert_eq!(permitted(&site), (false, false));
+    assert!(site.state().status_inputs(&app("a"), "a").pending_operation_message().contains("freeze"));
     assert!(generation(&site) > first, "the agent must confirm again");
 }
 
@@ -273,6 +274,8 @@ fn only_a_user_deletes_a_frozen_application() {
     site.wait(20);
     let tombstones = |site: &Site, cluster: &str| site.state().cluster(cluster).unwrap().tombstones.len();
     assert_eq!(tombstones(&site, "a"), 0, "the deletion from before the freeze was not sent yet");
+    site.report("a", Healthy);
+    assert_eq!(site.state().object(&key("a")).unwrap().value()["status"]["health"]["status"], "Healthy");
 
     let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
     assert!(RemovalGate::new(site.state()).obstacle(&set, Dependents::Deleted).is_some());
