@@ -64,6 +64,8 @@ pub struct HeldItem {
 pub enum Obstacle {
     /// The ApplicationSet or parent of the object, or one above it, has yet to write its changes.
     OwnerPending,
+    /// The agent has a freeze that the hub does not know.
+    FreezeLost,
     /// The hub has not rendered or generated the object since the hold began.
     SourceUnread,
     /// No agent has reported the release that the cluster runs.
@@ -87,6 +89,9 @@ impl Obstacle {
         match self {
             Self::OwnerPending => {
                 "its spec may be outdated: resume or sync its ApplicationSet or parent first, or pass --force"
+            }
+            Self::FreezeLost => {
+                "its agent has a freeze that the hub has lost: run `windlass freeze` again, or pass --force to end it"
             }
             Self::SourceUnread => "the hub has not read its source yet: check its conditions, or pass --force",
             Self::AgentSilent => {

@@ -130,6 +130,8 @@ pub struct RunningApplication {
     pub last_operation: OperationId,
     /// Whether a rule postpones prunes, as until the rollout of the release has succeeded.
     pub keeps_data: bool,
+    /// Whether the agent's rules freeze the Application.
+    pub is_frozen: bool,
     /// The result of `ClusterRules::write_permissions`.
     pub permissions: Digest,
 }

@@ -244,6 +244,13 @@ impl State {
         Some(format!("the Application is held, because {cause}: run `windlass recovery review`"))
     }
 
+    /// Returns whether the agent of a held Application has a freeze that the hub does not know. Resuming would end it.
+    #[must_use]
+    pub fn has_lost_freeze(&self, application: &NamespacedName) -> bool {
+        let report = self.application_hold(application).map(|hold| &hold.agent);
+        matches!(report, Some(AgentReport::Runs(running)) if running.is_frozen) && self.frozen(application).is_none()
+    }
+
     /// Returns whether an Application's assignment is kept from its agent, which then works from its own checkpoint.
     #[must_use]
     pub fn is_withheld(&self, application: &NamespacedName) -> bool {

@@ -137,7 +137,8 @@ impl Reviewer {
         let mut item =
             HeldItem { has_unknown_children: own.is_some_and(Result::is_err), ..item(&state, key, hold, effect) };
         let unconfirmed = (effect == ResumeEffect::Deletion).then_some(Obstacle::DeletionUnconfirmed);
-        item.set_obstacle(waits.or_else(|| unknown.filter(|_| !is_deleted)).or(unconfirmed));
+        let lost = (key.kind == Kind::Application && state.has_lost_freeze(&key.name)).then_some(Obstacle::FreezeLost);
+        item.set_obstacle(waits.or_else(|| unknown.filter(|_| !is_deleted)).or(lost).or(unconfirmed));
         if has_diff {
             self.diffs.entry((effect, item.kind)).or_default().add(&state, &change, &resources);
         }

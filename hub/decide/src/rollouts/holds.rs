@@ -115,6 +115,10 @@ pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<C
 
 /// Returns the reason why a held Application has not continued.
 fn obstacle(state: &State, application: &NamespacedName, hold: &Hold) -> String {
+    if state.has_lost_freeze(application) {
+        return "Its agent has a freeze that the hub has lost: run `windlass freeze` again before you resume"
+            .to_owned();
+    }
     if state.needs_deletion_confirmation(&ObjectKey::application(application)) {
         return "Its deletion waits for `windlass recovery resume --confirm-deletions`".to_owned();
     }

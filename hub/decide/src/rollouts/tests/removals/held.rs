@@ -45,11 +45,16 @@ impl Site {
 
     /// Records that Git still has the backup's target, and that the agent runs `content`.
     fn report_running(&mut self, name: &str, content: &str) {
+        self.report_release(name, content, false);
+    }
+
+    fn report_release(&mut self, name: &str, content: &str, is_frozen: bool) {
         let mut assignment = self.state().assignment(&app(name)).unwrap().assignment(&app(name));
         let targets = vec![(app(name), assignment.target.as_ref().unwrap().digest)];
         assignment.released = Some(bundle(content));
         let (last_operation, permissions) = (OperationId(0), Digest::of(b""));
-        let running = RunningApplication { assignment, applied: None, last_operation, keeps_data: false, permissions };
+        let running =
+            RunningApplication { assignment, applied: None, last_operation, keeps_data: false, is_frozen, permissions };
         let report = RunningReport::Applications(vec![running]);
         self.apply_hold(HoldCommand::Report { cluster: name.to_owned(), report });
         self.apply_hold(HoldCommand::Rendered { targets });
@@ -99,6 +104,21 @@ fn a_held_set_continues_only_if_it_would_change_nothing() {
         site.run_set(&fleet(), &names);
         assert!(ALL.into_iter().all(|name| site.is_living(name) == names.contains(&name)), "{names:?}");
     }
+}
+
+#[test]
+fn a_resume_does_not_end_a_freeze_that_the_backup_lacks() {
+    use windlass_hub_core::freeze::{Freeze, FreezeCommand, FreezeReach};
+
+    let mut site = Site::before_backup();
+    site.apply_hold(HoldCommand::Begin);
+    site.report_release("a", "v1", true);
+    let review = |site: &Site| site.review(&Ok(Vec::new()), |_| Manifests::none());
+    assert_eq!(resumable(&review(&site), false, false), "b c d fleet");
+    let reach = FreezeReach { is_everywhere: true, ..FreezeReach::default() };
+    let freeze = Freeze { reason: "sale".to_owned(), reach, ..Freeze::default() };
+    site.hub.apply(FreezeCommand::begin("f1".to_owned(), freeze).into()).unwrap();
+    assert_eq!(resumable(&review(&site), false, false), "a b c d fleet");
 }
 
 #[test]
