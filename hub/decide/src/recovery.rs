@@ -93,10 +93,12 @@ impl Obstacle {
             Self::FreezeLost => {
                 "its agent has a freeze that the hub has lost: run `windlass freeze` again, or pass --force to end it"
             }
-            Self::SourceUnread => "the hub has not read its source yet: check its conditions, or pass --force",
+            Self::SourceUnread => {
+                "the hub has not read its source, which a pause or an error prevents: check its conditions, or pass --force"
+            }
             Self::AgentSilent => {
                 "the hub cannot know what the cluster runs, because its agent is disconnected, air-gapped or older than \
-                 the hub: wait for its report, or pass --force"
+                 the hub: wait for its report, upgrade an older agent, or pass --force"
             }
             Self::NotOnAgent => {
                 "the hub cannot know what the cluster runs: the agent has lost its checkpoint, or the Application was \

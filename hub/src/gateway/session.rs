@@ -311,7 +311,10 @@ impl Session {
                 }
             }
             SessionCommand::Trust => self.send_trust(),
-            SessionCommand::Rules => self.send_rules(&self.gateway.replica.state()),
+            SessionCommand::Rules => {
+                self.send_rules(&self.gateway.replica.state());
+                self.request_new_releases();
+            }
             SessionCommand::Refresh { application, hard } => self.machine.handle_refresh(application, hard),
             SessionCommand::Leave { reason, after } => {
                 self.leave.get_or_insert_with(|| (Instant::now() + after, reason));

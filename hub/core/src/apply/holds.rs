@@ -1,6 +1,8 @@
 //! Begins holds, and records what agents run and which generations they may have. [`crate::state::holds`] states the invariant.
 
 mod ending;
+mod related;
+mod stops;
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,15 +16,13 @@ use windlass_protocol::{
 };
 use windlass_rollout::{Guard, RolloutId, Track, Write};
 
-use super::{Transaction, cluster_modes::changes_mode, membership::disconnection::with_unknown_status, within_limit};
+use super::{Transaction, membership::disconnection::with_unknown_status, within_limit};
 use crate::{
     app_of_apps::{self, ParentRecord},
-    applications::is_skipped,
     command::Rejection,
-    effect::{Change, Effect},
     feature::Feature,
     state::{
-        AssignmentRecord, ClusterRecord, ObjectKey, State,
+        AssignmentRecord, ClusterRecord, ObjectKey,
         holds::{AgentReport, ClusterHistory, Hold, HoldCause, HoldCommand},
     },
 };
@@ -85,9 +85,11 @@ impl Transaction {
             });
         }
         self.hold_cluster(cluster);
-        for application in self.applications_on(cluster) {
-            self.begin_hold(&ObjectKey::application(&application), HoldCause::UnknownHistory);
+        let applications = self.applications_on(cluster);
+        for application in &applications {
+            self.begin_hold(&ObjectKey::application(application), HoldCause::UnknownHistory);
         }
+        self.hold_owners(&applications);
     }
 
     /// Makes a cluster's agent fetch the full state and list its releases. A deletion whose Application is gone is
@@ -224,29 +226,13 @@ impl Transaction {
             RunningReport::Complete(names) => {
                 let listed: BTreeSet<&NamespacedName> = names.iter().collect();
                 for name in own.iter().filter(|name| !listed.contains(name)) {
-                    self.edit_hold(name, |hold| hold.agent = AgentReport::Absent);
+                    self.note_absent(name);
                 }
                 self.edit_history(cluster, |history| history.is_unlisted = false);
                 self.clusters_with_new_rules.insert(cluster.to_owned());
             }
         }
         Ok(())
-    }
-
-    /// Gives a cluster a new generation when a user has stopped its agent's work or cancelled a deletion. That changes only
-    /// the rules, so a reverted hub could otherwise undo it without noticing.
-    pub(in crate::apply) fn record_stops(&mut self) {
-        if !self.state.has(Feature::Holds) {
-            return;
-        }
-        let clusters = self.effects.iter().filter_map(|effect| match effect {
-            Effect::Object(change) if !change.is_status_only() => stopped_cluster(&self.state, change),
-            _ => None,
-        });
-        let clusters: BTreeSet<String> = clusters.filter(|it| !self.desired.contains_key(it)).collect();
-        for cluster in clusters.iter().filter(|it| *it != app_of_apps::CLUSTER) {
-            self.next_generation(cluster);
-        }
     }
 
     /// Gives the newest generation of each changed cluster a tag. The request ID is random, so a hub that repeats a
@@ -295,17 +281,5 @@ impl Transaction {
         } else if let Some(record) = self.state.object(key).cloned() {
             self.put(key, record.value(), record.sealed.clone());
         }
-    }
-}
-
-/// Returns the UID of the cluster whose mode a change toggles, or of one whose Application it pauses or undeletes.
-fn stopped_cluster(state: &State, change: &Change) -> Option<String> {
-    let (before, after) = (change.previous.as_deref()?, &*change.object);
-    match change.kind() {
-        Kind::Cluster => changes_mode(change).then(|| after.uid.clone()),
-        Kind::Application if (before.deleting && !after.deleting) || (is_skipped(after) && !is_skipped(before)) => {
-            state.on_agent(&change.key.name).map(|record| record.cluster.clone())
-        }
-        _ => None,
     }
 }

@@ -52,6 +52,8 @@ pub enum HoldCause {
     Restore,
     /// The cluster's agent has a desired state that the hubs have no record of.
     UnknownHistory,
+    /// The Application is new, and its agent may have one of the same name from a lost history.
+    Namesake,
 }
 
 /// The release that an agent has reported for a held Application.
@@ -240,6 +242,7 @@ impl State {
         let cause = match self.application_hold(application)?.cause {
             HoldCause::Restore => "the hub was restored or recovered",
             HoldCause::UnknownHistory => "its agent has a desired state that the hub has no record of",
+            HoldCause::Namesake => "its agent may run one of the same name that the hub has lost",
         };
         Some(format!("the Application is held, because {cause}: run `windlass recovery review`"))
     }

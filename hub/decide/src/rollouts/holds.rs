@@ -22,6 +22,10 @@ use windlass_rollout::{Placement, Render, SyncRules, Version};
 
 use crate::{planner::Renders, rules::CommonRules};
 
+/// The message for an Application that was resumed without a release that the hub could send.
+const UNRELEASED: &str = "the Application was resumed, but its agent gets no changes until the next rollout or sync \
+                          releases a version. An agent of an earlier version does not self-heal it until then";
+
 /// Returns the commands that record fresh targets, and that end the holds of Applications whose agents run them.
 pub(super) fn commands(state: &State, renders: &Renders, calendar: &dyn Calendar) -> Vec<Command> {
     let (mut rendered, mut equal) = (Vec::new(), BTreeMap::<&str, Vec<_>>::new());
@@ -106,9 +110,11 @@ impl HeldApplication<'_> {
     }
 }
 
-/// Returns the `Held` condition of a held Application.
+/// Returns the `Held` condition of an Application whose assignment is kept from its agent.
 pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
-    let hold = state.application_hold(application)?;
+    let Some(hold) = state.application_hold(application) else {
+        return state.is_withheld(application).then(|| Condition::new(conditions::HELD, UNRELEASED));
+    };
     let message = format!("{}. {}", state.hold_message(application)?, obstacle(state, application, hold));
     Some(Condition { last_transition_time: Some(hold.since.rfc3339()), ..Condition::new(conditions::HELD, message) })
 }
@@ -123,10 +129,15 @@ fn obstacle(state: &State, application: &NamespacedName, hold: &Hold) -> String 
         return "Its deletion waits for `windlass recovery resume --confirm-deletions`".to_owned();
     }
     let record = state.assignment(application).filter(|_| state.has_fresh_target(application));
-    let Some(record) = record else { return "Its source has not been rendered since the hold began".to_owned() };
+    let Some(record) = record else {
+        return "Its source has not been rendered since the hold began, which a pause or an error prevents".to_owned();
+    };
     let cluster = record.cluster.as_str();
     let reason = match &hold.agent {
         _ if cluster == app_of_apps::CLUSTER => "It continues once a sync would change nothing",
+        AgentReport::Runs(running) if running.assignment.uid != hold.uid => {
+            "It would take over the resources of another Application of its name"
+        }
         AgentReport::Runs(_) => match hold.running_bundle() {
             Some(own) if record.target.as_ref().is_some_and(|target| target.digest == own.digest) => {
                 "Its agent has Git's manifests, but other settings, or a sync or rollout that has not succeeded"
@@ -140,7 +151,7 @@ fn obstacle(state: &State, application: &NamespacedName, hold: &Hold) -> String 
         }
         AgentReport::Unknown if state.has_no_session(cluster) => "Its agent has not connected since the hold began",
         AgentReport::Unknown => {
-            "Its agent has not reported its release. An agent of an earlier version is paused instead"
+            "Its agent has not reported its release. An agent of an earlier version is paused: upgrade it"
         }
     };
     reason.to_owned()

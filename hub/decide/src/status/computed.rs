@@ -59,7 +59,8 @@ impl ComputedConditions for StatusInputs<'_> {
         let held = self.stored.and_then(|(state, application)| crate::rollouts::holds::condition(state, application));
         if let Some((state, application)) = self
             .stored
-            .filter(|_| held.is_none() && self.track.is_some_and(|it| it.is_leaving() || self.quarantine.is_none()))
+            .filter(|(state, application)| state.application_hold(application).is_none())
+            .filter(|_| self.track.is_some_and(|it| it.is_leaving() || self.quarantine.is_none()))
         {
             conditions.extend(crate::rollouts::condition(state, application));
         }

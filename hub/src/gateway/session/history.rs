@@ -37,9 +37,18 @@ impl Session {
     /// Requests the agent's releases if the hub needs them. An agent of a later epoch would ignore any result.
     pub(super) fn request_releases(&mut self) {
         let state = self.gateway.replica.state();
-        if self.claim.is_some_and(|claim| claim.epoch <= state.meta().epoch) && state.awaits_releases(&self.cluster) {
+        let can_list = self.awaited_reports == 0 && self.claim.is_some_and(|claim| claim.epoch <= state.meta().epoch);
+        if can_list && state.awaits_releases(&self.cluster) {
             self.awaited_reports = REPORTS_MAX;
             self.machine.send_control(HubControl::ListReleases);
+        }
+    }
+
+    /// Requests the agent's releases for a hold that has begun during the session.
+    pub(super) fn request_new_releases(&mut self) {
+        let is_unlisted = self.gateway.replica.state().cluster_history(&self.cluster).is_some_and(|it| it.is_unlisted);
+        if self.admitted && is_unlisted {
+            self.request_releases();
         }
     }
 

@@ -60,6 +60,7 @@ impl Transaction {
             if !current {
                 continue;
             }
+            self.hold_namesake(change);
             match (self.target(change)?, self.state.restraint(&change.application)) {
                 (false, _) => {}
                 (true, None) => members.push(change.application.clone()),

@@ -228,6 +228,7 @@ impl Transaction {
     ) -> Result<Option<MemberState>, Rejection> {
         let cluster = change.cluster.as_deref().unwrap_or_default();
         let is_gated = !self.state.has_legacy_rollouts() && self.is_gated(&change.application, cluster);
+        self.hold_namesake(change);
         let is_restrained = self.state.restraint(&change.application).is_some();
         let requested = rollouts::requested_placement(change).filter(|_| is_restrained && !is_gated);
         let mut change = Cow::Borrowed(change);

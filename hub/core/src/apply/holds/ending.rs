@@ -189,6 +189,7 @@ impl Transaction {
     pub(in crate::apply) fn end_withholding(&mut self, name: &NamespacedName, record: &AssignmentRecord) {
         let has_work = record.released.is_some() || record.operation.is_some();
         if has_work && record.cluster != app_of_apps::CLUSTER && self.state.holds.unreleased.remove_mut(name) {
+            self.touched.insert(ObjectKey::application(name));
             self.clusters_with_new_rules.insert(record.cluster.clone());
         }
     }

@@ -277,15 +277,47 @@ fn a_reverted_hub_notices_an_agent_even_after_its_counter_has_passed_it() {
 }
 
 #[test]
-fn a_reverted_hub_notices_a_lost_pause() {
-    let mut lost = Site::without_policy(STATE_VERSION);
-    let site = lost.copy();
-    let key = ObjectKey::application(&app("a"));
-    let mut body = lost.state().object(&key).unwrap().value();
-    body["metadata"]["annotations"] = serde_json::json!({"argocd.argoproj.io/skip-reconcile": "true"});
-    let part = windlass_hub_core::command::Part::Main;
-    let write = windlass_hub_core::command::Write::Replace { key, part, body: body.to_string(), sealed: None };
-    lost.hub.apply(Command::Write { writes: vec![write] }).unwrap();
-    let claim = HistoryClaim::new((Epoch::ZERO, Generation::ZERO), lost.state().history_mark("a"));
-    assert!(lost.state().knows_history("a", &claim) && !site.state().knows_history("a", &claim));
+fn a_reverted_hub_notices_a_lost_pause_or_setting_and_holds_the_owners() {
+    for is_pause in [true, false] {
+        let mut lost = Site::without_policy(STATE_VERSION);
+        let mut site = lost.copy();
+        if is_pause {
+            let annotations = json!({"argocd.argoproj.io/skip-reconcile": "true"});
+            lost.edit(Kind::Application, "a", |it| it["metadata"]["annotations"] = annotations);
+        } else {
+            let data = json!({"resource.exclusions": "[]"});
+            let body =
+                json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": data});
+            lost.hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "settings", body).unwrap();
+        }
+        let claim = HistoryClaim::new((Epoch::ZERO, Generation::ZERO), lost.state().history_mark("a"));
+        assert!(lost.state().knows_history("a", &claim));
+        site.hub.apply(HoldCommand::Diverged { cluster: "a".to_owned(), claim }.into()).unwrap();
+        assert_eq!(held(&site), "a");
+        assert!(site.state().hold(&ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet")).is_some());
+    }
+}
+
+#[test]
+fn a_new_application_is_held_only_if_its_agent_has_a_namesake() {
+    for has_namesake in [true, false] {
+        let mut backup = Site::without_policy(STATE_VERSION);
+        backup.add("e");
+        let mut lost = backup.copy();
+        if has_namesake {
+            lost.commit("v2");
+        }
+        backup.delete(Kind::Application, "e");
+        let mut site = restore(backup);
+        let body = json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "e"},
+            "spec": {"destination": {"name": "e"}, "syncPolicy": {"automated": {}}},
+        });
+        site.hub.create(Kind::Application, "argocd", "e", "e", body).unwrap();
+        site.commit("v1");
+        assert!(full_state(&site, "e").assignments.is_empty());
+        connect(&mut site, &lost, &["e"]);
+        site.plan();
+        assert_eq!(full_state(&site, "e").assignments.is_empty(), has_namesake);
+    }
 }
