@@ -4,7 +4,7 @@ use serde_json::Value;
 use windlass_formats::json;
 use windlass_generate::ClusterView;
 use windlass_hub_core::state::State;
-use windlass_model::resource::AppProjectSpec;
+use windlass_model::{resource::AppProjectSpec, secrets};
 
 use crate::projects::{self, ResolvedDestination};
 
@@ -25,7 +25,8 @@ pub fn projects(set: &Value) -> Vec<String> {
     all
 }
 
-/// Returns the clusters that an ApplicationSet with [`OWN_CLUSTERS`] may see, or `None` if it may see all.
+/// Returns the clusters that an ApplicationSet with [`OWN_CLUSTERS`] may see, or `None` if it may see all. Masked
+/// annotations keep their values only on the clusters that belong to its projects.
 #[must_use]
 pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<Vec<ClusterView>> {
     if json::text(set, &OWN_CLUSTERS) != "true" {
@@ -41,7 +42,22 @@ pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<V
         let destination = ResolvedDestination { server, name, project };
         own.iter().any(|(name, spec)| projects::is_cluster_permitted(name, spec, &destination))
     };
-    Some(all.iter().filter(is_own).cloned().collect())
+    let masked = masked_names(state);
+    let shown = |cluster: &ClusterView| {
+        let mut cluster = cluster.clone();
+        if own.iter().all(|(name, _)| *name != cluster.project) {
+            for (_, value) in cluster.annotations.iter_mut().filter(|(name, _)| masked.contains(name)) {
+                secrets::MASK.clone_into(value);
+            }
+        }
+        cluster
+    };
+    Some(all.iter().filter(is_own).map(shown).collect())
+}
+
+/// Returns the names of the annotations that only those who may update a Cluster can read.
+pub(crate) fn masked_names(state: &State) -> Vec<String> {
+    secrets::annotation_names(&state.argo_setting(secrets::MASKED_ANNOTATIONS_KEY).unwrap_or_default())
 }
 
 /// Returns every generator of an ApplicationSet with its kind, including nested ones.

@@ -19,8 +19,8 @@ pub struct GenerateError {
 }
 
 impl GenerateError {
-    /// The reason in the conditions of an ApplicationSet that needs more rights than its parent has.
-    pub const NOT_PERMITTED: &'static str = "ParentNotPermitted";
+    /// The reason in the conditions of an ApplicationSet that needs more rights than its author has.
+    pub const NOT_PERMITTED: &'static str = "NotPermitted";
 
     pub(super) const fn new(generator: usize, kind: &'static str, cause: GenerateCause) -> Self {
         Self { generator: Some(generator), kind, cause }
@@ -68,7 +68,7 @@ impl std::error::Error for GenerateError {}
 /// The cause of a [`GenerateError`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GenerateCause {
-    /// The project of the parent that wrote the ApplicationSet lacks a right. The message names the command that grants it.
+    /// The ApplicationSet's parent or project lacks a right, which the message names.
     #[error("{0}")]
     NotPermitted(String),
     /// An entry of `spec.generators` has no supported generator type.

@@ -128,8 +128,8 @@ const GENERATION_REASONS: &[CatalogueEntry] = &[
         "See the reason of the condition `ErrorOccurred`.",
     ),
     entry(
-        "ParentNotPermitted",
-        "The ApplicationSet needs a right that the project of its parent Application lacks. Its Applications are kept.",
+        "NotPermitted",
+        "The ApplicationSet needs a right that its project or its parent's project lacks. Its Applications are kept.",
         "Run the command in the message, or [grant the permission](../how-to/app-of-apps.md#grant-permissions-to-the-parent).",
     ),
     entry(

@@ -13,7 +13,7 @@ use windlass_hub_core::{
     app_of_apps::bound_parent,
     state::{ObjectKey, State},
 };
-use windlass_model::resource::LabelSelector;
+use windlass_model::{resource::LabelSelector, secrets::MASK};
 
 use super::{
     gate::WriteDenied,
@@ -22,9 +22,12 @@ use super::{
     rights::Rights,
     sets::{self, OWN_CLUSTERS, OWN_REPOSITORIES},
 };
-use crate::{projects::SourceRules, set_projects::generators};
+use crate::{
+    projects::SourceRules,
+    set_projects::{generators, masked_names},
+};
 
-/// The limits that the parent's project puts on the generators of an ApplicationSet.
+/// The limits on the generators of an ApplicationSet, from its parent's project and from masked annotations.
 #[derive(Clone, Debug, Default)]
 pub struct SetLimits {
     /// Whether the parent's project is not trusted.
@@ -39,7 +42,9 @@ impl SetLimits {
     #[must_use]
     pub fn of(state: &State, key: &ObjectKey, set: &Value, clusters: &[ClusterView]) -> Self {
         let rights = bound_parent(state, set).map(|(parent, _)| Rights::of_parent(state, &parent));
-        let Some(rights) = rights.filter(|rights| !rights.are_unlimited()) else { return Self::default() };
+        let Some(rights) = rights.filter(|rights| !rights.are_unlimited()) else {
+            return Self { denial: masked_reference(state, set, clusters), ..Self::default() };
+        };
         let mut restricted = set.clone();
         rights.restrict_set(&mut restricted);
         let objects = rights.authorizer(state);
@@ -52,12 +57,21 @@ impl SetLimits {
                  windlass.io/project-clusters-only: \"true\" would hide",
             ));
         }
+        if json::text(set, &OWN_CLUSTERS) != "true" && !masked_for(state, &restricted, clusters).is_empty() {
+            needed.push(Permission::administrators().because(
+                "a generator can read masked annotations, which the annotation windlass.io/project-clusters-only: \
+                 \"true\" would hide",
+            ));
+        }
         let unreadable = names_foreign_repository(state, set).then(|| {
             Permission::administrators().because("a generator reads a repository outside the project's sourceRepos")
         });
         Self {
             is_restricted: true,
-            denial: rights.authorize(key, &Permission::All(needed)).err(),
+            denial: rights
+                .authorize(key, &Permission::All(needed))
+                .err()
+                .or_else(|| masked_reference(state, set, clusters)),
             unreadable: unreadable.and_then(|permission| rights.authorize(key, &permission).err()),
         }
     }
@@ -89,6 +103,26 @@ const fn not_permitted(message: String) -> GenerateError {
     GenerateError { generator: None, kind: "", cause: GenerateCause::NotPermitted(message) }
 }
 
+/// Returns the annotations whose values the restrictions of `set` hide on at least one of its clusters.
+fn masked_for(state: &State, set: &Value, all: &[ClusterView]) -> Vec<String> {
+    let mut names = masked_names(state);
+    if !names.is_empty() {
+        let own = sets::own_clusters(state, set, all).unwrap_or_default();
+        names.retain(|name| own.iter().any(|cluster| cluster.annotations.get(name).is_some_and(|it| it == MASK)));
+    }
+    names
+}
+
+/// Refuses an ApplicationSet that names a hidden annotation, because it would deploy the placeholder.
+fn masked_reference(state: &State, set: &Value, all: &[ClusterView]) -> Option<WriteDenied> {
+    let spec = set.get("spec")?;
+    let is_named = |name: &String| has_text(spec, &|text| sets::is_template(text) && text.contains(name.as_str()));
+    let name = masked_for(state, set, all).into_iter().find(is_named)?;
+    Some(WriteDenied::Permission(format!(
+        "the ApplicationSet uses the annotation {name}, which is masked on a cluster of another project"
+    )))
+}
+
 fn names_foreign_repository(state: &State, set: &Value) -> bool {
     let rules = || SourceRules::named(state, json::text(set, &["spec", "template", "spec", "project"]));
     let mut all = generators(set).into_iter();
@@ -102,17 +136,18 @@ fn selects_foreign_cluster(state: &State, set: &Value, all: &[ClusterView]) -> b
     let hidden: Vec<_> = all.iter().filter(|cluster| !own.contains(&(&cluster.name, &cluster.server))).collect();
     generators(set).into_iter().filter(|(kind, _)| *kind == "clusters").any(|(_, generator)| {
         // A templated selector can select any cluster.
-        let selector = generator.get("selector").filter(|selector| !has_template(selector));
+        let selector = generator.get("selector").filter(|selector| !has_text(selector, &sets::is_template));
         let selector = selector.and_then(|selector| LabelSelector::deserialize(selector).ok()).unwrap_or_default();
         hidden.iter().any(|cluster| cluster.is_selected_by(&selector))
     })
 }
 
-fn has_template(value: &Value) -> bool {
+/// Returns whether any string or field name in `value` passes `test`.
+fn has_text(value: &Value, test: &dyn Fn(&str) -> bool) -> bool {
     match value {
-        Value::String(text) => sets::is_template(text),
-        Value::Array(items) => items.iter().any(has_template),
-        Value::Object(fields) => fields.iter().any(|(name, value)| sets::is_template(name) || has_template(value)),
+        Value::String(text) => test(text),
+        Value::Array(items) => items.iter().any(|item| has_text(item, test)),
+        Value::Object(fields) => fields.iter().any(|(name, value)| test(name) || has_text(value, test)),
         Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }
 }

@@ -15,8 +15,8 @@ use super::{
     need::{Permission, Resource},
     objects::{Authorizer, Verb},
 };
-use crate::set_projects::generators;
 pub use crate::set_projects::{OWN_CLUSTERS, own_clusters, projects};
+use crate::set_projects::{generators, masked_names};
 
 /// The annotation that requests a new run of an ApplicationSet's generators, as Argo CD's webhook server sets it. The
 /// hub removes it afterwards.
@@ -51,6 +51,12 @@ impl Authorizer<'_> {
         let each = generators(new).into_iter().map(|(kind, generator)| match kind {
             "list" | "matrix" | "merge" | "selector" => Permission::NONE,
             "clusters" if json::text(new, &OWN_CLUSTERS) == "true" => Permission::NONE,
+            "clusters" if !masked_names(self.state).is_empty() => Permission::Everywhere(Resource::Clusters, "get")
+                .and(Permission::Everywhere(Resource::Clusters, "update"))
+                .because(
+                    "the generator can read the masked annotations of all clusters unless the annotation \
+                     windlass.io/project-clusters-only is \"true\"",
+                ),
             "clusters" => Permission::Everywhere(Resource::Clusters, "get").because(
                 "the generator can list all clusters unless the annotation windlass.io/project-clusters-only is \
                  \"true\"",

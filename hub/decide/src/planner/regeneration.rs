@@ -49,7 +49,7 @@ impl<'a> SharedInputs<'a> {
     /// determine which submodules a generator can read.
     #[must_use]
     pub fn new(state: &'a State, (clusters, clusters_version): (&'a [ClusterView], u64), credentials: Digest) -> Self {
-        let settings = (Parameters::of(state), GlobalProjects::of(state));
+        let settings = (Parameters::of(state), GlobalProjects::of(state), set_projects::masked_names(state));
         Self {
             state,
             clusters,

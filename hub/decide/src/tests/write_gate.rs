@@ -30,6 +30,7 @@ fn object(kind: Kind, name: &str, fields: Value) -> Value {
     object["apiVersion"] = json!(kind.info().api_version());
     object["kind"] = json!(kind.info().name);
     object["metadata"]["name"] = json!(name);
+    object["metadata"]["namespace"] = json!("argocd");
     object
 }
 
@@ -315,4 +316,27 @@ fn the_mirror_cannot_put_in_cluster_into_a_project() {
         let found = secret("own", "cluster", &json!({"server": "https://kubernetes.default.svc", "project": project}));
         assert_eq!(hub.try_write(&Rights::of_mirror(&hub.state), &found).is_ok(), is_allowed, "{project}");
     }
+}
+
+#[test]
+fn a_tenants_generator_reads_masked_annotations_only_on_its_own_clusters() {
+    let settings = config_map("argocd-cm", &json!({"resource.sensitive.mask.annotations": "api-key"}));
+    let hub = Hub::with_root(STATE_VERSION, &[project("shop", &json!([{"name": "*", "namespace": "*"}])), settings]);
+    let clusters = ["shop", ""].map(|project| ClusterView {
+        name: format!("of-{project}"),
+        project: project.to_owned(),
+        annotations: [("api-key".to_owned(), "hidden".to_owned())].into(),
+        ..ClusterView::default()
+    });
+    let tenant = |more: &[&str]| {
+        Hub::user_rights(more.iter().chain(&["applicationsets, *, shop/*"]).map(|line| (*line).to_owned()))
+    };
+    let mut written = hub.try_write(&tenant(&[]), &set("shop", &json!({"clusters": {}}))).unwrap();
+    let seen = sets::own_clusters(&hub.state, &written, &clusters).unwrap();
+    assert_eq!(seen.iter().map(|it| it.annotations["api-key"].as_str()).collect::<Vec<_>>(), ["hidden", "++++++++"]);
+    let is_denied = |set: &Value| SetLimits::of(&hub.state, &key_of(set), set, &clusters).denial().is_some();
+    assert!(!is_denied(&written));
+    written["spec"]["template"]["metadata"]["name"] = json!("{{metadata.annotations.api-key}}");
+    assert!(is_denied(&written));
+    assert!(hub.try_write(&tenant(&["clusters, get, *"]), &set("shop", &json!({"clusters": {}}))).is_err());
 }
