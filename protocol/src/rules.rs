@@ -459,6 +459,12 @@ mod tests {
                 min_ready: Some(Millis(u64::MAX)),
                 site: Some(SiteRules { rolls_back: true, deadline: Millis(u64::MAX), soak: Millis(u64::MAX) }),
                 dependencies: None,
+                freeze: Some(FreezeRules {
+                    ordinal: Ordinal(u64::MAX),
+                    operation: OperationId(u64::MAX),
+                    permits_deletion: true,
+                    stops_older_agents: true,
+                }),
             };
             rules.applications.insert(name, said);
         }
