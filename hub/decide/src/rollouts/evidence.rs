@@ -169,8 +169,12 @@ impl<'a> RolloutView<'a> {
             Inaction::ObservedCluster(cluster) => {
                 format!("deploy the change to cluster {cluster} with the tool that manages it")
             }
-            Inaction::Restrained(..) if self.is_only_frozen(inaction) => format!("end the freeze of {name}"),
-            Inaction::Restrained(..) => format!("resume {name}"),
+            Inaction::Restrained(..) if self.is_only_frozen(inaction) => {
+                format!(
+                    "wait until the freeze of {name} ends, because ending it early affects all Applications that it covers"
+                )
+            }
+            Inaction::Restrained(..) => format!("run `windlass recovery review {name}`"),
             Inaction::Unstarted => format!("remove the obstacle that `windlass app get {name}` shows"),
         })
     }
