@@ -3,6 +3,7 @@
 //! Invariant: without `force`, an object is resumed only if its change is known, and no owner would still rewrite its spec.
 //! A deletion always needs a confirmation.
 
+mod agents;
 mod effect;
 mod owners;
 mod reviewer;
@@ -17,7 +18,7 @@ pub use self::{
     reviewer::{Manifests, Reviewer},
     selection::{HeldSelection, SelectionError},
 };
-pub use crate::planner::sets::held::{ObjectChange, set_changes};
+pub use crate::planner::sets::held::{ObjectChange, awaits_owner, set_changes};
 use crate::rollouts::RolloutDiff;
 
 /// The held objects, with the most harmful effect first, and their diffs in the same order.
@@ -44,9 +45,9 @@ pub struct EffectDiff {
 pub struct HeldItem {
     #[serde(skip)]
     pub key: ObjectKey,
-    /// Whether the object is an ApplicationSet or a parent whose changes to its Applications are unknown.
+    /// Whether the object can delete Applications or resources, and its changes are unknown.
     #[serde(skip)]
-    has_unknown_children: bool,
+    has_unknown_deletions: bool,
     pub kind: &'static str,
     pub name: String,
     pub cluster: String,
@@ -56,6 +57,9 @@ pub struct HeldItem {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<Obstacle>,
     pub message: String,
+    /// A change that the diff does not show.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub warning: &'static str,
     pub resumed: bool,
 }
 
@@ -74,6 +78,8 @@ pub enum Obstacle {
     NotOnAgent,
     /// The hub cannot reproduce the manifests that the cluster runs.
     ManifestsUnknown,
+    /// The agent has not applied its release, and a resume could let it.
+    ReleaseUnapplied,
     /// The review reached its time limit before it had compared the object.
     NotCompared,
     DeletionUnconfirmed,
@@ -108,6 +114,10 @@ impl Obstacle {
                 "the hub cannot reproduce the manifests that the cluster runs, so an edit of the Application may be \
                  lost: repeat the edit, or pass --force"
             }
+            Self::ReleaseUnapplied => {
+                "the cluster does not run its last release yet, and the diff omits that release. Resuming may deploy it: \
+                 repeat the lost edit that stopped it, or pass --force"
+            }
             Self::NotCompared => "the review reached its time limit: repeat the command, or select fewer objects",
             Self::DeletionUnconfirmed => {
                 "resuming can delete Applications or data, even if that was cancelled after the backup: pass \
@@ -130,10 +140,10 @@ pub struct ResumeConsent {
 }
 
 impl HeldItem {
-    /// Returns whether a resume can delete Applications or data, which includes an owner whose changes are unknown.
+    /// Returns whether a resume can delete Applications or data, which an unknown change may do.
     #[must_use]
     pub fn may_delete(&self) -> bool {
-        self.effect == ResumeEffect::Deletion || self.has_unknown_children
+        self.effect == ResumeEffect::Deletion || self.has_unknown_deletions
     }
 
     /// Returns the reason why a resume with this consent keeps the object held.

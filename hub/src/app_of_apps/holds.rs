@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use windlass_decide::recovery::would_prune;
+use windlass_decide::recovery::{awaits_owner, would_prune};
 use windlass_engine::{ResumePoint, sync::ManagedObject};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
@@ -19,7 +19,7 @@ use windlass_model::ids::{Digest, NamespacedName};
 use super::{Syncer, compare, part};
 
 /// The interval at which a held parent is compared again although its manifests and its agent's report are unchanged.
-const COMPARE_EVERY: Millis = Millis::from_secs(5);
+const COMPARE_EVERY: Millis = Millis::from_secs(3);
 
 /// The held parents, each with its last comparison.
 pub(super) type HeldParents = BTreeMap<NamespacedName, Option<Comparison>>;
@@ -69,7 +69,8 @@ impl Syncer {
     ) -> anyhow::Result<()> {
         self.forget_operation(state, name).await?;
         let object = ObjectKey::application(name);
-        let Some(target) = target.filter(|_| !state.needs_deletion_confirmation(&object)) else { return Ok(()) };
+        let waits = state.needs_deletion_confirmation(&object) || awaits_owner(state, &object);
+        let Some(target) = target.filter(|_| !waits) else { return Ok(()) };
         let is_changed = |(key, managed): &(ObjectKey, ManagedObject)| {
             !managed.hook && if managed.target.is_some() { managed.modified } else { would_prune(state, name, key) }
         };

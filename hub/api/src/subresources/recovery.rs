@@ -26,13 +26,15 @@ use windlass_hub_core::{
     command::ENVELOPE_OBJECTS_MAX,
     holds::{HoldCommand, Resumption},
 };
-use windlass_hub_state::repositories::Repositories;
+use windlass_hub_state::{calendar, repositories::Repositories};
 use windlass_model::{
     application,
     ids::NamespacedName,
     live_object::LiveObject,
     resource::{KINDS, Kind},
+    status::{ResourceStatus, SyncStatus},
 };
+use windlass_protocol::message::Detail;
 
 use crate::{
     kubernetes::read::off_thread,
@@ -126,7 +128,8 @@ impl ApiServer {
             let state = &view.state;
             let keys = selection.select(state, |key, record| view.may_read(key, record)).map_err(selection_error)?;
             let applications = Repositories::new(state, &sealer).applications(state);
-            let reviewer = Reviewer::new(Arc::clone(state), applications, may_hold_data);
+            let mut reviewer = Reviewer::new(Arc::clone(state), applications, may_hold_data);
+            reviewer.compare_rules(&keys, calendar::moment(state));
             let owners = reviewer.owners_of(&keys);
             Ok((keys, owners, reviewer))
         })
@@ -180,7 +183,7 @@ impl ApiServer {
         key: ObjectKey,
         until: Instant,
     ) -> (ObjectKey, Manifests, Option<Box<dyn Send + Sync>>) {
-        let late = |obstacle| (Manifests { running: Err(obstacle), target: Err(obstacle) }, None);
+        let late = |obstacle| (Manifests { running: Err(obstacle), target: Err(obstacle), live: Vec::new() }, None);
         let (manifests, lease) = before(until, self.read_manifests(state, &key)).await.unwrap_or_else(late);
         (key, manifests, lease)
     }
@@ -218,7 +221,17 @@ impl ApiServer {
                 None => (Err(Obstacle::ManifestsUnknown), None),
             },
         };
-        (Manifests { running, target }, lease)
+        (Manifests { running, target, live: self.live_resources(state, name).await }, lease)
+    }
+
+    /// Returns the resources that an agent has reported during a hold. A hold makes the earlier status Unknown.
+    async fn live_resources(&self, state: &State, name: &NamespacedName) -> Vec<ResourceStatus> {
+        let receipt = state.on_agent(name).and_then(|record| record.receipt.as_ref());
+        let digest = receipt.filter(|it| it.sync == SyncStatus::OutOfSync).and_then(|it| it.detail);
+        let Some(digest) = digest else { return Vec::new() };
+        let backend = Arc::clone(&self.context.backend);
+        let read = move || Ok(backend.detail(&digest).and_then(|text| serde_json::from_str::<Detail>(&text).ok()));
+        off_thread(read).await.ok().flatten().map(|detail| detail.resources).unwrap_or_default()
     }
 }
 

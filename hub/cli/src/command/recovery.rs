@@ -74,7 +74,7 @@ pub(crate) struct Resume {
     /// Select all held objects
     #[arg(long, conflicts_with_all = ["names", "appset", "cluster", "project", "selector"])]
     all: bool,
-    /// Also resume the objects that delete Applications, or resources that may contain data
+    /// Also resume the objects that can delete Applications, or resources that may contain data
     #[arg(long)]
     confirm_deletions: bool,
     /// Also resume the objects whose changes are unknown, or whose spec may be outdated
@@ -120,7 +120,8 @@ async fn review(global: &Global, options: &Review, output: &mut Output) -> Resul
         let mut table = Table::new(&["EFFECT", "KIND", "NAME", "CLUSTER", "RUNS", "GETS", "MESSAGE"]);
         for item in &items {
             let [runs, gets] = [item.running_revision(), item.target_revision()].map(view::short);
-            table.row([item.effect(), item.kind(), item.name(), item.cluster(), runs, gets, item.message()]);
+            let message = message(*item);
+            table.row([item.effect(), item.kind(), item.name(), item.cluster(), runs, gets, &message]);
         }
         output.table(&table)?;
         for diff in review.diffs() {
@@ -134,6 +135,12 @@ async fn review(global: &Global, options: &Review, output: &mut Output) -> Resul
     review.diffs().into_iter().for_each(|diff| warn_incomplete(diff.omitted(), &diff.groups(), output));
     warn_unlisted(review, output);
     Ok(!items.is_empty())
+}
+
+/// Returns an object's warning and the message of its obstacle.
+fn message(item: HeldItemRef<'_>) -> String {
+    let parts: Vec<&str> = [item.warning(), item.message()].into_iter().filter(|part| !part.is_empty()).collect();
+    parts.join("; ")
 }
 
 /// Returns the names of the objects that have one diff, with the example first.

@@ -70,9 +70,9 @@ impl<'a> SharedInputs<'a> {
             taken.iter().map(|key| state.object(key).map(|it| (it.deleting, &it.owners, it.project()))).collect();
         let safeguard = safeguard_inputs(state, &value) + &gate_inputs(state, &value);
         let key = ObjectKey::new(Kind::ApplicationSet, manifest::namespace(&value), manifest::name(&value));
-        let is_held = state.hold(&key).is_some();
+        let hold = state.hold(&key).map(|_| super::sets::held::awaits_owner(state, &key));
         let text =
-            format!("{} {} {} {safeguard} {taken:?} {names:?} {fits} {is_held}", set.uid, set.generation, self.text);
+            format!("{} {} {} {safeguard} {taken:?} {names:?} {fits} {hold:?}", set.uid, set.generation, self.text);
         SetInputs { own_clusters, text }
     }
 }

@@ -132,7 +132,7 @@ fn plan_behind(
     let difference = Difference::of((state, moves), (key, set), spec, (generated, run), new_uid);
     let undeletions = undeletions(key, set, &difference.regenerated);
     let is_held = gate.is_some() && state.hold(key).is_some();
-    if is_held && !(difference.changes_nothing() && undeletions.is_empty()) {
+    if is_held && (!difference.changes_nothing() || !undeletions.is_empty() || held::awaits_owner(state, key)) {
         return difference.into_held_plan(undeletions, report, run);
     }
     let mut wanted = record_wanted(state, key, &difference.withdrawn);

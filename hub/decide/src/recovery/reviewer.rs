@@ -11,12 +11,12 @@ use windlass_hub_core::{
     deletion_safeguard::changes_placement,
     holds::{AgentReport, Hold},
 };
-use windlass_model::{ids::Digest, manifest::ResourceKey, resource::Kind};
+use windlass_model::{ids::Digest, manifest::ResourceKey, resource::Kind, status::ResourceStatus, windows::Moment};
 use windlass_protocol::message::{AssignmentPolicy, BundleRef};
 use windlass_rollout::{Placement, SyncRules, Version};
 
 use super::{
-    EffectDiff, HeldItem, ObjectChange, Obstacle, RecoveryReview, ResumeEffect,
+    EffectDiff, HeldItem, ObjectChange, Obstacle, RecoveryReview, ResumeEffect, agents,
     owners::{Hierarchy, prunes},
     selection::cluster_name,
 };
@@ -35,13 +35,15 @@ type OwnerChanges = Result<BTreeMap<ObjectKey, ObjectChange>, Obstacle>;
 pub struct Manifests {
     pub running: Result<Vec<Value>, Obstacle>,
     pub target: Result<Vec<Value>, Obstacle>,
+    /// The resources in the agent's status, if it has reported one during the hold.
+    pub live: Vec<ResourceStatus>,
 }
 
 impl Manifests {
     /// Returns the manifests of an object that has no agent.
     #[must_use]
     pub const fn none() -> Self {
-        Self { running: Ok(Vec::new()), target: Ok(Vec::new()) }
+        Self { running: Ok(Vec::new()), target: Ok(Vec::new()), live: Vec::new() }
     }
 
     /// Returns the reason why a hold does not have the release that its cluster runs.
@@ -64,6 +66,8 @@ pub struct Reviewer {
     masked: Vec<String>,
     may_hold_data: fn(&ResourceKey) -> bool,
     owners: BTreeMap<ObjectKey, OwnerChanges>,
+    /// The Applications whose agents would get other rules.
+    other_rules: BTreeSet<ObjectKey>,
     items: Vec<HeldItem>,
     /// Each effect has its own size limits, so that harmless diffs never displace harmful ones.
     diffs: BTreeMap<(ResumeEffect, &'static str), DiffBuilder>,
@@ -74,7 +78,17 @@ impl Reviewer {
     pub fn new(state: Arc<State>, applications: Applications, may_hold_data: fn(&ResourceKey) -> bool) -> Self {
         let (hierarchy, masked) = (Hierarchy::of(&state), masked_annotations(&state));
         let (owners, items, diffs) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-        Self { state, applications, hierarchy, masked, may_hold_data, owners, items, diffs }
+        Self {
+            state,
+            applications,
+            hierarchy,
+            masked,
+            may_hold_data,
+            owners,
+            other_rules: BTreeSet::new(),
+            items,
+            diffs,
+        }
     }
 
     /// Returns the ApplicationSets and parents among and above `keys`. Record their changes before you add an object.
@@ -87,6 +101,11 @@ impl Reviewer {
                     || self.state.assignment(&key.name).is_some_and(|it| it.cluster == app_of_apps::CLUSTER))
         };
         above.chain(keys.iter().cloned()).filter(is_owner).collect()
+    }
+
+    /// Compares the rules that the agents have for these objects with the hub's. Call this before you add an object.
+    pub fn compare_rules(&mut self, keys: &[ObjectKey], moment: Moment<'_>) {
+        self.other_rules = agents::with_other_rules(&self.state, keys, moment);
     }
 
     pub fn record_owner(&mut self, owner: ObjectKey, changes: Result<Vec<ObjectChange>, Obstacle>) {
@@ -104,12 +123,21 @@ impl Reviewer {
         let unknown = own.and_then(|own| own.as_ref().err());
         let unknown = unknown.or_else(|| manifests.target.as_ref().and(manifests.running.as_ref()).err()).copied();
         let mut change = self.change(key, record, hold);
+        let (has_other_rules, has_other_policy) = (self.other_rules.contains(key), rule_states(&change).is_some());
+        let is_unblocked = (has_other_rules || has_other_policy) && agents::is_unapplied(&state, key);
+        let unknown = unknown.or_else(|| is_unblocked.then_some(Obstacle::ReleaseUnapplied)).filter(|_| !is_deleted);
         let (mut before, mut after) = match manifests {
             Manifests { running, .. } if is_deleted => {
                 Arc::make_mut(&mut change.to).extension.is_absent = true;
                 (running.ok().filter(|_| deletes_resources(record)).unwrap_or_default(), Vec::new())
             }
-            Manifests { running: Ok(running), target: Ok(target) } => (running, target),
+            Manifests { running: Ok(mut running), target: Ok(target), live } => {
+                // The agent keeps those with data until a user prunes them.
+                let mut pruned = agents::leftovers(&live, running.iter().chain(&target));
+                pruned.retain(|it| prunes(record) && !(self.may_hold_data)(&ResourceKey::of(it)));
+                running.append(&mut pruned);
+                (running, target)
+            }
             Manifests { .. } => (Vec::new(), Vec::new()),
         };
         for change in written.iter().filter(|it| key.kind == Kind::Application || is_shown(it)) {
@@ -122,23 +150,24 @@ impl Reviewer {
         let prunes_data =
             prunes(record) && resources.iter().any(|it| it.states.after.is_null() && (self.may_hold_data)(&it.key));
         let is_moved = change.from.as_ref().is_some_and(|from| from.placement != change.to.placement);
-        let has_diff = !resources.is_empty() || is_moved || rule_states(&change).is_some();
+        let has_diff = !resources.is_empty() || is_moved || has_other_policy;
         let effects = [
             (is_deleted || leaves_data || prunes_data, ResumeEffect::Deletion),
             (is_leaving, ResumeEffect::Prune),
             (returns_to_backup(&state, key, hold), ResumeEffect::Downgrade),
             (unknown.is_some(), ResumeEffect::Unknown),
-            (has_diff, ResumeEffect::Change),
+            (has_diff || has_other_rules, ResumeEffect::Change),
         ];
         let effects = effects.into_iter().filter_map(|(applies, effect)| applies.then_some(effect));
         let effect = effects
             .chain(written.iter().map(|it| effect_of(it)))
             .fold(ResumeEffect::of(&resources, prunes(record)), Ord::min);
-        let mut item =
-            HeldItem { has_unknown_children: own.is_some_and(Result::is_err), ..item(&state, key, hold, effect) };
+        let has_unknown_deletions = unknown.is_some() && (key.kind == Kind::ApplicationSet || prunes(record));
+        let warning = if has_other_rules { agents::OTHER_RULES } else { "" };
+        let mut item = HeldItem { has_unknown_deletions, warning, ..item(&state, key, hold, effect) };
         let unconfirmed = (effect == ResumeEffect::Deletion).then_some(Obstacle::DeletionUnconfirmed);
         let lost = (key.kind == Kind::Application && state.has_lost_freeze(&key.name)).then_some(Obstacle::FreezeLost);
-        item.set_obstacle(waits.or_else(|| unknown.filter(|_| !is_deleted)).or(lost).or(unconfirmed));
+        item.set_obstacle(waits.or(unknown).or(lost).or(unconfirmed));
         if has_diff {
             self.diffs.entry((effect, item.kind)).or_default().add(&state, &change, &resources);
         }
@@ -205,7 +234,8 @@ fn item(state: &State, key: &ObjectKey, hold: &Hold, effect: ResumeEffect) -> He
     let revision = |bundle: Option<&BundleRef>| bundle.map(|it| it.revision.clone()).unwrap_or_default();
     HeldItem {
         key: key.clone(),
-        has_unknown_children: false,
+        has_unknown_deletions: false,
+        warning: "",
         kind: key.kind.info().name,
         name: key.name.to_string(),
         cluster: cluster_name(state, key).cloned().unwrap_or_default(),

@@ -34,6 +34,8 @@ view! {
         /// Returns the reason why a plain resume keeps the object held.
         obstacle: &'a str = "obstacle",
         message: &'a str = "message",
+        /// Returns a change that the diff does not show.
+        warning: &'a str = "warning",
         is_resumed: bool = "resumed",
     }
 }

@@ -1,6 +1,7 @@
 //! Plans an ApplicationSet that is held after a restore.
 //!
-//! Invariant: it writes no Application, and only cancels deletions. Its hold ends once a run would change nothing.
+//! Invariant: it writes no Application, and only cancels deletions. Its hold ends once a run would change nothing,
+//! and its parent has written it.
 
 use serde_json::Value;
 use windlass_formats::json;
@@ -10,7 +11,10 @@ use windlass_hub_core::{
     holds::{Continuation, HoldCommand},
     state::{ObjectKey, ObjectRecord, State},
 };
-use windlass_model::resource::{ApplicationSetSpec, Kind};
+use windlass_model::{
+    resource::{ApplicationSetSpec, Kind},
+    status::conditions,
+};
 
 use super::{Difference, Moves, SetPlan, report::SetReport};
 
@@ -46,6 +50,27 @@ impl Difference {
             ..SetPlan::default()
         }
     }
+}
+
+/// Returns whether the parent or ApplicationSet of a held object may yet rewrite it. The object must not continue until
+/// then, because it would act on the new spec without a review.
+#[must_use]
+pub fn awaits_owner(state: &State, key: &ObjectKey) -> bool {
+    let Some(record) = state.object(key) else { return false };
+    let mut sets = state.objects(Kind::ApplicationSet, Some(&key.name.namespace));
+    if !record.owners.is_empty()
+        && let Some((owner, set)) = sets.find(|(_, set)| record.owners.contains(&set.uid))
+    {
+        // A resumed ApplicationSet shows its hold until it has written its Applications.
+        let value = set.value();
+        let mut all = json::at(&value, &["status", "conditions"]).and_then(Value::as_array).into_iter().flatten();
+        return state.hold(owner).is_some() || all.any(|it| json::text(it, &["reason"]) == conditions::HELD);
+    }
+    let parent = record.parent(state.control_namespace()).filter(|it| ObjectKey::application(it) != *key);
+    let Some((parent, assignment)) = parent.and_then(|it| Some((it, state.assignment(it)?))) else { return false };
+    let target = assignment.target.as_ref().map(|bundle| bundle.digest);
+    let receipt = assignment.receipt.as_ref().filter(|receipt| receipt.ordinal == assignment.ordinal);
+    state.application_hold(parent).is_some() || target.is_none() || receipt.is_none_or(|it| it.applied != target)
 }
 
 /// Returns the command that ends the hold of an ApplicationSet.

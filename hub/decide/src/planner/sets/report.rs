@@ -80,8 +80,8 @@ impl<'a> SetReport<'a> {
 
     /// Records that the run waits for a resume. An approval from before the hold is removed.
     pub(super) fn hold(&mut self) {
-        let message = "the ApplicationSet is held after a restore, and would change its Applications: run `windlass \
-             recovery review`";
+        let message = "the ApplicationSet is held after a restore, and would change its Applications or waits for \
+             its parent: run `windlass recovery review`";
         (self.waiting, self.waiting_reason) = (Some(message.to_owned()), HELD);
         self.annotate(WITHHELD_ANNOTATION, None);
         self.annotate(APPROVED_ANNOTATION, None);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use windlass_hub_core::holds::{HoldCommand, Resumption};
-use windlass_model::ids::OperationId;
+use windlass_model::{ids::OperationId, windows::Moment};
 use windlass_protocol::history::{RunningApplication, RunningReport};
 
 use super::*;
@@ -14,6 +14,7 @@ use crate::{
         set_changes,
     },
     tests::apply::bundle,
+    windows::tests::Hours,
 };
 
 const ALL: [&str; 4] = ["a", "b", "c", "d"];
@@ -168,8 +169,8 @@ fn a_review_groups_equal_diffs_and_starts_with_downgrades() {
         Ok(vec![json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": {"key": value}})])
     };
     let review = site.review(&Ok(Vec::new()), |name| match name {
-        "a" | "b" | "c" => Manifests { running: secret("hunter2"), target: secret("hunter3") },
-        "d" => Manifests { running: Err(Obstacle::AgentSilent), target: secret("hunter3") },
+        "a" | "b" | "c" => Manifests { running: secret("hunter2"), target: secret("hunter3"), live: Vec::new() },
+        "d" => Manifests { running: Err(Obstacle::AgentSilent), target: secret("hunter3"), live: Vec::new() },
         _ => Manifests::none(),
     });
     let listed: Vec<String> = review.items.iter().map(|it| format!("{:?} {}", it.effect, it.key.name.name)).collect();
@@ -190,9 +191,51 @@ fn the_prune_of_data_needs_a_confirmation() {
     let review = site.review(&Ok(Vec::new()), |name| {
         let kind = if name == "a" { "ConfigMap" } else { "PersistentVolumeClaim" };
         let running = Ok(vec![json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": "old"}})]);
-        Manifests { running, target: Ok(Vec::new()) }
+        Manifests { running, ..Manifests::none() }
     });
     let effects = Vec::from_iter(review.items.iter().take(3).map(|item| item.effect));
     assert_eq!(effects, [ResumeEffect::Deletion, ResumeEffect::Prune, ResumeEffect::Change]);
     assert_eq!(resumable(&review, false, true), "a c d fleet");
+
+    let unknown = site.review(&Ok(Vec::new()), |name| match name {
+        "fleet" => Manifests::none(),
+        _ => Manifests { running: Err(Obstacle::NotOnAgent), ..Manifests::none() },
+    });
+    assert_eq!(resumable(&unknown, false, true), "c d fleet", "an unknown change may prune data");
+}
+
+#[test]
+fn a_review_shows_what_a_lost_edit_has_kept_the_agent_from_doing() {
+    let mut site = Site::before_backup();
+    site.edit(Kind::Application, "a", |app| app["spec"]["syncPolicy"]["automated"]["prune"] = json!(true));
+    site.apply_hold(HoldCommand::Begin);
+    // The agent has rules that the hub lacks, and has not applied its release.
+    site.report_running("b", "v1");
+    let (state, keys) = (Arc::new(site.state().clone()), [key("a"), key("b")]);
+    let mut reviewer = Reviewer::new(Arc::clone(&state), Applications::new(&state), |_| false);
+    reviewer.compare_rules(&keys, Moment { calendar: &Hours, now: site.hub.clock });
+    for key in &keys {
+        let left =
+            json!({"version": "v1", "kind": "Service", "name": "old", "status": "OutOfSync", "requiresPruning": true});
+        let live = vec![serde_json::from_value(left).unwrap()];
+        reviewer.add(key, Manifests { live, ..Manifests::none() }, |_| true);
+    }
+    let items = reviewer.finish().items;
+    let shown = Vec::from_iter(items.iter().map(|it| (it.effect, it.obstacle, it.warning.is_empty())));
+    let unapplied = Some(Obstacle::ReleaseUnapplied);
+    assert_eq!(shown, [(ResumeEffect::Prune, None, true), (ResumeEffect::Unknown, unapplied, false)]);
+}
+
+#[test]
+fn a_set_stays_held_until_its_parent_has_written_it() {
+    let mut site = Site::before_backup();
+    site.add_parent(&[]);
+    site.apply_hold(HoldCommand::Begin);
+    for is_parent_resumed in [false, true] {
+        if is_parent_resumed {
+            site.resume(&key("root"));
+        }
+        site.run_set(&fleet(), &ALL);
+        assert!(site.state().hold(&fleet()).is_some(), "{is_parent_resumed}");
+    }
 }
