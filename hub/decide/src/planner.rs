@@ -1,6 +1,7 @@
 //! Planning on the Raft leader: computes commands from the state and the rendered sources, without changing anything.
 //!
 //! - [`tracker`] selects the Applications to plan, from the [`references`] that the caller polls.
+//! - [`turns`] decides when a project's slow renders make way for other projects.
 //! - [`requests`] resolves manual syncs.
 //! - [`Applications`] turns Applications into assignments.
 //! - [`Plans`] groups the assignments into commands.
@@ -40,6 +41,7 @@ mod revision_sweep;
 pub mod sets;
 pub mod tracker;
 mod tried;
+pub mod turns;
 
 pub(crate) use self::repeats::{keeps_any_field, repeats};
 pub use self::{

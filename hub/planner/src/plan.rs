@@ -14,6 +14,7 @@ mod receivers;
 mod requests;
 mod sets;
 mod tracked_refs;
+mod turns;
 mod watch;
 
 use std::{
@@ -34,7 +35,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
-    planner::{ApplicationIndex, ClusterCache, Renders, RevisionSweep, tracker::Tracker},
+    planner::{ApplicationIndex, ClusterCache, Renders, RevisionSweep, tracker::Tracker, turns::RenderTurns},
     rollouts::WantedRemovals,
 };
 use windlass_generate::GenerateLimits;
@@ -97,6 +98,9 @@ pub struct Planner {
     cluster_secrets: BTreeMap<ObjectKey, StateRevision>,
     /// The cluster Secrets that a quota refused in the last pass.
     secrets_over_quota: BTreeSet<ObjectKey>,
+    turns: RenderTurns,
+    /// Whether the last pass ended early for another project, which must not wait for a pause too.
+    was_interrupted: bool,
     /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
     /// retried until the next full pass.
     unrendered: BTreeMap<NamespacedName, String>,
@@ -145,6 +149,8 @@ impl Planner {
             application_index: ApplicationIndex::default(),
             cluster_secrets: BTreeMap::new(),
             secrets_over_quota: BTreeSet::new(),
+            turns: RenderTurns::default(),
+            was_interrupted: false,
             unrendered: BTreeMap::new(),
             pending_prunes: BTreeMap::new(),
             removals: WantedRemovals::default(),
@@ -244,7 +250,8 @@ impl Planner {
                 if shutdown.run_until_cancelled(Box::pin(self.pass(&news))).await.is_none() {
                     return;
                 }
-                (took, ended) = (began.elapsed(), Instant::now());
+                took = if std::mem::take(&mut self.was_interrupted) { Duration::ZERO } else { began.elapsed() };
+                ended = Instant::now();
             }
             // A generator's `requeueAfterSeconds` can be shorter than the period.
             let periods = self.sets.values().filter_map(|seen| seen.period);

@@ -66,6 +66,8 @@ pub struct Renderer {
     limits: Limits,
     timeouts: Arc<RenderTimeouts>,
     workers: FairPool,
+    /// The time of each project's uncached renders since the planner last reset it. Plans are not included.
+    spent: Arc<Mutex<BTreeMap<String, Duration>>>,
     remotes: Remotes,
     memo: Arc<Mutex<Memo<CachedRender>>>,
     metrics: Arc<PlannerMetrics>,
@@ -182,6 +184,7 @@ impl Renderer {
             metrics: Arc::default(),
             plugins: None,
             reads: Arc::new(Mutex::new(Memo::new())),
+            spent: Arc::default(),
             unreported: Arc::default(),
             captured: None,
         }
@@ -190,6 +193,14 @@ impl Renderer {
     #[must_use]
     pub fn metrics(&self) -> &PlannerMetrics {
         &self.metrics
+    }
+
+    pub(crate) fn spent_time(&self) -> BTreeMap<String, Duration> {
+        plugin_jobs::lock(&self.spent).clone()
+    }
+
+    pub(crate) fn reset_spent_time(&self) {
+        plugin_jobs::lock(&self.spent).clear();
     }
 
     /// Returns the number of workers that are not rendering.

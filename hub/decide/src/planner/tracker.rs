@@ -249,6 +249,12 @@ impl<S: SourceTypes> Tracker<S> {
         }
     }
 
+    /// Returns whether the next pass must plan an Application again.
+    #[must_use]
+    pub fn is_incomplete(&self, name: &NamespacedName) -> bool {
+        self.incomplete.contains(name)
+    }
+
     /// Returns whether an Application's current spec was planned with these reference states, one per source.
     #[must_use]
     pub fn is_planned_at(

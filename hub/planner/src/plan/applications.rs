@@ -21,6 +21,7 @@ use super::{
     data_moves::{exposes_data, removes_data},
     proposals::{self, Proposals},
     tracked_refs::{Polled, snapshot},
+    turns::{CHECK_INTERVAL, PassProgress},
 };
 use crate::rendering::{self, OpenedSource, Purpose, ReadPaths, Renderer, SourceRef};
 
@@ -65,15 +66,31 @@ impl Planner {
             return;
         }
         unplanned.extend(wanted.iter().cloned());
-        for group in planner::groups(&state, wanted, GROUP) {
-            if self.plan_group(&state, &applications, &group, repositories).await {
-                for name in &group {
+        self.renderer.reset_spent_time();
+        let mut pass = PassProgress::new(wanted.clone());
+        let parts = self.turns.order(&state, wanted).into_iter().filter(|part| !part.is_empty());
+        let groups: Vec<_> = parts.flat_map(|part| planner::groups(&state, part, GROUP)).collect();
+        for group in groups {
+            let is_committed = self.plan_group(&state, &applications, &group, &mut pass, repositories).await;
+            if pass.is_interrupted {
+                break;
+            }
+            for name in &group {
+                pass.remaining.remove(name);
+                if is_committed {
                     unplanned.remove(name);
                 }
             }
             self.record_children(&unplanned).await;
             self.publish();
             proposals::release(&self.replica, &self.renderer, &unplanned).await;
+        }
+        self.was_interrupted = pass.is_interrupted;
+        if pass.is_interrupted {
+            self.tracker.retry(pass.remaining);
+            self.watches.schedule_pass();
+        } else {
+            self.turns.finish();
         }
         self.follow(repositories).await;
     }
@@ -163,6 +180,7 @@ impl Planner {
         state: &Arc<State>,
         applications: &Applications,
         group: &[NamespacedName],
+        pass: &mut PassProgress,
         repositories: &Arc<Repositories>,
     ) -> bool {
         let (mut rendering, mut names) = (FuturesUnordered::new(), group.iter());
@@ -198,9 +216,11 @@ impl Planner {
                 };
                 rendering.push(job.run(self.renderer.clone()));
             }
-            let Some(PlanResult { mut outcome, lease, rerendered, removes_data }) = rendering.next().await else {
-                break;
-            };
+            if !rendering.is_empty() && self.must_yield(state, pass, outcomes.len()) {
+                return false;
+            }
+            let Ok(next) = tokio::time::timeout(CHECK_INTERVAL, rendering.next()).await else { continue };
+            let Some(PlanResult { mut outcome, lease, rerendered, removes_data }) = next else { break };
             proposals.add_rerendered(rerendered);
             if self.tracker.is_paused(&outcome.name) {
                 proposals.keep(lease);

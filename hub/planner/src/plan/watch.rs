@@ -93,6 +93,11 @@ impl Watches {
         self.refs.get(key).map_or(RefSnapshot::PENDING, |watched| snapshot(&watched.current))
     }
 
+    /// Returns whether a reference has another commit than the one that this pass uses.
+    pub(super) fn has_changed(&self, key: &RefKey) -> bool {
+        self.refs.get(key).is_some_and(|watched| watched.state.borrow().commit != watched.current.commit)
+    }
+
     pub(super) async fn watch_ref(&mut self, repository: &Repository, reference: &str) -> RefState {
         let key = (repository.origin(), reference.to_owned());
         self.used.insert(key.clone());

@@ -3,7 +3,7 @@
 
 use std::{
     sync::{Arc, atomic::AtomicBool},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use serde_json::Value;
@@ -21,6 +21,7 @@ use windlass_rollout::Input;
 use super::{
     AttemptError, OpenedSource, ReadPaths, Renderer, Rendering, build_environment,
     inputs::{self, ReadSource},
+    plugin_jobs::lock,
     sops,
     timeouts::CancellableTree,
 };
@@ -83,6 +84,7 @@ impl Work {
         let (metrics, started) = (&self.renderer.metrics, Instant::now());
         let sources = self.render();
         metrics.observe_worker(started.elapsed());
+        self.charge(started.elapsed());
         for rendered in sources? {
             let found = rendered.map(|rendered| {
                 metrics.peaks.observe_reads(rendered.usage);
@@ -123,6 +125,13 @@ impl Work {
             inputs,
             depends,
         })))
+    }
+
+    /// Adds a render to its project's time, unless it is for a plan.
+    fn charge(&self, time: Duration) {
+        if let Some(part) = self.parts.first().filter(|_| self.renderer.captured.is_none()) {
+            *lock(&self.renderer.spent).entry(part.environment.project_name.clone()).or_default() += time;
+        }
     }
 
     fn inputs(&self, read: &[ReadPaths]) -> Arc<[Input]> {
