@@ -95,7 +95,7 @@ fn changes<'a>(stored: &'a RestoredState, desired: &'a Delta) -> Vec<Application
         changes.extend(update(old.remove(&key), assignment));
     }
     for (application, _) in old.into_keys() {
-        let description = "not in the export, so its resources are kept".to_owned();
+        let description = "held by the hub or unknown to it, so it keeps running unchanged".to_owned();
         changes.push(ApplicationChange { application, description, bundles: [None, None] });
     }
     changes

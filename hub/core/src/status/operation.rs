@@ -110,12 +110,17 @@ pub(crate) fn record_report(
     let source = json::at(&operation, &["sync", "source"]).filter(|source| source.is_object());
     // The spec may have been edited since the bundle was rendered.
     let rendered = standing.sources_of(report.bundle, revision);
-    let spec = rendered.as_ref().or_else(|| value.get("spec"));
+    let is_lost = rendered.is_none() && may_be_of_lost_spec(standing, report.bundle);
+    let spec = rendered.as_ref().or_else(|| value.get("spec")).filter(|_| !is_lost);
     let own = || sources::listed(spec, standing.version).filter(|_| source.is_none());
     let listed = sources::listed(operation.get("sync"), standing.version).or_else(own);
     let mut result = json!({"revision": revision, "source": source.or_else(|| spec?.get("source"))});
     sources::list(&mut result, listed);
-    if report.phase == OperationPhase::Succeeded && !revision.is_empty() && is_full_sync(&operation, reported) {
+    if report.phase == OperationPhase::Succeeded
+        && !revision.is_empty()
+        && !is_lost
+        && is_full_sync(&operation, reported)
+    {
         let mut entry = result.clone();
         json::set(&mut entry, &["deployStartedAt"], json!(times.started_at.rfc3339()));
         json::set(&mut entry, &["initiatedBy"], operation.get("initiatedBy").cloned().unwrap_or_default());
@@ -150,6 +155,14 @@ pub(crate) fn record_report(
     let mut status = ApplicationStatusMut::new(status);
     status.set_operation_state(state);
     status.set_sync_result(result);
+}
+
+/// Returns whether the hub may have lost the spec that rendered a bundle. A rollback to a history entry with the
+/// current spec would then deploy something that has never run.
+fn may_be_of_lost_spec(standing: &StatusInputs<'_>, bundle: Digest) -> bool {
+    let target = standing.assignment.and_then(|record| record.target.as_ref());
+    standing.stored.is_some_and(|(state, application)| state.is_withheld(application))
+        && target.is_none_or(|target| target.digest != bundle)
 }
 
 /// Returns the value for `operationState.operation`: the original request if it is known, or else one reconstructed

@@ -51,7 +51,10 @@ pub enum Refusal {
     #[error("export {order} is replayed: this site has already imported it, so there is nothing to do")]
     Replayed { order: ExportOrder },
     /// The site has a newer desired state, from a later export or from a connection to a hub.
-    #[error("export {order} is older than the desired state that this site already has: import a newer export")]
+    #[error(
+        "export {order} is older than the desired state that this site already has: import a newer export. If the \
+         hubs' data directory was reverted, import a new report from this site first"
+    )]
     Older { order: ExportOrder },
     /// The hubs have lost a desired state that the site has.
     #[error(

@@ -83,6 +83,7 @@ impl Transaction {
         if record.cluster != cluster || record.uid != receipt.uid || is_unknown {
             return;
         }
+        self.forget_orphan(cluster, &receipt.application);
         let mut record = (*record).clone();
         if receipt.ordinal > record.ordinal {
             self.follow_ordinal(&receipt.application, &mut record, receipt.ordinal);
@@ -162,6 +163,15 @@ impl Transaction {
             record.orphaned.insert(application.clone(), uid.to_owned());
             self.put_cluster(cluster, record);
         }
+    }
+
+    /// Stops showing an Application as orphaned, because its agent has reported on the hub's assignment of that name.
+    fn forget_orphan(&mut self, cluster: &str, application: &NamespacedName) {
+        let record = self.state.cluster(cluster).filter(|record| record.orphaned.contains_key(application));
+        let Some(record) = record.filter(|_| self.state.has(Feature::Holds)) else { return };
+        let mut record = (**record).clone();
+        record.orphaned.remove(application);
+        self.put_cluster(cluster, record);
     }
 
     fn end_failed(&mut self, cluster: &str, application: &NamespacedName, uid: &str, message: &str) {
