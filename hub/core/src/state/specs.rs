@@ -189,7 +189,8 @@ impl State {
     }
 
     /// Returns the sources that rendered a bundle at a revision. `None` means those of the current spec.
-    pub(crate) fn sources_of(
+    #[must_use]
+    pub fn sources_of(
         &self,
         (application, uid): (&NamespacedName, &str),
         digest: Digest,
@@ -197,10 +198,17 @@ impl State {
     ) -> Option<&Sources> {
         let is_it = |bundle: &BundleRef| bundle.digest == digest && bundle.revision == revision;
         let versions = self.recorded_versions(application, uid);
-        versions.into_iter().filter(|version| is_it(&version.bundle)).find_map(Version::sources).or_else(|| {
+        let recorded = |is_it: &dyn Fn(&BundleRef) -> bool| {
+            versions.iter().copied().filter(|version| is_it(&version.bundle)).find_map(Version::sources)
+        };
+        let earlier = || {
             let earlier = &self.spec_record(application, uid)?.earlier;
             earlier.iter().find(|known| known.bundles.iter().any(is_it)).map(|known| &known.sources)
-        })
+        };
+        // A sync can be shown at a later commit with the same manifests, which no version has.
+        let target = self.assignment(application).and_then(|record| record.target.as_ref());
+        let is_replaced = target.is_some_and(|target| target.digest != digest);
+        recorded(&is_it).or_else(earlier).or_else(|| recorded(&|bundle| is_replaced && bundle.digest == digest))
     }
 
     /// Returns the versions that an Application has run, newest first, and those that rollouts have for it.

@@ -301,6 +301,18 @@ fn history_has_the_deployed_source_without_a_policy() {
 }
 
 #[test]
+fn a_sync_that_is_shown_at_a_later_commit_keeps_the_sources_of_its_version() {
+    let mut site = Site::new(STATE_VERSION, APPROVAL);
+    site.set_values("b", "side: 1");
+    site.commit("v2");
+    site.work(100);
+    site.set_values("b", "side: 2");
+    site.commit("v2+side");
+    let sources = site.state().sources_of((&app("b"), "b"), bundle("v2").digest, "a revert").unwrap();
+    assert_eq!(sources.to_value()["source"]["helm"]["values"], "side: 1");
+}
+
+#[test]
 fn a_rollback_does_not_deploy_a_source_edit_that_was_waiting_at_the_upgrade() {
     for is_synced_before_upgrade in [true, false] {
         let mut site = Site::new(7, APPROVAL);
