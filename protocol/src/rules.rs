@@ -7,7 +7,10 @@
 
 mod held;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
@@ -81,6 +84,9 @@ pub struct ClusterRules {
     /// Whether the hub has held every Application after its last restore, so that it sends no release from the backup.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_restored_with_holds: bool,
+    /// The tracking names of the frozen Applications, whose resources no other Application may take over.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub frozen_owners: Arc<BTreeSet<String>>,
 }
 
 /// The rules that the agent must follow for one Application.
@@ -180,6 +186,9 @@ pub struct ApplicationRules {
     /// The limits of a frozen Application.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub freeze: Option<FreezeRules>,
+    /// The frozen Applications of the cluster, filled in from [`ClusterRules::frozen_owners`].
+    #[serde(skip)]
+    pub frozen_owners: Arc<BTreeSet<String>>,
 }
 
 /// The limits of a frozen Application. The agent heals it, and starts and prunes only what the hub has permitted during
@@ -345,6 +354,7 @@ impl ClusterRules {
             keeps_data: rules.keeps_data && !rules.keeps_data_in_older_agents,
             keeps_data_in_older_agents: false,
             observes: self.observes,
+            frozen_owners: Arc::clone(&self.frozen_owners),
             is_withheld: self.hold.as_ref().is_some_and(|hold| !hold.current.contains(uid)),
             ..rules
         }
@@ -459,6 +469,7 @@ mod tests {
                 min_ready: Some(Millis(u64::MAX)),
                 site: Some(SiteRules { rolls_back: true, deadline: Millis(u64::MAX), soak: Millis(u64::MAX) }),
                 dependencies: None,
+                frozen_owners: Arc::default(),
                 freeze: Some(FreezeRules {
                     ordinal: Ordinal(u64::MAX),
                     operation: OperationId(u64::MAX),

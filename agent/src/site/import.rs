@@ -136,14 +136,15 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
     let stored = site.checkpoint.run(Checkpoint::restore).await?;
     let mut record = site.record().await?;
     let index = verify(site, &record, offered).await?;
-    let changes = changes::summary(&stored, &index.desired);
+    let document = RulesDocument::new(index.rules.clone().into_bytes());
+    let changes = changes::summary(&stored, &index.desired, &document.rules()?);
     let was_enrolled = record.enrolled.is_some();
     // The identity is stored first. If the batch then fails, the new roots still verify this export.
     adopt_trust(&mut record, &index)?;
     site.identity.write(&record).await?;
 
     let import = ImportRecord { cluster_uid: index.cluster_uid.clone(), order: index.order, report: index.report };
-    let (order, document) = (index.order, RulesDocument::new(index.rules.clone().into_bytes()));
+    let order = index.order;
     let mark = index.history.as_ref().and_then(|history| history.newest(index.desired.epoch));
     let change = desired_change(index);
     let position = Position { epoch: change.epoch, generation: change.to };

@@ -17,8 +17,8 @@ use windlass_model::{
 };
 
 /// Returns the commands that record which objects `by` wants to delete, so that the end of an observe mode finds the
-/// deletions that still wait for a budget, a gate or a window. An earlier record is dropped if `is_kept` is true for its
-/// object.
+/// deletions that still wait for a budget, a gate or a window, and a freeze shows them. An earlier record is dropped if
+/// `is_kept` is true for its object.
 pub fn record_wanted(
     state: &State,
     by: &ObjectKey,
@@ -36,7 +36,11 @@ pub fn record_wanted(
         Some(record) => ObservedCluster::with_uid(state, &record.cluster).is_some(),
         None => false,
     };
-    let added = wanted.filter(may_reach_observed).filter_map(|object| {
+    let may_reach_frozen = |key: &ObjectKey| match key.kind {
+        Kind::ApplicationSet => state.freezes().next().is_some(),
+        _ => state.frozen(&key.name).is_some(),
+    };
+    let added = wanted.filter(|key| may_reach_observed(key) || may_reach_frozen(key)).filter_map(|object| {
         let uid = state.object(&object).filter(|it| !it.deleting)?.uid.clone();
         let is_new = state.deletion(&uid).is_none_or(|it| it.wanted_by.as_ref() != Some(by));
         is_new.then_some(WantedDeletion { object, uid, is_wanted: true })

@@ -68,6 +68,8 @@ pub struct FreezeView {
     pub application_count: usize,
     /// The first [`LISTED_MAX`] Applications.
     pub applications: Vec<String>,
+    /// The number of Applications whose deletion waits.
+    pub deletion_count: usize,
     pub unconfirmed: BTreeSet<UnconfirmedAgent>,
 }
 
@@ -92,9 +94,11 @@ pub fn views(state: &State, is_shown: impl Fn(&NamespacedName) -> bool) -> Vec<F
     let mut agents = BTreeMap::new();
     for (name, frozen) in state.frozen_applications().filter(|(name, _)| is_shown(name)) {
         let agent = agents.entry(&frozen.sent_with).or_insert_with(|| unconfirmed_agent(state, frozen));
+        let is_deleted = state.is_deletion_frozen(name);
         for id in frozen.freezes.keys() {
             let Some(view) = views.get_mut(id) else { continue };
             view.application_count += 1;
+            view.deletion_count += usize::from(is_deleted);
             view.applications.extend((view.application_count <= LISTED_MAX).then(|| name.to_string()));
             view.unconfirmed.extend(agent.clone());
         }
@@ -132,7 +136,7 @@ pub(crate) fn has_started_release(record: &AssignmentRecord) -> bool {
 pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<Condition> {
     let frozen = state.frozen(application)?;
     let mut message = state.freeze_message(application);
-    if state.is_cancellable(application) && !frozen.has_permitted_deletion {
+    if state.is_deletion_frozen(application) {
         message.push_str(". Its deletion waits until then");
     }
     if let Some(agent) = unconfirmed_agent(state, frozen) {

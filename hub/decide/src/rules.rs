@@ -130,6 +130,7 @@ impl CommonRules {
         let orphans = orphans::of_cluster(state, cluster);
         let sops = sops::policies(state, cluster);
         let of = |detail: WindowDetail| {
+            let frozen_owners = freezes::owners(state, cluster, !matches!(detail, WindowDetail::NoDefinitions));
             let ClusterApplicationRules { mut applications, projects, checks } =
                 applications(state, cluster, moment, detail, &names);
             let hold = holds::restrict(state, cluster, &mut applications);
@@ -152,6 +153,7 @@ impl CommonRules {
                 checks,
                 observes,
                 hold,
+                frozen_owners,
                 is_restored_with_holds: state.is_restored_with_holds(),
                 orphans: orphans.clone(),
                 sops: sops.clone(),

@@ -124,6 +124,14 @@ fn is_update(view: View<'_>, record: &Record, bundle: Digest) -> bool {
 
 /// Returns why a sync of `bundle` must wait.
 fn sync_obstacle(view: View<'_>, record: &Record, bundle: Digest) -> Option<String> {
+    // A frozen Application starts only what the hub has permitted.
+    if view.inputs.rules.freeze.is_none()
+        && !view.inputs.rules.frozen_owners.is_empty()
+        && is_update(view, record, bundle)
+        && let Some(obstacle) = freeze::takeover_obstacle(view, bundle)
+    {
+        return Some(obstacle);
+    }
     let rules = view.inputs.dependant_rules().filter(|_| is_update(view, record, bundle))?;
     if !rules.blocked.is_empty() {
         return Some(format!("waiting for dependencies: {}", rules.blocked));

@@ -3,9 +3,10 @@
 //! Self-heal continues, and so does a sync that has started. The hub releases only rollbacks and permitted syncs during
 //! a freeze, so anything that is newer than the counters in the rules may run.
 
+use windlass_model::ids::Digest;
 use windlass_protocol::message::{BundleRef, Cascade, Operation as RequestedOperation};
 
-use super::{inputs::Inputs, record::Record};
+use super::{compare::ResourceComparison, inputs::Inputs, record::Record, view::View};
 use crate::resume::Cause;
 
 /// The reason that a sync, a prune or a deletion shows while it waits.
@@ -27,6 +28,16 @@ pub(super) fn blocks_release(inputs: &Inputs, record: &Record) -> bool {
 
 pub(super) fn blocks_request(inputs: &Inputs, requested: &RequestedOperation) -> bool {
     !requested.dry_run && inputs.rules.freeze.is_some_and(|freeze| requested.id <= freeze.operation)
+}
+
+/// Returns why a sync of `bundle` must wait, if it would take over a resource of a frozen Application.
+pub(super) fn takeover_obstacle(view: View<'_>, bundle: Digest) -> Option<String> {
+    view.bundles.comparison(bundle)?.verdicts().find_map(|(key, verdict)| match verdict {
+        ResourceComparison::Shared(owner) if view.inputs.rules.frozen_owners.contains(owner) => {
+            Some(format!("{key} is part of the frozen Application {owner}; see `windlass freeze list`"))
+        }
+        _ => None,
+    })
 }
 
 /// Returns whether a freeze blocks the prunes of the running operation.

@@ -1,15 +1,21 @@
 //! Tests of the syncs, prunes and deletions of a frozen Application.
 
+use std::sync::Arc;
+
 use serde_json::json;
 use windlass_engine::DeletionProgress;
 use windlass_formats::time::Millis;
-use windlass_model::{ids::OperationId, manifest::ResourceKey, status::OperationPhase};
+use windlass_model::{
+    ids::OperationId,
+    manifest::{ResourceKey, TRACKING_ANNOTATION},
+    status::OperationPhase,
+};
 use windlass_protocol::{
     message::{Automated, Cascade},
     rules::{ApplicationRules, FreezeRules},
 };
 
-use super::driver::{ALL, Driver, config, deployment, wave};
+use super::driver::{ALL, Driver, annotated, config, deployment, wave};
 
 const MINUTE: Millis = Millis(60_000);
 
@@ -72,6 +78,25 @@ fn the_applied_release_is_healed_while_a_newer_one_waits() {
     set_rules(&mut driver, None);
     driver.run(MINUTE);
     assert_eq!((value(&driver, "a").as_deref(), value(&driver, "b")), (Some("2"), None));
+}
+
+#[test]
+fn a_takeover_waits_for_the_freeze_of_the_owner() {
+    let mut driver = running(ALL);
+    let mut theirs = config("c", "1");
+    theirs["metadata"]["namespace"] = json!("default");
+    let tracking = ResourceKey::of(&theirs).tracking_id("other");
+    let theirs = annotated(theirs, TRACKING_ANNOTATION, &tracking);
+    driver.cluster.apply(&theirs, "other", windlass_engine::DryRun::No).unwrap();
+    let frozen_owners = Arc::new(["other".to_owned()].into());
+    driver.reconciler.handle_rules(ApplicationRules { frozen_owners, ..ApplicationRules::default() });
+    driver.release(&[config("a", "1"), config("b", "1"), config("c", "2")]);
+    driver.run(MINUTE);
+    assert_eq!(value(&driver, "c").as_deref(), Some("1"));
+    assert!(driver.status().conditions.iter().any(|condition| condition.message.contains("frozen Application other")));
+    set_rules(&mut driver, None);
+    driver.run(MINUTE);
+    assert_eq!(value(&driver, "c").as_deref(), Some("2"));
 }
 
 #[test]

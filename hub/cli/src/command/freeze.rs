@@ -72,7 +72,7 @@ pub(crate) async fn run(client: &Client, options: Freeze, output: &mut Output) -
     let Freeze { command, reason, selector, project, until, output: format } = options;
     if let Some(FreezeCommand::List { output: format }) = command {
         let columns = Columns {
-            narrow: &["ID", "BY", "SINCE", "UNTIL", "APPLICATIONS", "UNCONFIRMED", "REASON"],
+            narrow: &["ID", "BY", "SINCE", "UNTIL", "APPLICATIONS", "DELETIONS", "UNCONFIRMED", "REASON"],
             wide: &["PROJECT", "SELECTOR"],
         };
         return list::print(output, format, &columns, fetch(client).await?, id_of, row);
@@ -126,7 +126,7 @@ pub(crate) async fn unfreeze(client: &Client, options: Unfreeze, output: &mut Ou
     }
     match options.output {
         Some(format) => output.document(format, &Value::Array(ended))?,
-        None => ended.iter().try_for_each(|freeze| output.line(format!("freeze '{}' ended", id_of(freeze))))?,
+        None => ended.iter().try_for_each(|freeze| output.line(ended_line(freeze)))?,
     }
     let last = failures.pop();
     failures.iter().for_each(|error| output.print_message(format!("error: {error:#}")));
@@ -195,6 +195,17 @@ fn application_count(freeze: &Value) -> u64 {
     freeze.get("applicationCount").and_then(Value::as_u64).unwrap_or_default()
 }
 
+fn deletion_count(freeze: &Value) -> u64 {
+    freeze.get("deletionCount").and_then(Value::as_u64).unwrap_or_default()
+}
+
+fn ended_line(freeze: &Value) -> String {
+    match deletion_count(freeze) {
+        0 => format!("freeze '{}' ended", id_of(freeze)),
+        count => format!("freeze '{}' ended; Applications whose deletion has waited for it: {count}", id_of(freeze)),
+    }
+}
+
 /// Returns the first clusters that have not confirmed a freeze, each with the reason.
 fn unconfirmed(freeze: &Value) -> Option<String> {
     let describe = |agent: &Value| format!("{} ({})", json::text(agent, &["cluster"]), json::text(agent, &["reason"]));
@@ -212,6 +223,7 @@ fn row(freeze: &Value) -> Vec<String> {
         text("at"),
         text("until"),
         application_count(freeze).to_string(),
+        deletion_count(freeze).to_string(),
         unconfirmed(freeze).unwrap_or_default(),
         text("reason"),
         text("project"),

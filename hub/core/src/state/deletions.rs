@@ -42,7 +42,7 @@ pub struct DeletionRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent_ordinal: Option<Ordinal>,
     /// The ApplicationSet or parent Application that no longer has the object, but may not delete it yet. This is
-    /// recorded only if the deletion can reach a cluster in observe mode.
+    /// recorded only if the deletion can reach a cluster in observe mode or a frozen Application.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wanted_by: Option<ObjectKey>,
     /// The UID of the cluster whose observe mode ended after the deletion was requested. Its resources are kept.

@@ -66,6 +66,13 @@ impl State {
         self.restraint(application).is_some_and(|restraint| restraint != Restraint::Frozen || !is_permitted())
     }
 
+    /// Returns whether a freeze postpones the deletion of an Application, or of something that takes it along.
+    #[must_use]
+    pub fn is_deletion_frozen(&self, application: &NamespacedName) -> bool {
+        self.frozen(application).is_some_and(|frozen| !frozen.has_permitted_deletion)
+            && self.is_deletion_requested(application)
+    }
+
     /// Returns the reason why an Application is restrained and the command that ends the restraint, as a clause about
     /// "the Application".
     #[must_use]

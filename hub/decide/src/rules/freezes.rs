@@ -1,6 +1,9 @@
 //! The rules for the agent of a frozen Application, and their substitutes for agents that ignore them.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use windlass_hub_core::{State, app_of_apps, state::AssignmentRecord};
 use windlass_model::ids::{NamespacedName, Ordinal};
@@ -45,6 +48,15 @@ pub(super) fn add(state: &State, cluster: &str, rules: &mut BTreeMap<String, App
         }
         rule.freeze = Some(freeze);
     }
+}
+
+/// Returns the tracking names of a cluster's frozen Applications. They are left out of a document that has no room.
+pub(super) fn owners(state: &State, cluster: &str, has_room: bool) -> Arc<BTreeSet<String>> {
+    if !has_room || state.freezes().next().is_none() {
+        return Arc::default();
+    }
+    let frozen = state.assignments_of(cluster).filter(|(name, _)| state.frozen(name).is_some());
+    Arc::new(frozen.map(|(_, record)| record.tracking_name.clone()).collect())
 }
 
 /// Returns whether an assignment has a release or an operation from before the freeze that no report shows as started.
