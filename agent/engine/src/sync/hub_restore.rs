@@ -8,6 +8,7 @@
 //! deletion. A hub of an earlier Windlass version has no holds, so a new epoch protects all resources with data.
 
 use windlass_model::{ids::Epoch, manifest::ResourceKey};
+use windlass_protocol::rules::LastReportedStatus;
 
 use super::{live_cache::LiveCache, record::Record, view::View};
 use crate::neighbours::may_own_data;
@@ -30,9 +31,10 @@ pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
 
 /// Protects the resources with data that were `extraneous` before the agent lost its checkpoint, if the hub has ever
 /// been restored. The lost record may have protected them.
-pub(super) fn recall_kept(record: &mut Record, extraneous: &[ResourceKey]) {
-    if record.epoch.is_some_and(|epoch| epoch > FIRST_EPOCH) {
-        record.edit().kept_after_restore.extend(extraneous.iter().filter(|key| may_own_data(key)).cloned());
+pub(super) fn recall_kept(record: &mut Record, last: &LastReportedStatus) {
+    if last.was_held || record.epoch.is_some_and(|epoch| epoch > FIRST_EPOCH) {
+        let extraneous = last.resources.extraneous.iter();
+        record.edit().kept_after_restore.extend(extraneous.filter(|key| may_own_data(key)).cloned());
     }
 }
 

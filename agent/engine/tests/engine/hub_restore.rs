@@ -2,7 +2,7 @@
 
 use windlass_formats::time::Millis;
 use windlass_model::{ids::Epoch, status::PruneSkipReason};
-use windlass_protocol::rules::ApplicationRules;
+use windlass_protocol::rules::{ApplicationRules, LastReportedStatus, ReportedResources};
 
 use crate::{driver::*, rollback::claim};
 
@@ -79,4 +79,12 @@ fn the_end_of_a_hold_prunes_no_claim_that_the_release_already_lacked() {
     driver.release(&[config("a", "3")]);
     driver.run(LONG);
     assert!(driver.live(CLAIM, "kept").is_some() && driver.live(CLAIM, "reviewed").is_none());
+
+    let resources = ReportedResources::of(&driver.status().resources);
+    let last = LastReportedStatus { resources, was_held: true, ..LastReportedStatus::default() };
+    driver.disk = None;
+    driver.restart();
+    driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });
+    driver.run(LONG);
+    assert!(driver.live(CLAIM, "kept").is_some(), "a lost checkpoint ends the protection");
 }

@@ -162,10 +162,12 @@ impl Reviewer {
         let effect = effects
             .chain(written.iter().map(|it| effect_of(it)))
             .fold(ResumeEffect::of(&resources, prunes(record)), Ord::min);
-        let has_unknown_deletions = unknown.is_some() && (key.kind == Kind::ApplicationSet || prunes(record));
+        // The agent's protection of leftover data does not pass to another Application of the same name.
+        let is_unprotected = unknown.is_some() || hold.running().is_some_and(|running| running.uid != hold.uid);
+        let has_unknown_deletions = is_unprotected && (key.kind == Kind::ApplicationSet || prunes(record));
         let warning = if has_other_rules { agents::OTHER_RULES } else { "" };
         let mut item = HeldItem { has_unknown_deletions, warning, ..item(&state, key, hold, effect) };
-        let unconfirmed = (effect == ResumeEffect::Deletion).then_some(Obstacle::DeletionUnconfirmed);
+        let unconfirmed = item.may_delete().then_some(Obstacle::DeletionUnconfirmed);
         let lost = (key.kind == Kind::Application && state.has_lost_freeze(&key.name)).then_some(Obstacle::FreezeLost);
         item.set_obstacle(waits.or(unknown).or(lost).or(unconfirmed));
         if has_diff {

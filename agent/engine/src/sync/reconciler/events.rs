@@ -73,7 +73,7 @@ impl Reconciler {
         if let Some(last) = last {
             // No UID is recalled, so only its tracking annotation makes a resource this Application's own.
             self.cache.intend(last.resources.keys().cloned());
-            hub_restore::recall_kept(&mut self.record, &last.resources.extraneous);
+            hub_restore::recall_kept(&mut self.record, &last);
             self.history.recall(&last);
             self.operations.recall(&self.inputs, &mut self.record, *last);
         }

@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use windlass_model::{ids::NamespacedName, resource::Kind};
 
 use crate::{
+    app_of_apps,
     apply::Transaction,
     command::TargetChange,
     state::{
-        ObjectKey,
+        ObjectKey, State,
         holds::{AgentReport, HoldCause, Resumption},
     },
 };
@@ -44,13 +45,21 @@ impl Transaction {
     pub(in crate::apply) fn hold_namesake(&mut self, change: &TargetChange) {
         let (state, name) = (&self.state, &change.application);
         let Some(cluster) = change.cluster.as_deref() else { return };
-        let history = state.cluster_history(cluster).filter(|history| history.was_held);
-        let Some((history, record)) = history.zip(state.cluster(cluster)) else { return };
-        // An agent reports the Applications that the hub lacks once it has the full state.
-        let is_unreported = history.is_unlisted && record.key.is_some() && record.acknowledged < history.full_since;
         let is_new = state.assignment(name).is_none_or(|it| it.uid != change.uid) && !state.is_withheld(name);
-        if is_new && (is_unreported || record.orphaned.contains_key(name)) {
-            self.begin_hold(&ObjectKey::application(name), HoldCause::Namesake);
+        let Some(record) = state.cluster(cluster).filter(|_| is_new && cluster != app_of_apps::CLUSTER) else { return };
+        let cause = match state.cluster_history(cluster).filter(|history| history.was_held && history.full_since.0 > 0)
+        {
+            Some(history) => {
+                // An agent reports the Applications that the hub lacks once it has the full state.
+                let is_behind = record.key.is_some() && record.acknowledged < history.full_since;
+                ((history.is_unlisted && is_behind) || record.orphaned.contains_key(name))
+                    .then_some(HoldCause::Namesake)
+            }
+            // The cluster may have joined after the backup. Its agent then enrols again, and forgets what it ran.
+            None => held_sibling_cause(state, name),
+        };
+        if let Some(cause) = cause {
+            self.begin_hold(&ObjectKey::application(name), cause);
             self.await_releases(cluster);
         }
     }
@@ -69,4 +78,14 @@ impl Transaction {
         self.edit_history(cluster, |history| (history.was_held, history.is_unlisted) = (true, true));
         self.clusters_with_new_rules.insert(cluster.to_owned());
     }
+}
+
+/// Returns the cause of a hold in an Application's ApplicationSet that is not explained by a silent agent. The set's
+/// template may then be older than the clusters.
+fn held_sibling_cause(state: &State, application: &NamespacedName) -> Option<HoldCause> {
+    let object = state.object(&ObjectKey::application(application)).filter(|it| !it.owners.is_empty())?;
+    let mut reported = state.holds().filter(|(_, hold)| hold.cause == HoldCause::Restore && hold.running().is_some());
+    reported
+        .any(|(key, _)| state.object(key).is_some_and(|it| it.owners == object.owners))
+        .then_some(HoldCause::Restore)
 }

@@ -321,3 +321,14 @@ fn a_new_application_is_held_only_if_its_agent_has_a_namesake() {
         assert_eq!(full_state(&site, "e").assignments.is_empty(), has_namesake);
     }
 }
+
+#[test]
+fn a_cluster_that_joins_is_held_while_its_set_differs_from_the_other_clusters() {
+    let mut lost = Site::without_policy(STATE_VERSION);
+    let mut site = restore(lost.copy());
+    lost.commit("v2");
+    connect(&mut site, &lost, &ALL);
+    site.add("e");
+    site.commit("v1");
+    assert!(site.state().application_hold(&app("e")).is_some() && full_state(&site, "e").assignments.is_empty());
+}
