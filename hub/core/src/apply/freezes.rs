@@ -12,6 +12,7 @@ use super::Transaction;
 use crate::{
     app_of_apps,
     audit::{AuditEvent, AuditOutcome},
+    changes::sync_request::is_rollback,
     command::{Command, ENVELOPE_OBJECTS_MAX, Rejection},
     feature::Feature,
     state::{
@@ -85,12 +86,14 @@ impl Transaction {
     }
 
     fn join_freeze(&mut self, name: &NamespacedName, object: &ObjectRecord, id: &str) {
-        let freezes = self.state.frozen(name).map(|known| known.freezes.clone()).unwrap_or_default();
+        let FrozenApplication { freezes, ordinal, operation, .. } =
+            self.state.frozen(name).cloned().unwrap_or_default();
         if freezes.contains_key(id) {
             return;
         }
         // A permission covers only the freezes that existed when it was given.
         let mut frozen = FrozenApplication { freezes, ..self.new_frozen_record(name, object) };
+        (frozen.ordinal, frozen.operation) = (frozen.ordinal.max(ordinal), frozen.operation.max(operation));
         frozen.freezes.insert(id.to_owned(), object.project().to_owned());
         self.state.freezes.applications.insert_mut(name.clone(), Arc::new(frozen));
         self.state.freezes.unannounced.insert_mut(name.clone(), Arc::new(()));
@@ -104,10 +107,16 @@ impl Transaction {
         let Some(record) = self.state.assignment(name) else { return frozen };
         // A rollback that the agent has not started yet is still carried out.
         let target = record.target.as_ref().map(|target| target.digest);
+        let requested = record.operation.as_ref().filter(|it| !it.dry_run).and_then(|it| it.bundle.as_ref());
+        // A sync of another revision can look like a rollback, because it also differs from the target.
+        let is_update = !record.has_ended()
+            && requested.is_some_and(|bundle| record.last_good.as_ref() != Some(bundle))
+            && !shows_rollback(object);
+        let is_quarantined =
+            target.is_some_and(|target| self.state.quarantine(&ObjectKey::application(name), &target).is_some());
         let is_rolled_back = self.state.ledger().track(name).is_some_and(|(.., track)| track.is_rolled_back)
-            || target.is_some_and(|target| self.state.quarantine(&ObjectKey::application(name), &target).is_some());
-        let requested = record.operation.as_ref().and_then(|operation| operation.bundle.as_ref());
-        let is_requested = is_rolled_back || requested.is_some_and(|bundle| Some(bundle.digest) != target);
+            || (is_quarantined && !is_update);
+        let is_requested = is_rolled_back || (!is_update && requested.is_some_and(|it| Some(it.digest) != target));
         frozen.ordinal = Ordinal(record.ordinal.0.saturating_sub(u64::from(is_rolled_back)));
         frozen.operation = OperationId(record.last_operation.0.saturating_sub(u64::from(is_requested)));
         frozen
@@ -247,4 +256,10 @@ impl Transaction {
 fn has_rollback_request(object: &ObjectRecord) -> bool {
     let value = object.has_operation().then(|| object.value());
     value.is_some_and(|value| value.pointer("/operation/sync").is_some_and(|sync| restores_history(&value, sync)))
+}
+
+/// Returns whether the last sync that was passed on for an Application is a rollback.
+fn shows_rollback(object: &ObjectRecord) -> bool {
+    let value = object.value();
+    value.pointer("/status/operationState/operation/sync").is_some_and(|sync| is_rollback(&value, sync))
 }

@@ -194,6 +194,15 @@ fn a_second_freeze_stops_what_was_permitted_during_the_first() {
 }
 
 #[test]
+fn a_sync_of_another_revision_is_no_rollback() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    assert_eq!(site.operate("a", Site::operation(Some("v2"), false)), None);
+    site.freeze(freeze_of(""));
+    let requested = site.state().assignment(&app("a")).unwrap().last_operation;
+    assert_eq!((site.state().frozen(&app("a")).unwrap().operation, site.may_start("a")), (requested, false));
+}
+
+#[test]
 fn a_dry_run_approves_no_prune() {
     for dry_run in [true, false] {
         let (mut site, mut operation) = (Site::without_policy(STATE_VERSION), Site::operation(None, false));
