@@ -46,7 +46,7 @@ api:
 agents:
   # HOST:PORT at which the agents of other clusters reach this Service.
   addresses: []
-  # Disconnects the Service from the hubs, for example during a restore.
+  # Disconnects the Service from the hubs, so that no agent can connect.
   blocked: false
   # Also serves the port on TCP, for agents that cannot use UDP. Turn it off if your load balancer supports only one protocol.
   tcp: true
