@@ -9,6 +9,7 @@
 //! | the uplink | reports the decisions of the hubs |
 
 mod gate;
+mod history;
 mod lease;
 pub(crate) mod readiness;
 
@@ -20,6 +21,7 @@ use windlass_formats::time::Millis;
 
 pub(crate) use self::{
     gate::GatedCluster,
+    history::LeaseHistory,
     lease::{LeaseKeeper, holder_name},
 };
 
@@ -32,12 +34,14 @@ pub(crate) struct SharedWriter {
     state: watch::Sender<Writer>,
     /// The problem with the Lease that the hub should show, if there is one.
     pub(crate) notice: watch::Sender<Option<LeaseNotice>>,
+    pub(crate) history: watch::Sender<LeaseHistory>,
     start: Instant,
 }
 
 impl SharedWriter {
     pub(crate) fn new(writer: Writer) -> Self {
-        Self { state: watch::Sender::new(writer), notice: watch::Sender::default(), start: Instant::now() }
+        let (notice, history) = (watch::Sender::default(), watch::Sender::default());
+        Self { state: watch::Sender::new(writer), notice, history, start: Instant::now() }
     }
 
     /// Calls `read` with the writer state and the current time.

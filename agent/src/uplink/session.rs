@@ -121,7 +121,8 @@ pub(super) async fn run(
     hello.capabilities.push(rules_capability(&rules));
     let position = uplink.position;
     let claim = uplink.checkpoint.run(move |disk| disk.history_claim(position)).await;
-    hello.capabilities.push(claim.unwrap_or_else(|_| HistoryClaim::new((epoch, generation), None)).capability());
+    let claim = claim.unwrap_or_else(|_| HistoryClaim::new((epoch, generation), None));
+    hello.capabilities.push(uplink.writer.history.borrow().newest_claim(claim).capability());
     let mut session = Session {
         machine: AgentSession::new(hello, record.incarnation(), epoch, generation),
         time: SessionTime::new(&uplink.shared.time),
@@ -396,6 +397,7 @@ impl Session<'_> {
         if is_complete {
             self.uplink.position = position;
         }
+        self.uplink.writer.history.send_modify(|history| history.note_accepted(mark));
         self.uplink.writer.note_accepted((position.epoch, position.generation), self.uplink.checkpoint.stamp());
         tracing::info!(
             epoch = position.epoch.0,

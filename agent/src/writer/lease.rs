@@ -128,6 +128,8 @@ impl LeaseKeeper {
             None => self.port.get(target).await?,
         };
         let (record, timestamp) = (found.as_ref().map(object::read), object::timestamp(clock::wall()));
+        let cluster = self.writer.read(|writer, _| writer.cluster().map(str::to_owned));
+        self.writer.history.send_modify(|it| it.read(found.as_ref().zip(record.as_ref()), cluster.as_deref()));
         let mut planned = None;
         self.writer.update(|writer, now| {
             planned = writer.plan_lease(record.as_ref(), &timestamp, now).map(|record| (record, now));
@@ -145,7 +147,8 @@ impl LeaseKeeper {
 
     async fn store(&self, target: &Target, found: Option<Value>, record: &LeaseRecord) -> Result<Value, ClusterError> {
         let (exists, options) = (found.is_some(), WriteOptions::default());
-        let lease = object::write(found.unwrap_or_else(|| object::empty(target)), record);
+        let mut lease = object::write(found.unwrap_or_else(|| object::empty(target)), record);
+        self.writer.history.borrow().write(&mut lease);
         if exists {
             match self.port.write(target, Write::Replace(&lease), options).await {
                 // The Lease was deleted after it was read.
