@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::{ObjectKey, State, freeze::FrozenApplication, state::AssignmentRecord};
+use windlass_hub_core::{ObjectKey, State, app_of_apps, freeze::FrozenApplication, state::AssignmentRecord};
 use windlass_model::{
     ids::NamespacedName,
     resource::Kind,
@@ -15,6 +15,8 @@ use windlass_protocol::rules::FREEZE_FACT;
 
 /// The maximum number of Applications that a view lists.
 const LISTED_MAX: usize = 1_000;
+/// The maximum number of Applications that a message names.
+const NAMED_MAX: usize = 5;
 
 /// The reason why an agent has not confirmed a freeze. It may still start a release that it received earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -144,4 +146,52 @@ pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<C
     }
     let last_transition_time = state.freezes_of(application).map(|(_, freeze)| freeze.at).min().map(Millis::rfc3339);
     Some(Condition { last_transition_time, ..Condition::new(conditions::FROZEN, message) })
+}
+
+/// Returns whether an Application is a parent that is rolled back, by a rollout or by a user.
+fn is_rolled_back_parent(state: &State, name: &NamespacedName) -> bool {
+    let Some(record) = state.assignment(name).filter(|it| it.cluster == app_of_apps::CLUSTER) else { return false };
+    let Some(target) = record.target.as_ref() else { return false };
+    // Without automated sync, only the operation names the restored bundle.
+    let manual = record.operation.as_ref().filter(|it| record.policy.automated.is_none() && !it.dry_run);
+    state.ledger().track(name).is_some_and(|(.., track)| track.is_rolled_back)
+        || state.quarantine(&ObjectKey::application(name), &target.digest).is_some()
+        || manual.and_then(|it| it.bundle.as_ref()).is_some_and(|bundle| bundle.digest != target.digest)
+}
+
+/// Names the frozen Applications below those of `applications` that are rolled-back parents, if `is_left` accepts any. A
+/// parent only edits its children, and a freeze postpones every edit.
+pub(crate) fn incomplete_rollback<'a>(
+    state: &State,
+    applications: impl Iterator<Item = &'a NamespacedName>,
+    is_left: impl Fn(&NamespacedName) -> bool,
+) -> Option<String> {
+    state.freezes().next()?;
+    let parents: BTreeSet<&NamespacedName> = applications.filter(|name| is_rolled_back_parent(state, name)).collect();
+    if parents.is_empty() {
+        return None;
+    }
+    let is_child = |name: &NamespacedName| app_of_apps::ancestors(state, name).iter().any(|it| parents.contains(it));
+    let frozen = state.frozen_applications().map(|(name, _)| name);
+    let children: Vec<String> =
+        frozen.filter(|name| is_left(name) && is_child(name)).take(NAMED_MAX + 1).map(ToString::to_string).collect();
+    let names = children.chunks(NAMED_MAX).next()?.join(", ");
+    let more = if children.len() > NAMED_MAX { " and more" } else { "" };
+    Some(format!(
+        "the rollback is incomplete, because it does not change these frozen children: {names}{more}. Roll each back \
+         with `windlass app rollback NAME`, or end the freeze"
+    ))
+}
+
+/// Returns the `RollbackIncomplete` condition of a rolled-back parent, while a change of a frozen child waits.
+pub(crate) fn rollback_condition(state: &State, application: &NamespacedName) -> Option<Condition> {
+    let has_waiting_target = |name: &NamespacedName| {
+        let Some(record) = state.assignment(name) else { return false };
+        record.target.as_ref().zip(record.released.as_ref()).is_some_and(|(target, released)| {
+            target.digest != released.digest
+                && state.quarantine(&ObjectKey::application(name), &target.digest).is_none()
+        })
+    };
+    let message = incomplete_rollback(state, std::iter::once(application), has_waiting_target)?;
+    Some(Condition::new(conditions::ROLLBACK_INCOMPLETE, message))
 }

@@ -80,7 +80,8 @@ impl RolloutView<'_> {
                     self.offer(Wait::new(why), Decision::Rollback, "retries the rollback")
                 }
                 None => Wait::new(format!("{}; rolling back{}", self.cause(cause), alone(cause)))
-                    .and(&self.window_wait().unwrap_or_default()),
+                    .and(&self.window_wait().unwrap_or_default())
+                    .and(&self.frozen_children()),
             },
             Stage::Ended(Outcome::RolledBack(cause)) => {
                 let kept = self
@@ -92,7 +93,7 @@ impl RolloutView<'_> {
                 } else {
                     "no Application had to be rolled back".to_owned()
                 };
-                Wait::new(format!("{}; {done}{exceptions}", self.cause(cause)))
+                Wait::new(format!("{}; {done}{exceptions}", self.cause(cause))).and(&self.frozen_children())
             }
             Stage::Ended(Outcome::Succeeded) => self.success(),
             Stage::Ended(Outcome::Superseded) => Wait::new("superseded by a newer change"),
@@ -106,6 +107,14 @@ impl RolloutView<'_> {
                 self.offer(Wait::new(why), Decision::Retry, "starts a new rollout of the change")
             }
         }
+    }
+
+    /// Names the frozen children of the rolled-back members. It includes children without a waiting change,
+    /// because the rollout can end before they are rendered again.
+    fn frozen_children(&self) -> Wait {
+        let is_back = |member: &Member| matches!(member.state, MemberState::RollingBack | MemberState::RolledBack);
+        let parents = self.members().filter(|(_, member)| is_back(member)).map(|(name, _)| name);
+        Wait::new(crate::freezes::incomplete_rollback(self.state, parents, |_| true).unwrap_or_default())
     }
 
     /// Names the Applications whose clusters have not received the hub's rollback, or returns an empty string.

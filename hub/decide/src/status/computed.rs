@@ -67,6 +67,7 @@ impl ComputedConditions for StatusInputs<'_> {
         conditions.extend(held);
         if let Some((state, application)) = self.stored {
             conditions.extend(crate::freezes::condition(state, application));
+            conditions.extend(crate::freezes::rollback_condition(state, application));
             conditions.extend(crate::deletions::condition(state, application));
             conditions.extend(agent_upgrade::conditions(state, application, self.cluster));
             conditions.extend(windlass_hub_core::dependencies::condition(state, application));

@@ -119,6 +119,11 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "Remove the duplicate, unless one source is meant to override another.",
     },
     CatalogueEntry {
+        name: conditions::ROLLBACK_INCOMPLETE,
+        meaning: "The parent was rolled back, but its frozen children keep what they run.",
+        next_step: "Run `windlass app rollback` for each child, or end the freeze.",
+    },
+    CatalogueEntry {
         name: conditions::ROLLED_BACK_AT_SITE,
         meaning: "The agent of an air-gapped cluster has rolled back the released revision, automatically or on request.",
         next_step: "Fix or revert the commit, and [carry a new export to the site](../how-to/air-gapped-sites.md).",

@@ -39,6 +39,8 @@ pub const QUARANTINED: &str = "Quarantined";
 pub const RENDERING_CHANGED: &str = "RenderingChanged";
 /// The source contains the same resource more than once.
 pub const REPEATED_RESOURCE_WARNING: &str = "RepeatedResourceWarning";
+/// Windlass only: a parent was rolled back, but its frozen children keep what they run.
+pub const ROLLBACK_INCOMPLETE: &str = "RollbackIncomplete";
 /// Windlass only: the agent of an air-gapped cluster has rolled back the released revision.
 pub const ROLLED_BACK_AT_SITE: &str = "RolledBackAtSite";
 /// Windlass only: the target revision is waiting for its rollout step.

@@ -8,7 +8,7 @@ use serde_json::Value;
 use windlass_formats::percent;
 use windlass_hub_core::rollouts::Action;
 use windlass_model::{
-    resource::Decision,
+    resource::{Decision, Kind},
     views::{ApplicationNamesRef, ExplanationRef, RollbackPreviewRef, RollbackRef, RolloutRef},
 };
 
@@ -19,7 +19,7 @@ use super::{
     explain, no_rollout, of_owner, owner_text, summary,
 };
 use crate::{
-    client::Client,
+    client::{Client, path},
     failure::Failure,
     output::{Output, clean},
     view,
@@ -126,6 +126,11 @@ async fn carry_out(client: &Client, request: Request<'_>, is_dry_run: bool, outp
         true => format!("rolling back all rollouts after {}", label(rollout)),
         false => format!("rollout {}", summary(RolloutRef::new(&decided))),
     }))?;
+    // The owner can be an ApplicationSet. The rollout's message then names the frozen children of its Applications.
+    let (namespace, owner) = client.qualified(&rollout.spec().owner().qualified());
+    if let Ok(parent) = client.get(&path(Kind::Application, Some(&namespace), Some(&owner))).await {
+        crate::command::freeze::warn_of_frozen_children(client, &parent, output).await;
+    }
     if !is_numbered(rollout) {
         return Ok(());
     }

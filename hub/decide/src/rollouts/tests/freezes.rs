@@ -4,12 +4,13 @@ use proptest::prelude::*;
 use windlass_formats::{json::Json, time::Millis};
 use windlass_hub_core::{
     Envelope,
-    command::{Part, SessionChange, Write},
+    command::{Part, SessionChange, TargetChange, Write},
     freeze::{Freeze, FreezeCommand, FreezeReach},
 };
 use windlass_model::{
+    manifest::TRACKING_ANNOTATION,
     resource::{APPROVE_PRUNE_OPTION, RESOURCES_FINALIZER},
-    status::conditions::FROZEN,
+    status::conditions::{FROZEN, ROLLBACK_INCOMPLETE},
     windows::Moment,
 };
 use windlass_protocol::rules::FREEZE_FACT;
@@ -200,6 +201,28 @@ fn a_sync_of_another_revision_is_no_rollback() {
     site.freeze(freeze_of(""));
     let requested = site.state().assignment(&app("a")).unwrap().last_operation;
     assert_eq!((site.state().frozen(&app("a")).unwrap().operation, site.may_start("a")), (requested, false));
+}
+
+#[test]
+fn the_rollback_of_a_parent_names_the_frozen_children_that_it_leaves() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    site.hub.application("root", "root", &[]);
+    for content in ["r1", "r2"] {
+        let cluster = Some(windlass_hub_core::app_of_apps::CLUSTER.to_owned());
+        let change = TargetChange { cluster, ..crate::tests::apply::change("root", "root", content, true) };
+        site.hub.activate(app(content), ObjectKey::application(&app("root")), change).unwrap();
+    }
+    site.edit(Kind::Application, "a", |it| {
+        it["metadata"]["annotations"][TRACKING_ANNOTATION] = json!("root:argoproj.io/Application:argocd/a");
+    });
+    site.commit("v2");
+    site.freeze(freeze_of(""));
+    site.commit("v1");
+    assert_eq!(site.condition("root", ROLLBACK_INCOMPLETE), "");
+    assert_eq!(site.operate("root", Site::operation(Some("r1"), false)), None);
+    assert!(site.condition("root", ROLLBACK_INCOMPLETE).contains("frozen children: argocd/a. "));
+    site.sync("a");
+    assert_eq!(site.condition("root", ROLLBACK_INCOMPLETE), "");
 }
 
 #[test]
