@@ -107,9 +107,10 @@ fn dependants_sync_after_their_dependencies() {
 
 #[test]
 fn a_restore_or_a_reverted_hub_changes_nothing_until_a_user_resumes() {
-    for trouble in [Trouble::Restores, Trouble::RestoredRollouts] {
+    // Seed 2 of `Restores` reverts the data directories.
+    for (trouble, seeds) in [(Trouble::Restores, 2), (Trouble::RestoredRollouts, 1)] {
         let run = |seed| holds(&Options { trouble: Some(trouble), ..Options::new(seed) });
-        let restores: u64 = (1..=1).chain(sample(2..=24)).map(|seed| run(seed).restores).sum();
+        let restores: u64 = (1..=short_or_long(seeds, 24)).map(|seed| run(seed).restores).sum();
         assert!(restores > 0, "{} restores no backup", trouble.name());
     }
     is_found_with(Some(Trouble::Restores), Plant::TrustsBackups, 1..=6);

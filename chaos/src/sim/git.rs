@@ -126,6 +126,10 @@ impl Git {
                 directory.broken = false;
                 for (name, manifest) in &mut directory.manifests {
                     *manifest = manifest_of(path, name, commit);
+                    // A value that a user has rolled back would stay out, so use one that no other commit has.
+                    if name == "web" {
+                        json::set(manifest, &["spec", "replicas"], json!(4));
+                    }
                 }
             }
         });
