@@ -75,7 +75,8 @@ impl Draft {
     fn apply(&mut self, command: Command) -> Result<(), String> {
         self.serial += 1;
         let applied = self.state.apply(&Envelope {
-            request: RequestId(self.serial.to_le_bytes()),
+            // The state ignores a request ID that it remembers, and the states of tests count theirs from 1.
+            request: RequestId((!self.serial).to_le_bytes()),
             subject: windlass_hub_core::restraint::PLAN_SUBJECT.to_owned(),
             source: String::new(),
             proposed_at: self.state.meta().wall,

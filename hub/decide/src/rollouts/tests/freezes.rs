@@ -299,6 +299,11 @@ fn only_a_user_deletes_a_frozen_application() {
     for name in ["a", "b"] {
         site.edit(Kind::Application, name, |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
     }
+    let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
+    for name in ["c", "d"] {
+        let references = windlass_hub_core::ownership::by_set(&set, "set");
+        site.edit(Kind::Application, name, |it| it["metadata"]["ownerReferences"] = references);
+    }
     site.set_reachable("a", false);
     site.delete(Kind::Application, "a");
     site.freeze(freeze_of(""));
@@ -309,7 +314,6 @@ fn only_a_user_deletes_a_frozen_application() {
     site.report("a", Healthy);
     assert_eq!(site.state().object(&key("a")).unwrap().value()["status"]["health"]["status"], "Healthy");
 
-    let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "fleet");
     assert!(RemovalGate::new(site.state()).obstacle(&set, Dependents::Deleted).is_some());
     site.propose_as("application:argocd/root", Write::Delete { key: key("b") }).unwrap_err();
     site.delete(Kind::ApplicationSet, "fleet");
