@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use windlass_formats::{json, yaml};
+use windlass_model::{application_status::ApplicationStatus, status::conditions};
 
 use super::{app_path, diff, source_override::SourceOverride};
 use crate::{
@@ -48,7 +49,12 @@ pub(super) async fn run(client: &Client, options: Manifests, output: &mut Output
             Some(manifests) => manifests,
             None => {
                 let app = client.get(&address).await?;
-                diff::require_rendered(&app)?;
+                // After a restore without Git, the backup's manifests are all that the user can still read.
+                if ApplicationStatus::of(&app).conditions().any(|it| it.kind() == conditions::HELD) {
+                    output.print_message("Warning: the Application is held, so its cluster may run other manifests");
+                } else {
+                    diff::require_rendered(&app)?;
+                }
                 diff::warn_comparison_errors(&app, output);
                 let list = client.get(&format!("{address}/manifests")).await?;
                 view::items(&list, &["items"]).cloned().collect()
