@@ -35,7 +35,7 @@ pub const RULES_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The maximum size of each string in [`ApplicationRules::approved_release`] and [`ApplicationRules::deletion_origin`].
 /// An Application has only one of the two, so that 1,000 Applications fit into a document.
-pub const ORIGIN_TEXT_BYTES_MAX: usize = 100;
+pub const ORIGIN_TEXT_BYTES_MAX: usize = 70;
 
 /// The capability of an agent that obeys [`ApplicationRules::user_rollback`].
 pub const USER_ROLLBACK_CAPABILITY: &str = "user-rollbacks";
