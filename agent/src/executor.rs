@@ -490,10 +490,7 @@ impl Executor {
         }
         for (key, slot) in &mut self.slots {
             if is_customized_otherwise {
-                let (scripts, environment) =
-                    self.scripts.scheduler.environment(&self.environment, self.shared.scripts());
-                slot.scripts = scripts;
-                slot.reconciler.handle_environment(environment);
+                slot.handle_environment(self.scripts.scheduler.environment(&self.environment, self.shared.scripts()));
             }
             slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
             self.dirty.insert(key.clone());
@@ -511,7 +508,7 @@ impl Executor {
         let key = key_of(&assignment);
         if let Some(slot) = self.slots.get_mut(&key) {
             slot.reconciler.handle_assignment(assignment);
-            slot.reconciler.handle_epoch(unheld_epoch(&self.rules, self.epoch));
+            slot.reconciler.handle_epoch(self.rules.unheld_epoch(self.epoch));
             slot.reconciler.handle_desired_version(self.epoch, self.generation);
             slot.outdated_until = None;
             slot.assigned_at = self.clock.now();
@@ -564,7 +561,7 @@ impl Executor {
         let mut slot = Slot::new(assignment, resume, environment, now, resync);
         slot.reconciler.handle_time_of_day(self.time);
         slot.reconciler.handle_local_hold(self.is_on_hold);
-        slot.reconciler.handle_epoch(unheld_epoch(&self.rules, self.epoch));
+        slot.reconciler.handle_epoch(self.rules.unheld_epoch(self.epoch));
         slot.reconciler.handle_desired_version(self.epoch, self.generation);
         slot.handle_rules(self.rules.of(&key.0, &key.1), self.clock.now());
         if let Some(discovery) = &self.discovery {
@@ -795,11 +792,6 @@ const fn cascade_name(cascade: Cascade) -> &'static str {
 
 fn is_end_of(tombstone: &Tombstone, assignment: &Assignment) -> bool {
     (&tombstone.application, &tombstone.uid) == (&assignment.application, &assignment.uid)
-}
-
-/// Returns the epoch against whose backup the reconcilers must protect data, or zero if the hub's holds do that.
-const fn unheld_epoch(rules: &ClusterRules, epoch: Epoch) -> Epoch {
-    if rules.is_restored_with_holds { Epoch::ZERO } else { epoch }
 }
 
 fn key_of(assignment: &Assignment) -> Key {

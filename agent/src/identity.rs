@@ -77,9 +77,9 @@ pub(crate) enum Revocation {
     )]
     Revoked,
     #[error(
-        "the hub does not know this agent's Cluster, so the agent no longer writes to the cluster. Either the Cluster \
-         was deleted, or the hub was restored from a backup that is older than the Cluster. To enrol the agent again, \
-         restart it with a token from `windlass cluster add NAME`"
+        "the hub does not know this agent's Cluster, so its identity is revoked and the agent no longer writes to the \
+         cluster. Either the Cluster was deleted, or the hub was restored from a backup that is older than the \
+         Cluster. To enrol the agent again, restart it with a token from `windlass cluster add NAME`"
     )]
     Removed,
 }

@@ -146,6 +146,11 @@ impl Slot {
         self.reconciler.retry_bundles();
     }
 
+    pub(super) fn handle_environment(&mut self, (scripts, environment): (Arc<ScheduledScripts>, Arc<Environment>)) {
+        self.scripts = scripts;
+        self.reconciler.handle_environment(environment);
+    }
+
     /// Passes the hub's rules for this Application to the reconciler, and tracks whether its manifests are currently
     /// unknown.
     pub(super) fn handle_rules(&mut self, rules: ApplicationRules, now: Millis) {

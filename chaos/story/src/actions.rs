@@ -21,6 +21,7 @@ pub(crate) use self::{
     repair::{continue_repair, inspect_after_repair, repair},
     rollouts::explain_newest,
 };
+pub(crate) use crate::world::Need;
 use crate::{blueprint::Layout, world::World};
 
 /// The ordinary work of every episode, without which no rollout would start or finish.
@@ -51,16 +52,6 @@ pub(crate) enum Role {
     /// The kind deploys, undoes or deletes at a user's request.
     Intervention,
     Other,
-}
-
-/// A preparation that only the episodes with certain kinds of actions make.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
-    Backup,
-    Snapshot,
-    Disks,
-    Clocks,
-    Teams,
 }
 
 type Play = fn(&mut World, &mut Random) -> Result<bool>;

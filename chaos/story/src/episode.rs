@@ -58,7 +58,8 @@ pub(crate) fn play(options: &Options, script: &Script, end: Option<Instant>) -> 
     let mut first = Blueprint::first();
     (first.spec.prunes, first.spec.heals) = (random.chance(70), random.chance(80));
     first.spec.ignores_replicas = random.chance(20);
-    let mut world = World::start(options, script, first)?;
+    let needing = |need| script.actions.iter().filter(|it| it.0.need == Some(need)).map(|it| it.0.name).collect();
+    let mut world = World::start(options, script.layout, needing, first)?;
     let mut played = Vec::new();
     let result =
         install(&mut world, script, &mut random).and_then(|()| act(options, script, end, &mut world, &mut played));

@@ -15,7 +15,6 @@ use windlass_test_host::{Programs, START_DEADLINE, Workdir, wait_until};
 
 use crate::{
     Options,
-    actions::{self, Need},
     blueprint::{Blueprint, FIRST_CLUSTERS, Layout},
     history::{Condition, Event, History, Recorder, Request, Verb, Version, rollout_name},
     hub::{APPLICATIONS, CLUSTERS, Hub, ROLLOUTS},
@@ -24,7 +23,6 @@ use crate::{
     manifests::{Manifests, Policy, Project, environment, merged},
     promises::is_converged,
     repository::Repository,
-    script::Script,
     site::{Launcher, Site},
     teams::Teams,
     views::{ApplicationView, RolloutView, items, text},
@@ -36,6 +34,16 @@ const POLL_PAUSE: Duration = Duration::from_millis(300);
 const NOTICE_TIME: Duration = Duration::from_secs(2);
 /// The time without any event after which a running rollout is assumed to be blocked. It exceeds the step deadline.
 const BLOCKED_TIME: Duration = Duration::from_secs(10);
+
+/// A preparation that only the episodes with certain kinds of actions make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    Backup,
+    Snapshot,
+    Disks,
+    Clocks,
+    Teams,
+}
 
 /// A backup or a snapshot of the hubs.
 #[derive(Clone, Copy, Debug)]
@@ -79,18 +87,22 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Starts the processes and publishes the first version.
-    pub(crate) fn start(options: &Options, script: &Script, first: Blueprint) -> Result<Self> {
+    /// Starts the processes and publishes the first version. `needing` returns the episode's kinds of actions with a need.
+    pub(crate) fn start(
+        options: &Options,
+        layout: Layout,
+        needing: impl Fn(Need) -> Vec<&'static str>,
+        first: Blueprint,
+    ) -> Result<Self> {
         let directory = Workdir::new("story")?;
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let repository = Repository::create(&directory, "fleet")?;
-        let (layout, mut machines, mut unplayed) = (script.layout, Machines::new(directory.path()), BTreeMap::new());
-        for need in [Need::Disks, Need::Clocks].into_iter().filter(|need| script.needs(*need)) {
+        let (mut machines, mut unplayed) = (Machines::new(directory.path()), BTreeMap::new());
+        for need in [Need::Disks, Need::Clocks].into_iter().filter(|need| !needing(*need).is_empty()) {
             let result =
                 if need == Need::Disks { runtime.block_on(machines.enable_disks()) } else { machines.enable_clocks() };
             if let Err(error) = result {
-                let kinds = actions::kinds().filter(|kind| kind.need == Some(need));
-                unplayed.extend(kinds.map(|kind| (kind.name, format!("{error:#}"))));
+                unplayed.extend(needing(need).into_iter().map(|kind| (kind, format!("{error:#}"))));
             }
         }
         let mut world = Self {

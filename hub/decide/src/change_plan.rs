@@ -17,7 +17,7 @@ mod usage;
 pub use self::{
     builder::{ApplicationChange, PlanBuilder},
     dependencies::dependency_findings,
-    draft::{Draft, SetChanges},
+    draft::{Draft, ParentGate, SetChanges},
     report::{
         ApplicationAction, ChangePlan, ChangedApplication, ChangedResource, Finding, PlanDiff, PlanGroup,
         PlanOmissions, PlanProblem, PlanRequest, PlanRollout, PlanStep, PlanSummary, ProblemType, ResourceAction,

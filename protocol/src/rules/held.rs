@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use windlass_model::ids::{Digest, NamespacedName, OperationId};
+use windlass_model::ids::{Digest, Epoch, NamespacedName, OperationId};
 
 use super::ClusterRules;
 use crate::message::{Assignment, history::RunningApplication};
@@ -22,6 +22,12 @@ pub struct HoldRules {
 }
 
 impl ClusterRules {
+    /// Returns the epoch against whose backup an agent must protect data, or zero if the hub's holds do that.
+    #[must_use]
+    pub const fn unheld_epoch(&self, epoch: Epoch) -> Epoch {
+        if self.is_restored_with_holds { Epoch::ZERO } else { epoch }
+    }
+
     /// Returns the rules that an agent stores when it receives these. `previous` are its stored rules, and `running` the
     /// name and UID of each of its Applications.
     #[must_use]

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     adoption::{self, ADMINISTRATOR_SPEC},
+    change_plan::ParentGate,
     settings,
 };
 
@@ -124,6 +125,26 @@ impl Rights {
     /// Returns an authorizer that cannot decrypt stored Secrets. Only users get access to one by its content.
     pub(super) fn authorizer<'a>(&'a self, state: &'a State) -> Authorizer<'a> {
         Authorizer { state, policy: self.policy(), unseal: &ObjectRecord::value }
+    }
+}
+
+/// The gate for the writes that a plan predicts.
+impl ParentGate for Rights {
+    fn admit(state: &State, parent: &NamespacedName, key: &ObjectKey, manifest: &Value) -> Result<(), String> {
+        check_manifest(state, parent, key, manifest).map_err(|denied| denied.to_string())
+    }
+
+    fn authorize_write(
+        state: &State,
+        parent: &NamespacedName,
+        key: &ObjectKey,
+        (old, mut new): (Option<&Value>, Option<&mut Value>),
+    ) -> Result<(), String> {
+        let rights = Self::of_parent(state, parent);
+        if let Some(new) = &mut new {
+            rights.set_author_fields(state, key, old, new);
+        }
+        rights.authorize_change(state, key, old, new.as_deref()).map_err(|denied| denied.to_string())
     }
 }
 

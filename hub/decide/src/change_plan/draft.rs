@@ -18,7 +18,6 @@ use windlass_model::{
 
 use super::{Finding, ProblemType};
 use crate::{
-    access::{Rights, check_manifest},
     planner::{owners, regeneration, sets},
     removal_gate::{Dependents, RemovalGate},
     validate::{Scope, prune, validate},
@@ -42,6 +41,26 @@ pub struct Draft {
     claims: BTreeMap<ObjectKey, ObjectKey>,
     /// The Applications that each deferred ApplicationSet has dropped, and whose deletion a gate delays.
     gated_drops: BTreeMap<ObjectKey, Vec<ObjectKey>>,
+}
+
+/// The authorization of a parent's writes.
+pub trait ParentGate {
+    /// Checks that `parent` may apply a manifest at all.
+    ///
+    /// # Errors
+    /// Fails if it may not.
+    fn admit(state: &State, parent: &NamespacedName, key: &ObjectKey, manifest: &Value) -> Result<(), String>;
+
+    /// Sets the fields of `new` that depend on its writer, and authorizes the change. `None` is a missing object.
+    ///
+    /// # Errors
+    /// Fails if `parent` lacks a right.
+    fn authorize_write(
+        state: &State,
+        parent: &NamespacedName,
+        key: &ObjectKey,
+        change: (Option<&Value>, Option<&mut Value>),
+    ) -> Result<(), String>;
 }
 
 /// The result of applying a generator run to a [`Draft`].
@@ -99,14 +118,14 @@ impl Draft {
     ///
     /// # Errors
     /// Returns the reason for which the hub would reject the manifest.
-    pub fn apply_manifest(
+    pub fn apply_manifest<Gate: ParentGate>(
         &mut self,
         parent: &NamespacedName,
         key: &ObjectKey,
         previous: Option<&Value>,
         manifest: &Value,
     ) -> Result<(), String> {
-        check_manifest(&self.state, parent, key, manifest).map_err(|denied| denied.to_string())?;
+        Gate::admit(&self.state, parent, key, manifest)?;
         let mut stored = self.state.object(key).map(|record| record.value());
         if let Some(secret) = stored.as_mut().filter(|_| key.kind == Kind::Secret) {
             // A plan cannot decrypt the stored values, so it assumes those of the previous manifest.
@@ -116,11 +135,7 @@ impl Draft {
         merge(&mut value, previous, manifest);
         json::set(&mut value, &["metadata", "namespace"], json!(key.name.namespace));
         prune(key.kind, Scope::Main, &mut value);
-        let rights = Rights::of_parent(&self.state, parent);
-        rights.set_author_fields(&self.state, key, stored.as_ref(), &mut value);
-        rights
-            .authorize_change(&self.state, key, stored.as_ref(), Some(&value))
-            .map_err(|denied| denied.to_string())?;
+        Gate::authorize_write(&self.state, parent, key, (stored.as_ref(), Some(&mut value)))?;
         if key.kind == Kind::Secret {
             // A plan uses only the credentials and clusters of the live state.
             return Ok(());
@@ -142,14 +157,12 @@ impl Draft {
     ///
     /// # Errors
     /// Returns the reason for which the hub would reject the deletion.
-    pub fn prune(&mut self, parent: &NamespacedName, key: &ObjectKey) -> Result<(), String> {
+    pub fn prune<Gate: ParentGate>(&mut self, parent: &NamespacedName, key: &ObjectKey) -> Result<(), String> {
         let Some(record) = self.state.object(key).cloned() else { return Ok(()) };
         if record.parent(self.state.control_namespace()) != Some(parent) {
             return Ok(());
         }
-        let allowed =
-            Rights::of_parent(&self.state, parent).authorize_change(&self.state, key, Some(&record.value()), None);
-        allowed.map_err(|denied| denied.to_string())?;
+        Gate::authorize_write(&self.state, parent, key, (Some(&record.value()), None))?;
         self.hand_over(key)?;
         self.write(vec![Write::Delete { key: key.clone() }])?;
         if key.kind != Kind::ApplicationSet {

@@ -10,7 +10,7 @@ use windlass_model::{
     selector::{Grammar, TextSelector},
 };
 
-use crate::access::sets;
+use crate::set_projects;
 
 /// The held objects of a request. Without names it has all of them, and each other field narrows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -75,7 +75,7 @@ fn is_in_project(key: &ObjectKey, record: &ObjectRecord, project: &str) -> bool 
     if key.kind == Kind::Application {
         record.project() == project
     } else {
-        sets::projects(&record.value()).iter().any(|own| *own == project)
+        set_projects::projects(&record.value()).iter().any(|own| *own == project)
     }
 }
 

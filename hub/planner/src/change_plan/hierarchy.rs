@@ -8,7 +8,7 @@ use std::{
 use futures::{StreamExt as _, stream};
 use serde_json::Value;
 use windlass_decide::{
-    access::sets,
+    access::{Rights, sets},
     change_plan::{Draft, Finding, ProblemType, ResourceAction, SourceUse},
     planner::{Renders, build_options},
     projects::effective_spec,
@@ -192,7 +192,7 @@ impl Followed {
     async fn prune(&mut self) -> Result<(), PlanError> {
         let removed = std::mem::take(&mut self.removed);
         let prune = move |draft: &mut Draft| {
-            let results = removed.into_iter().map(|(parent, key)| (draft.prune(&parent, &key), parent));
+            let results = removed.into_iter().map(|(parent, key)| (draft.prune::<Rights>(&parent, &key), parent));
             results.filter_map(|(result, parent)| Some((parent, result.err()?))).collect::<Vec<_>>()
         };
         for (parent, rejection) in edit(&mut self.draft, prune).await? {
@@ -226,9 +226,10 @@ fn sync(
         match (resource.action, new) {
             (action, Some(new)) if action.is_applied() => {
                 let (old, new) = (old.map(prepared), prepared(new));
-                if let Err(rejection) = draft.apply_manifest(parent, &key, old.as_ref(), &new) {
-                    let known =
-                        old.as_ref().and_then(|old| Draft::of(live).apply_manifest(parent, &key, None, old).err());
+                if let Err(rejection) = draft.apply_manifest::<Rights>(parent, &key, old.as_ref(), &new) {
+                    let known = old
+                        .as_ref()
+                        .and_then(|old| Draft::of(live).apply_manifest::<Rights>(parent, &key, None, old).err());
                     let is_known = known.as_ref() == Some(&rejection);
                     let kind = if is_known { ProblemType::Existing } else { ProblemType::Denied };
                     findings.push(Finding::new(kind, rejection));
