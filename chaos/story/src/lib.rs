@@ -23,6 +23,7 @@ mod promises;
 mod repository;
 mod script;
 mod site;
+mod team_setup;
 mod teams;
 mod views;
 mod world;
