@@ -31,13 +31,13 @@ fn a_commit_reaches_every_cluster() -> Result<()> {
             ("deletion", Box::pin(deletion::check_applications(&fleet))),
         ])
         .await?;
-        // All Applications share a project, so one that fails postpones the others' deletions of data.
+        // All Applications share a project, so one that fails or waits for its wave postpones the others' deletions of data.
+        late_poll::check_unsynced_children(&fleet).await?;
         parts(vec![
             ("failing receiver", Box::pin(late_poll::check_failing_receiver(&fleet))),
             ("late poll", Box::pin(late_poll::check(&fleet))),
             ("late poll of a sibling", Box::pin(late_poll::check_removed_child(&fleet))),
             ("late poll beside an ApplicationSet", Box::pin(late_poll::check_dropped_application(&fleet))),
-            ("unsynced children", Box::pin(late_poll::check_unsynced_children(&fleet))),
             ("unsynced parent", Box::pin(late_poll::check_unsynced_parent(&fleet))),
             ("new namespace", Box::pin(late_poll::check_new_namespace(&fleet))),
         ])
