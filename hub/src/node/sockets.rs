@@ -35,7 +35,7 @@ impl Sockets {
         let mut limits = ListenerLimits { connections: config.limits.sessions, ..ListenerLimits::default() };
         limits.unauthenticated.connections = config.limits.strangers;
         limits.restart_key = Some(restart_key(&store));
-        let mut agents = Listener::bind(config.listen_agents, &tls, limits)
+        let mut agents = Listener::bind_on_own_thread(config.listen_agents, &tls, limits)
             .with_context(|| format!("cannot listen for agents on {}/udp", config.listen_agents))?;
         let clients = config.client_ca_file.as_ref().map(|file| {
             let told = || format!("cannot use client_ca_file {}", file.display());

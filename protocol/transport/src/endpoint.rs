@@ -12,6 +12,7 @@ mod outage;
 mod restart;
 mod socket;
 mod tcp;
+mod thread;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -232,8 +233,8 @@ pub struct ListenerLimits {
     /// The maximum number of open connections. The default allows 10,000 agents, plus those that reconnect before their
     /// old connection times out.
     pub connections: usize,
-    /// The maximum number of concurrent handshakes, and of connections that wait for `accept`. Once half are in use,
-    /// clients must validate their address with a QUIC Retry.
+    /// The maximum number of connections that wait for `accept`, and the unit of concurrent handshakes. From half this
+    /// number, clients must validate their address with a QUIC Retry. Eight times as many handshakes may then run.
     pub handshakes: usize,
     /// The maximum number of handshakes started per second. At 0.4 ms of CPU time each, the default uses less than half
     /// a core.

@@ -17,7 +17,7 @@ use std::{
 
 use quinn::{Endpoint, Incoming, ServerConfig, TokioRuntime, crypto::rustls::QuicServerConfig};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
     task::{JoinHandle, JoinSet},
     time::{Instant, sleep, timeout},
 };
@@ -43,6 +43,12 @@ const WAITING_BYTES_EACH: u64 = 16 * 1024;
 /// The total buffer size for all waiting connection attempts.
 const WAITING_BYTES_TOTAL: u64 = 16 * 1024 * 1024;
 
+/// The number of concurrent handshakes with validated addresses, in multiples of [`ListenerLimits::handshakes`].
+///
+/// A client that is slow or has given up keeps its slot until the timeout, and in a burst many clients are. The slots
+/// must then still turn over fast enough for a whole fleet: by default, 100 times a second.
+const VALIDATED_FACTOR: usize = 8;
+
 /// A bound QUIC socket that accepts connections. Dropping it stops new connections; those already accepted stay open.
 #[derive(Debug)]
 pub struct Listener {
@@ -51,6 +57,8 @@ pub struct Listener {
     admission: JoinHandle<()>,
     /// The tasks that accept TCP connections. Dropping the set aborts them.
     tcp_admission: JoinSet<()>,
+    /// If the listener has its own thread, dropping this lets that thread end.
+    pub(super) thread: Option<oneshot::Sender<()>>,
 }
 
 /// A handle for controlling a [`Listener`] from another task.
@@ -78,7 +86,7 @@ pub struct ListenerStats {
 
 #[derive(Debug)]
 pub(super) struct ListenerState {
-    endpoint: Endpoint,
+    pub(super) endpoint: Endpoint,
     pub(super) tcp: TcpAdmission,
     pub(super) limits: ListenerLimits,
     /// The queue of [`Listener::accept`]. It ends with the task that admits QUIC connections.
@@ -114,7 +122,13 @@ impl Listener {
             failed: AtomicU64::new(0),
         });
         let admission = tokio::spawn(admit(Arc::clone(&shared), sender));
-        Ok(Self { accepted, control: ListenerControl { shared }, admission, tcp_admission: JoinSet::new() })
+        Ok(Self {
+            accepted,
+            control: ListenerControl { shared },
+            admission,
+            tcp_admission: JoinSet::new(),
+            thread: None,
+        })
     }
 
     /// Also accepts connections over TCP at `address`, and returns the bound address. To share a port with the API, use
@@ -150,6 +164,7 @@ impl Drop for Listener {
         self.admission.abort();
         // Refuse later connection attempts, which would otherwise wait for a response until they time out.
         self.control.shared.endpoint.set_server_config(None);
+        drop(self.thread.take());
     }
 }
 
@@ -276,12 +291,16 @@ fn server_config(tls: &ServerTls, limits: &ListenerLimits) -> Result<ServerConfi
     Ok(config)
 }
 
+fn handshakes_max(limits: &ListenerLimits) -> usize {
+    limits.handshakes.max(1).saturating_mul(VALIDATED_FACTOR)
+}
+
 /// Starts a handshake for each connection attempt, within the listener's limits, until the endpoint closes or the
 /// [`Listener`] is dropped. `_queue` keeps the queue of [`Listener::accept`] open until then.
 async fn admit(shared: Arc<ListenerState>, _queue: mpsc::Sender<Connection>) {
     let limits = &shared.limits;
-    let slots = Arc::new(Semaphore::new(limits.handshakes.max(1)));
-    let crowded = limits.handshakes / 2;
+    let slots = Arc::new(Semaphore::new(handshakes_max(limits)));
+    let crowded = handshakes_max(limits).saturating_sub(limits.handshakes.div_ceil(2));
     let mut rate = HandshakeRateLimiter::new(limits.handshakes_per_second, limits.handshakes_per_second / 4);
     let start = Instant::now();
     // Handshakes live in this set, so that aborting this task ends them too.
@@ -331,7 +350,7 @@ async fn handshake(shared: Arc<ListenerState>, incoming: Incoming, slot: OwnedSe
     let limits = &shared.limits;
     let finished = async {
         let connecting = incoming.accept().map_err(Closed::from)?;
-        let has_room = || slot.semaphore().available_permits() > limits.handshakes / 2;
+        let has_room = || slot.semaphore().available_permits() > handshakes_max(limits) / 2;
         with_grace(limits.handshake_timeout, has_room, connecting).await?.map_err(Closed::from)
     };
     let inner = match finished.await {
