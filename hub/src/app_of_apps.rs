@@ -40,6 +40,7 @@ use windlass_hub_core::{Change, Command, Effect, State, app_of_apps, command::EN
 use windlass_hub_state::{
     calendar,
     replica::{CommandError, millis},
+    wake::{Input, Wakeup},
 };
 use windlass_interpreter::JqScheduler;
 use windlass_model::ids::{Digest, Incarnation, NamespacedName, Ordinal, ReceiptSeq};
@@ -52,7 +53,7 @@ use self::{holds::HeldParents, slot::ParentSync};
 const DEBOUNCE: Duration = Duration::from_millis(10);
 /// The interval at which assignments are reloaded even if no change was signalled.
 const PERIOD: Millis = Millis::from_secs(30);
-/// The delay before a failed status report is retried, and between a new leader's checks for Applications to sync.
+/// The delay before a failed status report or takeover from the previous leader is retried.
 const RETRY: Millis = Millis::from_secs(1);
 /// The maximum number of Applications that are reconciled concurrently.
 const CONCURRENT_RECONCILERS: usize = 8;
@@ -60,18 +61,21 @@ const CONCURRENT_RECONCILERS: usize = 8;
 /// Syncs app-of-apps Applications whenever this hub is the leader, until shutdown.
 pub(crate) async fn sync_parents(port: HubApiAdapter, shutdown: CancellationToken) {
     let mut effects = port.replica.live().effects();
-    let mut status = port.replica.raft().status();
+    let mut wakeup = Wakeup::new(&port.replica);
     let mut syncer: Option<Syncer> = None;
     loop {
-        let wait = syncer.as_ref().map_or(Duration::from_millis(RETRY.0), Syncer::wait);
+        let can_begin = port.replica.is_leader() && port.replica.state().cluster(app_of_apps::CLUSTER).is_some();
+        let wait = syncer.as_ref().map(Syncer::wait).or_else(|| can_begin.then_some(Duration::from_millis(RETRY.0)));
+        let deadline = wait.map(|wait| tokio::time::Instant::now() + wait);
         let received = tokio::select! {
+            biased;
             () = shutdown.cancelled() => return,
-            changed = status.changed() => if changed.is_err() { return } else { None },
             received = effects.recv() => match received {
                 Err(RecvError::Closed) => return,
                 received => Some(received.ok()),
             },
-            () = tokio::time::sleep(wait) => None,
+            // Parents also read the time, and records whose changes have no effects.
+            _ = wakeup.wait(Input::Ticks, deadline) => None,
         };
         if !port.replica.is_leader() {
             syncer = None;

@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context as _, anyhow};
 use tokio_util::sync::CancellationToken;
-use windlass_hub_state::replica::Replica;
+use windlass_hub_state::{replica::Replica, wake};
 use windlass_transport::{
     https::{CustomCertificate, HttpsControl},
     secret_files,
@@ -83,7 +83,7 @@ impl CertificateKeeper {
 
     /// Follows the files until `shutdown` is cancelled.
     pub(crate) async fn run(self: Arc<Self>, replica: Replica, shutdown: CancellationToken) {
-        while shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
+        while shutdown.run_until_cancelled(wake::beat(&replica, PERIOD)).await.is_some() {
             let (keeper, now) = (Arc::clone(&self), replica.time_of_day());
             let refreshing = tokio::task::spawn_blocking(move || keeper.refresh(now.as_secs()));
             shutdown.run_until_cancelled(refreshing).await;

@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::fitness::{AgentHandover, Handover, LocalFacts, ProblemReason};
 use windlass_formats::time::Millis;
-use windlass_hub_state::{fitness::Fitness, membership::yield_leadership, replica::Replica, sealing::Sealer};
+use windlass_hub_state::{fitness::Fitness, membership::yield_leadership, replica::Replica, sealing::Sealer, wake};
 use windlass_protocol::message::GoAway;
 use windlass_store::disk;
 use windlass_transport::clock::system_time;
@@ -51,7 +50,7 @@ impl FitnessMonitor {
     pub(crate) async fn run(self: Arc<Self>, shutdown: CancellationToken) {
         let measuring = async {
             loop {
-                sleep(PERIOD).await;
+                wake::pause(&self.backend.replica, PERIOD).await;
                 let monitor = Arc::clone(&self);
                 if let Err(error) = tokio::task::spawn_blocking(move || monitor.measure()).await {
                     tracing::error!(%error, "failed to check this hub for problems");
@@ -61,7 +60,7 @@ impl FitnessMonitor {
         let probing = async {
             loop {
                 self.backend.fitness.probe_members(PROBE_TIMEOUT).await;
-                sleep(PROBE_PAUSE).await;
+                wake::pause(&self.backend.replica, PROBE_PAUSE).await;
             }
         };
         tokio::select! {
@@ -96,7 +95,7 @@ impl FitnessMonitor {
         let NodeBackend { replica, registry, fitness, .. } = &*self.backend;
         let (mut handover, mut logged) = (Handover::default(), BTreeSet::new());
         loop {
-            sleep(PERIOD).await;
+            wake::pause(replica, PERIOD).await;
             logged = log_changes(fitness, &logged);
             let decision = handover.decide(fitness.uptime(), &fitness.handover_view());
             fitness.set_redirecting(decision.agents != AgentHandover::Serve);

@@ -444,10 +444,10 @@ async fn watch_failure(
     failed: watch::Sender<Option<String>>,
     shutdown: CancellationToken,
 ) {
-    let mut status = replica.raft().status();
+    let mut leadership = replica.raft().leadership();
     let stopped = async {
-        match status.wait_for(|status| status.failure.is_some()).await {
-            Ok(status) => status.failure.clone(),
+        match leadership.wait_for(|now| now.failure.is_some()).await {
+            Ok(now) => now.failure.clone(),
             Err(_) => None,
         }
     };

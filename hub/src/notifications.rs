@@ -33,6 +33,7 @@ use windlass_hub_core::{State, feature::Feature, notifications::Subject};
 use windlass_hub_state::{
     fitness::Fitness,
     replica::{CommandError, Replica, millis},
+    wake,
 };
 use windlass_model::resource::Kind;
 
@@ -91,14 +92,13 @@ impl Notifier {
 
     /// Runs until shutdown.
     pub(crate) async fn run(self, shutdown: CancellationToken) {
-        let mut status = self.replica.raft().status();
+        let mut leadership = self.replica.raft().leadership();
         let terms = async {
             loop {
-                let leading =
-                    status.wait_for(|status| status.leader == Some(status.node)).await.map(|status| status.term);
+                let leading = leadership.wait_for(|now| now.is_leader).await.map(|now| now.term);
                 let Ok(term) = leading else { return };
                 tokio::select! {
-                    _ = status.wait_for(|status| status.leader != Some(status.node) || status.term != term) => {}
+                    _ = leadership.wait_for(|now| !now.is_leader || now.term != term) => {}
                     () = Box::pin(self.lead()) => {}
                 }
             }
@@ -136,7 +136,8 @@ impl Notifier {
             };
             tokio::select! {
                 () = changed => {}
-                () = sleep(if state.notifications().pending() > 0 { PERIOD } else { IDLE_PERIOD }) => {}
+                () = sleep(PERIOD), if state.notifications().pending() > 0 => {}
+                () = wake::pause(&self.replica, IDLE_PERIOD) => {}
                 Some(joined) = attempts.tasks.join_next_with_id() => self.collect(&mut attempts, joined),
             }
         }

@@ -23,7 +23,7 @@ use windlass_hub_core::{
     Command, ObjectKey, Precondition, State,
     command::{Part, Write},
 };
-use windlass_hub_state::{replica::Replica, sealing::Sealer};
+use windlass_hub_state::{replica::Replica, sealing::Sealer, wake};
 use windlass_model::resource::Kind;
 use windlass_protocol::{
     agent_feature::AgentFeature,
@@ -47,7 +47,7 @@ impl SecretMirror {
     /// Runs until shutdown. Each problem is logged when it first appears.
     pub(crate) async fn run(self, shutdown: CancellationToken) {
         let mut known = BTreeSet::new();
-        while shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
+        while shutdown.run_until_cancelled(wake::beat(&self.replica, PERIOD)).await.is_some() {
             let Some(source) = MirrorSource::of(&self.replica.state()).filter(|_| self.replica.is_leader()) else {
                 continue;
             };

@@ -564,6 +564,12 @@ impl State {
         self.withdrawn.get(application)
     }
 
+    /// Returns whether the undelete period of any Application is running.
+    #[must_use]
+    pub fn has_undelete_periods(&self) -> bool {
+        self.withdrawn.values().any(|record| record.held_until.is_some())
+    }
+
     /// Returns the Applications that the ApplicationSet with this UID deleted in the last 24 hours.
     pub fn withdrawals<'a>(
         &'a self,

@@ -61,6 +61,7 @@ pub mod settings;
 pub mod status;
 pub mod step_coverage;
 pub mod stored_time;
+pub mod timers;
 pub mod validate;
 pub mod windows;
 pub mod wording;

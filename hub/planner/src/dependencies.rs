@@ -13,7 +13,7 @@ use windlass_hub_core::{
     Command, State,
     dependencies::resolver::{self, DependencyResolver},
 };
-use windlass_hub_state::replica::Replica;
+use windlass_hub_state::{replica::Replica, wake};
 
 /// The interval at which the loop looks for changes that give no object a new revision.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -61,7 +61,7 @@ async fn run(replica: &Replica, lane: Lane, slow: &Arc<Mutex<SlowClusters>>) {
         }
         tokio::select! {
             Ok(()) = revisions.changed() => {}
-            () = sleep(PERIOD) => {}
+            () = wake::pause(replica, PERIOD) => {}
         }
     }
 }

@@ -31,13 +31,12 @@ const BATCH_BYTES: usize = 512 * 1024;
 /// Runs garbage collection by owner references while this hub is the leader, until shutdown.
 pub async fn collect_owned(replica: Replica, shutdown: CancellationToken) {
     let mut effects = replica.live().effects();
-    let mut status = replica.raft().status();
+    let mut leadership = replica.raft().leadership();
     let (mut due, mut looked, mut led) = (Instant::now(), Duration::ZERO, false);
     loop {
         tokio::select! {
             () = shutdown.cancelled() => return,
-            changed = status.changed() => match changed {
-                // The Raft status changes with every log entry. Only a change of leadership matters here.
+            changed = leadership.changed() => match changed {
                 Ok(()) if replica.is_leader() == led => continue,
                 Ok(()) => {}
                 Err(_) => return,

@@ -58,6 +58,8 @@ use crate::{JoinRenderer, providers::Providers, rendering::Renderer};
 
 /// The delay before a pass, so that API writes in quick succession share one pass.
 const GATHER: Duration = Duration::from_millis(20);
+/// The interval at which a leader without the operator key checks whether it has the key.
+const KEY_RETRY: Duration = Duration::from_millis(500);
 /// The number of periods after which every Application is planned again, even if it appears unchanged and the hub is
 /// busy.
 const FULL_EVERY: u32 = 30;
@@ -199,7 +201,7 @@ impl Planner {
     /// Runs planning passes while this hub is the leader, until shutdown.
     pub async fn run(mut self, shutdown: CancellationToken) {
         let mut effects = self.replica.live().effects();
-        let mut status = self.replica.raft().status();
+        let mut leadership = self.replica.raft().leadership();
         let (mut forgot, mut took, mut led) = (Instant::now(), Duration::ZERO, false);
         let (mut changed, mut due, mut ended) = (ChangedObjects::All, Instant::now(), Instant::now());
         loop {
@@ -207,8 +209,7 @@ impl Planner {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 received = effects.recv() => if !changed.note(received) { continue },
-                updated = status.changed() => match updated {
-                    // The Raft status changes with every log entry. Only a change of leadership matters here.
+                updated = leadership.changed() => match updated {
                     Ok(()) if self.replica.is_leader() == led => continue,
                     Ok(()) => {}
                     Err(_) => return,
@@ -257,6 +258,10 @@ impl Planner {
             let periods = self.sets.values().filter_map(|seen| seen.period);
             due = Instant::now() + periods.chain([self.period]).min().unwrap_or(self.period);
             due = self.waiting.next_end().map_or(due, |end| end.min(due));
+            if !led && self.replica.is_leader() {
+                // The arrival of the operator key sends no signal.
+                due = due.min(Instant::now() + KEY_RETRY);
+            }
         }
     }
 

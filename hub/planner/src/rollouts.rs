@@ -1,5 +1,8 @@
 //! Runs the rollout controller on the Raft leader. It is separate from the planner, so that a slow render cannot delay
 //! a rollback or a user's decision.
+//!
+//! A pass reads the state, the planner's renders, the results of its own comparisons and renders, and the time. Each of
+//! them starts a pass, except the time while nothing waits for it, and statuses while no Application is gated or held.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -9,18 +12,23 @@ use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     planner::Renders,
     rollouts::{Controller, JoinWork, Work},
+    timers::awaits_time,
 };
 use windlass_hub_core::{
     Command, ObjectKey,
     rollouts::{Comparison, JoinRender, Repetition, RolloutId},
 };
-use windlass_hub_state::{calendar::CronCalendar, replica::Replica};
+use windlass_hub_state::{
+    calendar::CronCalendar,
+    replica::Replica,
+    wake::{FALLBACK, Input, Wakeup},
+};
 use windlass_model::ids::NamespacedName;
 
 use crate::{joins::JoinRenderer, rendering::Renderer};
 
-/// The interval at which the loop looks for changes that have no effect to wake it, such as clock ticks.
-const POLL: Duration = Duration::from_millis(100);
+/// The delay before a pass is repeated if its commands were not applied, or if it ended abnormally.
+const RETRY: Duration = Duration::from_secs(1);
 /// The pause after a pass, as a multiple of its duration. A pass reads every Application, so with thousands of them
 /// this limits the CPU time that status reports can cause.
 const REST: u32 = 10;
@@ -51,57 +59,42 @@ impl RolloutLoop {
     /// Drives rollouts while this hub is the leader, until shutdown.
     pub async fn run(mut self, shutdown: CancellationToken) {
         let work = async {
+            let mut wakeup = Wakeup::new(&self.replica);
             loop {
-                if self.replica.is_leader() {
-                    self.lead().await;
-                }
-                tokio::time::sleep(POLL).await;
+                wakeup.until(|leadership| leadership.is_leader).await;
+                self.lead(&mut wakeup).await;
+                let pause = if self.replica.is_leader() { RETRY } else { REST_MIN };
+                tokio::time::sleep(pause).await;
             }
         };
         // Cancelling is as safe as a crash: the next leader continues from the committed state.
         shutdown.run_until_cancelled(work).await;
     }
 
-    async fn lead(&mut self) {
+    async fn lead(&mut self, wakeup: &mut Wakeup) {
         let mut controller = Controller::new(&self.replica.state());
-        let mut effects = self.replica.live().effects();
         let (mut joining, mut rendering) = (BTreeSet::<(ObjectKey, RolloutId)>::new(), JoinSet::<Joined>::new());
-        let mut seen = None;
         while self.replica.is_leader() {
             let (state, renders) = (self.replica.state(), self.renders.borrow_and_update().clone());
-            if seen.replace(state.meta().applied) != Some(state.meta().applied) {
-                let replica = self.replica.clone();
-                let pass = tokio::task::spawn_blocking(move || {
-                    let began = Instant::now();
-                    let work =
-                        controller.pass(&state, &renders, &CronCalendar, &|| replica.new_uid().unwrap_or_default());
-                    (controller, work, began.elapsed())
-                });
-                let Ok((back, Work { commands, comparisons, joins }, took)) = pass.await else {
-                    return tracing::error!("the rollout controller ended abnormally; restarting it");
-                };
-                controller = back;
-                for work in joins.into_iter().filter(|work| joining.insert((work.set.clone(), work.rollout))) {
-                    rendering.spawn(render(self.joins.clone(), work));
-                }
-                stream::iter(commands).for_each_concurrent(SCOPES_IN_FLIGHT, |it| propose(&self.replica, it)).await;
-                seen = seen.filter(|_| comparisons.is_empty());
-                let (by_field, by_object): (Vec<_>, Vec<_>) = comparisons.into_iter().partition(|it| it.is_by_field);
-                let renderer = self.renderer.clone();
-                let compare = move |comparison| compare_fields(renderer.clone(), comparison);
-                let results: Vec<_> =
-                    stream::iter(by_field).map(compare).buffer_unordered(COMPARISONS_IN_FLIGHT).collect().await;
-                results.into_iter().for_each(|(comparison, result)| controller.remember(comparison, result));
-                for comparison in by_object {
-                    let found = self.renderer.indexes(Controller::bundles(&comparison)).await;
-                    let contents: Option<Vec<_>> =
-                        found.as_ref().map(|all| all.iter().map(|it| it.as_slice()).collect());
-                    controller.compared(comparison, contents.as_deref());
-                }
-                tokio::time::sleep((took * REST).clamp(REST_MIN, REST_MAX)).await;
+            let replica = self.replica.clone();
+            let pass = tokio::task::spawn_blocking(move || {
+                let began = Instant::now();
+                let work = controller.pass(&state, &renders, &CronCalendar, &|| replica.new_uid().unwrap_or_default());
+                (controller, work, began.elapsed())
+            });
+            let Ok((back, Work { commands, comparisons, joins }, took)) = pass.await else {
+                return tracing::error!("the rollout controller ended abnormally; restarting it");
+            };
+            controller = back;
+            for work in joins.into_iter().filter(|work| joining.insert((work.set.clone(), work.rollout))) {
+                rendering.spawn(render(self.joins.clone(), work));
             }
-            effects = effects.resubscribe();
-            let is_idle = seen == Some(self.replica.state().meta().applied);
+            let delay =
+                if comparisons.is_empty() { (!commands.is_empty()).then_some(RETRY) } else { Some(Duration::ZERO) };
+            stream::iter(commands).for_each_concurrent(SCOPES_IN_FLIGHT, |it| propose(&self.replica, it)).await;
+            self.compare(&mut controller, comparisons).await;
+            tokio::time::sleep((took * REST).clamp(REST_MIN, REST_MAX)).await;
+            let deadline = delay.map(|delay| Instant::now() + delay);
             tokio::select! {
                 biased;
                 Some(joined) = rendering.join_next() => {
@@ -111,12 +104,38 @@ impl RolloutLoop {
                     };
                     joining.remove(&(work.set.clone(), work.rollout));
                     controller.joined(&work, results);
-                    seen = None;
                 }
-                Ok(()) = self.renders.changed() => seen = None,
-                () = std::future::ready(()), if !is_idle => {}
-                _ = effects.recv() => {}
-                () = tokio::time::sleep(POLL) => {}
+                () = self.wait_for_input(wakeup, &controller, deadline) => {}
+            }
+        }
+    }
+
+    async fn compare(&self, controller: &mut Controller, comparisons: Vec<Comparison>) {
+        let (by_field, by_object): (Vec<_>, Vec<_>) = comparisons.into_iter().partition(|it| it.is_by_field);
+        let renderer = self.renderer.clone();
+        let compare = move |comparison| compare_fields(renderer.clone(), comparison);
+        let results: Vec<_> =
+            stream::iter(by_field).map(compare).buffer_unordered(COMPARISONS_IN_FLIGHT).collect().await;
+        results.into_iter().for_each(|(comparison, result)| controller.remember(comparison, result));
+        for comparison in by_object {
+            let found = self.renderer.indexes(Controller::bundles(&comparison)).await;
+            let contents: Option<Vec<_>> = found.as_ref().map(|all| all.iter().map(|it| it.as_slice()).collect());
+            controller.compared(comparison, contents.as_deref());
+        }
+    }
+
+    /// Waits until something has changed that a pass reads, or until `deadline`.
+    async fn wait_for_input(&mut self, wakeup: &mut Wakeup, controller: &Controller, deadline: Option<Instant>) {
+        let due = deadline.unwrap_or_else(|| wakeup.next_beat(FALLBACK));
+        loop {
+            let input = if awaits_time(&self.replica.state()) { Input::Ticks } else { Input::Changes };
+            let changed = tokio::select! {
+                biased;
+                changed = wakeup.wait(input, Some(due)) => changed,
+                Ok(()) = self.renders.changed() => Some(Input::Changes),
+            };
+            if matches!(changed, None | Some(Input::Definitions)) || controller.reads_statuses(&self.replica.state()) {
+                return;
             }
         }
     }

@@ -5,9 +5,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use super::{
+    leadership::Leadership,
     network::PeerNetwork,
     types::{NodeId, Raft},
 };
@@ -19,8 +23,13 @@ const HEARTBEAT_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Time after its start in which a follower waits for its leader to connect. The leader may be trying another address.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Disables and enables this node's elections, once per `heartbeat` interval. Never returns.
-pub(super) async fn postpone_elections(raft: Raft, network: Arc<dyn PeerNetwork>, heartbeat: Duration) {
+/// Disables and enables this node's elections, once per `heartbeat` interval unless it is the leader.
+pub(super) async fn postpone_elections(
+    raft: Raft,
+    network: Arc<dyn PeerNetwork>,
+    mut leadership: watch::Receiver<Leadership>,
+    heartbeat: Duration,
+) {
     let (metrics, started) = (raft.metrics(), Instant::now());
     let transfer_bytes = TRANSFER_BYTES_PER_SECOND * heartbeat.as_millis() / 1_000;
     let mut previous: Option<(NodeId, u64)> = None;
@@ -49,5 +58,8 @@ pub(super) async fn postpone_elections(raft: Raft, network: Arc<dyn PeerNetwork>
         }
         raft.runtime_config().elect(!is_postponed);
         sleep(heartbeat).await;
+        if !is_postponed && leadership.wait_for(|now| !now.is_leader).await.is_err() {
+            return;
+        }
     }
 }

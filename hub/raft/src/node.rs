@@ -15,12 +15,14 @@ use super::{
     candidacy::postpone_elections,
     compaction::Compaction,
     config::RaftConfig,
+    leadership::Leadership,
     log::{LogError, LogStore},
     majority::{Majority, MajorityTracker},
     network::{Factory, PeerNetwork},
     propose::{ProposeError, Proposer, stop_reason},
     read::{ReadConfirmer, ReadError},
     replicated::Replicated,
+    runtime::with_leadership,
     serve::SnapshotGate,
     snapshot::{SnapshotError, SnapshotFolder},
     state_machine::{InstallError, StateMachine},
@@ -76,6 +78,7 @@ struct Inner {
     proposer: Proposer,
     reads: ReadConfirmer,
     status: watch::Receiver<Status>,
+    leadership: watch::Receiver<Leadership>,
     majority: Arc<Mutex<MajorityTracker>>,
     receiving: tokio::sync::Mutex<()>,
     gate: RwLock<Option<Arc<dyn SnapshotGate>>>,
@@ -118,10 +121,12 @@ impl RaftNode {
             node: identity.node,
             heartbeat: config.heartbeat,
         };
-        let raft = Raft::new(identity.node, Arc::new(settings), factory.clone(), log.clone(), state)
+        let leadership = watch::Sender::new(Leadership::default());
+        let starting = Raft::new(identity.node, Arc::new(settings), factory.clone(), log.clone(), state);
+        let raft = with_leadership(leadership.subscribe(), Box::pin(starting))
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?;
-        Ok(Self::spawn(config, store, raft, log, folder, factory))
+        Ok(Self::spawn(config, store, raft, log, folder, factory, leadership))
     }
 
     fn spawn(
@@ -131,6 +136,7 @@ impl RaftNode {
         log: LogStore,
         folder: Arc<SnapshotFolder>,
         factory: Factory,
+        publish_leadership: watch::Sender<Leadership>,
     ) -> Self {
         let stop = CancellationToken::new();
         let (proposer, writing) = Proposer::start(
@@ -143,16 +149,19 @@ impl RaftNode {
         let compaction =
             Compaction { raft: raft.clone(), log, folder: Arc::clone(&folder), bytes_max: config.compact_bytes };
         let (publish, status) = watch::channel(Status::of(&raft.metrics().borrow()));
+        publish_leadership.send_replace(status.borrow().leadership());
+        let leadership = publish_leadership.subscribe();
         let mut majority = MajorityTracker::new(Instant::now());
         majority.observe(Instant::now(), &status.borrow());
         let majority = Arc::new(Mutex::new(majority));
-        let postponing = postpone_elections(raft.clone(), Arc::clone(&factory.network), config.heartbeat);
+        let postponing =
+            postpone_elections(raft.clone(), Arc::clone(&factory.network), leadership.clone(), config.heartbeat);
         let postponing = stop.clone().run_until_cancelled_owned(postponing);
         let tasks = vec![
             tokio::spawn(async move { postponing.await.unwrap_or_default() }),
             tokio::spawn(writing),
             tokio::spawn(compaction.run(stop.clone())),
-            tokio::spawn(publish_status(raft.clone(), publish, Arc::clone(&majority))),
+            tokio::spawn(publish_status(raft.clone(), publish, publish_leadership, Arc::clone(&majority))),
         ];
         let inner = Inner {
             identity: store.identity(),
@@ -163,6 +172,7 @@ impl RaftNode {
             proposer,
             reads: ReadConfirmer::new(factory),
             status,
+            leadership,
             majority,
             receiving: tokio::sync::Mutex::default(),
             gate: RwLock::default(),
@@ -211,6 +221,12 @@ impl RaftNode {
     #[must_use]
     pub fn status(&self) -> watch::Receiver<Status> {
         self.inner.status.clone()
+    }
+
+    /// Returns a receiver that is notified only when the leadership changes. [`Self::status`] shows the change first.
+    #[must_use]
+    pub fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.inner.leadership.clone()
     }
 
     /// Returns whether a majority of the voters has recently confirmed this node.
@@ -303,17 +319,24 @@ impl fmt::Debug for RaftNode {
     }
 }
 
-async fn publish_status(raft: Raft, publish: watch::Sender<Status>, majority: Arc<Mutex<MajorityTracker>>) {
+async fn publish_status(
+    raft: Raft,
+    publish: watch::Sender<Status>,
+    publish_leadership: watch::Sender<Leadership>,
+    majority: Arc<Mutex<MajorityTracker>>,
+) {
     let mut metrics = raft.metrics();
     drop(raft);
     // The loop ends when the node stops, after publishing the stopped status.
     while metrics.changed().await.is_ok() {
         let status = Status::of(&metrics.borrow_and_update());
         majority.lock().unwrap_or_else(PoisonError::into_inner).observe(Instant::now(), &status);
+        let leadership = status.leadership();
         publish.send_if_modified(|published| {
             let changed = *published != status;
             *published = status;
             changed
         });
+        publish_leadership.send_if_modified(|published| std::mem::replace(published, leadership) != *published);
     }
 }

@@ -7,7 +7,10 @@ use std::{
 
 use openraft::{RaftMetrics, ServerState};
 
-use super::types::{NodeId, Peer};
+use super::{
+    leadership::Leadership,
+    types::{NodeId, Peer},
+};
 
 /// A node's role in the Raft cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -55,6 +58,17 @@ pub struct Status {
 }
 
 impl Status {
+    pub(super) fn leadership(&self) -> Leadership {
+        let is_only_member = self.voters.keys().eq([&self.node]) && self.learners.is_empty();
+        Leadership {
+            leader: self.leader,
+            term: self.term,
+            is_leader: self.leader == Some(self.node),
+            is_alone: self.role == Role::Leader && is_only_member,
+            failure: self.failure.clone(),
+        }
+    }
+
     pub(super) fn of(metrics: &RaftMetrics<NodeId, Peer>) -> Self {
         let membership = metrics.membership_config.membership();
         let is_voter = |node: &NodeId| membership.voter_ids().any(|voter| voter == *node);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::snapshot::SnapshotFile;
+use super::{runtime::PausingRuntime, snapshot::SnapshotFile};
 
 /// The ID of a Raft member. An ID is never reused, even by the same hub after its disk was wiped.
 pub type NodeId = u64;
@@ -35,6 +35,7 @@ openraft::declare_raft_types!(
         NodeId = NodeId,
         Node = Peer,
         SnapshotData = SnapshotFile,
+        AsyncRuntime = PausingRuntime,
 );
 
 pub(super) type Entry = openraft::Entry<Config>;

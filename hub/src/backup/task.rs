@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 use windlass_formats::{backoff::Backoff, time::Millis};
+use windlass_hub_state::wake;
 use windlass_model::backup::BackupError as Outside;
 
 use super::{
@@ -62,7 +63,7 @@ impl Backups {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                () = wake::pause(&self.source.replica, CHECK_INTERVAL) => {}
             }
             if !self.is_due().await {
                 continue;

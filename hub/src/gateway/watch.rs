@@ -6,10 +6,11 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::fitness::Suitability;
 use windlass_hub_core::State;
+use windlass_hub_state::wake::Wakeup;
 use windlass_model::ids::StateRevision;
 use windlass_protocol::message::GoAway;
 
@@ -22,6 +23,8 @@ use super::{
 
 /// The interval at which the gateway checks its contact with the Raft leader.
 const CONTACT_INTERVAL: Duration = Duration::from_millis(250);
+/// The same interval on a hub that has no peers, and can therefore lose only its operator key.
+const ALONE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval at which open sessions are compared with the state. A difference is repaired after two consecutive
 /// checks.
 const REVIEW: Duration = Duration::from_secs(5);
@@ -50,14 +53,14 @@ pub(super) async fn run(gateway: Gateway, stop: CancellationToken) {
         counted: None,
         followers: BTreeMap::new(),
     };
-    let mut look = interval(CONTACT_INTERVAL);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut wakeup, leadership) = (Wakeup::new(&watch.gateway.replica), watch.gateway.replica.raft().leadership());
     // Delay the first checks, so that a starting hub can catch up and its agents can reconnect.
     let (mut review, mut balance) = (now + REVIEW, now + Duration::from_secs(1));
     loop {
-        tokio::select! {
-            () = stop.cancelled() => return,
-            _ = look.tick() => {}
+        let is_alone = leadership.borrow().is_alone;
+        let period = if is_alone && !watch.gateway.is_cut_off() { ALONE_INTERVAL } else { CONTACT_INTERVAL };
+        if stop.run_until_cancelled(wakeup.pause(period)).await.is_none() {
+            return;
         }
         watch.contact().await;
         if Instant::now() >= balance {

@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, STATE_VERSION, command::HubAnnouncement};
-use windlass_hub_state::{membership::SOFTWARE, replica::Replica};
+use windlass_hub_state::{
+    membership::SOFTWARE,
+    replica::Replica,
+    wake::{Input, Wakeup},
+};
 use windlass_model::ids::Digest;
 
 use crate::config::Config;
 
-/// The interval at which the hub checks its record in the state and retries an announcement.
+/// The interval at which the hub retries an announcement.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Returns this hub's name, addresses and version, for its record in the replicated state.
@@ -31,7 +35,7 @@ pub fn announcement(config: &Config, node: Option<u64>, agents: Vec<String>) -> 
 /// Proposes `hub` whenever this hub's record in the replicated state differs from it, until shutdown.
 pub async fn announce(replica: Replica, key: Digest, hub: HubAnnouncement, shutdown: CancellationToken) {
     let identity = replica.raft().identity();
-    let mut refused = false;
+    let (mut wakeup, mut refused) = (Wakeup::new(&replica), false);
     loop {
         let known = replica.state().hub(identity.node).cloned();
         let current = known.is_some_and(|record| {
@@ -54,7 +58,8 @@ pub async fn announce(replica: Replica, key: Digest, hub: HubAnnouncement, shutd
         }
         tokio::select! {
             () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(PERIOD) => {}
+            () = tokio::time::sleep(PERIOD), if !current && leader => {}
+            _ = wakeup.wait(Input::Changes, None), if current || !leader => {}
         }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::Command;
-use windlass_hub_state::replica::Replica;
+use windlass_hub_state::{replica::Replica, wake};
 use windlass_transport::clock::system_time;
 
 /// The interval at which this hub's clock is compared with the hub cluster's time.
@@ -13,12 +13,12 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// Publishes this hub's time until shutdown.
 pub async fn publish_clock(replica: Replica, shutdown: CancellationToken) {
     let node = replica.raft().identity().node;
-    // The first tick is immediate, because the recorded time is stale after the hubs were down.
-    let mut looks = tokio::time::interval(PERIOD);
+    // The first comparison is immediate, because the recorded time is stale after the hubs were down.
+    let mut is_first = true;
     loop {
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            _ = looks.tick() => {}
+        if !std::mem::take(&mut is_first) && shutdown.run_until_cancelled(wake::beat(&replica, PERIOD)).await.is_none()
+        {
+            return;
         }
         let (state, now) = (replica.state(), system_time());
         let command = Command::Clock { node };

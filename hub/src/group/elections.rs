@@ -15,10 +15,10 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Logs a warning whenever leader elections are too frequent, until shutdown.
 pub async fn watch_elections(replica: Replica, heartbeat: Duration, shutdown: CancellationToken) {
-    let mut status = replica.raft().status();
-    let mut unrest = RecentElections::new(status.borrow_and_update().term);
-    while let Some(Ok(())) = shutdown.run_until_cancelled(status.changed()).await {
-        let term = status.borrow_and_update().term;
+    let mut leadership = replica.raft().leadership();
+    let mut unrest = RecentElections::new(leadership.borrow_and_update().term);
+    while let Some(Ok(())) = shutdown.run_until_cancelled(leadership.changed()).await {
+        let term = leadership.borrow_and_update().term;
         if unrest.should_warn(term) {
             tracing::warn!(
                 elections = unrest.elections.len(),

@@ -26,6 +26,7 @@ use windlass_hub_state::{
     replica::Replica,
     sealing::{Sealer, outdated},
     trust::{StoredKeys, Trust},
+    wake,
 };
 
 /// The interval at which the key file is reread and re-encryption continues.
@@ -70,7 +71,7 @@ pub(crate) async fn keep_keys(keeper: KeyKeeper, shutdown: CancellationToken) {
             );
         }
         told = problem;
-        if shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_none() {
+        if shutdown.run_until_cancelled(wake::beat(&keeper.replica, PERIOD)).await.is_none() {
             return;
         }
     }

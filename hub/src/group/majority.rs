@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use windlass_hub_state::{
     peer_requests::{PeerRequest, PeerResponse, send_request},
     replica::Replica,
+    wake::Wakeup,
 };
 
 /// The interval between checks. It allows several requests before the majority is considered lost.
@@ -21,8 +22,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 pub async fn confirm_majority(replica: Replica, shutdown: CancellationToken) {
     let (raft, Some(peers)) = (replica.raft(), replica.peers()) else { return };
     let confirming = async {
+        let mut wakeup = Wakeup::new(&replica);
         loop {
-            sleep(INTERVAL).await;
+            wakeup.until(|leadership| !leadership.is_leader).await;
+            wakeup.beat(INTERVAL).await;
             let Some(leader) = raft.leader_to_query() else { continue };
             let sent = Instant::now();
             let response = send_request(peers, leader, &PeerRequest::ReadIndex, REQUEST_TIMEOUT).await;

@@ -4,19 +4,20 @@
 //! raised once every hub supports it. Changes are made one at a time from the current state, so a new leader can
 //! continue after an interruption.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use tokio_util::sync::CancellationToken;
-use windlass_hub_core::{Command, Effect, State, state::HubRecord};
+use windlass_hub_core::{Command, State, state::HubRecord};
 use windlass_hub_state::{
     blobs::Bundles,
     membership::{LAG_MAX, status_of},
     replica::Replica,
+    wake::{Input, Wakeup},
 };
-use windlass_raft::{Peer, Role, Status};
+use windlass_raft::{Peer, Status};
 
-/// The interval at which membership is checked even if no change was signalled.
-const PERIOD: Duration = Duration::from_secs(1);
+/// The shortest interval between two checks, and the interval at which a learner's progress is checked.
+const PERIOD: Duration = Duration::from_millis(250);
 
 /// One change that brings Raft's membership or the state version in line with the hubs in the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,40 +48,32 @@ impl std::fmt::Display for MembershipChange {
 
 /// Reconciles Raft's membership whenever this hub is the leader, until shutdown.
 pub async fn follow(replica: Replica, bundles: Bundles, shutdown: CancellationToken) {
-    let mut effects = replica.live().effects();
-    let mut status = replica.raft().status();
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            () = hubs_changed(&mut effects) => {}
-            changed = status.wait_for(|status| status.role == Role::Leader) => if changed.is_err() { return },
-            () = tokio::time::sleep(PERIOD) => {}
+    let mut wakeup = Wakeup::new(&replica);
+    let passes = async {
+        loop {
+            wakeup.until(|leadership| leadership.is_leader).await;
+            let is_settled = reconcile(&replica, &bundles).await;
+            let earliest = wakeup.next_beat(PERIOD);
+            wakeup.wait(Input::Changes, (!is_settled).then_some(earliest)).await;
+            tokio::time::sleep_until(earliest).await;
         }
-        while replica.is_leader() {
-            let (state, status) = (replica.state(), replica.raft().status().borrow().clone());
-            let Some(step) = next_step(&state, &status) else { break };
-            if let Err(reason) = take(&replica, &bundles, step.clone(), &status).await {
-                tracing::debug!(%step, reason, "postponed a change to the hub cluster's membership or data format version");
-                break;
-            }
-            tracing::info!(%step, "changed the hub cluster's membership or data format version");
-        }
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            () = tokio::time::sleep(PERIOD / 4) => {}
-        }
-    }
+    };
+    shutdown.run_until_cancelled(passes).await;
 }
 
-async fn hubs_changed(effects: &mut tokio::sync::broadcast::Receiver<Arc<Vec<Effect>>>) {
-    loop {
-        match effects.recv().await {
-            Ok(batch) if batch.contains(&Effect::Hubs) => return,
-            Ok(_) => {}
-            Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => return,
-            Err(tokio::sync::broadcast::error::RecvError::Closed) => std::future::pending().await,
+/// Makes all changes that are possible now. Returns whether the next one needs a change of the state or the leadership.
+/// The progress of a learner is neither.
+async fn reconcile(replica: &Replica, bundles: &Bundles) -> bool {
+    while replica.is_leader() {
+        let (state, status) = (replica.state(), replica.raft().status().borrow().clone());
+        let Some(step) = next_step(&state, &status) else { return status.learners.is_empty() };
+        if let Err(reason) = take(replica, bundles, step.clone(), &status).await {
+            tracing::debug!(%step, reason, "postponed a change to the hub cluster's membership or data format version");
+            return false;
         }
+        tracing::info!(%step, "changed the hub cluster's membership or data format version");
     }
+    true
 }
 
 fn next_step(state: &State, status: &Status) -> Option<MembershipChange> {

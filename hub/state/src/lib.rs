@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`live`], [`events`] | The newest applied state, and recent changes for watches |
 //! | [`replica`], [`peer_requests`], [`membership`] | Proposing commands, requests to other hubs, and leadership |
+//! | [`wake`] | How the hub's loops wait for changes, deadlines and the leadership |
 //! | [`fitness`] | The facts from which the problems of the hubs are computed |
 //! | [`blobs`] | Rendered manifests by digest, replicated to a majority |
 //! | [`sealing`], [`trust`] | Encryption at rest; the root certificate and this hub's keys |
@@ -37,6 +38,7 @@
 //! - No write depends on an orderly shutdown, so a separate thread (`hub/src/stop.rs`) ends the process at a fixed time
 //!   after SIGTERM.
 
+mod activity;
 pub mod blobs;
 pub mod calendar;
 pub mod clock;
@@ -56,3 +58,4 @@ pub mod sealing;
 #[path = "../../store/src/testing.rs"]
 mod testing;
 pub mod trust;
+pub mod wake;

@@ -12,7 +12,7 @@ use std::{
 use tokio::sync::{broadcast, watch};
 use windlass_decide::access::Policy;
 use windlass_hub_core::{
-    Effect, Envelope, Rejection, Reply, State,
+    Command, Effect, Envelope, Rejection, Reply, State,
     command::ENVELOPE_BYTES_MAX,
     snapshot::{self, SnapshotError},
 };
@@ -23,7 +23,10 @@ use windlass_model::{
 use windlass_protocol::codec;
 use windlass_raft::{Replicated, RestoreError, SnapshotSource};
 
-use crate::events::EventRing;
+use crate::{
+    activity::{Activity, Input},
+    events::EventRing,
+};
 
 /// Number of applied commands between comparisons of the hubs' state hashes. It must be the same on every hub, so that
 /// all of them hash the same state.
@@ -42,6 +45,7 @@ pub struct LiveState {
     events: Mutex<EventRing>,
     effects: broadcast::Sender<Arc<Vec<Effect>>>,
     revision: watch::Sender<StateRevision>,
+    activity: watch::Sender<Activity>,
     /// One notification channel per kind, so that a change wakes only the watches of that kind.
     kinds: BTreeMap<Kind, watch::Sender<()>>,
     /// The newest state that has been selected for the hash comparison between hubs.
@@ -57,6 +61,7 @@ impl Default for LiveState {
             events: Mutex::default(),
             effects: broadcast::channel(EFFECTS_BEHIND_MAX).0,
             revision: watch::channel(StateRevision::ZERO).0,
+            activity: watch::Sender::new(Activity::new()),
             kinds: KINDS.iter().map(|info| (info.kind, watch::channel(()).0)).collect(),
             picked: watch::channel(None).0,
             hashed: Mutex::default(),
@@ -81,6 +86,10 @@ impl LiveState {
     #[must_use]
     pub fn revision(&self) -> watch::Receiver<StateRevision> {
         self.revision.subscribe()
+    }
+
+    pub(crate) fn activity(&self) -> watch::Receiver<Activity> {
+        self.activity.subscribe()
     }
 
     /// Returns a receiver that is notified when objects of `kind` change, or when a change may affect permissions to
@@ -159,7 +168,9 @@ impl Replicated for LiveState {
                     tracing::debug!(index, %rejection, subject = envelope.subject, "command rejected");
                 }
                 let compare = state.meta().applied.is_multiple_of(COMPARE_EVERY);
+                let input = Input::of(matches!(envelope.command, Command::Tick { .. }), &applied.effects);
                 self.publish(state, applied.effects);
+                self.activity.send_modify(|activity| activity.record(input));
                 if compare {
                     self.picked.send_replace(Some(self.state()));
                 }
@@ -187,6 +198,7 @@ impl Replicated for LiveState {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).restart(state.meta().revision);
         self.publish(state, Vec::new());
         self.wake(|_| true);
+        self.activity.send_modify(|activity| activity.record(Input::Definitions));
         Ok(())
     }
 }
@@ -283,7 +295,6 @@ fn restore_error(error: SnapshotError) -> RestoreError {
 #[cfg(test)]
 mod tests {
     use windlass_formats::time::Millis;
-    use windlass_hub_core::Command;
     use windlass_model::{ids::RequestId, resource::Kind};
 
     use super::*;

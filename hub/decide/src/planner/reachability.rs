@@ -2,7 +2,7 @@
 //! elections and hub outages are not counted against agents. For a cluster with a connection schedule, it starts when the
 //! agent has missed a connection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
@@ -26,6 +26,8 @@ const APPLICATIONS_MAX: usize = 1_000;
 pub struct ReachabilityMonitor {
     /// How long a cluster may be without a session before it is marked as unreachable.
     limit: Millis,
+    /// The UIDs of the clusters that have no session or are marked as unreachable. No other cluster needs a check.
+    absent: BTreeSet<String>,
     /// The time since which each cluster, by UID, has had no session.
     disconnected_since: BTreeMap<String, Millis>,
     /// The time at which each unreachable cluster, by UID, reconnected.
@@ -48,15 +50,49 @@ impl ReachabilityMonitor {
     pub fn new(limit: Millis) -> Self {
         // Even with a short limit, agents get some time to reconnect.
         let limit = Millis(limit.0.saturating_sub(DISCONNECT_DETECTION_TIME.0).max(limit.0 / 2));
-        Self { limit, disconnected_since: BTreeMap::new(), reconnected_at: BTreeMap::new(), expected: BTreeMap::new() }
+        Self {
+            limit,
+            absent: BTreeSet::new(),
+            disconnected_since: BTreeMap::new(),
+            reconnected_at: BTreeMap::new(),
+            expected: BTreeMap::new(),
+        }
     }
 
     /// Returns the commands for clusters whose reachability has changed. `now` is the leader's monotonic time.
     pub fn poll(&mut self, state: &State, calendar: &dyn Calendar, now: Millis) -> Vec<Command> {
+        let absent = state.clusters().filter(|(uid, record)| is_absent(state, uid, record));
+        self.absent = absent.map(|(uid, _)| uid.clone()).collect();
+        self.check_absent(state, calendar, now)
+    }
+
+    /// Returns the result of [`Self::poll`] without reading all clusters. `changed` has the UID of each Cluster object that
+    /// has changed since the previous poll.
+    pub fn poll_changed(
+        &mut self,
+        state: &State,
+        calendar: &dyn Calendar,
+        now: Millis,
+        changed: BTreeSet<String>,
+    ) -> Vec<Command> {
+        self.absent.extend(changed);
+        self.absent.retain(|uid| state.cluster(uid).is_some_and(|record| is_absent(state, uid, record)));
+        self.check_absent(state, calendar, now)
+    }
+
+    /// Returns the monotonic time at which a poll of an unchanged state next returns a command.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Millis> {
+        let begins = self.disconnected_since.values().map(|since| since.plus(self.limit));
+        begins.chain(self.reconnected_at.values().map(|at| at.plus(REPORT_GRACE_PERIOD))).min()
+    }
+
+    fn check_absent(&mut self, state: &State, calendar: &dyn Calendar, now: Millis) -> Vec<Command> {
         self.expected.retain(|uid, _| state.has_no_session(uid));
         let (mut away, mut back, mut changes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        let agents = state.clusters().filter(|(uid, record)| *uid != app_of_apps::CLUSTER && record.key.is_some());
-        let agents = agents.filter(|(uid, record)| record.session.is_none() || state.silent(uid).is_some());
+        let absent = std::mem::take(&mut self.absent);
+        let agents = absent.iter().filter_map(|uid| Some((uid, state.cluster(uid)?)));
+        let agents = agents.filter(|(uid, record)| *uid != app_of_apps::CLUSTER && record.key.is_some());
         for (uid, record) in agents.filter(|(uid, _)| state.air_gap(uid).is_none()) {
             if self.is_absent_on_schedule(state, uid, calendar) {
                 changes.extend(state.silent(uid).map(|_| ReachabilityChange::Ends { cluster: uid.clone() }));
@@ -83,7 +119,7 @@ impl ReachabilityMonitor {
                 (Some(_), None) | (None, Some(_)) => {}
             }
         }
-        (self.disconnected_since, self.reconnected_at) = (away, back);
+        (self.absent, self.disconnected_since, self.reconnected_at) = (absent, away, back);
         commands(state, changes)
     }
 
@@ -104,6 +140,10 @@ impl ReachabilityMonitor {
         });
         state.meta().wall < due
     }
+}
+
+fn is_absent(state: &State, uid: &str, record: &ClusterRecord) -> bool {
+    record.session.is_none() || state.silent(uid).is_some()
 }
 
 /// Returns the wall-clock time at which a cluster's session ended.

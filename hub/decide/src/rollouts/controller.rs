@@ -60,6 +60,8 @@ pub struct Controller {
     /// The selection hashes of the scopes whose tracks have the current gates. Applying a policy in every pass would be
     /// slow.
     recorded_gates: BTreeSet<u64>,
+    /// Whether the last pass found that no policy applies to any Application.
+    is_ungated: bool,
 }
 
 #[derive(Debug)]
@@ -122,7 +124,15 @@ impl Controller {
             read_at: None,
             selection_hash: 0,
             recorded_gates: BTreeSet::new(),
+            is_ungated: false,
         }
+    }
+
+    /// Returns whether a pass depends on statuses, renders or the time. If not, only a change to the definition of an
+    /// object can give it work.
+    #[must_use]
+    pub fn reads_statuses(&self, state: &State) -> bool {
+        !self.is_ungated || state.ledger().scopes().next().is_some() || state.holds().next().is_some()
     }
 
     /// Evaluates all scopes. `new_uid` supplies random UIDs.
@@ -149,7 +159,7 @@ impl Controller {
         let orders = &Orders::of(state, &scopes);
         let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows, deadlocked, orders };
         let (mut is_joining, mut recorded_gates) = (false, BTreeSet::new());
-        let handing_over = handing_over(state, &scopes);
+        let (handing_over, is_ungated) = (handing_over(state, &scopes), scopes.is_empty());
         for (id, members) in scopes {
             let rest = objects::remaining_parts(state, id);
             if rest.is_some() || handing_over.contains(id) {
@@ -179,7 +189,7 @@ impl Controller {
             work.commands.extend(transition.map(|transition| objects::commands(hub, id, &scope, transition)));
         }
         work.commands.extend(Some(holds::commands(state, renders, calendar)).filter(|it| !it.is_empty()));
-        self.recorded_gates = recorded_gates;
+        (self.recorded_gates, self.is_ungated) = (recorded_gates, is_ungated);
         if !is_joining {
             self.memory.joins.clear();
         }

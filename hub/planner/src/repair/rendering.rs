@@ -6,12 +6,12 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::planner::{LostBundle, LostBundles, RenderableApplication};
 use windlass_formats::backoff::Backoff;
 use windlass_hub_core::State;
-use windlass_hub_state::{blobs::Bundles, replica::Replica, repositories::Repositories, sealing::Sealer};
+use windlass_hub_state::{blobs::Bundles, replica::Replica, repositories::Repositories, sealing::Sealer, wake};
 use windlass_model::{ids::Digest, sources};
 use windlass_protocol::message::BundleRef;
 use windlass_source::Sources;
@@ -43,7 +43,7 @@ impl RepairRenderer {
     /// Renders the manifests that a repair could not fetch, until shutdown.
     pub async fn run(self, shutdown: CancellationToken) {
         let (mut tried, mut retries, mut retry_at) = (BTreeSet::new(), 0_u32, Instant::now());
-        while shutdown.run_until_cancelled(sleep(PAUSE)).await.is_some() {
+        while shutdown.run_until_cancelled(wake::pause(&self.replica, PAUSE)).await.is_some() {
             let missing = self.bundles.unrepaired();
             if missing.is_empty() || !self.replica.is_leader() {
                 tried.clear();

@@ -13,7 +13,7 @@ use windlass_transport::{
 };
 
 use super::Trust;
-use crate::{clock, replica::Replica, sealing::Sealer};
+use crate::{clock, replica::Replica, sealing::Sealer, wake::Wakeup};
 
 /// Interval between checks for changed roots. Polling is needed because installing a snapshot sends no change
 /// notification.
@@ -46,7 +46,7 @@ pub async fn follow_trust_bundle(
                 "failed to renew this hub's certificates under the hub cluster's current root certificates"
             );
         }
-        let deadline = tokio::time::Instant::now() + PERIOD;
+        let deadline = Wakeup::new(&replica).next_beat(PERIOD);
         loop {
             let batch = tokio::select! {
                 () = shutdown.cancelled() => return,

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{ObjectKey, State};
-use windlass_hub_state::{replica::Replica, sealing::Sealer};
+use windlass_hub_state::{replica::Replica, sealing::Sealer, wake};
 use windlass_model::{
     ids::StateRevision,
     resource::{Kind, SETTINGS_CONFIG_MAP},
@@ -33,7 +33,7 @@ pub async fn sweep(replica: Replica, sealer: Arc<Sealer>, shutdown: Cancellation
     let (vault, mut swept) = (Vault { replica, sealer }, SweptRevisions::default());
     let passes = async {
         loop {
-            tokio::time::sleep(PERIOD).await;
+            wake::pause(&vault.replica, PERIOD).await;
             if vault.replica.is_leader()
                 && let Err(error) = pass(&vault, &mut swept).await
             {

@@ -152,3 +152,35 @@ fn a_new_leader_starts_the_heartbeat_timeout_at_its_first_check() {
     hub.disconnect(2);
     assert_eq!(hub.listen(&mut short, 0..100), Some(5));
 }
+
+#[test]
+fn polls_of_changed_clusters_at_deadlines_equal_continuous_full_polls() {
+    // Each bit tells whether the agent is connected in one period of 40 s.
+    for sessions in 0..64_u64 {
+        let mut hub = Hub::running(true);
+        hub.connect(1);
+        let (mut full, mut indexed) = (ReachabilityMonitor::new(LIMIT), ReachabilityMonitor::new(LIMIT));
+        let mut changed = std::collections::BTreeSet::new();
+        for second in 0..240 {
+            let mut commands = Vec::new();
+            let now = Millis::from_secs(second);
+            let is_connected = (sessions >> (second / 40)) & 1 == 1;
+            if is_connected == hub.state.has_no_session(CLUSTER) {
+                if is_connected {
+                    hub.connect(1)
+                } else {
+                    hub.disconnect(1)
+                }
+                changed.extend(hub.effects.iter().filter_map(|effect| match effect {
+                    Effect::Object(change) if change.kind() == Kind::Cluster => Some(change.object.uid.clone()),
+                    _ => None,
+                }));
+            }
+            if !changed.is_empty() || indexed.next_deadline().is_some_and(|due| due <= now) {
+                commands = indexed.poll_changed(&hub.state, &rules::Hourly, now, std::mem::take(&mut changed));
+            }
+            assert_eq!(commands, full.poll(&hub.state, &rules::Hourly, now), "{sessions:06b} at {second} s");
+            commands.into_iter().for_each(|command| drop(hub.apply(command).unwrap()));
+        }
+    }
+}
