@@ -1,19 +1,21 @@
-//! Log compaction: triggers snapshots by log size and purges old entries.
+//! Log compaction: triggers snapshots by log size and by objects changed, and purges old entries.
 //!
-//! openraft triggers snapshots by number of entries; this task adds a limit in bytes. It purges the log only up to the
-//! older of the two retained snapshots, so a node can recover from a damaged newest snapshot by replaying the log.
+//! openraft triggers snapshots by number of entries; this task adds the other two limits. It purges the log only up to
+//! the older of the two retained snapshots, so a node can recover from a damaged newest snapshot by replaying the log.
 
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use super::{log::LogStore, snapshot::SnapshotFolder, types::Raft};
+use super::{log::LogStore, replicated::Replicated, snapshot::SnapshotFolder, types::Raft};
 
 pub(super) struct Compaction {
     pub(super) raft: Raft,
     pub(super) log: LogStore,
     pub(super) folder: Arc<SnapshotFolder>,
+    pub(super) replicated: Arc<dyn Replicated>,
     pub(super) bytes_max: u64,
+    pub(super) changes_max: u64,
 }
 
 impl Compaction {
@@ -30,10 +32,12 @@ impl Compaction {
                 let index = |id: &Option<super::types::LogId>| id.map(|id| id.index);
                 (index(&metrics.last_applied), index(&metrics.snapshot), index(&metrics.purged))
             };
-            let full = applied > snapshot && self.log.bytes_after(snapshot) >= self.bytes_max;
+            let full = applied > snapshot
+                && (self.log.bytes_after(snapshot) >= self.bytes_max
+                    || self.replicated.changes_since_snapshot() >= self.changes_max);
             if full && asked_after != Some(snapshot) {
                 asked_after = Some(snapshot);
-                tracing::debug!(applied, "Raft log reached its size limit; requesting a snapshot");
+                tracing::debug!(applied, "Raft log reached its limit; requesting a snapshot");
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
                 }

@@ -100,7 +100,7 @@ impl RaftNode {
     ) -> Result<Self, StartError> {
         let settings = config.to_openraft().map_err(StartError::Config)?;
         let identity = store.identity();
-        let (log_of, snapshots) = (store.clone(), config.snapshots.clone());
+        let (log_of, snapshots, machine) = (store.clone(), config.snapshots.clone(), Arc::clone(&replicated));
         let load = move || -> Result<_, StartError> {
             let log = LogStore::load(log_of)?;
             let folder = Arc::new(SnapshotFolder::open(&snapshots)?);
@@ -108,7 +108,7 @@ impl RaftNode {
             let snapshot = folder.newest().and_then(|(meta, _)| meta.last_log_id);
             log.check_against(snapshot.as_ref())?;
             log.reconcile(snapshot.as_ref())?;
-            let state = StateMachine::restore(identity.node, replicated, Arc::clone(&folder))?;
+            let state = StateMachine::restore(identity.node, machine, Arc::clone(&folder))?;
             Ok((log, folder, state))
         };
         let (log, folder, state) =
@@ -126,14 +126,17 @@ impl RaftNode {
         let raft = with_leadership(leadership.subscribe(), Box::pin(starting))
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?;
-        Ok(Self::spawn(config, store, raft, log, folder, factory, leadership))
+        let (bytes_max, changes_max) = (config.compact_bytes, config.compact_changes);
+        let compaction =
+            Compaction { raft: raft.clone(), log, folder: Arc::clone(&folder), replicated, bytes_max, changes_max };
+        Ok(Self::spawn(config, store, raft, compaction, folder, factory, leadership))
     }
 
     fn spawn(
         config: RaftConfig,
         store: Store,
         raft: Raft,
-        log: LogStore,
+        compaction: Compaction,
         folder: Arc<SnapshotFolder>,
         factory: Factory,
         publish_leadership: watch::Sender<Leadership>,
@@ -146,8 +149,6 @@ impl RaftNode {
             config.command_bytes_max,
             stop.clone(),
         );
-        let compaction =
-            Compaction { raft: raft.clone(), log, folder: Arc::clone(&folder), bytes_max: config.compact_bytes };
         let (publish, status) = watch::channel(Status::of(&raft.metrics().borrow()));
         publish_leadership.send_replace(status.borrow().leadership());
         let leadership = publish_leadership.subscribe();
@@ -272,6 +273,23 @@ impl RaftNode {
     pub async fn compact(&self) {
         if let Err(error) = self.inner.raft.trigger().snapshot().await {
             tracing::debug!(%error, "failed to trigger a Raft snapshot");
+        }
+    }
+
+    /// Waits until a snapshot contains every entry that is applied now. Returns early if the node stops.
+    pub async fn save_snapshot(&self) {
+        let mut metrics = self.inner.raft.metrics();
+        let applied = metrics.borrow_and_update().last_applied;
+        loop {
+            let saved = metrics.borrow_and_update().snapshot;
+            if saved >= applied {
+                return;
+            }
+            // A snapshot that is already being written ignores this request, so it is repeated after that one.
+            self.compact().await;
+            if metrics.wait_for(|now| now.snapshot != saved).await.is_err() {
+                return;
+            }
         }
     }
 

@@ -14,6 +14,12 @@ pub trait Replicated: Send + Sync + 'static {
     /// millisecond.
     fn apply(&self, index: u64, term: u64, command: &[u8]) -> Vec<u8>;
 
+    /// Returns the number of object changes since the last call of [`Replicated::snapshot`] or [`Replicated::restore`].
+    /// It measures the work that a restart would have to repeat.
+    fn changes_since_snapshot(&self) -> u64 {
+        0
+    }
+
     /// Returns a cheap, consistent copy of the current state, which is written to disk while later commands are
     /// applied. It is never called concurrently with [`Replicated::apply`].
     fn snapshot(&self) -> Box<dyn SnapshotSource>;

@@ -524,3 +524,49 @@ async fn misaddressed_and_malformed_requests_are_rejected() {
     assert_eq!(node.status().borrow().term, 0, "rejected requests must not reach openraft");
     assert!(node.serve(2, &whole).await.is_ok());
 }
+
+/// A state machine in which each command changes a hundred objects.
+#[derive(Default)]
+struct BulkHistory(History, Mutex<u64>);
+
+impl Replicated for BulkHistory {
+    fn apply(&self, index: u64, term: u64, command: &[u8]) -> Vec<u8> {
+        *self.1.lock().unwrap() += 100;
+        self.0.apply(index, term, command)
+    }
+
+    fn changes_since_snapshot(&self) -> u64 {
+        *self.1.lock().unwrap()
+    }
+
+    fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        *self.1.lock().unwrap() = 0;
+        self.0.snapshot()
+    }
+
+    fn restore(&self, input: &mut dyn Read) -> Result<(), RestoreError> {
+        self.0.restore(input)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn snapshots_are_taken_by_objects_changed_and_on_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let settings = RaftConfig { compact_changes: 500, ..config(directory.path()) };
+    let (store, machine) = (open(directory.path(), 1), Arc::new(BulkHistory::default()));
+    let node = RaftNode::start(settings, store, Arc::clone(&machine) as _, Arc::new(NoPeers)).await.unwrap();
+    node.bootstrap(members(&[1])).await.unwrap();
+    lead(&node).await;
+    write(&node, 0..5).await;
+    let mut metrics = node.raft().metrics();
+    let first = async { metrics.wait_for(|now| now.snapshot.is_some()).await.is_ok() };
+    assert!(tokio::time::timeout(PATIENCE, first).await.unwrap());
+
+    write(&node, 5..6).await;
+    let last = node.read_index().await.unwrap();
+    assert!(metrics.wait_for(|now| now.last_applied.is_some_and(|id| id.index >= last)).await.is_ok());
+    assert_eq!(machine.changes_since_snapshot(), 100);
+    tokio::time::timeout(PATIENCE, node.save_snapshot()).await.unwrap();
+    assert_eq!(machine.changes_since_snapshot(), 0);
+    node.shutdown().await;
+}

@@ -6,7 +6,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{Read, Write},
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::{
+        Arc, Mutex, PoisonError, RwLock,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use tokio::sync::{broadcast, watch};
@@ -52,6 +55,7 @@ pub struct LiveState {
     picked: watch::Sender<Option<Arc<State>>>,
     /// The number of applied commands at the last hashed state, and that state's hash.
     hashed: Mutex<Option<(u64, Digest)>>,
+    changes_since_snapshot: AtomicU64,
 }
 
 impl Default for LiveState {
@@ -65,6 +69,7 @@ impl Default for LiveState {
             kinds: KINDS.iter().map(|info| (info.kind, watch::channel(()).0)).collect(),
             picked: watch::channel(None).0,
             hashed: Mutex::default(),
+            changes_since_snapshot: AtomicU64::new(0),
         }
     }
 }
@@ -169,6 +174,8 @@ impl Replicated for LiveState {
                 }
                 let compare = state.meta().applied.is_multiple_of(COMPARE_EVERY);
                 let input = Input::of(matches!(envelope.command, Command::Tick { .. }), &applied.effects);
+                let changes = applied.effects.iter().filter(|effect| matches!(effect, Effect::Object(_))).count();
+                self.changes_since_snapshot.fetch_add(u64::try_from(changes).unwrap_or_default(), Ordering::Relaxed);
                 self.publish(state, applied.effects);
                 self.activity.send_modify(|activity| activity.record(input));
                 if compare {
@@ -185,7 +192,12 @@ impl Replicated for LiveState {
         encode_reply(&result)
     }
 
+    fn changes_since_snapshot(&self) -> u64 {
+        self.changes_since_snapshot.load(Ordering::Relaxed)
+    }
+
     fn snapshot(&self) -> Box<dyn SnapshotSource> {
+        self.changes_since_snapshot.store(0, Ordering::Relaxed);
         snapshot_source(self.state())
     }
 
@@ -196,6 +208,7 @@ impl Replicated for LiveState {
         }
         let state = reader.finish().map_err(restore_error)?;
         self.events.lock().unwrap_or_else(PoisonError::into_inner).restart(state.meta().revision);
+        self.changes_since_snapshot.store(0, Ordering::Relaxed);
         self.publish(state, Vec::new());
         self.wake(|_| true);
         self.activity.send_modify(|activity| activity.record(Input::Definitions));
