@@ -82,6 +82,9 @@ impl Exporter for HubExporter {
         out.gauge("windlass_agent_sessions", "The agents that are connected to this hub.", backend.registry.count())?;
         let help = "The sessions that agents opened on this hub.";
         out.counters("windlass_agent_sessions_opened_total", help)?.add(&[], backend.registry.opened())?;
+        let help = "The documents with project and hub settings that this hub computed for its agents.";
+        let documents = backend.registry.rules_documents.load(std::sync::atomic::Ordering::Relaxed);
+        out.counters("windlass_rules_documents_total", help)?.add(&[], documents)?;
         backend.sources.metrics().write(out)?;
         backend.renderer.metrics().write(out, &state, |cluster| {
             if settings.aggregates_only { Some(String::new()) } else { server_of(&state, cluster).map(str::to_owned) }

@@ -50,6 +50,8 @@ pub enum SessionCommand {
 pub struct Registry {
     sessions: Mutex<BTreeMap<String, Vec<Arc<Entry>>>>,
     next: AtomicU64,
+    /// The number of rules documents that the sessions have computed.
+    pub(crate) rules_documents: AtomicU64,
 }
 
 /// The registry's record of one session, through which other tasks reach it.

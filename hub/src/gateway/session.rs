@@ -339,6 +339,7 @@ impl Session {
         self.connection.set_send_rate(limit);
         self.machine.handle_bandwidth(limit);
         self.machine.reconsider_withheld();
+        self.gateway.registry.rules_documents.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         if let Some(rules) = self.gateway.rules.document(state, &self.cluster) {
             self.machine.handle_rules(&rules);
         }
