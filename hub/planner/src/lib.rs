@@ -19,9 +19,11 @@
 //! - **ApplicationSets** are generated outside the threads that serve the API, and only differences are proposed. One
 //!   generator can name repositories for another, so the sources are not known in advance. If a source is missing, the
 //!   planner discards the run, fetches the source and runs the generators again.
-//! - **Renderings** are cached by their parameters and the Git object IDs that they read. If 50 or more Applications
-//!   track one reference, the planner compares a new commit with the previous one, and evaluates only the Applications
+//! - **Renderings** are cached by the values and the Git object IDs that they read, and Applications that agree on both
+//!   share one (`rendering/cache.rs`). If 50 or more Applications track one reference, the planner compares a new commit with the previous one, and evaluates only the Applications
 //!   that read a changed file.
+//! - **A review** renders a slice of the Applications again in the background, and proposes nothing. If a remote
+//!   resource, a cluster's APIs or the time has changed a result, one pass plans all Applications that read such inputs.
 //! - **A commit that does not affect an Application** causes no message to its agent. At the end of a pass,
 //!   `RevisionSweep` moves the status of up to 500 such Applications to the commit, with one log entry that names a
 //!   range of Applications.

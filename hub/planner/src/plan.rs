@@ -1,8 +1,8 @@
 //! The planning loop, which turns Git and API objects into assignments. Each pass generates ApplicationSets, renders
 //! the Applications that may have changed, and proposes the differences.
 //!
-//! A pass skips an Application whose object, commit, project and clusters are unchanged since the last pass. A periodic
-//! full pass plans every Application, in case a change was missed.
+//! A pass skips an Application whose object, commit, project and clusters are unchanged since the last pass. A review in
+//! the background finds the changes that nothing signals.
 
 mod applications;
 mod claims;
@@ -12,6 +12,7 @@ mod joining;
 mod proposals;
 mod receivers;
 mod requests;
+mod review;
 mod sets;
 mod tracked_refs;
 mod turns;
@@ -51,6 +52,7 @@ use windlass_source::{RefState, Repository, Sources};
 pub(crate) use self::applications::damaged;
 use self::{
     requests::WaitingRequests,
+    review::Reviews,
     tracked_refs::{COMPARED_MIN, Polled},
     watch::{RefKey, Watches},
 };
@@ -60,9 +62,6 @@ use crate::{JoinRenderer, providers::Providers, rendering::Renderer};
 const GATHER: Duration = Duration::from_millis(20);
 /// The interval at which a leader without the operator key checks whether it has the key.
 const KEY_RETRY: Duration = Duration::from_millis(500);
-/// The number of periods after which every Application is planned again, even if it appears unchanged and the hub is
-/// busy.
-const FULL_EVERY: u32 = 30;
 /// The delay before a pass that a Git poll result triggered. It is short because such results rarely come in bursts,
 /// and a user may be waiting.
 const SETTLE: Duration = Duration::from_millis(1);
@@ -104,10 +103,11 @@ pub struct Planner {
     /// Whether the last pass ended early for another project, which must not wait for a pause too.
     was_interrupted: bool,
     /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
-    /// retried until the next full pass.
+    /// retried until the next round of the review.
     unrendered: BTreeMap<NamespacedName, String>,
     pending_prunes: BTreeMap<NamespacedName, data_moves::PendingPrune>,
     removals: WantedRemovals,
+    reviews: Reviews,
     published: Sender<Renders>,
 }
 
@@ -156,6 +156,7 @@ impl Planner {
             unrendered: BTreeMap::new(),
             pending_prunes: BTreeMap::new(),
             removals: WantedRemovals::default(),
+            reviews: Reviews::new(),
             published: Sender::default(),
         }
     }
@@ -202,7 +203,7 @@ impl Planner {
     pub async fn run(mut self, shutdown: CancellationToken) {
         let mut effects = self.replica.live().effects();
         let mut leadership = self.replica.raft().leadership();
-        let (mut forgot, mut took, mut led) = (Instant::now(), Duration::ZERO, false);
+        let (mut took, mut led) = (Duration::ZERO, false);
         let (mut changed, mut due, mut ended) = (ChangedObjects::All, Instant::now(), Instant::now());
         loop {
             let mut gather = GATHER;
@@ -219,11 +220,6 @@ impl Planner {
                 () = self.renderer.plugin_job_finished() => {}
                 // No change was signalled for a whole period. Check all objects in case one was missed.
                 () = tokio::time::sleep_until(due) => changed = ChangedObjects::All,
-            }
-            if forgot.elapsed() >= self.period * FULL_EVERY {
-                self.tracker.plan_all();
-                self.unrendered.clear();
-                forgot = Instant::now();
             }
             let rest = gather.max((took * REST).min(REST_MAX).saturating_sub(ended.elapsed()));
             if shutdown.run_until_cancelled(tokio::time::sleep(rest)).await.is_none() {
@@ -273,6 +269,7 @@ impl Planner {
         self.cluster_secrets.clear();
         self.unrendered.clear();
         self.pending_prunes.clear();
+        self.reviews = Reviews::new();
         self.providers.retain(&BTreeSet::new());
         self.renderer.cancel_plugin_jobs();
         self.publish();
@@ -304,6 +301,7 @@ impl Planner {
             // Plan the generated Applications in this same pass.
             self.application_index.refresh(&self.replica.state());
         }
+        self.collect_reviews();
         self.plan_applications(&repositories).await;
         self.publish();
         let changed = changed.of(Kind::Application).map(|names| names.cloned().collect());
@@ -311,6 +309,7 @@ impl Planner {
         self.handle_requests(&repositories).await;
         self.advance_revisions().await;
         self.review_pending_prunes(&repositories).await;
+        self.start_review(&repositories).await;
         self.watches.end();
     }
 

@@ -3,12 +3,13 @@
 //!
 //! The renderer reports which paths it read. If those paths have the same object IDs at another commit and the
 //! parameters are unchanged, the cached bundle is reused. A commit that touches one of 10,000 paths therefore renders
-//! one Application.
+//! one Application. Applications that agree on everything that a render has read share its result.
 //!
 //! The renderer itself fetches nothing. If a kustomization or chart needs a remote input, this module fetches it with
 //! the credentials that the project permits, and renders again.
 
 mod build_environment;
+mod cache;
 mod fetching;
 mod inputs;
 mod memo;
@@ -16,13 +17,15 @@ mod plugin_jobs;
 mod plugins;
 mod sops;
 mod sources;
+#[cfg(test)]
+mod tests;
 mod timeouts;
 mod unreviewed;
 mod work;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicBool},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 
@@ -46,10 +49,11 @@ pub use self::{
     sources::{OpenedSource, SourceRef, revision},
 };
 use self::{
+    cache::RenderCache,
     fetching::FetchedCharts,
     memo::Memo,
     timeouts::{CancelOnDrop, Postponement, RenderTimeouts},
-    work::{Attempt, SourceInput, UnstoredBundle, Work},
+    work::{Attempt, SourceInput, UnstoredBundle, Work, cache_key},
 };
 use crate::metrics::{PlannerMetrics, RenderResult};
 
@@ -69,7 +73,7 @@ pub struct Renderer {
     /// The time of each project's uncached renders since the planner last reset it. Plans are not included.
     spent: Arc<Mutex<BTreeMap<String, Duration>>>,
     remotes: Remotes,
-    memo: Arc<Mutex<Memo<CachedRender>>>,
+    cache: Arc<RenderCache>,
     metrics: Arc<PlannerMetrics>,
     plugins: Option<Arc<plugins::PluginRenders>>,
     /// The files that each Application's last render read, by the digest of its UID.
@@ -83,6 +87,32 @@ pub struct Renderer {
 /// The paths that a render read from a tree, each with its object ID, or `None` if the path did not exist.
 pub type ReadPaths = BTreeMap<String, Option<String>>;
 
+/// The paths that one Application's manifests depend on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RenderReads {
+    /// The paths of each source. All Applications with the same result share this copy.
+    shared: Arc<[ReadPaths]>,
+    /// The paths that only this Application depends on and that have no object ID, each with the index of its source.
+    own: Vec<(usize, String)>,
+}
+
+impl RenderReads {
+    /// Returns all paths, by source.
+    pub(crate) fn by_source(&self) -> Vec<ReadPaths> {
+        let mut all = self.shared.to_vec();
+        for (source, path) in &self.own {
+            if let Some(paths) = all.get_mut(*source) {
+                paths.insert(path.clone(), None);
+            }
+        }
+        all
+    }
+
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
+        self.shared.iter().flat_map(ReadPaths::keys).chain(self.own.iter().map(|(_, path)| path)).map(String::as_str)
+    }
+}
+
 #[derive(Debug)]
 pub struct Rendering {
     /// The rendered bundle, and the information from its manifests that appears in the Application's status.
@@ -91,9 +121,12 @@ pub struct Rendering {
     pub(crate) unreadable: Arc<[Vec<String>]>,
     /// Protects the bundle from garbage collection until it is committed.
     pub lease: Option<BlobLease>,
-    /// For each source, the paths that the result depends on. A commit that changes none of them renders the same
-    /// bundle. `None` if the result depends on the commit ID itself.
-    pub read: Option<Arc<[ReadPaths]>>,
+    /// The paths that the result depends on. A commit that changes none of them renders the same bundle. `None` if the
+    /// result depends on the commit ID itself.
+    pub read: Option<RenderReads>,
+    /// Whether the result depends on an input that can change without a commit or an edit: the cluster's capabilities,
+    /// the time, a remote resource or a plugin.
+    pub(crate) is_volatile: bool,
     /// The fingerprints of the files that were read, and of the commit if the result depends on it.
     pub inputs: Arc<[Input]>,
 }
@@ -138,27 +171,6 @@ impl AttemptError {
     }
 }
 
-#[derive(Debug)]
-struct CachedRender {
-    inputs: Arc<[Input]>,
-    read: Arc<[ReadPaths]>,
-    /// The digest of the inputs that only Helm charts use. `None` if the render had no charts.
-    chart_inputs: Option<Digest>,
-    observed: RenderedSources,
-    unreadable: Arc<[Vec<String>]>,
-}
-
-impl CachedRender {
-    /// Returns the estimated memory use of this cache entry.
-    fn bytes(&self) -> usize {
-        let RenderedSources { images, kinds, warnings, .. } = &self.observed;
-        let paths = self.read.iter().flatten().flat_map(|(path, id)| std::iter::once(path).chain(id));
-        let kinds = kinds.iter().flat_map(|(group, kind, namespace)| [group, kind, namespace]);
-        let strings = paths.chain(kinds).chain(images).chain(warnings).chain(self.unreadable.iter().flatten());
-        strings.map(|string| string.len() + STRING_OVERHEAD).sum::<usize>() + size_of_val(&*self.inputs)
-    }
-}
-
 impl Renderer {
     /// Creates a renderer that runs at most `workers` renders at a time, each limited to `timeout`.
     #[must_use]
@@ -180,7 +192,7 @@ impl Renderer {
             timeouts: patience,
             workers,
             remotes,
-            memo: Arc::new(Mutex::new(Memo::new())),
+            cache: Arc::new(RenderCache::new()),
             metrics: Arc::default(),
             plugins: None,
             reads: Arc::new(Mutex::new(Memo::new())),
@@ -238,11 +250,12 @@ impl Renderer {
         }
         self.withhold_secrets(&mut parts);
         let revision = revision(opened.iter().map(|opened| &opened.commit));
-        let mut charts = FetchedCharts::default();
+        let (mut charts, mut round) = (FetchedCharts::default(), 0);
         // The loop terminates: each round mounts the missing inputs, and their number is limited.
         loop {
-            match self.attempt(application, parts.clone(), &revision).await {
+            match self.attempt(application, parts.clone(), &revision, round).await {
                 Ok(mut rendering) => {
+                    rendering.is_volatile |= round > 0;
                     rendering.observed.warnings.extend(opened.iter().filter_map(|opened| opened.warning.clone()));
                     return Ok(rendering);
                 }
@@ -258,18 +271,28 @@ impl Renderer {
                     self.fetch_charts(application, wanted, repositories, &mut charts, tree(&mut parts, index)?).await?;
                 }
             }
+            round += 1;
         }
     }
 
+    /// Returns the shared result for these inputs, or renders and stores one. `round` is the number of earlier attempts
+    /// that ended because a remote input was missing.
     async fn attempt(
         &self,
         application: &RenderableApplication,
         parts: Vec<SourceInput>,
         revision: &str,
+        round: usize,
     ) -> Result<Rendering, AttemptError> {
         let given_up = Arc::new(AtomicBool::new(false));
-        let work = Work::new(self, application, parts, revision, &given_up);
+        let parts: Arc<[SourceInput]> = parts.into();
+        let work = Work::new(self, application, Arc::clone(&parts), revision, &given_up);
         let _waiter = CancelOnDrop(given_up);
+        let key = cache_key(work.common, &parts);
+        // Files that a user has chosen or uploaded must not influence what is deployed.
+        let is_shared = self.captured.is_none() && !application.is_preview;
+        let files = Digest::of(format!("{revision} {round}").as_bytes());
+        let _running = if is_shared { Some(self.cache.start(&key, files).await) } else { None };
         let permit = tokio::time::timeout(WORKER_WAIT_TIMEOUT, self.workers.acquire(&application.project)).await;
         let permit = permit.map_err(|_| {
             AttemptError::Hub(format!(
@@ -302,32 +325,23 @@ impl Renderer {
                 });
             }
         };
-        let UnstoredBundle { key, chart_inputs: told, bundle, observed, unreadable, read, inputs, depends } =
-            match rendered {
-                Attempt::Known(rendering) => {
-                    self.metrics.count_render(RenderResult::Cached);
-                    return Ok(*rendering);
-                }
-                Attempt::New(rendered) => *rendered,
-            };
+        let UnstoredBundle { bundle, shared, rendering } = match rendered {
+            Attempt::Known(rendering) => {
+                self.metrics.count_render(RenderResult::Cached);
+                return Ok(*rendering);
+            }
+            Attempt::New(rendered) => *rendered,
+        };
         if self.captured.is_some() {
-            return Ok(Rendering { observed, unreadable, lease: None, read: depends.then_some(read), inputs });
+            return Ok(rendering);
         }
         let stored = self.bundles.save_releasing(bundle, permit).await;
         let lease = stored.map_err(|error| AttemptError::Hub(error.to_string()))?;
         self.metrics.count_render(RenderResult::Rendered);
-        let (kept, files) = (observed.clone(), Arc::clone(&unreadable));
-        self.remember(
-            key,
-            CachedRender {
-                inputs: Arc::clone(&inputs),
-                read: Arc::clone(&read),
-                chart_inputs: told,
-                observed: kept,
-                unreadable: files,
-            },
-        );
-        Ok(Rendering { observed, unreadable, lease: Some(lease), read: depends.then_some(read), inputs })
+        if is_shared {
+            self.cache.insert(&key, shared);
+        }
+        Ok(Rendering { lease: Some(lease), ..rendering })
     }
 
     /// Waits until the blobs of these leases are stored on a majority of hubs. Call this before proposing their
@@ -359,15 +373,6 @@ impl Renderer {
             compared.push(comparison.answer(&contents));
         }
         windlass_hub_core::Command::Compared { compared }
-    }
-
-    fn remember(&self, key: Digest, remembered: CachedRender) {
-        let bytes = remembered.bytes();
-        self.memo.lock().unwrap_or_else(PoisonError::into_inner).insert(key, remembered, bytes);
-    }
-
-    fn remembered(&self, key: &Digest) -> Option<Arc<CachedRender>> {
-        self.memo.lock().unwrap_or_else(PoisonError::into_inner).get(key)
     }
 }
 

@@ -3,19 +3,19 @@
 use windlass_model::resource::KustomizeSource;
 
 use crate::{
-    environment::BuildEnvironment,
+    environment::RecordedEnvironment,
     kustomize::{KustomizeFlags, KustomizeHelm, LoadRestrictions, Reorder},
 };
 
 /// Returns the build flags from the hub's and the source's `buildOptions`. Each ignored option adds a warning.
 pub(crate) fn flags(
     overrides: Option<&KustomizeSource>,
-    environment: &BuildEnvironment,
+    environment: &RecordedEnvironment<'_>,
     warnings: &mut Vec<String>,
 ) -> KustomizeFlags {
     let mut options = Options::default();
     // The hub's own options are trusted. A source may lift load restrictions only if the hub allows it.
-    options.read(&environment.kustomize_build_options, true, warnings);
+    options.read(environment.kustomize_build_options, true, warnings);
     let own = overrides.map_or("", |overrides| overrides.build_options.as_str());
     options.read(own, environment.allow_load_restrictions_none, warnings);
     let Options { mut flags, is_helm_enabled, mut helm } = options;
@@ -28,8 +28,8 @@ pub(crate) fn flags(
             helm.kube_version = version;
         }
         let versions = versions.filter(|versions| !versions.is_empty()).map(Vec::as_slice);
-        helm.api_versions.extend_from_slice(versions.unwrap_or(&environment.api_versions));
-        helm.chance = environment.chance;
+        helm.api_versions.extend_from_slice(versions.unwrap_or_else(|| environment.api_versions()));
+        helm.chance = environment.chance_for_templates();
         flags.helm = Some(helm);
     }
     flags
@@ -82,18 +82,17 @@ impl Options {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::helm::Randomness;
+    use crate::{BuildEnvironment, ClusterCapabilities, helm::Randomness};
 
     fn read(hub: &str, own: &str, cluster: &str) -> (KustomizeFlags, Vec<String>) {
         let environment = BuildEnvironment {
             kustomize_build_options: hub.to_owned(),
-            kube_version: cluster.to_owned(),
-            api_versions: vec!["b/v1".to_owned()].into(),
+            capabilities: ClusterCapabilities::new(cluster, &["b/v1"]),
             ..BuildEnvironment::default()
         };
         let source = KustomizeSource { build_options: own.to_owned(), ..KustomizeSource::default() };
         let mut warnings = Vec::new();
-        (flags(Some(&source), &environment, &mut warnings), warnings)
+        (flags(Some(&source), &RecordedEnvironment::new(&environment), &mut warnings), warnings)
     }
 
     #[test]

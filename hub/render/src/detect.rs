@@ -6,7 +6,7 @@ use windlass_model::resource::{ApplicationSource, DirectorySource, KustomizeSour
 
 use crate::{
     corrections::Correction,
-    environment::BuildEnvironment,
+    environment::{EnvironmentReads, RecordedEnvironment},
     error::{Problem, ProblemKind},
     kustomize::file::FILE_NAMES,
     path,
@@ -78,7 +78,7 @@ pub(crate) fn source_type(
 /// Returns the source without the tool blocks that Argo CD considers empty, such as the `directory: {recurse: false}` of its web form.
 ///
 /// Argo CD 3.4 removes them from `spec.source` only. In `spec.sources` an empty block still selects the tool.
-pub(crate) fn normalized(source: &ApplicationSource, environment: &BuildEnvironment) -> ApplicationSource {
+pub(crate) fn normalized(source: &ApplicationSource, environment: &RecordedEnvironment<'_>) -> ApplicationSource {
     let mut source = source.clone();
     if environment.corrections.has(Correction::EmptyToolBlocks) && !environment.is_listed_source {
         source.directory.take_if(|directory| is_empty_directory(directory));
@@ -133,11 +133,14 @@ pub(crate) fn overridden(
     reader: &mut Reader<'_>,
     root: &str,
     source: &ApplicationSource,
-    app_name: &str,
+    environment: &RecordedEnvironment<'_>,
 ) -> Result<ApplicationSource, Problem> {
     let mut names = vec![".argocd-source.yaml".to_owned()];
-    if !app_name.is_empty() && !app_name.contains('/') {
-        names.push(format!(".argocd-source-{app_name}.yaml"));
+    if let Some(own) = environment.own_override_file()
+        && !reader.skip_absent_override(path::join(root, &own)?)?
+    {
+        environment.record(EnvironmentReads::INSTANCE_NAME);
+        names.push(own);
     }
     let mut merged = source.clone();
     for name in names {

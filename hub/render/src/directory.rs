@@ -15,7 +15,7 @@ use windlass_model::{
 use crate::{
     corrections::{Correction, Corrections},
     encoding::{self, Content},
-    environment::BuildEnvironment,
+    environment::RecordedEnvironment,
     error::{Problem, ProblemKind, RenderError},
     jsonnet::JsonnetContext,
     reader::Reader,
@@ -33,7 +33,7 @@ pub(crate) fn render(
     reader: &mut Reader<'_>,
     root: &str,
     source: &ApplicationSource,
-    environment: &BuildEnvironment,
+    environment: &RecordedEnvironment<'_>,
 ) -> Result<Vec<Value>, RenderError> {
     let (options, jsonnet) =
         (&source.directory.clone().unwrap_or_default(), JsonnetContext { root, source, environment });

@@ -1,16 +1,16 @@
 //! The build environment: the Application and cluster details that are available during rendering.
 
+mod capabilities;
+mod recorded;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
-use windlass_formats::json;
-use windlass_model::{jsonnet::Evaluator, resource::ApplicationSource};
+use windlass_model::jsonnet::Evaluator;
 
-use crate::{
-    corrections::{Correction, Corrections},
-    helm::Randomness,
-    sops::SopsOptions,
-};
+pub(crate) use self::recorded::RecordedEnvironment;
+pub use self::{capabilities::ClusterCapabilities, recorded::EnvironmentReads};
+use crate::{corrections::Corrections, helm::Randomness, sops::SopsOptions};
 
 /// The Application details, destination cluster details and hub settings that affect rendering.
 #[derive(Debug, Clone, Default)]
@@ -29,10 +29,8 @@ pub struct BuildEnvironment {
     pub kustomize_build_options: String,
     /// Whether a source may set Kustomize's `--load-restrictor=LoadRestrictionsNone`.
     pub allow_load_restrictions_none: bool,
-    /// The Kubernetes version of the destination cluster, for Helm's `.Capabilities`. Empty if unknown.
-    pub kube_version: String,
-    /// The API versions that the destination cluster serves, both as `apps/v1` and as `apps/v1/Deployment`.
-    pub api_versions: Arc<[String]>,
+    /// The Kubernetes version and APIs of the destination cluster.
+    pub capabilities: ClusterCapabilities,
     /// The random seed and current time that chart templates use.
     pub chance: Randomness,
     /// The root directory of each source that has a `ref`, by ref name. `None` means that the source has not been
@@ -57,58 +55,9 @@ pub struct BuildEnvironment {
 impl BuildEnvironment {
     /// Sets the Kubernetes version and API versions from a Cluster's `status.facts`, which its agent reports.
     #[must_use]
-    pub fn on_cluster(mut self, facts: &Value) -> Self {
-        let version = json::text(facts, &["kubernetesVersion"]);
-        // Simulated clusters have no numeric version, so charts get Helm's default.
-        if version.trim_start_matches('v').starts_with(|first: char| first.is_ascii_digit()) {
-            self.kube_version = version.to_owned();
-        }
-        let versions = facts.get("apiVersions").and_then(Value::as_object).into_iter().flatten();
-        let served = versions.flat_map(|(version, kinds)| {
-            let kinds = kinds.as_array().into_iter().flatten().filter_map(Value::as_str);
-            let with_kind = kinds.map(move |kind| format!("{version}/{kind}"));
-            std::iter::once(version.clone()).chain(with_kind)
-        });
-        self.api_versions = served.collect();
-        self
-    }
-
-    /// Returns `ARGOCD_APP_NAME`, which also names `.argocd-source-<app>.yaml`.
-    pub(crate) fn instance_name(&self) -> &str {
-        let is_qualified = !self.tracking_name.is_empty() && self.corrections.has(Correction::QualifiedAppName);
-        if is_qualified { &self.tracking_name } else { &self.app_name }
-    }
-
-    /// Returns the Kubernetes version that charts see: the source's own, else the cluster's.
-    ///
-    /// Argo CD keeps only the numbers, so that a constraint such as `>=1.30.0` accepts `v1.31.4-eks-2d5f260`.
-    pub(crate) fn chart_kube_version(&self, own: &str) -> String {
-        let version = if own.is_empty() { self.kube_version.as_str() } else { own };
-        let digits = version.trim_start().trim_start_matches('v');
-        let numbers = digits.split(|next: char| !next.is_ascii_digit() && next != '.').next().unwrap_or_default();
-        let is_plain = numbers.contains('.') && self.corrections.has(Correction::PlainKubeVersion);
-        if is_plain { numbers.trim_end_matches('.') } else { version }.to_owned()
-    }
-
-    /// Expands `$NAME` and `${NAME}` as Go's `os.Expand` does. `$$` becomes `$`, and unknown variables become empty.
-    pub(crate) fn expand(&self, text: &str, source: &ApplicationSource) -> String {
-        expand_with(text, |name| self.variable(name, source))
-    }
-
-    pub(crate) fn variable(&self, name: &str, source: &ApplicationSource) -> String {
-        let short = |length: usize| self.revision.chars().take(length).collect::<String>();
-        match name {
-            "ARGOCD_APP_NAME" => self.instance_name().to_owned(),
-            "ARGOCD_APP_NAMESPACE" => self.app_namespace.clone(),
-            "ARGOCD_APP_PROJECT_NAME" => self.project_name.clone(),
-            "ARGOCD_APP_REVISION" => self.revision.clone(),
-            "ARGOCD_APP_REVISION_SHORT" => short(7),
-            "ARGOCD_APP_REVISION_SHORT_8" => short(8),
-            "ARGOCD_APP_SOURCE_PATH" => source.path.clone(),
-            "ARGOCD_APP_SOURCE_REPO_URL" => source.repo_url.clone(),
-            "ARGOCD_APP_SOURCE_TARGET_REVISION" => source.target_revision.clone(),
-            _ => String::new(),
-        }
+    pub fn on_cluster(self, facts: &Value) -> Self {
+        let facts = facts.clone();
+        Self { capabilities: ClusterCapabilities::from_facts(move || facts), ..self }
     }
 }
 
@@ -165,6 +114,8 @@ fn shell_name(text: &str) -> (Name<'_>, &str) {
 
 #[cfg(test)]
 mod tests {
+    use windlass_model::resource::ApplicationSource;
+
     use super::*;
 
     #[test]
@@ -174,6 +125,7 @@ mod tests {
             revision: "0123456789abcdef".to_owned(),
             ..BuildEnvironment::default()
         };
+        let environment = RecordedEnvironment::new(&environment);
         let source = ApplicationSource { path: "a/b".to_owned(), ..ApplicationSource::default() };
         let check = |text: &str, expect: &str| assert_eq!(environment.expand(text, &source), expect, "{text}");
         check("x-$ARGOCD_APP_NAME-${ARGOCD_APP_REVISION_SHORT}", "x-shop-0123456");

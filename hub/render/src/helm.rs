@@ -200,7 +200,8 @@ fn documents_within(
     options: &HelmOptions,
 ) -> Result<Vec<ChartDocument>, Problem> {
     reader.has_charts = true;
-    let RenderedChart { documents, steps } = template(chart, given, options, reader.limits)?;
+    let RenderedChart { documents, steps, has_used_chance } = template(chart, given, options, reader.limits)?;
+    reader.has_used_chance |= has_used_chance;
     reader.charge_steps(steps)?;
     reader.charge_bytes(documents.iter().map(|document| document.text.len()).sum())?;
     Ok(documents)
@@ -300,6 +301,8 @@ fn merge_user_values(given: &HelmValues, read: &ReadFile<'_>, corrections: Corre
 struct RenderedChart {
     documents: Vec<ChartDocument>,
     steps: usize,
+    /// Whether any pass has used the current time or a random value.
+    has_used_chance: bool,
 }
 
 fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limits) -> Result<RenderedChart, Problem> {
@@ -326,7 +329,7 @@ fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limit
         warnings.tables(&chart, &values::coalesced(&chart, given, Null::Removes).map_err(failed)?, "");
     }
     let chart = &chart;
-    let steps = Cell::new(0_usize);
+    let (steps, has_used_chance) = (Cell::new(0_usize), Cell::new(false));
     let render = |session: &Session| {
         let values = values::coalesced(chart, given, Null::Removes).map_err(failed)?;
         if !options.skip_schema_validation {
@@ -341,6 +344,7 @@ fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limit
         let Value::Map(top) = top else { return Ok(Vec::new()) };
         let printed = engine::parse(chart, &top)?.run(session)?;
         steps.set(steps.get().saturating_add(session.steps()));
+        has_used_chance.set(has_used_chance.get() || session.has_used_circumstances());
         documents(chart, &printed, options)
     };
     let within =
@@ -355,7 +359,7 @@ fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limit
             })
         }
     }?;
-    Ok(RenderedChart { documents, steps: steps.get() })
+    Ok(RenderedChart { documents, steps: steps.get(), has_used_chance: has_used_chance.get() })
 }
 
 fn documents(

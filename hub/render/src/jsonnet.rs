@@ -12,7 +12,7 @@ use windlass_model::{
 
 use crate::{
     directory::flatten,
-    environment::BuildEnvironment,
+    environment::RecordedEnvironment,
     error::{Problem, ProblemKind},
     path,
     reader::Reader,
@@ -40,7 +40,7 @@ struct Variable {
 pub(crate) struct JsonnetContext<'a> {
     pub(crate) root: &'a str,
     pub(crate) source: &'a ApplicationSource,
-    pub(crate) environment: &'a BuildEnvironment,
+    pub(crate) environment: &'a RecordedEnvironment<'a>,
 }
 
 impl JsonnetContext<'_> {

@@ -38,7 +38,7 @@ pub use crate::{
     dependencies::{ChartDependency, ChartOrigin},
     detect::SourceType,
     directory::contains_manifests,
-    environment::BuildEnvironment,
+    environment::{BuildEnvironment, ClusterCapabilities, EnvironmentReads},
     error::{Problem, ProblemKind, RenderError},
     helm::{
         ArchiveError, ArchiveLimits, ChartDocument, ChartLocation, HelmOptions, HelmValues, HelmWarnings, Randomness,
@@ -50,7 +50,7 @@ pub use crate::{
     plugin::{PluginCall, plugin_call},
     reader::ReadUsage,
     remote::{GitDirectory, is_web_address},
-    request::{RenderedSource, Request, render, render_all},
+    request::{OwnOverride, RenderedSource, Request, own_override, render, render_all},
     secrets::find_unresolved_secret,
     sops::{HelmSecrets, SopsOptions},
     tree::{Entry, EntryKind, MemoryTree, Remote, Tree, TreeError},

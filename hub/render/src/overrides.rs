@@ -11,7 +11,7 @@ use windlass_model::resource::{
 
 use crate::{
     corrections::Correction,
-    environment::BuildEnvironment,
+    environment::RecordedEnvironment,
     error::Problem,
     kustomize::{
         file::{FILE_NAMES, Image, Kustomization, Label, Patch, PatchOptions, Replica, Selector},
@@ -32,7 +32,7 @@ pub(crate) fn apply(
     kustomization: &mut Kustomization,
     overrides: &KustomizeSource,
     source: &ApplicationSource,
-    environment: &BuildEnvironment,
+    environment: &RecordedEnvironment<'_>,
     reader: &mut Reader<'_>,
     root: &str,
 ) -> Result<(), Problem> {

@@ -10,7 +10,7 @@ use windlass_model::resource::ApplicationSource;
 use crate::{
     detect::{self, SourceType},
     directory,
-    environment::{self, BuildEnvironment},
+    environment::{self, RecordedEnvironment},
     error::{Problem, ProblemKind, RenderError},
     path,
     reader::Reader,
@@ -74,13 +74,14 @@ struct Parameter {
 /// # Errors
 /// The source's path, override files or `plugin` block are invalid.
 pub fn plugin_call(request: &Request<'_>) -> Result<Option<PluginCall>, RenderError> {
-    let (mut reader, environment) = (Reader::new(request.tree, request.limits), request.environment);
+    let (mut reader, environment) =
+        (Reader::new(request.tree, request.limits), &RecordedEnvironment::new(request.environment));
     reader.corrections = environment.corrections;
     let directory = path::join("", request.source.path.trim_matches('/'))
         .map_err(|problem| problem.in_field("spec.source.path"))?;
     check_root(&mut reader, &directory)?;
     let source = detect::normalized(request.source, environment);
-    let source = detect::overridden(&mut reader, &directory, &source, environment.instance_name())?;
+    let source = detect::overridden(&mut reader, &directory, &source, environment)?;
     let is_required = detect::source_type(&mut reader, &directory, &source)? == SourceType::Plugin;
     if !is_required && (source.helm.is_some() || source.kustomize.is_some() || source.directory.is_some()) {
         return Ok(None);
@@ -94,14 +95,14 @@ pub fn plugin_call(request: &Request<'_>) -> Result<Option<PluginCall>, RenderEr
 }
 
 fn variables(
-    environment: &BuildEnvironment,
+    environment: &RecordedEnvironment<'_>,
     source: &ApplicationSource,
     plugin: Option<&PluginSource>,
 ) -> Vec<(String, String)> {
     let standard = APPLICATION_VARIABLES.iter().map(|name| ((*name).to_owned(), environment.variable(name, source)));
     let mut standard: BTreeMap<String, String> = standard.filter(|(_, value)| !value.is_empty()).collect();
     standard.insert("KUBE_VERSION".to_owned(), environment.chart_kube_version(""));
-    standard.insert("KUBE_API_VERSIONS".to_owned(), environment.api_versions.join(","));
+    standard.insert("KUBE_API_VERSIONS".to_owned(), environment.api_versions().join(","));
     let mut all: Vec<(String, String)> = standard.clone().into_iter().collect();
     let Some(plugin) = plugin else { return all };
     for Variable { name, value } in plugin.env.iter().flatten() {
@@ -163,13 +164,13 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{Limits, MemoryTree, RenderedSource, render};
+    use crate::{BuildEnvironment, ClusterCapabilities, Limits, MemoryTree, RenderedSource, render};
 
     fn with_request<T>(source: Value, output: Option<&str>, run: impl FnOnce(&Request<'_>) -> T) -> T {
         let tree = MemoryTree::new([("app/Chart.yaml", ""), ("other/.argocd-source.yaml", "plugin: {name: cue}")]);
         let environment = BuildEnvironment {
             app_name: "shop".to_owned(),
-            kube_version: "v1.31.4-eks".to_owned(),
+            capabilities: ClusterCapabilities::new("v1.31.4-eks", &[]),
             plugin_output: output.map(|output| vec![output.to_owned()].into()),
             ..BuildEnvironment::default()
         };

@@ -46,6 +46,10 @@ pub(crate) struct Reader<'t> {
     pub(crate) unreadable: Vec<String>,
     /// Whether a Helm chart was rendered, which makes the output depend on cluster capabilities and the random seed.
     pub(crate) has_charts: bool,
+    /// Whether a template has used the current time or a random value.
+    pub(crate) has_used_chance: bool,
+    /// The path of the Application's own override file, if that file does not exist.
+    absent_override: Option<String>,
     /// Ciphertext in the Helm values and generator inputs that were read.
     pub(crate) encrypted: EncryptedInputs,
     pub(crate) sops: SopsFiles,
@@ -69,6 +73,8 @@ impl<'t> Reader<'t> {
             warnings: Vec::new(),
             unreadable: Vec::new(),
             has_charts: false,
+            has_used_chance: false,
+            absent_override: None,
             encrypted: EncryptedInputs::default(),
             sops: SopsFiles::default(),
             usage: ReadUsage::default(),
@@ -119,6 +125,21 @@ impl<'t> Reader<'t> {
             self.charge_bytes(content.len()).map_err(|problem| problem.in_file(path))?;
         }
         Ok(content)
+    }
+
+    /// Returns whether the Application's own override file at `path` is missing. That lookup is recorded separately,
+    /// because it does not make the result specific to the Application.
+    pub(crate) fn skip_absent_override(&mut self, path: String) -> Result<bool, Problem> {
+        if !is_absent(self.tree, &path) {
+            return Ok(false);
+        }
+        self.absent_override = Some(path);
+        self.charge_steps(1).map(|()| true)
+    }
+
+    /// Returns the path of the missing override file, unless the rendering has also looked it up for another reason.
+    pub(crate) fn own_path(&self) -> Option<String> {
+        self.absent_override.clone().filter(|path| !self.read.contains(path))
     }
 
     /// Charges `bytes` to the rendering's memory limit.
@@ -197,7 +218,7 @@ impl<'t> Reader<'t> {
     /// Returns the object ID of every path that was looked up, with `None` for missing paths.
     pub(crate) fn object_ids(&self) -> Result<BTreeMap<String, Option<String>>, Problem> {
         let id = |path: &String| Ok((path.clone(), self.tree.object_id(path).map_err(Problem::from)?));
-        self.read.iter().map(id).collect()
+        self.read.iter().chain(&self.absent_override).map(id).collect()
     }
 
     /// Charges `steps` to the rendering's work limit.
@@ -219,6 +240,11 @@ impl<'t> Reader<'t> {
             self.read.insert(path.to_owned());
         }
     }
+}
+
+/// Returns whether `path` certainly does not exist.
+pub(crate) fn is_absent(tree: &dyn Tree, path: &str) -> bool {
+    matches!(tree.object_id(path), Ok(None)) && matches!(tree.read(path), Ok(None))
 }
 
 /// Parses YAML resources or patches. `name` identifies the text in errors and warnings.

@@ -9,13 +9,13 @@ use crate::{
     build_options,
     detect::{self, SourceType},
     directory,
-    environment::BuildEnvironment,
+    environment::{BuildEnvironment, EnvironmentReads, RecordedEnvironment},
     error::{Problem, ProblemKind, RenderError},
     helm,
     kustomize::build_adjusted,
     limits::Limits,
     overrides, path,
-    reader::{ReadUsage, Reader},
+    reader::{self, ReadUsage, Reader},
     secrets,
     sops::{self, SopsFiles},
     tree::Tree,
@@ -56,9 +56,12 @@ pub struct RenderedSource {
     pub warnings: Vec<String>,
     /// The files that were skipped because they could not be read as manifests. See [`crate::contains_manifests`].
     pub unreadable: Vec<String>,
-    /// Whether a Helm chart was rendered. The result then also depends on the cluster's capabilities and the random
-    /// seed.
+    /// Whether a Helm chart was rendered.
     pub has_charts: bool,
+    /// The Application-specific values of the build environment that the result depends on.
+    pub environment_reads: EnvironmentReads,
+    /// The path that is in `read` only because the Application's own override file would be there.
+    pub own_path: Option<String>,
     /// The object ID of every path that was looked up, with `None` for missing paths. The result stays valid while
     /// these IDs are unchanged.
     pub read: BTreeMap<String, Option<String>>,
@@ -70,15 +73,15 @@ pub struct RenderedSource {
 /// # Errors
 /// The source cannot be rendered. The error contains all problems that could be found in one pass.
 pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
+    let environment = &RecordedEnvironment::new(request.environment);
     let mut reader = Reader::new(request.tree, request.limits);
-    reader.corrections = request.environment.corrections;
-    reader.sops = SopsFiles::new(request.environment);
+    reader.corrections = environment.corrections;
+    reader.sops = SopsFiles::new(environment);
     let root = path::join("", request.source.path.trim_matches('/'))
         .map_err(|problem| problem.in_field("spec.source.path"))?;
     check_root(&mut reader, &root)?;
-    let environment = request.environment;
     let source = detect::normalized(request.source, environment);
-    let source = detect::overridden(&mut reader, &root, &source, environment.instance_name())?;
+    let source = detect::overridden(&mut reader, &root, &source, environment)?;
     let source_type = match environment.plugin_output {
         Some(_) => SourceType::Plugin,
         None => detect::source_type(&mut reader, &root, &source)?,
@@ -87,7 +90,7 @@ pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
         SourceType::Directory => directory::render(&mut reader, &root, &source, environment),
         SourceType::Kustomize => kustomize(&mut reader, &root, &source, environment),
         SourceType::Helm => helm::source::render(&mut reader, &root, &source, environment),
-        SourceType::Plugin => match &environment.plugin_output {
+        SourceType::Plugin => match environment.plugin_output {
             Some(output) => crate::plugin::manifests(&reader, output),
             None => {
                 return Err(Problem::new(ProblemKind::NeedsPlugin, NO_PLUGINS).in_field("spec.source.plugin").into());
@@ -106,9 +109,38 @@ pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     manifests.iter().try_for_each(check_name).map_err(|problem| reader.sops.redact_error(problem.into()))?;
     reader.warnings.iter_mut().for_each(|warning| reader.sops.redact(warning));
     check_limits(&manifests, request.limits)?;
-    let read = reader.object_ids()?;
+    if reader.has_used_chance {
+        environment.record(EnvironmentReads::TIME_AND_SEED);
+    }
+    let (read, own_path, environment_reads) = (reader.object_ids()?, reader.own_path(), environment.reads());
     let Reader { warnings, unreadable, has_charts, usage, .. } = reader;
-    Ok(RenderedSource { source_type, manifests, warnings, unreadable, has_charts, read, usage })
+    Ok(RenderedSource {
+        source_type,
+        manifests,
+        warnings,
+        unreadable,
+        has_charts,
+        environment_reads,
+        own_path,
+        read,
+        usage,
+    })
+}
+
+/// An Application's `.argocd-source-<app>.yaml` in the directory of a source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OwnOverride {
+    pub path: String,
+    /// Whether the file certainly does not exist. Only then may the Application use another Application's result.
+    pub is_absent: bool,
+}
+
+/// Returns the override file that [`render`] looks up for this Application, or `None` if it looks up none.
+#[must_use]
+pub fn own_override(request: &Request<'_>) -> Option<OwnOverride> {
+    let root = path::join("", request.source.path.trim_matches('/')).ok()?;
+    let path = path::join(&root, &RecordedEnvironment::new(request.environment).own_override_file()?).ok()?;
+    Some(OwnOverride { is_absent: reader::is_absent(request.tree, &path), path })
 }
 
 /// Renders all sources of an Application, with one size limit for their combined output. A source that only provides a
@@ -149,7 +181,7 @@ fn kustomize(
     reader: &mut Reader<'_>,
     root: &str,
     source: &ApplicationSource,
-    environment: &BuildEnvironment,
+    environment: &RecordedEnvironment<'_>,
 ) -> Result<Vec<Value>, RenderError> {
     let options = source.kustomize.as_ref();
     let flags = build_options::flags(options, environment, &mut reader.warnings);

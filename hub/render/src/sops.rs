@@ -16,7 +16,7 @@ use windlass_sops::{CIPHERTEXT_START, DataKeys, FileError, ResourceError, SopsEr
 
 use crate::{
     corrections::Correction,
-    environment::BuildEnvironment,
+    environment::RecordedEnvironment,
     error::{Problem, ProblemKind, RenderError},
     reader::Reader,
     secrets,
@@ -76,7 +76,7 @@ fn has_encrypted_value(value: &Value) -> bool {
 }
 
 impl SopsFiles {
-    pub(crate) fn new(environment: &BuildEnvironment) -> Self {
+    pub(crate) fn new(environment: &RecordedEnvironment<'_>) -> Self {
         let is_enabled = environment.corrections.has(Correction::Sops) && !environment.allows_unresolved_secrets;
         Self { options: is_enabled.then(|| environment.sops.clone()), ..Self::default() }
     }

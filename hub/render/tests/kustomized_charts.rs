@@ -32,8 +32,7 @@ fn tree(kustomization: &str, charts: &[&str]) -> Arc<dyn Tree> {
 fn run(tree: &dyn Tree, hub: &str, kustomize: Value) -> Result<RenderedSource, RenderError> {
     let environment = BuildEnvironment {
         kustomize_build_options: hub.to_owned(),
-        kube_version: "v1.33.4".to_owned(),
-        api_versions: vec!["example.com/v1".to_owned()].into(),
+        capabilities: windlass_render::ClusterCapabilities::new("v1.33.4", &["example.com/v1"]),
         chance: Randomness::Kept(TimeAndSeed { now_millis: 1_700_000_000_000, seed: [1; 32] }),
         ..BuildEnvironment::default()
     };

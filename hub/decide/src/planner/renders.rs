@@ -1,6 +1,6 @@
 //! The planner's committed results, from which the rollout controller builds rollouts.
 //!
-//! They exist only in the leader's memory. A new leader starts with none and renders every Application again.
+//! They exist only in the leader's memory. A new leader starts with none and plans every Application again.
 
 mod claims;
 mod consistency;
@@ -49,6 +49,19 @@ impl Renders {
             Some(known) => known.version.clone().map_or(Render::Failed, Render::Done),
             None => Render::Pending,
         }
+    }
+
+    /// Returns whether `render` equals an Application's recorded result, apart from the commit that it was rendered at.
+    pub(super) fn confirms(&self, name: &NamespacedName, render: &ApplicationRender) -> bool {
+        let Some(known) = self.applications.get(name) else { return false };
+        let mut render = render.clone();
+        if render.spec_inputs != known.spec_inputs {
+            render.set_spec_inputs(&known.spec_inputs);
+        }
+        if let (Some(version), Some(known)) = (render.version.as_mut(), &known.version) {
+            Arc::make_mut(version).bundle.revision.clone_from(&known.bundle.revision);
+        }
+        render.version == known.version
     }
 
     /// Returns whether an Application was last rendered while it was paused.

@@ -6,6 +6,7 @@
 
 mod commits;
 mod outcomes;
+mod review;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +26,10 @@ use windlass_model::{
 use windlass_rollout::Render;
 
 use self::outcomes::PlannedInputs;
-pub use self::outcomes::{PlanOutcome, PlannedSource, RenderAttempt};
+pub use self::{
+    outcomes::{PlanOutcome, PlannedSource, RenderAttempt},
+    review::{ReviewFinding, ReviewRound},
+};
 use super::{
     ApplicationRender, Applications, Renders,
     references::{RefSnapshot, SourceTypes},

@@ -1,13 +1,13 @@
 //! Tests of the selection of Applications for each planning pass.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use windlass_decide::planner::{
     ApplicationIndex,
     references::{RefName, RefSnapshot, SourceTypes},
     regeneration::SharedInputs,
     requests::{RequestedSync, SyncSource},
-    tracker::{PlanOutcome, RenderAttempt, Tracker},
+    tracker::{PlanOutcome, RenderAttempt, ReviewFinding, ReviewRound, Tracker},
 };
 use windlass_model::{ids::NamespacedName, resource::ApplicationOperation};
 
@@ -173,4 +173,55 @@ fn a_set_is_generated_again_when_a_name_becomes_free_but_not_for_an_unrelated_wr
     assert_eq!(digest(&hub.state), before);
     hub.apply(Command::Write { writes: vec![Write::Delete { key: key("a") }] });
     assert_ne!(digest(&hub.state), before);
+}
+
+impl Leader {
+    /// Returns the outcome of rendering an Application at a commit to `content`.
+    fn outcome(&mut self, application: &str, commit: u8, content: &str) -> PlanOutcome<Branches> {
+        let record = Arc::clone(self.hub.state.object(&key(application)).unwrap());
+        let PreparedApplication::Render(render) =
+            Applications::new(&self.hub.state).prepare(&name(application), &record)
+        else {
+            panic!("{application} is blocked");
+        };
+        let at = (vec![self.tracker.source("HEAD", RefSnapshot::at(commit))], commit.to_string());
+        let attempt = RenderAttempt::Rendered { observed: rendered(content), read: Some(Vec::new()), files: &[] };
+        PlanOutcome::of_attempt(record, *render, at, Vec::new(), attempt)
+    }
+
+    fn review(&mut self, application: &str, commit: u8, content: &str) -> ReviewFinding {
+        let outcome = self.outcome(application, commit, content);
+        self.tracker.assess_review(&self.hub.state, outcome, false)
+    }
+}
+
+#[test]
+fn a_review_visits_each_application_once_per_round() {
+    let (leader, mut round) = (Leader::new(), ReviewRound::default());
+    for number in 1..3 {
+        let slices = [10, 150, 160, 300].map(|seconds| {
+            let progress = (Duration::from_secs(seconds), Duration::from_secs(300));
+            leader.tracker.next_to_review(&leader.hub.state, &mut round, progress)
+        });
+        assert_eq!(slices, [vec![], vec![name("a")], vec![], vec![name("b")]]);
+        assert_eq!(round.number(), number);
+    }
+}
+
+#[test]
+fn a_volatile_application_is_never_planned_alone_after_a_review() {
+    let mut leader = Leader::new();
+    assert_eq!(leader.review("a", 2, "other"), ReviewFinding::Current, "the tracker follows commits itself");
+    assert_eq!(leader.review("a", 1, "other"), ReviewFinding::PlanVolatile);
+    leader.tracker.plan_volatile();
+    assert_eq!(leader.wanted("context"), ["a", "b"]);
+
+    let mut stable = leader.outcome("b", 1, "c1");
+    stable.mark_stable();
+    leader.tracker.commit(stable);
+    // The state has no assignment, so the same manifests must be proposed again.
+    assert_eq!(leader.review("b", 1, "c1"), ReviewFinding::PlanOne);
+    assert_eq!(leader.review("b", 1, "other"), ReviewFinding::PlanAll);
+    leader.tracker.plan_volatile();
+    assert_eq!(leader.wanted("context"), ["a"]);
 }

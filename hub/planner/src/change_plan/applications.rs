@@ -188,7 +188,9 @@ impl PlanRun {
     async fn reads_no_change(self: &Arc<Self>, record: &ObjectRecord, base: Option<&Output>) -> bool {
         let Some(read) = base.and_then(|base| base.rendering.read.clone()) else { return false };
         let (run, used) = (Arc::clone(self), SourceUse::of(record));
-        off_thread(move || ReadCheck::new(&run.change).is_unchanged(used.sources(), &read, "")).await.unwrap_or(false)
+        off_thread(move || ReadCheck::new(&run.change).is_unchanged(used.sources(), &read.by_source(), ""))
+            .await
+            .unwrap_or(false)
     }
 
     fn mark_existing(&self, findings: &mut [Finding], known: &[Finding]) {

@@ -148,7 +148,7 @@ impl PlanRun {
             }
             let read =
                 live.newest_version(&key.name).and_then(|it| self.services.renderer.reads(record, it.bundle.digest));
-            !read.is_some_and(|it| check.is_unchanged(used.sources(), &it.read, &it.revision))
+            !read.is_some_and(|it| check.is_unchanged(used.sources(), &it.read.by_source(), &it.revision))
         });
         let sets = live.objects(Kind::ApplicationSet, None).filter(|(_, set)| self.affects_set(&set.value()));
         applications.chain(sets).filter(|(_, record)| !record.deleting).map(|(key, _)| key.clone()).collect()

@@ -23,7 +23,7 @@ use super::{
     tracked_refs::{Polled, snapshot},
     turns::{CHECK_INTERVAL, PassProgress},
 };
-use crate::rendering::{self, OpenedSource, Purpose, ReadPaths, Renderer, SourceRef};
+use crate::rendering::{self, OpenedSource, Purpose, Renderer, SourceRef};
 
 /// The maximum number of Applications that are being rendered or stored at one time. It far exceeds the number of
 /// workers, so that many bundles share one fsync.
@@ -35,10 +35,10 @@ const GROUP: usize = 1_000;
 /// The time within which all pollers of a repository are expected to have read a shared reference listing.
 const SHARED_WITHIN: Duration = Duration::from_millis(150);
 
-struct PlanResult {
-    outcome: PlanOutcome<Polled>,
-    lease: Option<BlobLease>,
-    rerendered: Option<Rerendered>,
+pub(super) struct PlanResult {
+    pub(super) outcome: PlanOutcome<Polled>,
+    pub(super) lease: Option<BlobLease>,
+    pub(super) rerendered: Option<Rerendered>,
     /// Whether the new target lacks a resource with data that the current one has.
     removes_data: bool,
 }
@@ -205,15 +205,7 @@ impl Planner {
                 if planning == Planning::Skipped {
                     continue;
                 }
-                let job = match applications.prepare(name, record) {
-                    PreparedApplication::Blocked(change) => Job::known(PlanOutcome::unrendered(
-                        Arc::clone(record),
-                        *change,
-                        SourceResolution::Nothing,
-                        Vec::new(),
-                    )),
-                    PreparedApplication::Render(render) => self.job(name, record, render, repositories).await,
-                };
+                let job = self.job(applications, name, record, repositories).await;
                 rendering.push(job.run(self.renderer.clone()));
             }
             if !rendering.is_empty() && self.must_yield(state, pass, outcomes.len()) {
@@ -245,13 +237,20 @@ impl Planner {
         true
     }
 
-    async fn job(
+    pub(super) async fn job(
         &mut self,
+        applications: &Applications,
         name: &NamespacedName,
         record: &Arc<ObjectRecord>,
-        mut render: Box<RenderableApplication>,
         repositories: &Arc<Repositories>,
     ) -> Job {
+        let mut render = match applications.prepare(name, record) {
+            PreparedApplication::Blocked(change) => {
+                let (record, found) = (Arc::clone(record), SourceResolution::Nothing);
+                return Job::known(PlanOutcome::unrendered(record, *change, found, Vec::new()));
+            }
+            PreparedApplication::Render(render) => render,
+        };
         let (named, record) = (SourceRef::followed(&render, repositories), Arc::clone(record));
         let since = self.tracker.fresh_since(name, &record, Instant::now());
         let mut states = Vec::new();
@@ -290,7 +289,7 @@ impl Planner {
 }
 
 /// The remaining planning work for one Application.
-enum Job {
+pub(super) enum Job {
     /// The outcome is known without rendering.
     Known(Box<PlanOutcome<Polled>>),
     /// The Application must be rendered.
@@ -298,7 +297,7 @@ enum Job {
 }
 
 /// The inputs for rendering one Application.
-struct RenderJob {
+pub(super) struct RenderJob {
     record: Arc<ObjectRecord>,
     render: Box<RenderableApplication>,
     sources: Sources,
@@ -318,7 +317,7 @@ impl Job {
         Self::Known(Box::new(outcome))
     }
 
-    async fn run(self, renderer: Renderer) -> PlanResult {
+    pub(super) async fn run(self, renderer: Renderer) -> PlanResult {
         match self {
             Self::Known(outcome) => PlanResult::unrendered(*outcome),
             Self::Render(job) => job.run(&renderer).await,
@@ -355,10 +354,13 @@ impl RenderJob {
         let rerendered = self.compare_versions(&rendering.observed.bundle, &opened, renderer).await;
         let deployed = self.deployed.as_ref().map(|bundle| bundle.digest);
         let removes_data = removes_data(renderer, deployed, rendering.observed.bundle.digest).await;
-        let read =
-            rendering.read.as_ref().map(|read| read.iter().flat_map(ReadPaths::keys).map(String::as_str).collect());
+        let read = rendering.read.as_ref().map(|read| read.paths().collect());
         let attempt = RenderAttempt::Rendered { observed: rendering.observed, read, files: &rendering.inputs };
-        PlanResult { lease: rendering.lease, rerendered, removes_data, ..self.finish(attempt) }
+        let mut outcome = self.finish(attempt).outcome;
+        if !rendering.is_volatile {
+            outcome.mark_stable();
+        }
+        PlanResult { outcome, lease: rendering.lease, rerendered, removes_data }
     }
 
     fn finish(self, attempt: RenderAttempt<'_>) -> PlanResult {

@@ -3,14 +3,13 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use serde_json::Value;
 use windlass_decide::planner::RenderableApplication;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_hub_state::sealing::Sealer;
 use windlass_interpreter::Jsonnet;
 use windlass_model::{ids::Digest, resource::Kind};
 use windlass_protocol::message::tracking_name;
-use windlass_render::{BuildEnvironment, Corrections, Randomness, TimeAndSeed};
+use windlass_render::{BuildEnvironment, ClusterCapabilities, Corrections, Randomness, TimeAndSeed};
 
 use crate::providers::CurrentState;
 
@@ -32,7 +31,6 @@ impl fmt::Debug for EnvironmentBuilder {
 impl EnvironmentBuilder {
     pub(super) fn of(&self, application: &RenderableApplication) -> BuildEnvironment {
         let (name, state) = (application.application(), (self.now.0)());
-        let facts = application.cluster().and_then(|uid| facts(&state, uid)).unwrap_or_default();
         let cluster = application.cluster().and_then(|uid| state.cluster(uid)).map(|record| record.name.clone());
         let chance = match self.sealer.templates() {
             Err(_) => Randomness::None,
@@ -50,6 +48,7 @@ impl EnvironmentBuilder {
             app_namespace: application.namespace().to_owned(),
             project_name: application.project.clone(),
             kustomize_build_options: application.build_options.to_string(),
+            capabilities: application.cluster().and_then(|uid| capabilities(&state, uid)).unwrap_or_default(),
             chance,
             jsonnet: Some(&Jsonnet::BOUNDED),
             corrections: Corrections::at(application.state_version),
@@ -58,14 +57,14 @@ impl EnvironmentBuilder {
             sops: super::sops::options(&state, &self.sealer, application),
             ..BuildEnvironment::default()
         }
-        .on_cluster(&facts)
     }
 }
 
-/// Returns the `status.facts` that a cluster's agent has reported, such as its Kubernetes version and APIs.
-fn facts(state: &State, uid: &str) -> Option<Value> {
+/// Returns the Kubernetes version and APIs that a cluster's agent has reported.
+fn capabilities(state: &State, uid: &str) -> Option<ClusterCapabilities> {
     let record = state.cluster(uid)?;
-    state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()))?.facts()
+    let cluster = Arc::clone(state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()))?);
+    Some(ClusterCapabilities::from_facts(move || cluster.facts().unwrap_or_default()))
 }
 
 /// Returns the time that an Application's charts see, in Unix milliseconds: the start of the current `PERIOD` since its
@@ -86,6 +85,7 @@ pub(super) fn chart_inputs_digest(environment: &BuildEnvironment) -> Digest {
         Randomness::None => None,
         Randomness::Fresh(chance) | Randomness::Kept(chance) => Some((chance.now_millis, Digest::of(&chance.seed))),
     };
-    let text = format!("{} {} {chance:?}", environment.kube_version, environment.api_versions.join(" "));
+    let cluster = &environment.capabilities;
+    let text = format!("{} {} {chance:?}", cluster.kube_version(), cluster.api_versions().join(" "));
     Digest::of(text.as_bytes())
 }

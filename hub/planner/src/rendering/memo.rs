@@ -27,8 +27,8 @@ impl<T> Memo<T> {
     }
 
     /// Stores a value that takes `bytes` of memory.
-    pub(super) fn insert(&mut self, key: Digest, value: T, bytes: usize) {
-        let replaced = self.entries.insert(key, (Arc::new(value), bytes)).map_or(0, |(_, bytes)| bytes);
+    pub(super) fn insert(&mut self, key: Digest, value: impl Into<Arc<T>>, bytes: usize) {
+        let replaced = self.entries.insert(key, (value.into(), bytes)).map_or(0, |(_, bytes)| bytes);
         self.bytes = self.bytes.saturating_sub(replaced).saturating_add(bytes);
         while (self.entries.len() > ENTRIES_MAX || self.bytes > BYTES_MAX)
             && let Some((_, (_, evicted))) = self.entries.pop_first()
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn the_total_size_stays_within_its_limit() {
-        let mut memo = Memo::new();
+        let mut memo: Memo<usize> = Memo::new();
         for number in 0..200_usize {
             memo.insert(Digest::of(&(number % 50).to_le_bytes()), number, BYTES_MAX / (number % 17 + 2));
             assert_eq!(memo.bytes, memo.entries.values().map(|(_, bytes)| bytes).sum::<usize>());

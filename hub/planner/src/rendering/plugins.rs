@@ -184,12 +184,10 @@ impl Renderer {
         rendering.observed.warnings.extend(warning);
         // Any new file in a source's directory can make a plugin discover it.
         if let Some(read) = &mut rendering.read {
-            let mut paths = read.to_vec();
-            for (paths, call) in paths.iter_mut().zip(&work.calls) {
-                paths.extend(call.iter().map(|call| (call.directory.clone(), None)));
-            }
-            *read = paths.into();
+            let directories = work.calls.iter().enumerate();
+            read.own.extend(directories.filter_map(|(index, call)| Some((index, call.as_ref()?.directory.clone()))));
         }
+        rendering.is_volatile = true;
         Ok(Some(rendering))
     }
 
@@ -317,7 +315,8 @@ impl PluginWork {
         };
         observed.warnings.clone_from(&run.warnings);
         let unreadable = run.unreadable.clone().into();
-        Ok(Some(Rendering { observed, unreadable, lease: Some(lease), read: None, inputs: self.commit_inputs() }))
+        let inputs = self.commit_inputs();
+        Ok(Some(Rendering { observed, unreadable, lease: Some(lease), read: None, is_volatile: true, inputs }))
     }
 
     /// Returns the inputs for rollouts. A plugin can read the whole commit and its ID.
@@ -380,7 +379,7 @@ impl PluginWork {
             Failure::Render(error)
         })?;
         rendering.observed.warnings.extend(warnings);
-        Ok(Some((Rendering { read: None, inputs: self.commit_inputs(), ..rendering }, plugins)))
+        Ok(Some((Rendering { read: None, is_volatile: true, inputs: self.commit_inputs(), ..rendering }, plugins)))
     }
 
     /// Fails if a plugin that has discovered the Application can no longer be called. A built-in tool would render the

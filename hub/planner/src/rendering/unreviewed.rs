@@ -20,7 +20,7 @@ use windlass_render::{HelmSecrets, Randomness};
 use windlass_source::Repository;
 
 use super::{
-    NotRendered, OpenedSource, ReadPaths, Renderer, Rendering, STRING_OVERHEAD, plugin_jobs::lock,
+    NotRendered, OpenedSource, RenderReads, Renderer, Rendering, STRING_OVERHEAD, plugin_jobs::lock,
     timeouts::RenderTimeouts, work::SourceInput,
 };
 
@@ -60,7 +60,7 @@ pub(crate) struct KnownReads {
     bundle: Digest,
     /// The commit of each source, separated by commas.
     pub(crate) revision: String,
-    pub(crate) read: Arc<[ReadPaths]>,
+    pub(crate) read: RenderReads,
 }
 
 /// The renderer of all plans on one hub. Its workers are separate from those of real renders.
@@ -132,7 +132,7 @@ impl Renderer {
     /// Remembers the files that a rendering of a stored Application has read. Only plans use them.
     pub(crate) fn note_reads(&self, record: &ObjectRecord, rendering: &Rendering) {
         let Some(read) = rendering.read.clone() else { return };
-        let bytes = read.iter().flatten().map(|(path, _)| path.len() + 3 * STRING_OVERHEAD).sum();
+        let bytes = read.paths().map(|path| path.len() + 3 * STRING_OVERHEAD).sum();
         let BundleRef { digest: bundle, revision } = rendering.observed.bundle.clone();
         let known = KnownReads { generation: record.generation, bundle, revision, read };
         lock(&self.reads).insert(Digest::of(record.uid.as_bytes()), known, bytes);

@@ -15,11 +15,12 @@ use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_hub_state::blobs::EncodedBundle;
 use windlass_model::{ids::Digest, manifest, resource::ApplicationSource, sources};
 use windlass_protocol::message::BundleRef;
-use windlass_render::{BuildEnvironment, MountedTree, Request, Tree as _};
+use windlass_render::{BuildEnvironment, EnvironmentReads, MountedTree, OwnOverride, Request, Tree as _};
 use windlass_rollout::Input;
 
 use super::{
-    AttemptError, OpenedSource, ReadPaths, Renderer, Rendering, build_environment,
+    AttemptError, OpenedSource, ReadPaths, RenderReads, Renderer, Rendering,
+    cache::{CacheKey, CachedRender},
     inputs::{self, ReadSource},
     plugin_jobs::lock,
     sops,
@@ -27,11 +28,15 @@ use super::{
 };
 
 pub(super) struct Work {
-    pub(super) renderer: Renderer,
-    pub(super) parts: Vec<SourceInput>,
-    pub(super) revision: String,
-    pub(super) is_in_cluster: bool,
-    pub(super) given_up: Arc<AtomicBool>,
+    renderer: Renderer,
+    parts: Arc<[SourceInput]>,
+    /// The digest of the inputs that count whatever the render reads.
+    pub(super) common: Digest,
+    /// For each source, whether its spec names `ARGOCD_APP_REVISION`.
+    names_commit: Vec<bool>,
+    revision: String,
+    is_in_cluster: bool,
+    given_up: Arc<AtomicBool>,
 }
 
 /// One source of an Application, with the files and build environment that its render can read.
@@ -50,47 +55,64 @@ pub(super) enum Attempt {
 
 /// A newly rendered bundle that has not been stored yet.
 pub(super) struct UnstoredBundle {
-    pub(super) key: Digest,
-    pub(super) chart_inputs: Option<Digest>,
     pub(super) bundle: EncodedBundle,
-    pub(super) observed: RenderedSources,
-    pub(super) unreadable: Arc<[Vec<String>]>,
-    pub(super) read: Arc<[ReadPaths]>,
-    pub(super) inputs: Arc<[Input]>,
-    /// Whether the result depends only on the paths in `read`, and not on the commit ID.
-    pub(super) depends: bool,
+    pub(super) shared: Arc<CachedRender>,
+    pub(super) rendering: Rendering,
+}
+
+pub(super) fn cache_key(common: Digest, parts: &[SourceInput]) -> CacheKey<'_> {
+    CacheKey { common, environments: parts.iter().map(|part| &part.environment).collect() }
 }
 
 impl Work {
     pub(super) fn new(
         renderer: &Renderer,
         application: &RenderableApplication,
-        parts: Vec<SourceInput>,
+        parts: Arc<[SourceInput]>,
         revision: &str,
         given_up: &Arc<AtomicBool>,
     ) -> Self {
+        let (state, is_in_cluster) = ((renderer.surroundings.now.0)(), application.is_in_cluster());
+        // With a different key for blob names, the same manifests have a different bundle digest.
+        let naming = renderer.bundles.digest_key_fingerprint().map(|naming| naming.0);
+        let control = state.control_namespace();
+        let (mut all, mut names_commit) = (format!("{naming:?} {is_in_cluster} {control:?}"), Vec::new());
+        for SourceInput { source, environment, .. } in parts.iter() {
+            let source = serde_json::to_string(source).unwrap_or_default();
+            let is_named = source.contains("ARGOCD_APP_REVISION");
+            let commit = if is_named { environment.revision.as_str() } else { "" };
+            // In the control namespace, some manifests belong to the hub's own API.
+            let is_control = environment.app_namespace == control;
+            all.push_str(&format!("\n{source} {commit:?} {is_control} {}", environment.common_digest()));
+            names_commit.push(is_named);
+        }
         let (renderer, revision, given_up) = (renderer.clone(), revision.to_owned(), Arc::clone(given_up));
-        Self { renderer, parts, revision, is_in_cluster: application.is_in_cluster(), given_up }
+        Self { renderer, parts, common: Digest::of(all.as_bytes()), names_commit, revision, is_in_cluster, given_up }
     }
 
     pub(super) fn run(self) -> Result<Attempt, AttemptError> {
-        let (key, depends) = (self.key(), !self.parts.iter().any(SourceInput::sees_commit));
-        if let Some(mut known) = self.cached(&key) {
-            known.read = known.read.filter(|_| depends);
+        let candidates = self.renderer.cache.candidates(&cache_key(self.common, &self.parts));
+        if let Some(known) = candidates.iter().find_map(|known| self.reuse(known)) {
             return Ok(Attempt::Known(Box::new(known)));
         }
         let (mut manifests, mut warnings, mut has_charts) = (Vec::new(), Vec::new(), false);
         let (mut types, mut read, mut unreadable) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut environment_reads, mut own) = (EnvironmentReads::NONE, Vec::new());
         let (metrics, started) = (&self.renderer.metrics, Instant::now());
         let sources = self.render();
         metrics.observe_worker(started.elapsed());
         self.charge(started.elapsed());
-        for rendered in sources? {
-            let found = rendered.map(|rendered| {
+        for (index, rendered) in sources?.into_iter().enumerate() {
+            let found = rendered.map(|mut rendered| {
                 metrics.peaks.observe_reads(rendered.usage);
+                if let Some(path) = rendered.own_path {
+                    rendered.read.remove(&path);
+                    own.push((index, path));
+                }
                 manifests.extend(rendered.manifests);
                 warnings.extend(rendered.warnings);
                 has_charts |= rendered.has_charts;
+                environment_reads = environment_reads | rendered.environment_reads;
                 (rendered.source_type.name(), rendered.read, rendered.unreadable)
             });
             let (tool, paths, files) = found.unwrap_or_default();
@@ -112,19 +134,11 @@ impl Work {
         let stored = BundleRef { digest: bundle.digest, revision: self.revision.clone() };
         let observed = observe(&self.renderer, &manifests, stored, sources::join(types), namespace, warnings);
         self.renderer.capture(manifests, has_charts);
-        let told = if has_charts { self.chart_inputs() } else { None };
-        let inputs = self.inputs(&read);
+        let inputs = self.inputs(&read, environment_reads);
         let (read, unreadable) = (read.into(), unreadable.into());
-        Ok(Attempt::New(Box::new(UnstoredBundle {
-            key,
-            chart_inputs: told,
-            bundle,
-            observed,
-            unreadable,
-            read,
-            inputs,
-            depends,
-        })))
+        let shared = Arc::new(CachedRender { inputs, read, environment_reads, has_charts, observed, unreadable });
+        let rendering = self.rendering(&shared, own);
+        Ok(Attempt::New(Box::new(UnstoredBundle { bundle, shared, rendering })))
     }
 
     /// Adds a render to its project's time, unless it is for a plan.
@@ -134,9 +148,15 @@ impl Work {
         }
     }
 
-    fn inputs(&self, read: &[ReadPaths]) -> Arc<[Input]> {
-        let sources = self.parts.iter().zip(read).map(|(part, read)| {
-            let commit = part.sees_commit().then_some(part.environment.revision.as_str());
+    /// Returns for each source whether its commit ID can appear in the manifests. An override file can name it too.
+    fn sees_commit(&self, reads: EnvironmentReads) -> Vec<bool> {
+        let is_overridden = reads.has_any(EnvironmentReads::REVISION) && !self.names_commit.contains(&true);
+        self.names_commit.iter().map(|is_named| *is_named || is_overridden).collect()
+    }
+
+    fn inputs(&self, read: &[ReadPaths], reads: EnvironmentReads) -> Arc<[Input]> {
+        let sources = self.parts.iter().zip(read).zip(self.sees_commit(reads)).map(|((part, read), sees_commit)| {
+            let commit = sees_commit.then_some(part.environment.revision.as_str());
             ReadSource { source: &part.source, tree: &part.tree, read, commit }
         });
         inputs::of(&sources.collect::<Vec<_>>())
@@ -155,61 +175,54 @@ impl Work {
         windlass_render::render_all(&requests).map_err(|(index, error)| AttemptError::of(index, &error))
     }
 
-    fn cached(&self, key: &Digest) -> Option<Rendering> {
-        let known = self.renderer.remembered(key)?;
-        let is_unchanged = |(part, read): (&SourceInput, &ReadPaths)| {
-            read.iter().all(|(path, id)| part.tree.object_id(path).is_ok_and(|now| now == *id))
-        };
-        if (known.chart_inputs.is_some() && known.chart_inputs != self.chart_inputs())
-            || !self.parts.iter().zip(known.read.iter()).all(is_unchanged)
-        {
+    /// Returns a cached result as this Application's, if its files are unchanged.
+    fn reuse(&self, known: &CachedRender) -> Option<Rendering> {
+        // A plan compares charts with each other, and needs their manifests for that.
+        if known.has_charts && self.renderer.captured.is_some() {
             return None;
         }
-        let digest = known.observed.bundle.digest;
-        // A bundle that was never rolled out may have been garbage-collected since.
-        let lease = self.renderer.bundles.lease(&digest).ok()??;
-        let observed =
-            RenderedSources { bundle: BundleRef { digest, revision: self.revision.clone() }, ..known.observed.clone() };
-        Some(Rendering {
-            observed,
-            unreadable: Arc::clone(&known.unreadable),
-            lease: Some(lease),
-            read: Some(Arc::clone(&known.read)),
-            inputs: Arc::clone(&known.inputs),
-        })
-    }
-
-    /// Returns the digest of the inputs that only Helm charts use. They are the same for all sources.
-    fn chart_inputs(&self) -> Option<Digest> {
-        self.parts.first().map(|part| build_environment::chart_inputs_digest(&part.environment))
-    }
-
-    /// Returns the cache key: a digest of all render inputs except the files and the inputs that only Helm charts use.
-    fn key(&self) -> Digest {
-        // With a different key for blob names, the same manifests have a different bundle digest.
-        let mut text: Vec<u8> =
-            self.renderer.bundles.digest_key_fingerprint().iter().flat_map(|naming| naming.0).collect();
-        for part in &self.parts {
-            text.extend(serde_json::to_vec(&part.source).unwrap_or_default());
-            if let Some(output) = &part.environment.plugin_output {
-                text.push(1);
-                text.extend(output.iter().flat_map(|document| Digest::of(document.as_bytes()).0));
+        let mut own = Vec::new();
+        for (index, (part, read)) in self.parts.iter().zip(known.read.iter()).enumerate() {
+            let SourceInput { source, environment, tree } = part;
+            if !read.iter().all(|(path, id)| tree.object_id(path).is_ok_and(|now| now == *id)) {
+                return None;
             }
-            let BuildEnvironment { app_name, app_namespace, project_name, kustomize_build_options, revision, .. } =
-                &part.environment;
-            let revision = part.sees_commit().then_some(revision);
-            for word in [app_name, app_namespace, project_name, kustomize_build_options].into_iter().chain(revision) {
-                text.extend_from_slice(word.as_bytes());
-                text.push(0);
+            if self.parts.len() > 1 && source.is_ref_only() {
+                continue;
             }
-            let BuildEnvironment { tracking_name, corrections, is_listed_source, allows_unresolved_secrets, .. } =
-                &part.environment;
-            text.extend(
-                format!("{tracking_name} {corrections:?} {is_listed_source} {allows_unresolved_secrets}").bytes(),
-            );
-            text.extend(format!("{:?} {}", part.environment.sops, self.is_in_cluster).bytes());
+            let request = Request { tree, source, environment, limits: &self.renderer.limits };
+            let Some(OwnOverride { path, is_absent }) = windlass_render::own_override(&request) else { continue };
+            let is_read = read.get(&path).is_some_and(|id| id.is_none() == is_absent);
+            let is_applied = is_read && known.environment_reads.has_any(EnvironmentReads::INSTANCE_NAME);
+            if !is_absent && !is_applied {
+                return None;
+            }
+            if !is_read {
+                own.push((index, path));
+            }
         }
-        Digest::of(&text)
+        // A bundle that was never rolled out may have been garbage-collected since.
+        let lease = self.renderer.bundles.lease(&known.observed.bundle.digest).ok()??;
+        Some(Rendering { lease: Some(lease), ..self.rendering(known, own) })
+    }
+
+    /// Returns the rendering of this Application from a shared result and the paths of its missing override files.
+    fn rendering(&self, shared: &CachedRender, own: Vec<(usize, String)>) -> Rendering {
+        let reads = shared.environment_reads;
+        let missing = RenderReads { shared: vec![ReadPaths::new(); self.parts.len()].into(), own };
+        let mut inputs = [shared.inputs.as_ref(), self.inputs(&missing.by_source(), reads).as_ref()].concat();
+        inputs.sort_unstable();
+        inputs.dedup();
+        let read = RenderReads { shared: Arc::clone(&shared.read), ..missing };
+        let bundle = BundleRef { digest: shared.observed.bundle.digest, revision: self.revision.clone() };
+        Rendering {
+            observed: RenderedSources { bundle, ..shared.observed.clone() },
+            unreadable: Arc::clone(&shared.unreadable),
+            lease: None,
+            read: (!self.sees_commit(reads).contains(&true)).then_some(read),
+            is_volatile: reads.has_any(EnvironmentReads::CAPABILITIES | EnvironmentReads::TIME_AND_SEED),
+            inputs: inputs.into(),
+        }
     }
 }
 
@@ -232,11 +245,6 @@ impl SourceInput {
             Self { source: without_chart_path(source), environment, tree }
         };
         sources().map(part).collect()
-    }
-
-    /// Returns whether the source uses `ARGOCD_APP_REVISION`, so that the commit ID can appear in the manifests.
-    fn sees_commit(&self) -> bool {
-        serde_json::to_string(&self.source).is_ok_and(|source| source.contains("ARGOCD_APP_REVISION"))
     }
 }
 

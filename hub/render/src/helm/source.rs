@@ -16,7 +16,7 @@ use crate::{
     corrections::{Correction, Corrections},
     dependencies::resolve_missing,
     directory,
-    environment::BuildEnvironment,
+    environment::RecordedEnvironment,
     error::{Problem, RenderError},
     reader::Reader,
     secrets::Input,
@@ -94,7 +94,7 @@ pub(crate) fn render(
     reader: &mut Reader<'_>,
     root: &str,
     source: &ApplicationSource,
-    environment: &BuildEnvironment,
+    environment: &RecordedEnvironment<'_>,
 ) -> Result<Vec<Value>, RenderError> {
     let options = match &source.helm {
         None => Options::default(),
@@ -105,15 +105,17 @@ pub(crate) fn render(
         contents.get(name).map(|content| content.to_vec()).ok_or_else(|| format!("file not found: {name}"))
     };
     let given = merge_user_values(&values, &read, environment.corrections).map_err(failed)?;
-    let named = |own: &str, other: &str| if own.is_empty() { other } else { own }.to_owned();
     let corrections = environment.corrections;
     let fallback_namespace = if corrections.has(Correction::DefaultReleaseNamespace) { "default" } else { "" };
+    let namespace = if options.namespace.is_empty() { environment.namespace() } else { options.namespace.as_str() };
+    let release =
+        if options.release_name.is_empty() { environment.release_name() } else { options.release_name.as_str() };
     let options = HelmOptions {
-        release: named(&options.release_name, &environment.app_name),
-        namespace: named(&named(&options.namespace, &environment.app_namespace), fallback_namespace),
+        release: release.to_owned(),
+        namespace: if namespace.is_empty() { fallback_namespace } else { namespace }.to_owned(),
         kube_version: environment.chart_kube_version(&options.kube_version),
         api_versions: match options.api_versions.is_empty() {
-            true => environment.api_versions.to_vec(),
+            true => environment.api_versions().to_vec(),
             false => options.api_versions,
         },
         include_crds: !options.skip_crds,
@@ -121,7 +123,7 @@ pub(crate) fn render(
         skip_tests: options.skip_tests,
         skip_schema_validation: options.skip_schema_validation,
         is_upgrade: false,
-        chance: environment.chance,
+        chance: environment.chance_for_templates(),
         warnings: None,
         given_up: reader.cancellation_flag(),
     };
@@ -151,7 +153,7 @@ fn values(
     root: &str,
     source: &ApplicationSource,
     options: &Options,
-    environment: &BuildEnvironment,
+    environment: &RecordedEnvironment<'_>,
 ) -> Result<(HelmValues, Contents), Problem> {
     let (resolver, corrections) = (FileResolver { root, source, environment }, environment.corrections);
     let files = resolver.read(reader, &options.value_files, options.ignore_missing_value_files)?;

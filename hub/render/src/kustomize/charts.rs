@@ -51,6 +51,8 @@ impl Build<'_, '_> {
         let directory = self.find_chart(root, chart)?;
         let told = self.flags.helm.as_ref().ok_or_else(not_enabled)?;
         let options = HelmOptions { given_up: self.reader.cancellation_flag(), ..options(chart, told, namespace)? };
+        // A name template runs in a session of its own.
+        self.reader.has_used_chance |= !chart.name_template.is_empty();
         let values = self.values(root, chart)?;
         let printed = helm::inflate(self.reader, &directory, values, &options)
             .map_err(|problem| problem.with_context(format!("chart {}", chart.name)))?;

@@ -36,8 +36,7 @@ fn render_here(tree: &MemoryTree, application: &Application, server: &RepoServer
         project_name: applications::PROJECT.to_owned(),
         revision: server.commit.clone(),
         kustomize_build_options: applications::BUILD_OPTIONS.to_owned(),
-        kube_version: application.kube_version.to_owned(),
-        api_versions: applications::API_VERSIONS.map(str::to_owned).into(),
+        capabilities: windlass_render::ClusterCapabilities::new(application.kube_version, &applications::API_VERSIONS),
         is_listed_source: application.is_listed,
         ..BuildEnvironment::default()
     };

@@ -97,7 +97,7 @@ fn charts_see_the_environment_of_argo_cd() {
     let base = BuildEnvironment {
         tracking_name: "team_shop".to_owned(),
         app_namespace: String::new(),
-        kube_version: "v1.31.4-eks-2d5f260".to_owned(),
+        capabilities: windlass_render::ClusterCapabilities::new("v1.31.4-eks-2d5f260", &[]),
         ..environment()
     };
     let helm = json!({"parameters": [{"name": "x", "value": "$ARGOCD_APP_NAME"}]});

@@ -92,6 +92,7 @@ impl Draws {
 pub struct Session {
     limits: Limits,
     circumstances: Option<TimeAndSeed>,
+    has_used_circumstances: Cell<bool>,
     draws: Option<Draws>,
     given_up: Option<Arc<AtomicBool>>,
     steps: Cell<usize>,
@@ -114,6 +115,7 @@ impl Session {
         Self {
             limits: *limits,
             circumstances,
+            has_used_circumstances: Cell::new(false),
             draws: None,
             given_up: None,
             steps: Cell::new(0),
@@ -212,11 +214,18 @@ impl Session {
         self.levels.set(self.levels.get().saturating_sub(1));
     }
 
+    /// Returns whether a template has used the time or a random value. If not, the output is independent of both.
+    #[must_use]
+    pub const fn has_used_circumstances(&self) -> bool {
+        self.has_used_circumstances.get()
+    }
+
     /// Returns the value of `now`, in milliseconds since the Unix epoch.
     ///
     /// # Errors
     /// The caller supplied no time.
     pub fn now_millis(&self) -> Result<i64, Error> {
+        self.has_used_circumstances.set(true);
         let now = self.circumstances.map(|circumstances| circumstances.now_millis);
         now.ok_or_else(|| {
             Error::from(
@@ -231,6 +240,7 @@ impl Session {
     /// # Errors
     /// The caller supplied no seed.
     pub fn random(&self, bytes: &mut [u8]) -> Result<(), Error> {
+        self.has_used_circumstances.set(true);
         if let Some(draws) = &self.draws {
             draws.fill(bytes);
             return Ok(());

@@ -6,7 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use windlass_hub_core::{command::TargetChange, state::ObjectRecord};
+use windlass_hub_core::{
+    command::TargetChange,
+    state::{HeadId, ObjectRecord},
+};
 use windlass_model::{
     ids::NamespacedName,
     status::{Condition, UNREAD, conditions},
@@ -46,6 +49,8 @@ pub(super) struct PlannedInputs<S: SourceTypes> {
     /// The hashes of the paths that the render read, or `None` if the result depends on more than those paths. A hash
     /// collision only causes an extra render.
     pub(super) read: Option<Box<[u64]>>,
+    /// The metadata and spec at that time, or `None` if the result can change without a commit or an edit.
+    pub(super) stable_head: Option<HeadId>,
 }
 
 impl<S: SourceTypes> PlannedInputs<S> {
@@ -58,7 +63,15 @@ impl<S: SourceTypes> PlannedInputs<S> {
         });
         let allows_unresolved_secrets = allows_unresolved_secrets(record);
         let (uid, depends_on) = (record.uid.clone(), record.depends_on().into());
-        Self { uid, generation: record.generation, allows_unresolved_secrets, depends_on, sources, read }
+        Self {
+            uid,
+            generation: record.generation,
+            allows_unresolved_secrets,
+            depends_on,
+            sources,
+            read,
+            stable_head: None,
+        }
     }
 
     /// Returns whether the Application is unchanged since it was planned.
@@ -168,6 +181,13 @@ impl<S: SourceTypes> PlanOutcome<S> {
         let seen = (found != SourceResolution::Unread).then(|| PlannedInputs::new(&record, sources, read));
         let result = ApplicationRender::of(&record, &change, &specified, files);
         Self::new(record, (change, found), seen, result)
+    }
+
+    /// Records that the render read nothing but the spec, the settings and files of its commits.
+    pub fn mark_stable(&mut self) {
+        if let Some(seen) = self.seen.as_mut().filter(|seen| seen.read.is_some()) {
+            seen.stable_head = Some(self.record.head_id());
+        }
     }
 
     fn new(

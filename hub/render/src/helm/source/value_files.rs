@@ -11,7 +11,7 @@ use windlass_model::{
 
 use crate::{
     corrections::Correction,
-    environment::BuildEnvironment,
+    environment::RecordedEnvironment,
     error::{Problem, ProblemKind},
     helm::NamedFiles,
     path,
@@ -30,7 +30,7 @@ const PATTERN_MARKS: [char; 3] = ['*', '?', '['];
 pub(super) struct FileResolver<'a> {
     pub(super) root: &'a str,
     pub(super) source: &'a ApplicationSource,
-    pub(super) environment: &'a BuildEnvironment,
+    pub(super) environment: &'a RecordedEnvironment<'a>,
 }
 
 impl FileResolver<'_> {
@@ -106,7 +106,7 @@ impl FileResolver<'_> {
                 let target = if is_unique && !entry.is_pattern { reader.without_links(&file)? } else { None };
                 if seen.insert(target.unwrap_or_else(|| file.clone())) || !is_unique {
                     let content = match entry.is_encrypted {
-                        true => reader.sops.helm_values(&file, content, &self.environment.app_namespace)?,
+                        true => reader.sops.helm_values(&file, content, self.environment.namespace())?,
                         false => content,
                     };
                     contents.push((file, content));

@@ -1,0 +1,150 @@
+//! The cache of render results, which Applications share if they agree on everything that a render has read.
+//!
+//! A result is stored under two digests: one of the inputs that always count (sources, project, settings), and one of
+//! the Application-specific values that its render read. Before it is used, the object IDs of its files are compared
+//! with those in the Application's own trees, so an Application gets only manifests of files that it may read itself.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex},
+};
+
+use tokio::sync::watch;
+use windlass_decide::planner::RenderedSources;
+use windlass_model::ids::Digest;
+use windlass_render::{BuildEnvironment, EnvironmentReads};
+use windlass_rollout::Input;
+
+use super::{ReadPaths, STRING_OVERHEAD, memo::Memo, plugin_jobs::lock};
+
+/// The number of different sets of read values that are remembered for one source. A source normally has one, and a
+/// second one if some Applications have their own override file.
+const READ_SETS_MAX: usize = 4;
+
+/// The part of a render's result that does not depend on the Application's name, unless the render read that name.
+#[derive(Debug)]
+pub(super) struct CachedRender {
+    pub(super) inputs: Arc<[Input]>,
+    pub(super) read: Arc<[ReadPaths]>,
+    pub(super) environment_reads: EnvironmentReads,
+    pub(super) has_charts: bool,
+    pub(super) observed: RenderedSources,
+    pub(super) unreadable: Arc<[Vec<String>]>,
+}
+
+impl CachedRender {
+    /// Returns the estimated memory use of this cache entry.
+    fn bytes(&self) -> usize {
+        let RenderedSources { images, kinds, warnings, .. } = &self.observed;
+        let paths = self.read.iter().flatten().flat_map(|(path, id)| std::iter::once(path).chain(id));
+        let kinds = kinds.iter().flat_map(|(group, kind, namespace)| [group, kind, namespace]);
+        let strings = paths.chain(kinds).chain(images).chain(warnings).chain(self.unreadable.iter().flatten());
+        strings.map(|string| string.len() + STRING_OVERHEAD).sum::<usize>() + size_of_val(&*self.inputs)
+    }
+}
+
+/// The inputs of a render other than its files.
+pub(super) struct CacheKey<'a> {
+    /// The digest of the inputs that count whatever the render reads.
+    pub(super) common: Digest,
+    /// The build environment of each source.
+    pub(super) environments: Vec<&'a BuildEnvironment>,
+}
+
+impl CacheKey<'_> {
+    fn digest(&self, reads: EnvironmentReads) -> Digest {
+        if reads == EnvironmentReads::NONE {
+            return self.common;
+        }
+        let values = self.environments.iter().flat_map(|environment| environment.digest_of_reads(reads).0);
+        Digest::of(&self.common.0.into_iter().chain(values).collect::<Vec<u8>>())
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct RenderCache {
+    results: Mutex<Memo<CachedRender>>,
+    /// By common digest, the non-empty sets of values that its renders have read, with the newest first.
+    read_sets: Mutex<Memo<Vec<EnvironmentReads>>>,
+    /// The renders in progress. Each channel closes when its render has ended.
+    running: Mutex<BTreeMap<Digest, watch::Receiver<()>>>,
+}
+
+/// The mark of a render in progress. Dropping it releases the renders that wait for its result.
+pub(super) struct RunningRender {
+    cache: Arc<RenderCache>,
+    keys: Vec<Digest>,
+    _ended: watch::Sender<()>,
+}
+
+impl Drop for RunningRender {
+    fn drop(&mut self) {
+        let mut running = lock(&self.cache.running);
+        for key in &self.keys {
+            running.remove(key);
+        }
+    }
+}
+
+impl RenderCache {
+    pub(super) const fn new() -> Self {
+        Self {
+            results: Mutex::new(Memo::new()),
+            read_sets: Mutex::new(Memo::new()),
+            running: Mutex::new(BTreeMap::new()),
+        }
+    }
+
+    /// Returns the digests under which a result for `key` can be stored.
+    fn digests(&self, key: &CacheKey<'_>) -> Vec<Digest> {
+        let known = lock(&self.read_sets).get(&key.common).unwrap_or_default();
+        std::iter::once(key.common).chain(known.iter().map(|reads| key.digest(*reads))).collect()
+    }
+
+    /// Returns the results that were rendered from the same values as `key`. The caller must compare their files.
+    pub(super) fn candidates(&self, key: &CacheKey<'_>) -> Vec<Arc<CachedRender>> {
+        let digests = self.digests(key);
+        let results = lock(&self.results);
+        digests.iter().filter_map(|digest| results.get(digest)).collect()
+    }
+
+    pub(super) fn insert(&self, key: &CacheKey<'_>, result: Arc<CachedRender>) {
+        let (reads, bytes) = (result.environment_reads, result.bytes());
+        let digest = key.digest(reads);
+        lock(&self.results).insert(digest, result, bytes);
+        if reads != EnvironmentReads::NONE {
+            let mut read_sets = lock(&self.read_sets);
+            let known = read_sets.get(&key.common).unwrap_or_default();
+            let others = known.iter().copied().filter(|other| *other != reads);
+            let all: Vec<_> = std::iter::once(reads).chain(others).take(READ_SETS_MAX).collect();
+            read_sets.insert(key.common, all, STRING_OVERHEAD);
+        }
+    }
+
+    /// Waits for the renders in progress whose result may fit `key`, then marks the caller's render as in progress.
+    /// `files` identifies the trees. Waiting only saves work: a result is always validated before it is used.
+    ///
+    /// The caller waits at most once for each digest, so renders that fail or cannot be shared still run in parallel.
+    pub(super) async fn start(self: &Arc<Self>, key: &CacheKey<'_>, files: Digest) -> RunningRender {
+        let (ended, receiver) = watch::channel(());
+        let mut awaited: BTreeSet<Digest> = BTreeSet::new();
+        loop {
+            let with_files = |digest: Digest| Digest::keyed(&digest.0, &files.0);
+            let mut keys: Vec<Digest> = self.digests(key).into_iter().map(with_files).collect();
+            let (busy, mut other) = {
+                let mut running = lock(&self.running);
+                let new = keys.iter().filter(|key| awaited.len() <= READ_SETS_MAX && !awaited.contains(*key));
+                let busy = new.copied().find_map(|key| Some((key, running.get(&key)?.clone())));
+                let Some(busy) = busy else {
+                    keys.retain(|key| !running.contains_key(key));
+                    running.extend(keys.iter().map(|key| (*key, receiver.clone())));
+                    return RunningRender { cache: Arc::clone(self), keys, _ended: ended };
+                };
+                busy
+            };
+            awaited.insert(busy);
+            // Nothing is ever sent, so this returns when the other render has ended.
+            let _ = other.changed().await;
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! Tests that Applications share a render exactly when separate renders would give them the same result.
+
+use std::{collections::BTreeSet, path::Path};
+
+use proptest::{prelude::*, test_runner::TestRunner};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::runtime::{Builder, Runtime};
+use windlass_decide::planner::{Applications, PreparedApplication};
+use windlass_formats::time::Millis;
+use windlass_hub_core::{Command, Envelope, ObjectKey, State, command::Write};
+use windlass_hub_state::{blobs::BundleLimits, sealing::Sealer};
+use windlass_model::{
+    ids::{RequestId, uuid_v4},
+    resource::Kind,
+};
+use windlass_render::{BuildEnvironment, ClusterCapabilities, MemoryTree, Randomness, STACK_BYTES, TimeAndSeed};
+use windlass_source::{CommitId, SourceConfig, Sources};
+use windlass_store::blobs::{BlobOptions, BlobStore};
+
+use super::*;
+use crate::providers::CurrentState;
+
+const URL: &str = "https://git.example/shop.git";
+
+/// A renderer with its own blob store.
+struct Hub {
+    renderer: Renderer,
+    state: State,
+    repositories: Repositories,
+    runtime: Runtime,
+    requests: u8,
+    _folder: TempDir,
+}
+
+impl Hub {
+    fn new() -> Self {
+        let runtime = Builder::new_current_thread().thread_stack_size(STACK_BYTES).enable_all().build().unwrap();
+        let (folder, sealer) = (tempfile::tempdir().unwrap(), Arc::new(Sealer::new(&[1; 32]).unwrap()));
+        let blobs = BlobStore::open(&folder.path().join("blobs"), BlobOptions::default()).unwrap();
+        let limits = BundleLimits { resources: 1_000, manifest_bytes: 1 << 20, bundle_bytes: 8 << 20 };
+        let bundles = Bundles::new(blobs, Arc::clone(&sealer), limits);
+        let sources = runtime.block_on(async { Sources::start(SourceConfig::new(folder.path().join("sources"))) });
+        let repositories = Repositories::new(&State::default(), &sealer);
+        let surroundings = EnvironmentBuilder { now: CurrentState(Box::new(Arc::<State>::default)), sealer };
+        let (remotes, timeout) = (Remotes::new(sources), Duration::from_secs(300));
+        let renderer = Renderer::new(bundles, surroundings, remotes, Limits::default(), timeout, 4);
+        let mut hub = Self { renderer, state: State::default(), repositories, runtime, requests: 0, _folder: folder };
+        let uids = ["1", "2", "3"].map(str::to_owned).to_vec();
+        hub.apply(Command::Bootstrap { cluster_id: "c".to_owned(), trust_domain: "t".to_owned(), uids });
+        hub
+    }
+
+    fn apply(&mut self, command: Command) {
+        self.requests += 1;
+        let envelope = Envelope {
+            request: RequestId([self.requests; 16]),
+            subject: "test".to_owned(),
+            source: "test".to_owned(),
+            proposed_at: Millis::from_secs(1_000),
+            preconditions: Vec::new(),
+            command,
+        };
+        self.state.apply(&envelope).result.unwrap();
+    }
+
+    fn application(&mut self, name: &str, namespace: &str, source: &Value) -> RenderableApplication {
+        let destination = json!({"name": "in-cluster", "namespace": namespace});
+        let object = json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": name},
+            "spec": {"project": "default", "source": source, "destination": destination},
+        });
+        let (key, uid) = (ObjectKey::new(Kind::Application, "argocd", name), uuid_v4([self.requests; 16]));
+        let write = Write::Create { key: key.clone(), uid, body: object.to_string(), sealed: None };
+        self.apply(Command::Write { writes: vec![write] });
+        match Applications::new(&self.state).prepare(&key.name, self.state.object(&key).unwrap()) {
+            PreparedApplication::Render(render) => *render,
+            PreparedApplication::Blocked(change) => panic!("{change:?}"),
+        }
+    }
+
+    /// Renders the Applications concurrently, and returns the number of renders that this took.
+    fn count_renders(&self, applications: &[RenderableApplication], tree: MemoryTree) -> usize {
+        let opened = [OpenedSource::uploaded(CommitId::parse(&"a".repeat(40)).unwrap(), Arc::new(tree))];
+        let all = applications.iter().map(|it| self.renderer.render_sources(it, &opened, &self.repositories, &[]));
+        let all = self.runtime.block_on(futures::future::try_join_all(all)).unwrap();
+        // Each render allocates this list, and a shared result refers to it.
+        all.iter().map(|it| Arc::as_ptr(&it.unreadable).addr()).collect::<BTreeSet<_>>().len()
+    }
+
+    /// Asserts that the shared cache and an empty one give the same result. Returns whether it is a success.
+    fn compare(&self, application: &RenderableApplication, part: &SourceInput) -> bool {
+        let separate = Renderer { cache: Arc::new(RenderCache::new()), ..self.renderer.clone() };
+        let [shared, separate] = [&self.renderer, &separate].map(|renderer| {
+            match self.runtime.block_on(renderer.attempt(application, vec![part.clone()], "revision", 0)) {
+                Ok(Rendering { observed, unreadable, lease: _, read, is_volatile, inputs }) => {
+                    Ok((observed, unreadable, read.map(|read| read.by_source()), is_volatile, inputs))
+                }
+                Err(AttemptError::Problems(problems)) => Err(problems),
+                Err(AttemptError::Remotes(..) | AttemptError::Dependencies(..)) => Err(Vec::new()),
+                Err(AttemptError::Hub(problem)) => panic!("{problem}"),
+            }
+        });
+        assert_eq!(shared, separate, "{:?} with {:?}", part.source, part.environment);
+        shared.is_ok()
+    }
+}
+
+fn config_map(value: &str) -> String {
+    format!("apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: settings\ndata:\n  value: '{value}'\n")
+}
+
+/// Returns a tree with a plain directory, a kustomization, and a chart that prints `expression`.
+fn files(expression: &str, value: &str) -> MemoryTree {
+    let inflating =
+        "helmGlobals: {chartHome: .}\nhelmCharts: [{name: web, nameTemplate: 'a{{ randAlpha 8 | lower }}'}]";
+    let chart = "{apiVersion: v2, name: web, version: 1.0.0}";
+    MemoryTree::new([
+        ("plain/a.yaml", config_map(value)),
+        ("overlay/a.yaml", config_map(value)),
+        ("overlay/kustomization.yaml", "resources: [a.yaml]".to_owned()),
+        ("chart/Chart.yaml", chart.to_owned()),
+        ("chart/templates/a.yaml", config_map(&format!("{value} {{{{ {expression} }}}}"))),
+        ("inflated/kustomization.yaml", inflating.to_owned()),
+        ("inflated/web/Chart.yaml", chart.to_owned()),
+        ("inflated/web/templates/a.yaml", config_map("{{ .Release.Name }}")),
+    ])
+}
+
+/// Returns a build environment in which each of the lowest ten bits selects one of two values.
+fn environment(bits: u16) -> BuildEnvironment {
+    let pick = |bit: u16, values: [&'static str; 2]| values[usize::from((bits >> bit) & 1)];
+    let now_millis = i64::from((bits >> 7) & 1) * 400 * 86_400_000;
+    let seed = Digest::of(pick(8, ["one", "two"]).as_bytes()).0;
+    BuildEnvironment {
+        app_name: pick(0, ["a", "b"]).to_owned(),
+        tracking_name: pick(1, ["", "team_a"]).to_owned(),
+        app_namespace: pick(2, ["shop", "argocd"]).to_owned(),
+        project_name: pick(3, ["red", "blue"]).to_owned(),
+        revision: pick(4, ["1", "2"]).repeat(40),
+        capabilities: ClusterCapabilities::new(pick(5, ["1.30.0", "1.34.0"]), &[pick(6, ["a.io/v1", "b.io/v1"])]),
+        chance: Randomness::Kept(TimeAndSeed { now_millis, seed }),
+        kustomize_build_options: pick(9, ["--enable-helm", ""]).to_owned(),
+        ..BuildEnvironment::default()
+    }
+}
+
+fn part(source: &Value, tree: &MemoryTree, bits: u16) -> SourceInput {
+    let (source, tree) = (serde_json::from_value(source.clone()).unwrap(), MountedTree::new(Arc::new(tree.clone())));
+    SourceInput { source, environment: environment(bits), tree }
+}
+
+#[test]
+fn a_fleet_takes_one_render_for_each_distinct_input() {
+    let fixed = json!({"releaseName": "web"});
+    let cases = [
+        (json!({"repoURL": URL, "path": "plain"}), "", 1),
+        (json!({"repoURL": URL, "path": "overlay"}), "", 1),
+        (json!({"repoURL": URL, "path": "chart", "helm": fixed}), ".Release.Namespace", 3),
+        (json!({"repoURL": URL, "path": "chart"}), ".Release.Name", 30),
+    ];
+    for (source, expression, renders) in cases {
+        let mut hub = Hub::new();
+        let fleet = (0..30).map(|it| hub.application(&format!("web-{it}"), &format!("zone-{}", it % 3), &source));
+        let fleet: Vec<_> = fleet.collect();
+        assert_eq!(hub.count_renders(&fleet, files(expression, "first")), renders, "{source}");
+        assert_eq!(hub.count_renders(&fleet, files(expression, "second")), renders, "{source}");
+    }
+}
+
+#[test]
+fn previews_and_plugin_outputs_are_not_shared() {
+    let (mut hub, source) = (Hub::new(), json!({"repoURL": URL, "path": "plain"}));
+    let mut fleet = ["a", "b"].map(|name| hub.application(name, "shop", &source));
+    fleet.iter_mut().for_each(|application| application.is_preview = true);
+    assert_eq!(hub.count_renders(&fleet, files("", "")), 2);
+
+    let plugin_output: Option<Arc<[String]>> = Some(vec![config_map("")].into());
+    let digest = |bits| BuildEnvironment { plugin_output: plugin_output.clone(), ..environment(bits) }.common_digest();
+    assert_ne!(digest(0), digest(1));
+}
+
+#[test]
+fn shared_renders_of_generated_applications_equal_separate_ones() {
+    let variables = ["NAME", "NAMESPACE", "PROJECT_NAME", "REVISION_SHORT"].map(|it| format!("v-$ARGOCD_APP_{it}"));
+    let labelled = |value: &str| json!({"commonLabels": {"from": value}});
+    let helm = json!({"releaseName": "web", "namespace": "web"});
+    let chart = json!({"repoURL": URL, "path": "chart", "helm": helm});
+    let mut cases: Vec<(Value, &str)> = ["plain", "overlay", "inflated", "chart"]
+        .map(|path| (json!({"repoURL": URL, "path": path}), "list .Release.Name .Release.Namespace"))
+        .into();
+    cases
+        .extend(variables.iter().map(|it| (json!({"repoURL": URL, "path": "overlay", "kustomize": labelled(it)}), "")));
+    let has_api = r#".Capabilities.APIVersions.Has "a.io/v1""#;
+    let expressions = ["1", "randAlphaNum 12", "now | unixEpoch", ".Capabilities.KubeVersion.Version", has_api];
+    cases.extend(expressions.map(|expression| (chart.clone(), expression)));
+    let mut hub = Hub::new();
+    let application = hub.application("web", "shop", &chart);
+    for (source, expression) in cases {
+        // Each step changes one input, so that a result which ignores that input is found in the cache.
+        let steps = Just((0..13).collect::<Vec<u16>>()).prop_shuffle();
+        let mut runner = TestRunner::new(ProptestConfig { cases: 4, ..crate::testing::seeded() });
+        let result = runner.run(&(0..1_u16 << 13, steps), |(mut bits, steps)| {
+            for step in steps {
+                bits ^= 1 << step;
+                let mut tree = files(expression, if bits & (1 << 10) == 0 { "first" } else { "second" });
+                if bits & (1 << 11) != 0 {
+                    tree.insert("overlay/.argocd-source-a.yaml", "kustomize: {namePrefix: own-}");
+                    tree.insert("chart/.argocd-source-b.yaml", "helm: {releaseName: own}");
+                    tree.insert("plain/.argocd-source-team_a.yaml", "directory: {exclude: '*'}");
+                }
+                if bits & (1 << 12) != 0 {
+                    let patch = json!({"kustomize": {"commonLabels": {"commit": "v-$ARGOCD_APP_REVISION_SHORT"}}});
+                    tree.insert("overlay/.argocd-source.yaml", patch.to_string());
+                }
+                let is_rendered = hub.compare(&application, &part(&source, &tree, bits));
+                prop_assert!(is_rendered || source["path"] == "inflated" || source["path"] == "plain");
+            }
+            Ok(())
+        });
+        result.unwrap();
+    }
+}
+
+#[test]
+fn shared_renders_of_the_fixtures_equal_separate_ones() {
+    let mut hub = Hub::new();
+    let application = hub.application("web", "shop", &json!({"repoURL": URL, "path": "plain"}));
+    let (fixtures, mut rendered) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../render/tests"), 0);
+    for (folder, path) in [("cases", "d0"), ("charts", "chart")] {
+        for file in std::fs::read_dir(fixtures.join(folder)).unwrap() {
+            let (archive, mut tree) = (std::fs::read_to_string(file.unwrap().path()).unwrap(), MemoryTree::default());
+            for (name, content) in format!("\n{archive}").split("\n-- ").filter_map(|it| it.split_once(" --\n")) {
+                tree.insert(name, format!("{content}\n"));
+            }
+            // Another name, then also another time and seed.
+            for bits in [0, 0b11, 0b1_1000_0011] {
+                let source = json!({"repoURL": URL, "path": path});
+                rendered += usize::from(hub.compare(&application, &part(&source, &tree, bits)));
+            }
+        }
+    }
+    assert!(rendered >= 100, "only {rendered} renders succeeded");
+}
