@@ -74,6 +74,7 @@ pub mod status_inputs;
 pub mod summary;
 #[cfg(feature = "testing")]
 pub mod testing;
+pub mod work;
 
 pub use self::{
     command::{Command, Envelope, Precondition, Rejection, Reply},

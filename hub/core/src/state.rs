@@ -50,8 +50,12 @@ use windlass_model::{
 use windlass_protocol::message::{Assignment, AssignmentPolicy, AssignmentReceipt, BundleRef, Operation, Tombstone};
 
 pub(crate) use self::specs::{PostponedChange, RequestedSettings, SpecRecord};
+pub(crate) use self::{
+    body::{ApplicationBasis, ClusterBasis, ClusterCounters, CounterPositions, PartialStatus, StatusBasis},
+    owners::{Origin, is_shared},
+};
 pub use self::{
-    body::Body,
+    body::{Body, KeptRevision},
     clocks::{CLOCKS_DIFFER_MAX, apart},
     disconnection::DisconnectionRecord,
     failures::{SYNC_FAILED, awaits_consent, failure_message, has_sync_failed},
@@ -71,10 +75,6 @@ pub use self::{
     sources::{ReplacedRecord, TriedOutcome, TriedRecord},
     sync_counts::{PhaseCounts, SyncCounters, SyncCounts},
     waits::{SuggestedCommand, Wait},
-};
-pub(crate) use self::{
-    body::PartialStatus,
-    owners::{Origin, is_shared},
 };
 pub use crate::legacy::NewApplication;
 use crate::{

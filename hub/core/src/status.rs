@@ -13,7 +13,12 @@ use windlass_model::{
 
 use self::operation::OperationUpdate;
 pub use self::operation::reported_start;
-use crate::{command::TargetChange, feature::Feature, state::AssignmentRecord, status_inputs::StatusInputs};
+use crate::{
+    command::TargetChange,
+    feature::Feature,
+    state::{ApplicationBasis, AssignmentRecord, StatusBasis},
+    status_inputs::StatusInputs,
+};
 
 /// The condition type for an Application that has the `skip-reconcile` annotation, or whose cluster has it.
 pub const RECONCILE_SKIPPED: &str = "ReconcileSkipped";
@@ -50,29 +55,45 @@ pub(crate) fn application(
     }
 }
 
-fn update_application(
-    status: &mut Value,
-    value: &Value,
-    standing: &StatusInputs<'_>,
-    reported: &[OperationUpdate],
-    now: &str,
-) {
+/// Returns the values that an Application's status shows, apart from its operation.
+pub(crate) fn basis(standing: &StatusInputs<'_>) -> ApplicationBasis {
+    ApplicationBasis {
+        version: standing.version,
+        sync: standing.sync(),
+        revision: standing.revision().map(Box::from),
+        is_failing: standing.is_failing(),
+        is_assigned: standing.assignment.is_some(),
+        health: standing.health(),
+        message: standing.message().into(),
+    }
+}
+
+/// Returns whether [`application`] leaves its own result unchanged for as long as the basis is the same and no operation
+/// is reported. The message of a pending operation, and any operation of state version 5, depend on more than that.
+pub(crate) fn follows_from(status: &Value, basis: &ApplicationBasis) -> bool {
+    Feature::ShownOperations.is_in(basis.version)
+        && !operation::awaits_first_report(status)
+        && StatusBasis::suits(status)
+}
+
+/// Writes the sync status and the health. It gets no access to the state, so that the basis has everything that it reads.
+fn write_basis(status: &mut Value, value: &Value, basis: &ApplicationBasis, now: &str) {
     let mut writer = ApplicationStatusMut::new(status);
-    writer.set_sync_status(standing.sync());
-    match standing.revision() {
+    writer.set_sync_status(basis.sync);
+    match &basis.revision {
         Some(revision) => writer.set_sync_revision(revision),
-        None if standing.is_failing() => writer.remove_sync_revision(),
+        None if basis.is_failing => writer.remove_sync_revision(),
         None => {}
     }
-    let listed = sources::listed(value.get("spec"), standing.version);
-    if let Some(sync) = status.get_mut("sync").filter(|_| Feature::SeveralSources.is_in(standing.version)) {
+    let listed = sources::listed(value.get("spec"), basis.version);
+    if let Some(sync) = status.get_mut("sync").filter(|_| Feature::SeveralSources.is_in(basis.version)) {
         sources::revisions(sync, listed);
     }
-    let health = standing.health();
-    let Some(record) = standing.assignment else {
+    let health = basis.health;
+    if !basis.is_assigned {
         ApplicationStatusMut::new(status).set_health_status(health);
         return;
-    };
+    }
     let mut compared = json!({
         "source": value.pointer("/spec/source").cloned().unwrap_or_default(),
         "destination": value.pointer("/spec/destination").cloned().unwrap_or_default(),
@@ -84,12 +105,22 @@ fn update_application(
     if has_health_changed {
         writer.set_health(json!({"status": health.as_str(), "lastTransitionTime": now}));
     }
-    let message = standing.message();
-    if message.is_empty() {
+    if basis.message.is_empty() {
         writer.remove_health_message();
     } else {
-        writer.set_health_message(&message);
+        writer.set_health_message(&basis.message);
     }
+}
+
+fn update_application(
+    status: &mut Value,
+    value: &Value,
+    standing: &StatusInputs<'_>,
+    reported: &[OperationUpdate],
+    now: &str,
+) {
+    write_basis(status, value, &basis(standing), now);
+    let Some(record) = standing.assignment else { return };
     if Feature::ShownOperations.is_in(standing.version) {
         reported.iter().for_each(|reported| operation::record_report(status, value, standing, reported, now));
         if operation::awaits_first_report(status) {

@@ -1,12 +1,15 @@
 //! A bounded buffer of recent object changes for API watches, which never read the Raft log. A watch that starts before
 //! the oldest buffered change gets [`Gone`].
+//!
+//! The newest changes are kept whole, because every watch reads them. In older ones, a replaced revision shares its unchanged
+//! parts with the revision before it.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
 };
 
-use windlass_hub_core::Change;
+use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord, state::KeptRevision};
 use windlass_model::{ids::StateRevision, resource::Kind};
 
 /// Maximum number of buffered changes per kind. Every Application of the largest supported fleet can change once before
@@ -14,6 +17,8 @@ use windlass_model::{ids::StateRevision, resource::Kind};
 pub const EVENTS_PER_KIND_MAX: usize = 100_000;
 /// Maximum total size of the buffered objects per kind. It limits memory use when objects are large.
 pub const EVENT_BYTES_PER_KIND_MAX: usize = 64 * 1024 * 1024;
+/// Maximum total size of the objects in the changes that are kept whole, per kind.
+const WHOLE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// A bounded buffer of recent object changes for each kind, ordered by revision.
 #[derive(Debug, Default)]
@@ -25,10 +30,55 @@ pub struct EventRing {
 
 #[derive(Debug, Default)]
 struct Ring {
-    changes: VecDeque<Arc<Change>>,
+    older: VecDeque<OlderChange>,
+    newest: VecDeque<Arc<Change>>,
+    /// The size of all changes, as if they were whole.
     bytes: usize,
+    newest_bytes: usize,
     /// Revision of the newest change that was evicted from the buffer.
     dropped: StateRevision,
+}
+
+#[derive(Debug)]
+struct OlderChange {
+    change: ChangeType,
+    key: ObjectKey,
+    revision: StateRevision,
+    object: KeptRevision,
+    previous: Option<KeptRevision>,
+    bytes: usize,
+}
+
+impl OlderChange {
+    fn restore(&self) -> Option<Arc<Change>> {
+        let previous = match &self.previous {
+            Some(previous) => Some(previous.restore()?),
+            None => None,
+        };
+        let (key, object) = (self.key.clone(), self.object.restore()?);
+        Some(Arc::new(Change { change: self.change, key, revision: self.revision, object, previous }))
+    }
+}
+
+impl Ring {
+    fn push_older(&mut self, change: &Change) {
+        let previous = change.previous.as_ref().map(|previous| self.share_replaced(previous));
+        let (key, object) = (change.key.clone(), Arc::clone(&change.object).into());
+        let (revision, bytes) = (change.revision, size(change));
+        self.older.push_back(OlderChange { change: change.change, key, revision, object, previous, bytes });
+    }
+
+    /// Shrinks a replaced revision in the change that created it, and returns it. A current revision is never shrunk,
+    /// because the state keeps it whole anyway.
+    fn share_replaced(&mut self, replaced: &Arc<ObjectRecord>) -> KeptRevision {
+        let whole = KeptRevision::from(Arc::clone(replaced));
+        let position = self.older.partition_point(|change| change.revision < replaced.revision);
+        let Some(origin) = self.older.get_mut(position).filter(|origin| origin.object.is(replaced)) else {
+            return whole;
+        };
+        origin.object = origin.previous.as_ref().and_then(|earlier| whole.sharing_with(earlier)).unwrap_or(whole);
+        origin.object.clone()
+    }
 }
 
 /// The error for a watch whose start revision is no longer buffered. The client must relist (HTTP 410).
@@ -44,10 +94,16 @@ impl EventRing {
     pub fn push(&mut self, change: Change) {
         let ring = self.kinds.entry(change.kind()).or_default();
         ring.bytes += size(&change);
-        ring.changes.push_back(Arc::new(change));
-        while ring.changes.len() > EVENTS_PER_KIND_MAX || ring.bytes > EVENT_BYTES_PER_KIND_MAX {
-            let Some(oldest) = ring.changes.pop_front() else { break };
-            ring.bytes -= size(&oldest);
+        ring.newest_bytes += size(&change);
+        ring.newest.push_back(Arc::new(change));
+        while ring.newest_bytes > WHOLE_BYTES_MAX {
+            let Some(change) = ring.newest.pop_front() else { break };
+            ring.newest_bytes -= size(&change);
+            ring.push_older(&change);
+        }
+        while ring.older.len() + ring.newest.len() > EVENTS_PER_KIND_MAX || ring.bytes > EVENT_BYTES_PER_KIND_MAX {
+            let Some(oldest) = ring.older.pop_front() else { break };
+            ring.bytes -= oldest.bytes;
             ring.dropped = oldest.revision;
         }
     }
@@ -68,8 +124,10 @@ impl EventRing {
             return Err(Gone { asked: revision, oldest });
         }
         let Some(ring) = self.kinds.get(&kind) else { return Ok(Vec::new()) };
-        let from = ring.changes.partition_point(|change| change.revision <= revision);
-        Ok(ring.changes.range(from..).take(limit).cloned().collect())
+        let older = ring.older.range(ring.older.partition_point(|change| change.revision <= revision)..);
+        let newest = ring.newest.range(ring.newest.partition_point(|change| change.revision <= revision)..);
+        let changes = older.map(OlderChange::restore).chain(newest.cloned().map(Some));
+        changes.take(limit).collect::<Option<_>>().ok_or(Gone { asked: revision, oldest })
     }
 }
 
@@ -81,7 +139,13 @@ fn size(change: &Change) -> usize {
 mod tests {
     use std::collections::BTreeMap;
 
-    use windlass_hub_core::{ChangeType, ObjectKey, ObjectRecord};
+    use serde_json::json;
+    use windlass_formats::{json::Json, time::Millis};
+    use windlass_hub_core::{
+        Command, Effect, Envelope, State,
+        command::{SessionChange, Write},
+    };
+    use windlass_model::ids::RequestId;
 
     use super::*;
 
@@ -117,6 +181,41 @@ mod tests {
         let revisions: Vec<u64> = after(3).unwrap().iter().map(|change| change.revision.0).collect();
         assert_eq!(revisions, [4, 5]);
         assert!(after(5).unwrap().is_empty());
+    }
+
+    #[test]
+    fn older_changes_share_their_unchanged_parts_and_are_read_as_they_were() {
+        let (mut state, mut ring, mut changes) = (State::default(), EventRing::default(), Vec::new());
+        let mut apply = |number: u128, command: Command| {
+            let (request, subject, source) = (RequestId(number.to_be_bytes()), "hub".to_owned(), "test".to_owned());
+            let envelope =
+                Envelope { request, subject, source, proposed_at: Millis(1), preconditions: Vec::new(), command };
+            let applied = state.apply(&envelope);
+            applied.result.unwrap();
+            for effect in applied.effects {
+                match effect {
+                    Effect::Object(change) if change.kind() == Kind::Cluster => changes.push(change),
+                    _ => {}
+                }
+            }
+        };
+        let uids = ["1", "2", "3"].map(str::to_owned).to_vec();
+        apply(0, Command::Bootstrap { cluster_id: "c".to_owned(), trust_domain: "t".to_owned(), uids });
+        let metadata = json!({"name": "east", "annotations": {"note": "n".repeat(10_000)}});
+        let body = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata}).to_string();
+        let key = ObjectKey::new(Kind::Cluster, "", "east");
+        apply(1, Command::Write { writes: vec![Write::Create { key, uid: "east".to_owned(), body, sealed: None }] });
+        for number in 2..300_u128 {
+            let facts = Json(json!({"apiVersions": "v".repeat(10_000), "nodes": number.to_string()}));
+            let sessions = vec![SessionChange::Facts { cluster: "east".to_owned(), facts }];
+            apply(number, Command::Batch { hub: 1, sessions, receipts: Vec::new() });
+        }
+        changes.iter().for_each(|change| ring.push(change.clone()));
+        let read = ring.after(Kind::Cluster, StateRevision::ZERO, usize::MAX).unwrap();
+        assert!(read.iter().map(|change| &**change).eq(&changes));
+        let older = &ring.kinds[&Kind::Cluster].older;
+        let bytes: usize = older.iter().map(|change| change.object.own_bytes()).sum();
+        assert!(older.len() > 200 && bytes < older.len() * 1_000, "{} revisions keep {bytes} bytes", older.len());
     }
 
     #[test]

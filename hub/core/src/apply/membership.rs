@@ -2,6 +2,7 @@
 
 mod air_gap;
 pub(crate) mod bootstrap;
+mod cluster_status;
 pub(crate) mod disconnection;
 mod fleet_tokens;
 pub mod hubs;

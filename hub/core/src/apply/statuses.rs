@@ -9,13 +9,12 @@ use windlass_model::resource::AUTO_LABEL_CLUSTER_INFO_LABEL;
 use super::Transaction;
 use crate::{
     effect::{Change, ChangeType, Effect},
-    state::{ObjectKey, ObjectRecord, PartialStatus},
+    state::{ObjectKey, ObjectRecord, PartialStatus, StatusBasis},
 };
 
 /// Returns the whole status of an object, or an empty one.
 pub(super) fn whole_status(record: &ObjectRecord) -> Value {
-    let parsed = record.status_text().and_then(|text| serde_json::from_str(text).ok());
-    parsed.or_else(|| json::remove(&mut record.value(), &["status"])).unwrap_or_else(|| json!({}))
+    record.parsed_status().or_else(|| json::remove(&mut record.value(), &["status"])).unwrap_or_else(|| json!({}))
 }
 
 /// Returns the status of an object for an edit that needs neither its history nor its facts.
@@ -34,17 +33,29 @@ impl Transaction {
 
     /// Stores `previous` with another status. The result is the same as that of [`Self::put`].
     pub(super) fn put_status(&mut self, key: &ObjectKey, previous: &Arc<ObjectRecord>, status: &PartialStatus<'_>) {
-        let (text, revision) = (status.to_text(), self.state.meta.revision.next());
+        self.put_status_text(key, previous, &status.to_text(), None);
+    }
+
+    /// Stores `previous` with a serialized status, which was built from `basis`.
+    pub(super) fn put_status_text(
+        &mut self,
+        key: &ObjectKey,
+        previous: &Arc<ObjectRecord>,
+        text: &str,
+        basis: Option<StatusBasis>,
+    ) {
+        let revision = self.state.meta.revision.next();
         // The version label of a Cluster follows its status.
         let keeps_head = !previous.labels.contains_key(AUTO_LABEL_CLUSTER_INFO_LABEL) && !self.unfinished.contains(key);
-        if keeps_head && previous.status_text() == Some(&text) && !self.touched.contains(key) {
-            return;
+        if keeps_head && previous.status_text() == Some(text) && !self.touched.contains(key) {
+            return previous.set_status_basis(basis);
         }
-        let Some(object) = previous.with_status(&text, revision).filter(|_| keeps_head).map(Arc::new) else {
+        let Some(object) = previous.with_status(text, revision).filter(|_| keeps_head).map(Arc::new) else {
             let mut value = previous.value();
-            json::set(&mut value, &["status"], serde_json::from_str(&text).unwrap_or_default());
+            json::set(&mut value, &["status"], serde_json::from_str(text).unwrap_or_default());
             return self.put(key, value, previous.sealed.clone());
         };
+        object.set_status_basis(basis);
         self.touched.remove(key);
         self.state.meta.revision = revision;
         self.state.insert_object(key.clone(), Arc::clone(&object));

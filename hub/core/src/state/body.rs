@@ -6,7 +6,9 @@
 //! Invariant: every function here has the same result, byte for byte, as parsing and serializing the whole object. Hubs
 //! of different Windlass versions therefore store the same state.
 
+mod basis;
 mod partial_status;
+mod replaced;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -18,9 +20,13 @@ use serde_json::{Map, Value, value::RawValue};
 use windlass_formats::json;
 use windlass_model::ids::StateRevision;
 
-pub(crate) use self::partial_status::PartialStatus;
-pub use self::text::Body;
+pub(crate) use self::{
+    basis::{ApplicationBasis, ClusterBasis, ClusterCounters, CounterPositions, StatusBasis},
+    partial_status::PartialStatus,
+};
+pub use self::{replaced::KeptRevision, text::Body};
 use super::{ObjectRecord, lookups};
+use crate::work::ObjectWork;
 
 /// The text between the previous member of an object and its status.
 const STATUS_KEY: &str = ",\"status\":";
@@ -49,12 +55,9 @@ impl BodyLayout {
             #[serde(borrow, default)]
             annotations: Option<&'a RawValue>,
         }
+        ObjectWork::Parse.count();
         let members: BTreeMap<String, &RawValue> = serde_json::from_str(body).ok()?;
-        // Each raw value is a slice of `body`, so its address gives its position.
-        let position = |raw: &RawValue| {
-            let start = raw.get().as_ptr().addr().checked_sub(body.as_ptr().addr())?;
-            Some(start..start + raw.get().len())
-        };
+        let position = |raw: &RawValue| position_in(body, raw);
         let metadata: Metadata<'_> = serde_json::from_str(members.get("metadata")?.get()).ok()?;
         let head = members.iter().take_while(|(name, _)| name.as_str() < "status");
         let start = head.map(|(_, raw)| position(raw)).try_fold(0, |end, member| Some(end.max(member?.end)))?;
@@ -71,6 +74,18 @@ impl BodyLayout {
             status: start..end,
         })
     }
+}
+
+/// Returns the position of a raw value that was parsed from `text`. It is a slice of `text`, so its address gives its position.
+fn position_in(text: &str, raw: &RawValue) -> Option<Range<usize>> {
+    let start = raw.get().as_ptr().addr().checked_sub(text.as_ptr().addr())?;
+    Some(start..start + raw.get().len())
+}
+
+/// Parses a part of a stored object.
+fn parse_part<'a, T: Deserialize<'a>>(text: &'a str) -> Option<T> {
+    ObjectWork::Parse.count();
+    serde_json::from_str(text).ok()
 }
 
 impl ObjectRecord {
@@ -99,7 +114,7 @@ impl ObjectRecord {
     /// Parses the object without its status.
     #[must_use]
     pub fn value_without_status(&self) -> Value {
-        serde_json::from_str(&self.text_without_status()).unwrap_or_default()
+        parse_part(&self.text_without_status()).unwrap_or_default()
     }
 
     /// Parses an Application with null in place of `status.history`, which is most of its JSON. Also returns the history
@@ -124,7 +139,7 @@ impl ObjectRecord {
     #[must_use]
     pub fn facts(&self) -> Option<Value> {
         match self.partial_status() {
-            Some(status) => serde_json::from_str(status.facts()?.get()).ok(),
+            Some(status) => parse_part(status.facts()?.get()),
             None => json::remove(&mut self.value(), &["status", "facts"]),
         }
     }
@@ -135,14 +150,19 @@ impl ObjectRecord {
 
     pub fn spec(&self) -> Option<Value> {
         match self.layout() {
-            Some(layout) => serde_json::from_str(self.body.serialized().get(layout.spec.clone()?)?).ok(),
+            Some(layout) => parse_part(self.body.serialized().get(layout.spec.clone()?)?),
             None => json::remove(&mut self.value(), &["spec"]),
         }
     }
 
     /// Returns the status with its long fields unparsed, or `None` if there is no status of the usual shape.
     pub(crate) fn partial_status(&self) -> Option<PartialStatus<'_>> {
-        serde_json::from_str(self.status_text()?).ok()
+        parse_part(self.status_text()?)
+    }
+
+    /// Returns the whole status, or `None` if there is none or the state machine has not written this record.
+    pub(crate) fn parsed_status(&self) -> Option<Value> {
+        parse_part(self.status_text()?)
     }
 
     pub(crate) fn status_text(&self) -> Option<&str> {

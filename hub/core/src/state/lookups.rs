@@ -176,6 +176,15 @@ impl ObjectRecord {
             && feature.is_missing_in(&self.value())
     }
 
+    /// Returns whether the operation in the status of an Application has the phase Failed or Error.
+    #[must_use]
+    pub fn has_failed_operation(&self) -> bool {
+        let phases = [OperationPhase::Failed.as_str(), OperationPhase::Error.as_str()];
+        let status = self.any_status_text().filter(|status| phases.iter().any(|phase| status.contains(phase)));
+        let phase = status.and_then(|status| string_at(status, &["operationState", "phase"]));
+        phases.iter().any(|failed| phase.as_deref() == Some(*failed))
+    }
+
     fn annotations_text(&self) -> Option<&str> {
         let json = self.body.serialized();
         let parse = || json_at(json, &["metadata", "annotations"]);

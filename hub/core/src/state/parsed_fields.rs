@@ -17,8 +17,10 @@ use windlass_model::{
 };
 use windlass_protocol::dependencies::DEPENDS_ON_ANNOTATION;
 
-use super::{Body, Footprint, ObjectRecord, OwnerFlags, SpecFlags, StatusFlags, body::BodyLayout, sites::SiteFields};
-use crate::{app_of_apps, summary};
+use super::{
+    Body, Footprint, ObjectRecord, OwnerFlags, SpecFlags, StatusBasis, StatusFlags, body::BodyLayout, sites::SiteFields,
+};
+use crate::{app_of_apps, summary, work::ObjectWork};
 
 /// The cached values of one object. They are not replicated, and a clone starts empty because its JSON may be replaced.
 #[derive(Debug, Default)]
@@ -26,6 +28,7 @@ pub struct ParsedFields {
     head: OnceLock<Arc<HeadFields>>,
     layout: OnceLock<Option<BodyLayout>>,
     status: OnceLock<StatusFlags>,
+    basis: OnceLock<Box<StatusBasis>>,
     summary: OnceLock<Option<Body>>,
     site: OnceLock<Option<Box<SiteFields>>>,
     repositories: OnceLock<Box<[String]>>,
@@ -74,6 +77,17 @@ impl ObjectRecord {
 
     pub(super) fn layout(&self) -> Option<&BodyLayout> {
         self.known.layout.get_or_init(|| BodyLayout::of(self.body.serialized())).as_ref()
+    }
+
+    pub(crate) fn status_basis(&self) -> Option<&StatusBasis> {
+        self.known.basis.get().map(Box::as_ref)
+    }
+
+    /// Remembers the values from which this record's status was built, unless it has a basis already.
+    pub(crate) fn set_status_basis(&self, basis: Option<StatusBasis>) {
+        if let Some(basis) = basis {
+            self.known.basis.get_or_init(|| Box::new(basis));
+        }
     }
 
     /// Returns `spec.project`, or `default` if it is not set.
@@ -169,10 +183,11 @@ impl ObjectRecord {
     /// Returns the cached result of [`summary::of`]. `kind` must be the object's kind.
     #[must_use]
     pub fn summary(&self, kind: Kind) -> Option<&Body> {
-        self.known
-            .summary
-            .get_or_init(|| summary::of(kind, self.body.serialized()).map(|text| text.as_str().to_owned().into()))
-            .as_ref()
+        let summarize = || {
+            ObjectWork::Parse.count();
+            summary::of(kind, self.body.serialized()).map(|text| text.as_str().to_owned().into())
+        };
+        self.known.summary.get_or_init(summarize).as_ref()
     }
 }
 

@@ -18,6 +18,7 @@ mod rules;
 mod signatures;
 mod sites;
 mod status;
+mod status_work;
 mod sync_counts;
 
 use proptest::prelude::*;

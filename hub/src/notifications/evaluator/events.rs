@@ -27,15 +27,16 @@ impl Evaluator {
             return;
         }
         let (key, record) = (&change.key, &*change.object);
-        let before = change.previous.as_ref().map(|previous| (previous, previous.value()));
-        if let Some((previous, object)) = &before
+        if let Some(previous) = &change.previous
             && outbox.progress_mut().baseline.is_some_and(|baseline| previous.revision <= baseline)
         {
+            let object = &previous.value();
             let signal = fleet::rollout(&inputs.state, &key.name, object, false);
             self.announce_object(inputs, (key, previous, object), signal, Mode::Baseline, outbox);
         }
         let object = record.value();
-        let is_new_phase = before.is_none_or(|(_, before)| phase(&before) != phase(&object));
+        let is_new_phase =
+            change.previous.as_ref().is_none_or(|before| phase(&before.brief_status()) != phase(&object));
         let signal = fleet::rollout(&inputs.state, &key.name, &object, is_new_phase);
         self.announce_object(inputs, (key, record, &object), signal, Mode::Send, outbox);
     }

@@ -22,7 +22,7 @@ use crate::{
     command::{Rejection, TargetChange},
     feature::Feature,
     legacy::MemberEvent,
-    state::{AssignmentRecord, ClusterRecord, ObjectKey, ObjectRecord, PartialStatus},
+    state::{AssignmentRecord, ClusterRecord, ObjectKey, ObjectRecord, PartialStatus, StatusBasis},
     status::{self, DeletingAgent, operation::OperationUpdate},
 };
 
@@ -288,8 +288,7 @@ impl Transaction {
             if self.has_client_status(application, &record) {
                 return;
             }
-            let status = self.current_status(application, &record);
-            return self.put_status(&key, &record, &status);
+            return self.settle_status(&key, &record);
         }
         let mut value = record.value();
         let is_held = self.is_held(&value);
@@ -321,6 +320,21 @@ impl Transaction {
             status::set_undelete_hold(&mut value, self.held_for(application), &self.wall.rfc3339());
         }
         self.put(&key, value, record.sealed.clone());
+    }
+
+    /// Stores the current status of an Application. It is rebuilt only if something that it shows may have changed.
+    fn settle_status(&mut self, key: &ObjectKey, record: &Arc<ObjectRecord>) {
+        let basis = status::basis(&self.state.status_inputs(&key.name, &record.uid));
+        let has_news = self.planned.contains_key(&key.name) || self.reported.contains_key(&key.name);
+        if !has_news
+            && matches!(record.status_basis(), Some(StatusBasis::Application(known)) if *known == basis)
+            && let Some(text) = record.status_text()
+        {
+            return self.put_status_text(key, record, text, Some(StatusBasis::Application(basis)));
+        }
+        let rebuilt = self.current_status(&key.name, record);
+        let basis = status::follows_from(&rebuilt.value, &basis).then_some(StatusBasis::Application(basis));
+        self.put_status_text(key, record, &rebuilt.to_text(), basis);
     }
 
     /// Returns whether an Application has `skip-reconcile`, was never deployed, and has a status already. The hub only

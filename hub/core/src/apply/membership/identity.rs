@@ -1,16 +1,15 @@
 //! Join tokens, certificates and sessions of agents.
 
-use serde_json::json;
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
     ids::{Digest, Incarnation},
-    resource::{ClusterPhase, Kind},
+    resource::Kind,
     status::RECIPIENT,
 };
 use windlass_protocol::message::{FACTS_BYTES_MAX, Retry};
 
 use crate::{
-    apply::{Transaction, not_found, statuses::partial_status},
+    apply::{Transaction, not_found},
     command::{Rejection, Reply, SessionChange},
     effect::Effect,
     feature::Feature,
@@ -298,72 +297,5 @@ impl Transaction {
             .map(|(key, _)| key.name.clone())
             .collect();
         self.dirty_applications.extend(waiting);
-    }
-
-    pub(in crate::apply) fn settle_cluster(&mut self, uid: &str) {
-        let Some(record) = self.state.cluster(uid).cloned() else { return };
-        let key = ObjectKey::new(Kind::Cluster, "", record.name.as_str());
-        let assignments = self.state.assignments_of(uid).count();
-        let schedule =
-            self.state.connection_schedule(uid).map(|it| it.map(ToString::to_string).map_err(ToString::to_string));
-        let is_scheduled = matches!(schedule, Some(Ok(_))) && self.state.silent(uid).is_none();
-        let phase = match (record.session, record.key) {
-            (Some(_), _) => ClusterPhase::Connected,
-            (None, Some(_)) if self.state.air_gap(uid).is_some() => ClusterPhase::AirGapped,
-            (None, Some(_)) if is_scheduled => ClusterPhase::Scheduled,
-            (None, Some(_)) => ClusterPhase::Disconnected,
-            (None, None) => ClusterPhase::Pending,
-        };
-        let (now, has_schedules) = (self.wall.rfc3339(), self.state.has(Feature::ScheduledSites));
-        let silent = self.state.silent(uid).map(|silence| silence.since.rfc3339());
-        let site = self.state.air_gaps.get(uid).cloned();
-        let air_gap = self.state.air_gap_status(uid);
-        let Some(object) = self.state.object(&key).cloned() else { return };
-        let mut partial = partial_status(&object);
-        let status = &mut partial.value;
-        if let Some(site) = site {
-            site.write_status(status, air_gap);
-        }
-        if json::text(status, &["phase"]) != phase.as_str() {
-            // While the agent has no session, the time stays that of its last contact.
-            let absent = [ClusterPhase::Scheduled.as_str(), ClusterPhase::Disconnected.as_str()];
-            let stays_absent = absent.contains(&json::text(status, &["phase"])) && absent.contains(&phase.as_str());
-            json::set(status, &["phase"], json!(phase.as_str()));
-            if !(has_schedules && stays_absent) {
-                json::set(status, &["lastTransitionTime"], json!(now));
-            }
-        }
-        if has_schedules {
-            set_schedule(status, schedule);
-        }
-        json::set(status, &["generation"], json!(record.generation.0));
-        json::set(status, &["acknowledgedGeneration"], json!(record.acknowledged.0));
-        json::set(status, &["assignments"], json!(assignments));
-        match silent {
-            Some(since) => json::set(status, &["silentSince"], json!(since)),
-            None => drop(json::remove(status, &["silentSince"])),
-        }
-        match record.session {
-            Some(hub) => json::set(status, &["hub"], json!(hub)),
-            None => drop(json::remove(status, &["hub"])),
-        }
-        let orphaned: Vec<String> = record.orphaned.keys().map(ToString::to_string).collect();
-        if orphaned.is_empty() {
-            json::remove(status, &["orphaned"]);
-        } else {
-            json::set(status, &["orphaned"], json!(orphaned));
-        }
-        self.put_status(&key, &object, &partial);
-    }
-}
-
-/// Writes a Cluster's connection schedule, or the reason why it has no effect, to its status.
-fn set_schedule(status: &mut serde_json::Value, schedule: Option<Result<String, String>>) {
-    let (valid, error) = schedule.map_or((None, None), |it| (it.clone().ok(), it.err()));
-    for (field, text) in [("schedule", valid), ("scheduleError", error)] {
-        match text {
-            Some(text) => json::set(status, &[field], json!(text)),
-            None => drop(json::remove(status, &[field])),
-        }
     }
 }

@@ -8,6 +8,8 @@ use serde::{
 };
 use serde_json::{Map, Value, value::RawValue};
 
+use crate::work::ObjectWork;
+
 /// The deployments of an Application.
 const HISTORY: &str = "history";
 /// The information that a Cluster's agent reports.
@@ -61,6 +63,7 @@ impl<'a> PartialStatus<'a> {
     }
 
     pub(crate) fn to_text(&self) -> String {
+        ObjectWork::StatusRebuild.count();
         // Serializing JSON values cannot fail.
         serde_json::to_string(self).unwrap_or_default()
     }

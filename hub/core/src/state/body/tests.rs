@@ -1,5 +1,7 @@
 //! Compares the partial reads and writes with parsing the whole object, on generated objects.
 
+use std::sync::Arc;
+
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -83,6 +85,26 @@ proptest! {
             prop_assert_eq!(next.spec(), object.get("spec").cloned());
             prop_assert!(next.head_id() == record.head_id());
             record = next;
+        }
+    }
+
+    #[test]
+    fn a_kept_revision_is_restored_with_the_same_bytes(
+        object in object(),
+        statuses in prop::collection::vec((value(), prop::collection::vec(value(), 0..4)), 1..6),
+    ) {
+        let mut record = Arc::new(ObjectRecord::unstored(&object));
+        let (mut kept, mut history) = (KeptRevision::from(Arc::clone(&record)), Vec::<Value>::new());
+        for (revision, (health, entries)) in (7..).zip(statuses) {
+            history.extend(entries);
+            history.drain(..history.len().saturating_sub(5));
+            let status = json!({"health": health, "history": history}).to_string();
+            record = Arc::new(record.with_status(&status, StateRevision(revision)).unwrap());
+            let whole = KeptRevision::from(Arc::clone(&record));
+            kept = whole.sharing_with(&kept).unwrap_or(whole);
+            let restored = kept.restore().unwrap();
+            prop_assert_eq!(&restored, &record);
+            prop_assert!(restored.head_id() == record.head_id());
         }
     }
 }

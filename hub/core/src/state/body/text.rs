@@ -6,6 +6,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Deserializer, de::StrRead};
 
+use crate::work::ObjectWork;
+
 /// An object as compact JSON. It is stored and sent as a plain string.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -23,12 +25,14 @@ impl Body {
     /// # Errors
     /// Fails if the JSON does not have the shape of `T`.
     pub fn parse<'a, T: Deserialize<'a>>(&'a self) -> serde_json::Result<T> {
+        ObjectWork::Parse.count();
         serde_json::from_str(&self.0)
     }
 
     /// Returns a deserializer, for visitors that stop before the end of the JSON.
     #[must_use]
     pub fn deserializer(&self) -> Deserializer<StrRead<'_>> {
+        ObjectWork::Parse.count();
         Deserializer::from_str(&self.0)
     }
 
