@@ -8,6 +8,7 @@ mod limits;
 mod notifications;
 mod problems;
 mod raft;
+mod work;
 
 use std::{fmt, sync::Arc};
 
@@ -78,6 +79,7 @@ impl Exporter for HubExporter {
             None
         };
         raft::write(out, &backend.replica, &state, role)?;
+        work::write(out, &backend.bundles)?;
         problems::write(out, &state, &backend.fitness.facts())?;
         out.gauge("windlass_agent_sessions", "The agents that are connected to this hub.", backend.registry.count())?;
         let help = "The sessions that agents opened on this hub.";

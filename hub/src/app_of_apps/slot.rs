@@ -334,7 +334,7 @@ impl ParentSync {
         let mut lease = None;
         let mut detail = known;
         if known != Some(digest) && (ended || due <= now) {
-            match port.bundles.put_detail(digest, content).await {
+            match port.bundles.put_detail_alone(digest, content).await {
                 Ok(stored) => (lease, detail, self.detail_at) = (Some(stored), Some(digest), now),
                 Err(error) => {
                     tracing::warn!(%application, %error, "failed to store the Application's per-resource sync status")

@@ -8,6 +8,7 @@
 //! | [`group`] | Access to the other hubs, and the majority rule |
 //! | `replicate` | Replicates blobs to a majority before their digest is proposed ([`Bundles::replicate`]) |
 //! | `fetch`, `hold`, `serve` | Transfers blobs between hubs ([`Bundles::serve_peer`]) |
+//! | `details`, `push` | Batches, pushes and caches detailed status reports ([`Bundles::put_detail`]) |
 //! | `read` | Reads for agents and the API, fetching missing blobs on demand |
 //! | `leases` | Protects replicated blobs from garbage collection until they are referenced |
 //! | `repair` | Fetches referenced blobs that are missing ([`Bundles::repair`], [`Bundles::completeness`]) |
@@ -15,16 +16,19 @@
 //! | `reseal` | Re-encrypts blobs with a new operator key |
 //! | `write` | Batches concurrent writes into one fsync |
 //!
-//! The hub that lacks a blob always pulls it and verifies it against its digest. Replicated blobs are leased for ten
-//! minutes, so garbage collection cannot remove them before the command that references them is committed.
+//! New details are pushed, and every other blob is pulled. The receiver verifies each blob against its digest.
+//! Replicated blobs are leased for ten minutes, so garbage collection cannot remove them before the command that
+//! references them is committed.
 
 pub mod group;
 
 mod contents;
+mod details;
 mod fetch;
 mod gate;
 mod hold;
 mod leases;
+mod push;
 mod read;
 mod repair;
 mod replicate;
@@ -55,7 +59,7 @@ use windlass_protocol::{
     session::BLOB_BYTES_MAX,
 };
 use windlass_raft::NodeId;
-use windlass_store::blobs::{BlobDigest, BlobError, BlobLease, BlobStore, CollectionStats};
+use windlass_store::blobs::{BlobActivity, BlobDigest, BlobError, BlobLease, BlobStore, CollectionStats};
 
 pub use self::{
     contents::Contents,
@@ -63,7 +67,10 @@ pub use self::{
     repair::{Completeness, RepairResult},
     write::{BundleSizes, EncodedBundle},
 };
-use self::{group::Group, leases::TemporaryLeases, replicate::ReplicationQueue, write::WriteQueue};
+use self::{
+    details::Details, group::Group, leases::TemporaryLeases, push::PushRefusals, replicate::ReplicationQueue,
+    write::WriteQueue,
+};
 use crate::sealing::{SealError, Sealer};
 
 /// Maximum number of decoded bundle indexes (lists of manifests) in the cache.
@@ -100,6 +107,13 @@ impl Default for Timing {
     }
 }
 
+impl Timing {
+    /// Returns how long a detail is not replicated again. It is short, because a hub that restarts loses its leases.
+    fn trusted(self) -> Duration {
+        self.kept / 60
+    }
+}
+
 /// The state shared by all clones of [`Bundles`].
 struct SharedBundleState {
     timing: Timing,
@@ -107,6 +121,8 @@ struct SharedBundleState {
     kept: Mutex<TemporaryLeases>,
     waiting: Mutex<ReplicationQueue>,
     writing: Mutex<WriteQueue>,
+    details: Details,
+    push_refusals: PushRefusals,
     /// Remaining capacity of the write queue, with one permit per byte.
     write_room: Arc<Semaphore>,
     /// Limits how many bundles are parsed concurrently.
@@ -158,6 +174,9 @@ pub enum BundleError {
     Peer { node: NodeId, reason: String },
     #[error("a background task of the hub's manifest store failed: {0}")]
     Worker(String),
+    /// The error of a batch of details, which all its callers get.
+    #[error(transparent)]
+    Batch(Arc<dyn std::error::Error + Send + Sync>),
 }
 
 impl Bundles {
@@ -173,6 +192,8 @@ impl Bundles {
             kept: Mutex::default(),
             waiting: Mutex::default(),
             writing: Mutex::default(),
+            details: Details::default(),
+            push_refusals: PushRefusals::default(),
             write_room: Arc::new(Semaphore::new(write::QUEUED_BYTES_MAX)),
             parsers: Arc::new(Semaphore::new(PARSERS_MAX)),
             background_rounds: replicate::background_semaphore(),
@@ -270,20 +291,10 @@ impl Bundles {
         self.blobs.lease(vec![BlobDigest(digest.0)])
     }
 
-    /// Stores an agent's detailed status report on this hub and replicates it to a majority.
-    ///
-    /// # Errors
-    /// Returns [`BundleError`] if the store fails or too few hubs respond.
-    pub async fn put_detail(&self, digest: Digest, content: Vec<u8>) -> Result<BlobLease, BundleError> {
-        let stored = self
-            .save(EncodedBundle {
-                digest,
-                blobs: vec![(BlobDigest(digest.0), Bytes::from(content))],
-                sizes: BundleSizes::default(),
-            })
-            .await?;
-        self.replicate([&stored]).await?;
-        Ok(stored)
+    /// Returns the disk operations since this hub started.
+    #[must_use]
+    pub fn activity(&self) -> BlobActivity {
+        self.blobs.activity()
     }
 
     /// Removes the blobs that are neither referenced by `state` nor leased. Blocks on disk IO.

@@ -18,7 +18,10 @@ mod tests;
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::{
+        Arc, Mutex, PoisonError, RwLock,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use bytes::Bytes;
@@ -89,6 +92,8 @@ struct Inner {
     leases: Mutex<BTreeMap<BlobDigest, usize>>,
     /// Locked during garbage collection, so that only one runs at a time.
     collecting: Mutex<()>,
+    reads: AtomicU64,
+    fsyncs: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -170,6 +175,8 @@ impl BlobStore {
             index: RwLock::new(index),
             leases: Mutex::default(),
             collecting: Mutex::default(),
+            reads: AtomicU64::new(0),
+            fsyncs: AtomicU64::new(0),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -177,6 +184,18 @@ impl BlobStore {
     #[must_use]
     pub fn batch_bytes_max(&self) -> usize {
         self.inner.options.batch_bytes_max
+    }
+
+    #[must_use]
+    pub fn blob_bytes_max(&self) -> usize {
+        self.inner.options.blob_bytes_max
+    }
+
+    /// Returns the disk operations since the store was opened.
+    #[must_use]
+    pub fn activity(&self) -> BlobActivity {
+        let Inner { reads, fsyncs, .. } = &*self.inner;
+        BlobActivity { reads: reads.load(Ordering::Relaxed), fsyncs: fsyncs.load(Ordering::Relaxed) }
     }
 
     /// Durably stores the blobs that are not present yet, and returns a lease on the whole batch. Digests are not
@@ -195,6 +214,7 @@ impl BlobStore {
             let number = self.inner.reserve_pack();
             let (pack, located) =
                 Pack::write(&self.inner.directory, number, new.iter().map(|(d, b)| (*d, b.as_ref())))?;
+            self.inner.fsyncs.fetch_add(FSYNCS_PER_PACK, Ordering::Relaxed);
             self.inner.index.write().unwrap_or_else(PoisonError::into_inner).add(pack, located);
         }
         Ok(lease)
@@ -220,6 +240,7 @@ impl BlobStore {
             let Some((location, path)) = self.inner.locate(digest) else {
                 return Ok(None);
             };
+            self.inner.reads.fetch_add(1, Ordering::Relaxed);
             match pack::read(&path, &location) {
                 Ok(Some(content)) => return Ok(Some(content)),
                 Ok(None) => {}
@@ -282,6 +303,13 @@ impl BlobStore {
     }
 }
 
+/// The disk operations of a blob store, without those of garbage collection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BlobActivity {
+    pub reads: u64,
+    pub fsyncs: u64,
+}
+
 /// Disk usage of a blob store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlobUsage {
@@ -337,3 +365,5 @@ impl Index {
 }
 
 const READ_ATTEMPTS: usize = 3;
+/// A new pack file is synced, and then its directory.
+const FSYNCS_PER_PACK: u64 = 2;

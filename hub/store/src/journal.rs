@@ -173,6 +173,7 @@ impl Journal {
             before().map_err(StoreError::io("sync", &path))?;
         }
         self.file.sync_data().map_err(StoreError::io("sync", &path))?;
+        super::fsyncs::count_journal_fsync();
         if replaced.is_some() {
             disk::sync_directory(&self.records.directory)?;
         }

@@ -18,6 +18,7 @@ pub mod blobs;
 mod committer;
 pub mod disk;
 mod error;
+mod fsyncs;
 mod identity;
 mod journal;
 mod marker;
@@ -43,6 +44,7 @@ use self::{
 
 pub use self::committer::{Batch, Durability};
 pub use self::error::{RECOVERY_ADVICE, StoreError};
+pub use self::fsyncs::journal_fsyncs;
 pub use self::identity::{Identity, StoreId};
 pub use self::view::StoreView;
 

@@ -160,10 +160,13 @@ impl Bundles {
         }
     }
 
-    /// Verifies the buffered blobs and stores the valid ones. Returns the digests of those that failed verification.
     async fn store(&self, incoming: &mut FetchBuffer) -> Result<Vec<Digest>, BundleError> {
         incoming.batch_bytes = 0;
-        let batch = std::mem::take(&mut incoming.batch);
+        self.store_received(std::mem::take(&mut incoming.batch)).await
+    }
+
+    /// Verifies blobs from another hub and stores the valid ones. Returns the digests of those that failed verification.
+    pub(super) async fn store_received(&self, batch: Vec<(Digest, Vec<u8>)>) -> Result<Vec<Digest>, BundleError> {
         if batch.is_empty() {
             return Ok(Vec::new());
         }

@@ -33,10 +33,14 @@ impl Bundles {
     /// of resources.
     #[must_use]
     pub fn detail_text(&self, digest: &Digest) -> Option<String> {
+        if let Some(content) = self.cached_detail(digest) {
+            return String::from_utf8(content.to_vec()).ok();
+        }
         let Some(content) = self.read(&BlobDigest(digest.0)).ok()? else {
             self.shared.repair_needed.notify_one();
             return None;
         };
+        self.shared.details.remember(*digest, content.clone());
         String::from_utf8(content.to_vec()).ok()
     }
 

@@ -7,10 +7,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::PoisonError,
+    sync::{Arc, PoisonError},
     time::Duration,
 };
 
+use bytes::Bytes;
 use tokio::{
     sync::oneshot,
     task::JoinSet,
@@ -26,6 +27,7 @@ use windlass_store::blobs::BlobLease;
 use super::{
     BundleError, Bundles,
     group::{Group, NoQuorum, has_majority},
+    push::push_request,
     wire::{HOLD_DIGESTS_MAX, PeerBlobRequest, PeerBlobResponse},
 };
 
@@ -50,6 +52,8 @@ pub(super) struct ReplicationQueue {
 #[derive(Debug)]
 struct ReplicationRequest {
     digests: Vec<Digest>,
+    /// The content of those blobs that are new details.
+    details: Vec<(Digest, Bytes)>,
     done: oneshot::Sender<Result<(), NoQuorum>>,
 }
 
@@ -64,7 +68,15 @@ impl Bundles {
     pub async fn replicate<'a>(&self, leases: impl IntoIterator<Item = &'a BlobLease>) -> Result<(), BundleError> {
         let digests: BTreeSet<Digest> =
             leases.into_iter().flat_map(|lease| lease.digests().iter().map(|digest| Digest(digest.0))).collect();
-        let digests: Vec<Digest> = digests.into_iter().collect();
+        self.replicate_pushing(digests.into_iter().collect(), Vec::new()).await
+    }
+
+    /// Does the same as [`Self::replicate`], and pushes `details`, which are among `digests`. Both lists are sorted.
+    pub(super) async fn replicate_pushing(
+        &self,
+        digests: Vec<Digest>,
+        mut details: Vec<(Digest, Bytes)>,
+    ) -> Result<(), BundleError> {
         self.lease_temporarily(&digests);
         let Some(group) = self.group() else { return Ok(()) };
         // This hub is a majority on its own and already has the blobs.
@@ -73,7 +85,9 @@ impl Bundles {
         }
         let mut answers = Vec::new();
         for some in digests.chunks(HOLD_DIGESTS_MAX) {
-            answers.push(self.queue(&group, some.to_vec())?);
+            // Both lists are sorted, so the details of this chunk come first.
+            let count = details.partition_point(|(digest, _)| Some(digest) <= some.last());
+            answers.push(self.queue(&group, some.to_vec(), details.drain(..count).collect())?);
         }
         for answer in answers {
             answer
@@ -87,6 +101,7 @@ impl Bundles {
         &self,
         group: &Group,
         digests: Vec<Digest>,
+        details: Vec<(Digest, Bytes)>,
     ) -> Result<oneshot::Receiver<Result<(), NoQuorum>>, BundleError> {
         let (done, answer) = oneshot::channel();
         let mut waiting = self.shared.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -94,7 +109,7 @@ impl Bundles {
             return Err(BundleError::Overloaded);
         }
         waiting.digests += digests.len();
-        waiting.tickets.push_back(ReplicationRequest { digests, done });
+        waiting.tickets.push_back(ReplicationRequest { digests, details, done });
         if waiting.rounds < ROUNDS_MAX {
             waiting.rounds += 1;
             let (this, group) = (self.clone(), Group::clone(group));
@@ -107,7 +122,10 @@ impl Bundles {
     async fn rounds(self, group: Group) {
         while let Some(tickets) = self.next_round() {
             let digests: BTreeSet<Digest> = tickets.iter().flat_map(|ticket| ticket.digests.iter().copied()).collect();
-            let result = self.round(&group, digests.into_iter().collect()).await;
+            let digests: Vec<Digest> = digests.into_iter().collect();
+            let details = tickets.iter().flat_map(|ticket| ticket.details.iter().cloned()).collect();
+            let push = push_request(&digests, details).map(Arc::new);
+            let result = self.round(&group, digests, push).await;
             for ticket in tickets {
                 // Sending only fails if the caller is no longer waiting.
                 let _ = ticket.done.send(result.clone());
@@ -136,7 +154,12 @@ impl Bundles {
         Some(tickets)
     }
 
-    async fn round(&self, group: &Group, digests: Vec<Digest>) -> Result<(), NoQuorum> {
+    async fn round(
+        &self,
+        group: &Group,
+        digests: Vec<Digest>,
+        push: Option<Arc<PeerBlobRequest>>,
+    ) -> Result<(), NoQuorum> {
         let limit = self.shared.timing.round;
         let start = Instant::now();
         let deadline = start + limit;
@@ -148,7 +171,15 @@ impl Bundles {
         {
             failed.insert(node, "no response in time".to_owned());
             let (group, digests, bundles) = (Group::clone(group), digests.clone(), self.clone());
-            asked.spawn(async move { (node, bundles.replicate_to(&group, node, digests, deadline).await) });
+            let push = push.clone();
+            asked.spawn(async move {
+                if let Some(push) = push
+                    && bundles.push_to(&group, node, &push).await
+                {
+                    return (node, Ok(()));
+                }
+                (node, bundles.replicate_to(&group, node, digests, deadline).await)
+            });
         }
         loop {
             if has_majority(&quorums, &held) {
@@ -203,7 +234,7 @@ impl Bundles {
         if rest.is_empty() {
             return;
         }
-        let Ok(place) = std::sync::Arc::clone(&self.shared.background_rounds).try_acquire_owned() else { return };
+        let Ok(place) = Arc::clone(&self.shared.background_rounds).try_acquire_owned() else { return };
         tokio::spawn(async move {
             while let Ok(Some(_)) = timeout_at(deadline, rest.join_next()).await {}
             drop(place);
@@ -212,6 +243,6 @@ impl Bundles {
 }
 
 /// Creates the semaphore that limits how many replication rounds finish in the background.
-pub(super) fn background_semaphore() -> std::sync::Arc<tokio::sync::Semaphore> {
-    std::sync::Arc::new(tokio::sync::Semaphore::new(BACKGROUND_ROUNDS_MAX))
+pub(super) fn background_semaphore() -> Arc<tokio::sync::Semaphore> {
+    Arc::new(tokio::sync::Semaphore::new(BACKGROUND_ROUNDS_MAX))
 }

@@ -29,6 +29,10 @@ impl Bundles {
         let group = self.group().ok_or("this hub is starting; try again")?;
         let answer = match request {
             PeerBlobRequest::Hold { digests } => self.hold_for(&group, from, digests).await?,
+            PeerBlobRequest::Push { digests, details } => {
+                self.store_pushed(details).await.map_err(|error| error.to_string())?;
+                self.hold_for(&group, from, digests).await?
+            }
             PeerBlobRequest::Get { digests, offset } => {
                 let this = self.clone();
                 blocking(move || this.pieces(&digests, offset)).await.map_err(|error| error.to_string())?

@@ -12,6 +12,16 @@ pub(super) enum PeerBlobRequest {
     Get { digests: Vec<Digest>, offset: u64 },
     /// Requests the number of blobs that the receiver's state references but its disk lacks.
     Complete,
+    /// Does the same as `Hold`, and brings the content of some of the blobs. Older hubs cannot decode it.
+    Push { digests: Vec<Digest>, details: Vec<PushedBlob> },
+}
+
+/// A detailed status report in a [`PeerBlobRequest::Push`].
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PushedBlob {
+    pub(super) digest: Digest,
+    #[serde(with = "windlass_protocol::codec::as_bytes")]
+    pub(super) content: Vec<u8>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +52,8 @@ pub(super) enum Piece {
 /// Maximum blob content in one response. It limits memory use on both hubs and the time that one response occupies a
 /// slow link.
 pub(super) const PIECES_BYTES: usize = 1 << 20;
+/// Maximum blob content in a [`PeerBlobRequest::Push`]. The receiver fetches the rest.
+pub(super) const PUSH_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of digests in a [`PeerBlobRequest::Get`].
 pub(super) const GET_DIGESTS_MAX: usize = 1_024;
 /// Maximum number of digests in a [`PeerBlobRequest::Hold`].
@@ -64,6 +76,9 @@ mod tests {
         let get = PeerBlobRequest::Get { digests: vec![digest], offset: 5 };
         assert_eq!(encode(&get), [&[1, 1], seven.as_slice(), &[5]].concat());
         assert_eq!(encode(&PeerBlobRequest::Complete), [2]);
+        let push =
+            PeerBlobRequest::Push { digests: vec![digest], details: vec![PushedBlob { digest, content: vec![9] }] };
+        assert_eq!(encode(&push), [&[3, 1], seven.as_slice(), &[1], seven.as_slice(), &[1, 9]].concat());
         let encode = |answer: &PeerBlobResponse| codec::to_bytes(answer, MESSAGE_BYTES_MAX).unwrap();
         assert_eq!(encode(&PeerBlobResponse::Held), [0]);
         let pieces = PeerBlobResponse::Pieces(vec![Piece::Absent, Piece::Part { total: 9, content: vec![1, 2] }]);

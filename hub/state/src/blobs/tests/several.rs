@@ -1,5 +1,7 @@
 //! Tests with several in-memory hubs: majorities, repair, replaced disks, corruption and garbage collection.
 
+mod details;
+
 use std::time::Instant;
 
 use futures::future::BoxFuture;
@@ -22,6 +24,8 @@ struct Net {
     asked: Mutex<BTreeMap<&'static str, usize>>,
     /// The time that the transfer of each response with content takes.
     transfer_time: Mutex<Duration>,
+    /// The nodes of a version that cannot decode a push.
+    older: Mutex<BTreeSet<NodeId>>,
 }
 
 struct Member {
@@ -55,9 +59,13 @@ impl BlobGroup for Member {
             let kind = match request.first() {
                 Some(0) => "hold",
                 Some(1) => "get",
-                _ => "complete",
+                Some(2) => "complete",
+                _ => "push",
             };
             *self.net.asked.lock().unwrap().entry(kind).or_default() += 1;
+            if kind == "push" && self.net.older.lock().unwrap().contains(&node) {
+                return Err(LinkError::Refused("cannot decode".into()));
+            }
             let transfer_time = *self.net.transfer_time.lock().unwrap();
             if kind == "get" && !transfer_time.is_zero() {
                 tokio::time::sleep(transfer_time).await;
