@@ -8,6 +8,7 @@ pub(crate) mod commit;
 pub(crate) mod decisions;
 pub(crate) mod definitions;
 pub(crate) mod delete;
+pub(crate) mod derived_events;
 pub(crate) mod detail;
 pub(crate) mod discovery;
 pub(crate) mod encoded_events;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_hub_core::effect::{Change, ChangeType};
 use windlass_model::{
     application_status::{ApplicationStatus, OperationState},
@@ -24,6 +24,10 @@ const NAMED_RESOURCES_MAX: usize = 10;
 const CAUSES_MAX: usize = 5;
 /// The reason of the Event about a finished sync.
 pub const OPERATION_COMPLETED: &str = "OperationCompleted";
+const RESOURCE_UPDATED: &str = "ResourceUpdated";
+const RESOURCE_DELETED: &str = "ResourceDeleted";
+const RESOURCES_DELETED: &str = "ResourcesDeleted";
+const DELETION_STARTED: &str = "DeletionStarted";
 
 /// The content of one Kubernetes Event.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,18 +76,20 @@ pub fn of_change(change: &Change, origin: Option<&DeletionOrigin>) -> Vec<EventC
         (ChangeType::Added, _) => {
             let mut notes = vec![EventContent::normal("ResourceCreated", format!("created {noun}"))];
             if change.kind() == Kind::Rollout {
-                notes.extend(rollout(&Value::Null, &change.object.value()));
+                notes.extend(rollout(&Value::Null, &change.object.brief_status()));
             }
             return notes;
         }
-        (ChangeType::Deleted, _) => return vec![EventContent::normal("ResourceDeleted", format!("deleted {noun}"))],
+        (ChangeType::Deleted, _) => return vec![EventContent::normal(RESOURCE_DELETED, format!("deleted {noun}"))],
         (ChangeType::Modified, Some(previous)) => previous,
         (ChangeType::Modified, None) => return Vec::new(),
     };
-    let [old, new] = [previous, &change.object].map(|record| match change.kind() {
-        Kind::Application | Kind::Cluster => record.brief_status(),
-        _ => record.value(),
-    });
+    // Every commit changes the counters of each Cluster, and none of that is an Event.
+    let known_phase = previous.known_cluster_phase();
+    if known_phase.is_some() && known_phase == change.object.known_cluster_phase() && change.is_status_only() {
+        return Vec::new();
+    }
+    let [old, new] = [previous, &change.object].map(|record| record.brief_status());
     let mut notes = match change.kind() {
         Kind::Application => application(&old, &new),
         Kind::Cluster => phase(&old, &new, |phase| (phase.to_owned(), phase == "Disconnected")),
@@ -92,7 +98,7 @@ pub fn of_change(change: &Change, origin: Option<&DeletionOrigin>) -> Vec<EventC
     };
     if change.object.deleting && !previous.deleting {
         let origin = origin.map(ToString::to_string).unwrap_or_default();
-        notes.push(EventContent::normal("DeletionStarted", format!("started deleting the {noun}{origin}")));
+        notes.push(EventContent::normal(DELETION_STARTED, format!("started deleting the {noun}{origin}")));
     }
     notes
 }
@@ -119,9 +125,34 @@ pub fn of_deletions(results: &[SyncResultResource]) -> Vec<EventContent> {
             count => format!(" and {count} more"),
         };
         // The cause comes first, so that long names do not cut it off.
-        EventContent::normal("ResourcesDeleted", format!("Deleted resources ({cause}): {}{more}", names.join(", ")))
+        EventContent::normal(RESOURCES_DELETED, format!("Deleted resources ({cause}): {}{more}", names.join(", ")))
     };
     by_cause.into_iter().take(CAUSES_MAX).map(event).collect()
+}
+
+pub(crate) fn is_about_deletion(reason: &str) -> bool {
+    [RESOURCE_DELETED, RESOURCES_DELETED, DELETION_STARTED].contains(&reason)
+}
+
+/// Returns the Events that an Application's history, operation and health show, with their times.
+pub(crate) fn of_status(application: &Value) -> Vec<(EventContent, Millis)> {
+    let status = ApplicationStatus::of(application);
+    let (state, health) = (status.operation_state(), status.health());
+    let deployments = status.history().iter().filter(|entry| !json::text(entry, &["revision"]).is_empty());
+    let mut notes: Vec<(EventContent, &str)> = deployments
+        .map(|entry| (succeeded(json::text(entry, &["revision"])), json::text(entry, &["deployedAt"])))
+        .collect();
+    // An operation that the hub has refused never started.
+    if state.is_in_progress() || state.sync_result().exists() {
+        notes.push((started(status), state.started_at()));
+    }
+    if !state.is_in_progress() {
+        notes.extend(operation(&Value::Null, application).map(|note| (note, state.finished_at())));
+    }
+    let changed_at = json::text(application, &["status", "health", "lastTransitionTime"]);
+    let message = format!("Updated health status to {}", health.status_text());
+    notes.push((EventContent::normal(RESOURCE_UPDATED, message), changed_at));
+    notes.into_iter().filter_map(|(note, time)| Some((note, Millis::parse_rfc3339(time)?))).collect()
 }
 
 fn application(old: &Value, new: &Value) -> Vec<EventContent> {
@@ -132,7 +163,7 @@ fn application(old: &Value, new: &Value) -> Vec<EventContent> {
         ("health", previous.health().status_text(), current.health().status_text()),
     ] {
         if before != after && !after.is_empty() {
-            notes.push(EventContent::normal("ResourceUpdated", format!("Updated {name} status: {before} -> {after}")));
+            notes.push(EventContent::normal(RESOURCE_UPDATED, format!("Updated {name} status: {before} -> {after}")));
         }
     }
     notes.extend(operation(old, new));
@@ -148,30 +179,37 @@ fn operation(old: &Value, new: &Value) -> Option<EventContent> {
     if phase.is_empty() || (same && phase == previous.phase_text()) {
         return None;
     }
-    // A request without a revision syncs the revision in `status.sync`.
-    let compared = ApplicationStatus::of(new).sync().revision();
-    let known = [state.requested_revision(), state.sync_result().revision(), compared];
-    let revision = known.into_iter().find(|revision| !revision.is_empty()).unwrap_or_default();
+    let revision = operation_revision(ApplicationStatus::of(new));
     let message = translate(state.message());
     match phase {
         "Running" if same => None,
-        "Running" => {
-            let user = state.username();
-            let text = if user.is_empty() {
-                format!("Initiated automated sync to '{revision}'")
-            } else {
-                format!("{user} initiated sync to {revision}")
-            };
-            Some(EventContent::normal("OperationStarted", text))
-        }
-        "Succeeded" => {
-            Some(EventContent::normal(OPERATION_COMPLETED, format!("Sync operation to {revision} succeeded")))
-        }
+        "Running" => Some(started(ApplicationStatus::of(new))),
+        "Succeeded" => Some(succeeded(revision)),
         "Failed" | "Error" => {
             Some(EventContent::warning(OPERATION_COMPLETED, format!("Sync operation to {revision} failed: {message}")))
         }
         _ => None,
     }
+}
+
+fn operation_revision(status: ApplicationStatus<'_>) -> &str {
+    let state = status.operation_state();
+    // A request without a revision syncs the revision in `status.sync`.
+    let known = [state.requested_revision(), state.sync_result().revision(), status.sync().revision()];
+    known.into_iter().find(|revision| !revision.is_empty()).unwrap_or_default()
+}
+
+fn started(status: ApplicationStatus<'_>) -> EventContent {
+    let revision = operation_revision(status);
+    let text = match status.operation_state().username() {
+        "" => format!("Initiated automated sync to '{revision}'"),
+        user => format!("{user} initiated sync to {revision}"),
+    };
+    EventContent::normal("OperationStarted", text)
+}
+
+fn succeeded(revision: &str) -> EventContent {
+    EventContent::normal(OPERATION_COMPLETED, format!("Sync operation to {revision} succeeded"))
 }
 
 /// Returns whether two states belong to one operation. The start time alone does not identify an operation, because it

@@ -43,6 +43,7 @@ pub mod change_plan;
 pub mod deletions;
 pub mod desired;
 pub mod event_messages;
+pub mod event_objects;
 pub mod explain;
 pub mod fitness;
 pub mod freezes;

@@ -2,29 +2,31 @@
 //! `kubectl get events`. Only the leader writes them. A repeated Event increases `count`. At most [`BATCH_EVENTS`] are
 //! written per second, in one command, and at most [`EVENTS_MAX`] are kept, for one hour.
 //!
-//! Events are best effort and never delay other work: Events beyond the limits are dropped, and a failed write is not
-//! retried.
+//! Events are best effort and never delay other work: the least important Events beyond the limits are dropped, and a failed
+//! write is not retried. The routine Events of a change to many Applications are not written, but derived when they are read.
 
 mod deletions;
+mod queue;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::{sync::broadcast::error::RecvError, time::Instant};
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     event_messages::{self, EventContent},
+    event_objects::{EVENT_TTL, EventDraft, Importance},
     stored_time::if_past,
 };
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
-    Command, Effect, ObjectKey, State,
+    Change, ChangeType, Command, Effect, ObjectKey, ObjectRecord, State,
     command::{Part, Write},
 };
 use windlass_hub_state::{blobs::Bundles, replica::Replica};
-use windlass_model::{ids::StateRevision, resource::Kind};
+use windlass_model::resource::Kind;
 
-use self::deletions::FinishedSyncs;
+use self::{deletions::FinishedSyncs, queue::EventQueue};
 
 /// The maximum number of Events in one Raft command. One such command is written per second.
 const BATCH_EVENTS: usize = 50;
@@ -34,66 +36,62 @@ const EVENTS_MAX: usize = 2_000;
 const EVENTS_LEFT: usize = 1_500;
 /// The maximum number of Events that are queued for writing.
 const PENDING_MAX: usize = 1_000;
-/// How long an Event is kept: one hour, as in Kubernetes.
-const EVENT_TTL: Millis = Millis::from_secs(3_600);
 /// How far an Event's time may be in the future before the Event expires at once. Clients write Events by their own clocks.
 const EVENT_SKEW_MAX: Millis = Millis::from_secs(3_600);
 /// The interval between two writes of queued Events.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The interval between two checks for expired Events.
 const EXPIRE_EVERY: Duration = Duration::from_secs(30);
-/// The namespace for Events about cluster-scoped objects, as in Kubernetes.
-const CLUSTER_NAMESPACE: &str = "default";
-const COMPONENT: &str = "windlass-hub";
 
-/// A queued Event, with the number of times that it occurred.
-#[derive(Debug)]
-struct PendingEvent {
-    involved: Value,
-    namespace: String,
-    name: String,
-    note: EventContent,
-    count: u64,
-    first: Millis,
-    last: Millis,
+/// The Events and finished syncs that wait for the next write.
+#[derive(Debug, Default)]
+struct Backlog {
+    events: EventQueue,
+    syncs: FinishedSyncs,
+    /// Whether Events were created since their number was last checked.
+    has_grown: bool,
 }
 
 /// Writes Events for object changes while this hub is the leader, until shutdown. Without `bundles`, there are no Events
 /// about the resources that a sync has deleted.
 pub async fn write_events(replica: Replica, bundles: Option<Bundles>, shutdown: CancellationToken) {
-    let mut syncs = FinishedSyncs::default();
     let mut effects = replica.live().effects();
-    let mut pending = BTreeMap::new();
-    let mut flush_at = Instant::now() + PERIOD;
+    let mut backlog = Backlog::default();
+    let mut flush_at: Option<Instant> = None;
     let mut expire_at = Instant::now() + EXPIRE_EVERY;
     loop {
+        if flush_at.is_none() && !backlog.is_empty() {
+            flush_at = Some(Instant::now() + PERIOD);
+        }
         tokio::select! {
             () = shutdown.cancelled() => return,
             received = effects.recv() => match received {
                 Ok(effects) if replica.is_leader() => {
                     let (state, now) = (replica.state(), replica.time_of_day());
-                    effects.iter().for_each(|effect| note(&state, &mut pending, &mut syncs, effect, now));
+                    effects.iter().for_each(|effect| backlog.note(&state, bundles.as_ref(), effect, now));
                 }
                 // Events are best effort, so missed changes are not reconstructed from the state.
                 Ok(_) | Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             },
-            () = tokio::time::sleep_until(flush_at) => {
-                flush_at = Instant::now() + PERIOD;
+            () = tokio::time::sleep_until(flush_at.unwrap_or(expire_at)) => {
+                flush_at = None;
+                let is_due = Instant::now() >= expire_at;
+                if is_due {
+                    expire_at = Instant::now() + EXPIRE_EVERY;
+                }
                 if !replica.is_leader() {
-                    pending.clear();
-                    syncs = FinishedSyncs::default();
+                    backlog = Backlog::default();
                     continue;
                 }
                 if let Some(bundles) = &bundles {
-                    for event in syncs.deletion_events(&replica.state(), bundles, replica.time_of_day()).await {
-                        enqueue(&mut pending, event);
+                    for event in backlog.syncs.deletion_events(&replica.state(), bundles, replica.time_of_day()).await {
+                        backlog.events.push(event);
                     }
                 }
-                flush(&replica, &mut pending).await;
-                let crowded = replica.state().objects(Kind::Event, None).count() > EVENTS_MAX;
-                if crowded || Instant::now() >= expire_at {
-                    expire_at = Instant::now() + EXPIRE_EVERY;
+                flush(&replica, &mut backlog.events).await;
+                let has_grown = std::mem::take(&mut backlog.has_grown);
+                if is_due || (has_grown && replica.state().objects(Kind::Event, None).count() > EVENTS_MAX) {
                     expire(&replica).await;
                 }
             }
@@ -101,41 +99,40 @@ pub async fn write_events(replica: Replica, bundles: Option<Bundles>, shutdown: 
     }
 }
 
-fn note(
-    state: &State,
-    pending: &mut BTreeMap<String, PendingEvent>,
-    syncs: &mut FinishedSyncs,
-    effect: &Effect,
-    now: Millis,
-) {
-    let Effect::Object(change) = effect else { return };
-    // Drop further Events when the queue is full, as it is when a whole fleet changes at once.
-    let is_full = pending.len() >= PENDING_MAX;
-    // Rollouts are few, and their progress is logged even then.
-    if is_full && change.key.kind != Kind::Rollout {
-        return;
+impl Backlog {
+    fn is_empty(&self) -> bool {
+        self.events.is_empty() && self.syncs.is_empty() && !self.has_grown
     }
-    let origin = state.deletion(&change.object.uid).map(|record| &record.origin);
-    for note in event_messages::of_change(change, origin) {
-        log_event(&change.key, &note);
-        if note.reason == event_messages::OPERATION_COMPLETED {
-            syncs.add(change);
-        }
-        enqueue(pending, PendingEvent::new(&change.key, &change.object.uid, change.revision, note, now));
-    }
-}
 
-/// Queues an Event, or counts it if it is a repetition.
-fn enqueue(pending: &mut BTreeMap<String, PendingEvent>, event: PendingEvent) {
-    if pending.len() >= PENDING_MAX {
-        return;
-    }
-    match pending.get_mut(&event.name) {
-        Some(known) => {
-            known.count = known.count.saturating_add(1);
-            known.last = event.last;
+    fn note(&mut self, state: &State, bundles: Option<&Bundles>, effect: &Effect, now: Millis) {
+        let Effect::Object(change) = effect else { return };
+        self.has_grown |= change.kind() == Kind::Event && change.change == ChangeType::Added;
+        if !self.needs_reading(state, bundles, change) {
+            return;
         }
-        None => drop(pending.insert(event.name.clone(), event)),
+        let origin = state.deletion(&change.object.uid).map(|record| &record.origin);
+        for note in event_messages::of_change(change, origin) {
+            log_event(&change.key, &note);
+            if note.reason == event_messages::OPERATION_COMPLETED && bundles.is_some() {
+                self.syncs.add(change);
+            }
+            self.events.push(EventDraft::new(&change.key, &change.object.uid, change.revision, note, now));
+        }
+    }
+
+    /// Returns whether a change may cause an Event that would be queued or logged. It parses no JSON in the usual case.
+    fn needs_reading(&mut self, state: &State, bundles: Option<&Bundles>, change: &Change) -> bool {
+        let is_in_large_change =
+            change.kind() == Kind::Application && self.events.count_change(&change.key.name, Instant::now());
+        // Rollouts are few, and their progress is logged even if the queue is full.
+        if !self.events.has_room_for(Importance::Warning) {
+            return change.kind() == Kind::Rollout;
+        }
+        !is_in_large_change
+            || change.change == ChangeType::Deleted
+            || change.object.deleting
+            || change.object.has_failed_operation()
+            || bundles.is_some_and(|bundles| self.syncs.may_add_deletions(state, bundles, change))
     }
 }
 
@@ -156,49 +153,19 @@ fn log_event(key: &ObjectKey, event: &EventContent) {
 pub(super) async fn write_event(replica: &Replica, key: &ObjectKey, note: EventContent) {
     let state = replica.state();
     let Some(record) = state.object(key) else { return };
-    let one = PendingEvent::new(key, &record.uid, record.revision, note, replica.time_of_day());
-    flush(replica, &mut BTreeMap::from([(one.name.clone(), one)])).await;
+    let mut pending = EventQueue::default();
+    pending.push(EventDraft::new(key, &record.uid, record.revision, note, replica.time_of_day()));
+    flush(replica, &mut pending).await;
 }
 
-impl PendingEvent {
-    fn new(key: &ObjectKey, uid: &str, revision: StateRevision, note: EventContent, now: Millis) -> Self {
-        let info = key.kind.info();
-        let mut involved = json!({
-            "apiVersion": info.api_version(), "kind": info.name, "name": key.name.name,
-            "uid": uid, "resourceVersion": revision.to_string(),
-        });
-        if !key.name.namespace.is_empty() {
-            json::set(&mut involved, &["namespace"], json!(key.name.namespace));
-        }
-        let namespace = if key.name.namespace.is_empty() { CLUSTER_NAMESPACE } else { &key.name.namespace };
-        let name = event_name(key, uid, &note);
-        Self { involved, namespace: namespace.to_owned(), name, note, count: 1, first: now, last: now }
-    }
-}
-
-/// Returns the name of an Event. The same reason and message for the same object produce the same name, so repetitions
-/// are counted in one Event.
-fn event_name(key: &ObjectKey, uid: &str, note: &EventContent) -> String {
-    let mut hasher = blake3::Hasher::new();
-    for part in [uid, &note.reason, &note.message] {
-        hasher.update(part.as_bytes());
-        hasher.update(&[0]);
-    }
-    let hash = hasher.finalize().to_hex();
-    let name: String = key.name.name.chars().take(200).collect();
-    // Each part of a name must end with a letter or digit.
-    let name = name.trim_end_matches(['.', '-']);
-    format!("{name}.{}", hash.get(..16).unwrap_or_default())
-}
-
-async fn flush(replica: &Replica, pending: &mut BTreeMap<String, PendingEvent>) {
+async fn flush(replica: &Replica, pending: &mut EventQueue) {
     if pending.is_empty() {
         return;
     }
     let state = replica.state();
     let mut writes = Vec::new();
     while writes.len() < BATCH_EVENTS {
-        let Some((_, one)) = pending.pop_first() else { break };
+        let Some(one) = pending.pop() else { break };
         let gone = |namespace: &str| {
             let found = state.object(&ObjectKey::new(Kind::Namespace, "", namespace));
             found.is_none_or(|namespace| namespace.deleting)
@@ -217,7 +184,7 @@ async fn flush(replica: &Replica, pending: &mut BTreeMap<String, PendingEvent>) 
     }
 }
 
-fn write(state: &State, one: PendingEvent, uid: String) -> Write {
+fn write(state: &State, one: EventDraft, uid: String) -> Write {
     let key = ObjectKey::new(Kind::Event, one.namespace.as_str(), one.name.as_str());
     if let Some(record) = state.object(&key) {
         let mut value = record.value();
@@ -227,17 +194,10 @@ fn write(state: &State, one: PendingEvent, uid: String) -> Write {
         json::set(&mut value, &["involvedObject"], one.involved);
         return Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
     }
-    let body = json!({
-        "apiVersion": "v1", "kind": "Event", "metadata": {"name": one.name, "namespace": one.namespace},
-        "involvedObject": one.involved, "reason": one.note.reason, "message": one.note.message,
-        "type": if one.note.warning { "Warning" } else { "Normal" }, "count": one.count,
-        "firstTimestamp": one.first.rfc3339(), "lastTimestamp": one.last.rfc3339(), "eventTime": null,
-        "source": {"component": COMPONENT}, "reportingComponent": COMPONENT, "reportingInstance": "",
-    });
-    Write::Create { key, uid, body: body.to_string(), sealed: None }
+    Write::Create { key, uid, body: one.to_object().to_string(), sealed: None }
 }
 
-/// Deletes expired Events, and the oldest ones if there are too many.
+/// Deletes expired Events, and the oldest of the least important ones if there are too many.
 async fn expire(replica: &Replica) {
     let (state, now) = (replica.state(), replica.time_of_day());
     let found = tokio::task::spawn_blocking(move || expired(&state, now)).await.unwrap_or_default();
@@ -250,25 +210,38 @@ async fn expire(replica: &Replica) {
     }
 }
 
-fn expired(state: &State, now: Millis) -> Vec<ObjectKey> {
-    let mut events: Vec<(String, &ObjectKey)> = state
-        .objects(Kind::Event, None)
-        .filter(|(_, record)| !record.deleting)
-        .map(|(key, record)| {
+/// The fields of a stored Event that decide when it is deleted.
+#[derive(Clone, Copy, Debug)]
+struct Retention {
+    importance: Importance,
+    time: Option<Millis>,
+}
+
+impl Retention {
+    fn of(record: &ObjectRecord) -> Self {
+        let parse = || {
             let value = record.value();
             let times = [&["lastTimestamp"][..], &["eventTime"], &["metadata", "creationTimestamp"]];
-            let time = times.iter().map(|path| json::text(&value, path)).find(|time| !time.is_empty());
-            let is_past = |time: Millis| if_past(time, now.plus(EVENT_SKEW_MAX)).is_some();
-            let time = time.filter(|time| Millis::parse_rfc3339(time).is_none_or(is_past));
-            (time.unwrap_or_default().to_owned(), key)
-        })
-        .collect();
-    // RFC 3339 timestamps in the same format sort chronologically.
+            let time = times.iter().find_map(|path| Millis::parse_rfc3339(json::text(&value, path)));
+            Self { importance: Importance::of_stored(&value), time }
+        };
+        record.derived(parse).copied().unwrap_or_else(parse)
+    }
+}
+
+fn expired(state: &State, now: Millis) -> Vec<ObjectKey> {
+    let mut events = Vec::new();
+    for (key, record) in state.objects(Kind::Event, None).filter(|(_, record)| !record.deleting) {
+        let Retention { importance, time } = Retention::of(record);
+        let time = time.and_then(|time| if_past(time, now.plus(EVENT_SKEW_MAX)));
+        let is_current = time.is_some_and(|time| time.plus(EVENT_TTL) >= now);
+        // Expired Events have no importance, so they sort first.
+        events.push((is_current.then_some(importance), time, key));
+    }
     events.sort();
-    let oldest = Millis(now.0.saturating_sub(EVENT_TTL.0)).rfc3339();
     let excess = if events.len() > EVENTS_MAX { events.len().saturating_sub(EVENTS_LEFT) } else { 0 };
-    let old = |(index, (time, _)): &(usize, &(String, &ObjectKey))| *index < excess || *time < oldest;
-    events.iter().enumerate().filter(old).map(|(_, (_, key))| (*key).clone()).collect()
+    let count = events.partition_point(|(importance, ..)| importance.is_none()).max(excess);
+    events.into_iter().take(count).map(|(.., key)| key.clone()).collect()
 }
 
 #[cfg(test)]

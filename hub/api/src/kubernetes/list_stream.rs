@@ -13,7 +13,10 @@ use flate2::{Compression, write::GzEncoder};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use windlass_model::ids::NamespacedName;
 
-use super::{object::View, paging::Page, read::off_thread, selector::Selector, table::Presentation};
+use super::{
+    derived_events::DerivedEvents, object::View, paging::Page, read::off_thread, selector::Selector,
+    table::Presentation,
+};
 use crate::server::{concurrency::Permit, error::ApiError, response};
 
 /// The approximate size of one chunk. As in Kubernetes, a smaller list is neither streamed nor compressed.
@@ -28,6 +31,7 @@ pub(crate) struct ListStream {
     pub(crate) selector: Selector,
     pub(crate) namespace: Option<String>,
     pub(crate) page: Page,
+    pub(crate) derived: DerivedEvents,
     /// The concurrency slot of the request, which stays occupied until the client has read the list.
     pub(crate) _permit: Option<Arc<Permit>>,
 }
@@ -121,7 +125,7 @@ impl ListEncoder {
     /// Encodes about [`CHUNK_BYTES`] more of the list.
     fn encode_chunk(mut self) -> Result<(Self, String), ApiError> {
         let mut text = String::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4);
-        let ListStream { view, presentation, selector, namespace, page, .. } = &self.list;
+        let ListStream { view, presentation, selector, namespace, page, derived, .. } = &self.list;
         if self.after == page.after && self.first {
             presentation.begin_list(&page.meta, &mut text);
         }
@@ -144,6 +148,12 @@ impl ListEncoder {
         let last = last.cloned();
         drop(objects);
         if !more {
+            for (key, record) in derived {
+                if !std::mem::take(&mut self.first) {
+                    text.push(',');
+                }
+                presentation.item(view, key, record, &mut text)?;
+            }
             text.push_str("]}");
         }
         self.finished = !more;

@@ -14,6 +14,7 @@ use windlass_model::{ids::StateRevision, resource::Kind};
 use windlass_raft::{Majority, ReadError};
 
 use super::{
+    derived_events::EventList,
     list_stream::ListStream,
     object::View,
     paging::{self, PIN_TIME, Page, Paging, RevisionMatch},
@@ -105,11 +106,19 @@ impl ApiServer {
         let (state, freshness) = self.listed_state(&paging).await?;
         let selector = self.selector(request, target.kind, &state)?;
         let (kind, namespace) = (target.kind, target.namespace.clone());
-        let (selector, page) = {
+        let now = self.context.replica.time_of_day();
+        let (selector, page, derived) = {
             let (state, namespace) = (Arc::clone(&state), namespace.clone());
             off_thread(move || {
                 let page = paging::page(&state, kind, namespace.as_deref(), &selector, &paging);
-                Ok((selector, page))
+                let events = EventList {
+                    namespace: namespace.as_deref(),
+                    selector: &selector,
+                    page: &page,
+                    limit: paging.limit,
+                };
+                let derived = if kind == Kind::Event { events.derived(&state, now) } else { Vec::new() };
+                Ok((selector, page, derived))
             })
             .await?
         };
@@ -120,6 +129,7 @@ impl ApiServer {
             selector,
             namespace,
             page,
+            derived,
             _permit: request.permit.clone(),
         };
         let mut response = lister.response(&request.headers).await?;

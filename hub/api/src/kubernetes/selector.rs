@@ -76,6 +76,11 @@ impl Selector {
         self.labels.is_empty() && self.fields.is_empty() && self.within.is_none()
     }
 
+    /// Returns the value that a field must have, if the selector requires one.
+    pub(crate) fn required_value(&self, path: &str) -> Option<&str> {
+        self.fields.iter().find(|field| field.equal && field.path == path).map(|field| field.value.as_str())
+    }
+
     /// Restricts the selector to objects with this name.
     pub(crate) fn require_name(&mut self, name: &str) {
         let field = FieldRequirement { path: "metadata.name".to_owned(), equal: true, value: name.to_owned() };

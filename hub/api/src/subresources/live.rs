@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt as _};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use serde_json::{Value, json};
+use windlass_decide::event_objects::derive_events;
 use windlass_formats::{
     json,
     log_text::{LogFilter, Matching},
@@ -210,7 +211,7 @@ impl ApiServer {
         let key = ObjectKey::new(Kind::Application, namespace, name);
         let application = state.object(&key).ok_or_else(|| ApiError::not_found(&key))?.uid.clone();
         let namespace = namespace.to_owned();
-        let name = name.to_owned();
+        let (name, now) = (name.to_owned(), self.context.replica.time_of_day());
         blocking(Kind::Application, move || {
             let events = state.objects(Kind::Event, Some(&namespace)).map(|(_, record)| record.value());
             let about = |event: &Value| {
@@ -218,7 +219,7 @@ impl ApiServer {
                 let uid = text("uid");
                 text("kind") == "Application" && text("name") == name && (uid.is_empty() || uid == application)
             };
-            Ok(events.filter(about).take(LINES_MAX).collect())
+            Ok(events.filter(about).chain(derive_events(&state, &key, now)).take(LINES_MAX).collect())
         })
         .await
     }

@@ -1,6 +1,7 @@
 //! Tests of an Application's live subresources when no agent is connected.
 
 use serde_json::json;
+use windlass_formats::time::Millis;
 
 use super::fixture::*;
 
@@ -44,4 +45,36 @@ async fn application_events_come_from_the_hub() {
     assert_eq!(list["kind"], "EventList");
     let names: Vec<_> = list["items"].as_array().unwrap().iter().map(|item| &item["metadata"]["name"]).collect();
     assert_eq!(names, ["one"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_that_were_not_stored_are_derived_from_the_status() {
+    let hub = Hub::start().await;
+    hub.create(APPLICATIONS, &application("web")).await;
+    // Later than any Event that the hub stores during the test.
+    let soon = hub.replica.time_of_day().plus(Millis::from_secs(600)).rfc3339();
+    let entry = |revision: &str, time: &str| json!({"id": 0, "revision": revision, "deployedAt": time});
+    let history = [entry("old", "2020-01-01T00:00:00Z"), entry("abc", &soon), entry("def", &soon)];
+    let patched = hub.merge(&format!("{APPLICATIONS}/web/status"), &json!({"status": {"history": history}})).await;
+    assert_eq!(patched.code, 200, "{patched:?}");
+    let events = "/api/v1/namespaces/argocd/events";
+    let stored = json!({
+        "metadata": {"name": "web.1"}, "reason": "OperationCompleted", "message": "Sync operation to abc succeeded",
+        "lastTimestamp": soon, "involvedObject": {"kind": "Application", "name": "web", "uid": patched.body["metadata"]["uid"]},
+    });
+    hub.create(events, &stored).await;
+    let selected = |name: &str| format!("{events}?fieldSelector=involvedObject.name={name},reason=OperationCompleted");
+    let both = ["Sync operation to abc succeeded", "Sync operation to def succeeded"];
+    for (path, count) in [
+        (format!("{APPLICATIONS}/web/events"), 2),
+        (selected("web") + "&limit=500", 2),
+        (selected("web") + "&limit=1", 1),
+        (selected("other"), 0),
+        (events.to_owned(), 1),
+    ] {
+        let list = hub.get(&path).await.body;
+        let completed = list["items"].as_array().unwrap().iter().filter(|item| item["reason"] == "OperationCompleted");
+        let messages: Vec<&str> = completed.map(|item| item["message"].as_str().unwrap()).collect();
+        assert_eq!(messages, both[..count], "{path}");
+    }
 }

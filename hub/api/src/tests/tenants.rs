@@ -133,6 +133,16 @@ async fn a_tenant_sees_only_its_own_objects() {
         .await;
     }
     assert_eq!(hub.sees("/api/v1/events?fieldSelector=reason=Test").await, ["argocd/shop"]);
+    // The Events that are derived from an Application's status need the same permission.
+    for (tenant, count) in [("shop", 1), ("bank", 0)] {
+        let history = json!([{"id": 0, "revision": "abc", "deployedAt": hub.replica.time_of_day().rfc3339()}]);
+        let patched =
+            hub.merge(&format!("{APPLICATIONS}/{tenant}/status"), &json!({"status": {"history": history}})).await;
+        assert_eq!(patched.code, 200, "{patched:?}");
+        let selector =
+            format!("involvedObject.namespace=argocd,involvedObject.name={tenant},reason=OperationCompleted");
+        assert_eq!(hub.sees(&format!("/api/v1/events?fieldSelector={selector}")).await.len(), count, "{tenant}");
+    }
     for part in ["", "/manifests", "/logs", "/events", "/resourcetree", "/managedresources"] {
         let there = hub.guest("GET", &format!("{BANK}{part}"), &Value::Null).await;
         let absent = hub.guest("GET", &format!("{BANK}2{part}"), &Value::Null).await;
