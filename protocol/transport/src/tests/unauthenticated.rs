@@ -233,3 +233,45 @@ async fn a_burst_of_connections_is_rate_limited_and_all_succeed() {
     assert_eq!((clients.len(), stats.refused), (count, 0));
     assert!(stats.retried > 0, "under load, clients must validate their address first");
 }
+
+/// Forwards one client's packets to `server`, and only QUIC Retry packets back. The client thus validates its address,
+/// but never completes its handshake.
+async fn relay_until_retry(socket: tokio::net::UdpSocket, server: SocketAddr) {
+    const RETRY: u8 = 0b1011_0000;
+    let (mut buffer, mut client) = ([0_u8; 2_048], None);
+    while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
+        let to = if from == server {
+            client.filter(|_| buffer[0] & RETRY == RETRY)
+        } else {
+            client = Some(from);
+            Some(server)
+        };
+        if let Some(to) = to {
+            socket.send_to(&buffer[..length], to).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn stalled_handshakes_of_a_burst_do_not_lock_out_the_next_client() {
+    const STALLED: usize = 16;
+    let world = World::new("fleet.example");
+    let limits = ListenerLimits { handshakes: 4, ..ListenerLimits::default() };
+    let mut listener = Listener::bind_on_own_thread(loopback(), &world.server(), limits).unwrap();
+    let (dialer, tls, control) = (dialer(), world.enrolled(), listener.control());
+    let mut tasks = tokio::task::JoinSet::new();
+    for _ in 0..STALLED {
+        let socket = tokio::net::UdpSocket::bind(loopback()).await.unwrap();
+        let (dialer, tls, address) = (dialer.clone(), tls.clone(), socket.local_addr().unwrap().to_string());
+        tasks.spawn(relay_until_retry(socket, control.local_address().unwrap()));
+        tasks.spawn(async move { drop(dialer.dial(&address, &tls).await) });
+    }
+    soon(async {
+        while control.stats().open < STALLED {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    let _connections = soon(connect(&dialer, &mut listener, &tls)).await;
+    assert_eq!(control.stats().accepted, 1);
+}
