@@ -43,6 +43,11 @@ impl Product {
         self.processes.iter().map(|process| Ok(process.memory_kib()?.0)).sum()
     }
 
+    /// Returns the part of the resident memory that no file backs, in KiB. It excludes the mapped binaries.
+    pub(crate) fn anonymous_kib(&self) -> Result<u64> {
+        self.processes.iter().map(Process::anonymous_kib).sum()
+    }
+
     /// Fails if a process has exited, because the measurements would then be wrong.
     pub(crate) fn ensure_running(&mut self) -> Result<()> {
         self.processes.iter_mut().try_for_each(Process::ensure_running)

@@ -46,6 +46,7 @@ pub(crate) struct ProductCosts {
     pub(crate) idle: Duration,
     pub(crate) idle_cpu: Duration,
     pub(crate) memory_kib: u64,
+    pub(crate) anonymous_kib: u64,
 }
 
 /// The results of all turns.
@@ -77,9 +78,16 @@ impl fmt::Display for Report {
         }
         let idle = argocd.idle.as_secs();
         writeln!(out, "| idle for {idle} s | CPU time | {} |", compare(argocd.idle_cpu, windlass.idle_cpu))?;
-        let [theirs, ours] =
-            [argocd, windlass].map(|costs| f64::from(u32::try_from(costs.memory_kib).unwrap_or(u32::MAX)) / 1024.0);
-        writeln!(out, "| at the end | resident memory | {theirs:.0} MiB | {ours:.0} MiB | {} |", ratio(theirs, ours))?;
+        let (resident, anonymous) =
+            ([argocd.memory_kib, windlass.memory_kib], [argocd.anonymous_kib, windlass.anonymous_kib]);
+        for (name, memory) in [("resident", resident), ("anonymous", anonymous)] {
+            let [theirs, ours] = memory.map(|kib| f64::from(u32::try_from(kib).unwrap_or(u32::MAX)) / 1024.0);
+            writeln!(
+                out,
+                "| at the end | {name} memory | {theirs:.0} MiB | {ours:.0} MiB | {} |",
+                ratio(theirs, ours)
+            )?;
+        }
 
         writeln!(
             out,
@@ -121,10 +129,16 @@ mod tests {
     fn ratios_divide_the_peer_by_windlass() {
         let report = Report {
             kubectl: BaselineCosts { base: cost(1_000, 0), ..BaselineCosts::default() },
-            argocd: ProductCosts { base: cost(30_000, 9_000), memory_kib: 512 << 10, ..ProductCosts::default() },
+            argocd: ProductCosts {
+                base: cost(30_000, 9_000),
+                memory_kib: 512 << 10,
+                anonymous_kib: 256 << 10,
+                ..ProductCosts::default()
+            },
             windlass: ProductCosts {
                 base: Cost::mean(&[cost(1_000, 200), cost(3_000, 400)]),
                 memory_kib: 64 << 10,
+                anonymous_kib: 16 << 10,
                 ..ProductCosts::default()
             },
             ..Report::default()
@@ -135,6 +149,7 @@ mod tests {
             "| shared base changed | CPU time | 9.00 s | 0.30 s | 30.0 |",
             "| shared base changed | time | 1.00 s | 2.00 s | 0.5 |",
             "| at the end | resident memory | 512 MiB | 64 MiB | 8.0 |",
+            "| at the end | anonymous memory | 256 MiB | 16 MiB | 16.0 |",
         ] {
             assert!(report.lines().any(|line| line == row), "{row} is not in\n{report}");
         }

@@ -62,8 +62,18 @@ pub(crate) async fn measure(
     sleep(idle).await;
     let idle_cpu = product.cpu_time()?.saturating_sub(before);
     product.ensure_running()?;
-    let memory_kib = product.memory_kib()?;
-    Ok(ProductCosts { creation, base, overlay: Cost::mean(&overlays), edits, healing, idle, idle_cpu, memory_kib })
+    let (memory_kib, anonymous_kib) = (product.memory_kib()?, product.anonymous_kib()?);
+    Ok(ProductCosts {
+        creation,
+        base,
+        overlay: Cost::mean(&overlays),
+        edits,
+        healing,
+        idle,
+        idle_cpu,
+        memory_kib,
+        anonymous_kib,
+    })
 }
 
 /// A product with the clusters to which it deploys.

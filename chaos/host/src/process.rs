@@ -4,6 +4,7 @@
 //! never outlives the test: it is killed on drop, or by a watchdog if the test process itself is killed.
 
 use std::{
+    collections::BTreeMap,
     fmt::{self, Display},
     fs::{self, File, OpenOptions},
     io::Write as _,
@@ -190,14 +191,30 @@ impl Process {
 
     /// Returns the current and peak resident memory in KiB (`VmRSS` and `VmHWM`).
     pub fn memory_kib(&self) -> Result<(u64, u64)> {
-        let pid = self.pid().with_context(|| format!("{} is not running", self.name))?;
-        let status = fs::read_to_string(format!("/proc/{pid}/status"))
-            .context("failed to read the process status from /proc")?;
-        let field = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-            line.split_whitespace().next()?.parse().ok()
-        };
+        let status = self.read_status()?;
+        let field = |name| status_field(&status, name);
         field("VmRSS:").zip(field("VmHWM:")).context("the process status in /proc lacks VmRSS or VmHWM")
+    }
+
+    /// Returns the resident memory that no file backs, in KiB (`RssAnon`). It excludes the mapped binary.
+    pub fn anonymous_kib(&self) -> Result<u64> {
+        status_field(&self.read_status()?, "RssAnon:").context("the process status in /proc lacks RssAnon")
+    }
+
+    /// Returns how often each running thread has gone to sleep, by thread ID.
+    pub fn wakeups(&self) -> Result<BTreeMap<u32, u64>> {
+        let pid = self.pid().with_context(|| format!("{} is not running", self.name))?;
+        let threads = fs::read_dir(format!("/proc/{pid}/task")).context("failed to list the threads in /proc")?;
+        let read = |thread: fs::DirEntry| {
+            let status = fs::read_to_string(thread.path().join("status")).ok()?;
+            Some((thread.file_name().to_str()?.parse().ok()?, status_field(&status, "voluntary_ctxt_switches:")?))
+        };
+        Ok(threads.flatten().filter_map(read).collect())
+    }
+
+    fn read_status(&self) -> Result<String> {
+        let pid = self.pid().with_context(|| format!("{} is not running", self.name))?;
+        fs::read_to_string(format!("/proc/{pid}/status")).context("failed to read the process status from /proc")
     }
 
     /// Returns the CPU time used by the process and its exited children.
@@ -284,6 +301,11 @@ impl Display for Signal {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "SIG{}", self.name())
     }
+}
+
+/// Returns the number in a line of a `status` file in `/proc`.
+fn status_field(status: &str, name: &str) -> Option<u64> {
+    status.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }
 
 fn length(file: &File) -> Result<usize> {
