@@ -2,6 +2,8 @@
 //!
 //! A failure prints the seed. `windlass-chaos cluster --list` shows the other scenarios.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
 use windlass_chaos::cluster::{
     group::{GroupOptions, Network},
@@ -9,7 +11,8 @@ use windlass_chaos::cluster::{
     scenarios::{Scenario, SlowLinksOptions},
 };
 use windlass_chaos::load::{
-    commit::{self, CommitOptions},
+    benchmark::Benchmark,
+    commit::{self, CommitOptions, Workload},
     fleet::{AgentType, FleetOptions},
     rollout, soak,
 };
@@ -18,6 +21,8 @@ use windlass_tests::{Binaries, scenario};
 
 const CLIENTS: usize = 6;
 const SEED: u64 = 1;
+/// The time for which the load benchmarks measure idle hubs.
+const IDLE_PERIOD: Duration = Duration::from_millis(200);
 
 #[test]
 fn nothing_acknowledged_is_lost_when_hubs_are_killed() -> Result<()> {
@@ -66,11 +71,18 @@ fn the_load_benchmarks_deliver_to_every_cluster() -> Result<()> {
         let mut lines = Vec::new();
         let mut print = |line: String| lines.push(line);
         let agents = FleetOptions { agents: 12, agent_type: AgentType::Light };
-        let commits = CommitOptions { applications: 2, commits: 1 };
         // The benchmarks fail after an election, which a busy machine can cause among several hubs.
         let hub = || anyhow::Ok(GroupOptions { size: 1, ..group(Network::Direct)? });
-        Box::pin(commit::measure(hub()?, agents, commits, &mut print)).await?;
-        Box::pin(rollout::measure(hub()?, agents, 1, &mut print)).await?;
+        // Twelve clusters share one render of the same manifests, and each needs one of its overlay.
+        for (workload, applications, expected) in [(Workload::Same, 2, 1.0), (Workload::Overlay, 1, 12.0)] {
+            let mut benchmark = Benchmark::new(IDLE_PERIOD, &mut print);
+            let commits = CommitOptions { applications, commits: 1, workload };
+            Box::pin(commit::measure(hub()?, agents, commits, &mut benchmark)).await?;
+            let figures = benchmark.finish();
+            let renders = figures.median("renders per cluster and commit").map(|each| (each * 12.0).round());
+            ensure!(renders == Some(expected), "{workload:?}: {figures:?}");
+        }
+        Box::pin(rollout::measure(hub()?, agents, 1, &mut Benchmark::new(IDLE_PERIOD, &mut print))).await?;
         let output = lines.join("\n");
         for expected in ["commit 1: first Synced", "commit 1: 3 steps rolled out", "a bad commit was rolled back"] {
             ensure!(output.contains(expected), "{output}");
@@ -87,7 +99,8 @@ fn the_soak_benchmark_counts_traffic_across_reconnections() -> Result<()> {
     scenario(async {
         let mut lines = Vec::new();
         let hub = GroupOptions { size: 1, ..group(Network::Direct)? };
-        Box::pin(soak::measure(hub, 1, 1, &mut |line: String| lines.push(line))).await?;
+        let mut print = |line: String| lines.push(line);
+        Box::pin(soak::measure(hub, 1, 1, &mut Benchmark::new(IDLE_PERIOD, &mut print))).await?;
         let output = lines.join("\n");
         let sent = output.split_once(" bytes sent").and_then(|(before, _)| before.rsplit(' ').next());
         ensure!(sent.context("no traffic was reported")?.parse::<u64>()? >= INITIAL_BYTES, "{output}");

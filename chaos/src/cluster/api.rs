@@ -189,6 +189,12 @@ impl Api {
         Ok(request.bearer_auth(&self.access.inner.token).send().await?.error_for_status()?)
     }
 
+    /// Returns the metrics that a hub serves on a port of the loopback interface.
+    pub async fn metrics(&self, port: u16, within: Duration) -> Result<String> {
+        let request = self.client.get(format!("http://127.0.0.1:{port}/metrics")).timeout(within);
+        Ok(request.send().await?.error_for_status()?.text().await?)
+    }
+
     /// Returns the status of the hub cluster as reported by one hub.
     pub async fn status(&self, hub: usize) -> Result<Value> {
         let answer = self.get(hub, "/hub/status").await?;

@@ -73,7 +73,7 @@ impl LightAgent {
     }
 
     /// Keeps a session with one of the hubs until the future is dropped. It reconnects by the rules of a real agent.
-    pub(super) async fn run(mut self, dialer: Dialer, pacer: DialPacer, statistics: AgentStatistics) {
+    pub(super) async fn run(mut self, dialer: Dialer, pacer: Option<DialPacer>, statistics: AgentStatistics) {
         let mut backoff = ReconnectBackoff::default();
         loop {
             let mut hubs = self.hubs.clone();
@@ -81,7 +81,9 @@ impl LightAgent {
                 let hub = hubs.swap_remove(pick(&mut self.random, hubs.len()));
                 let is_first_round = backoff.failures() == 0 && self.hubs.len() > 1;
                 let limit = if is_first_round { FIRST_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
-                pacer.wait().await;
+                if let Some(pacer) = &pacer {
+                    pacer.wait().await;
+                }
                 match Box::pin(self.connect(&dialer, &hub, limit, &statistics)).await {
                     Ok(SessionEnd::Redirected) => backoff.reset(),
                     Ok(SessionEnd::Lost) => {

@@ -24,10 +24,19 @@ use crate::host::{WAIT_DEADLINE, wait_until};
 pub(super) const CONCURRENT_ENROLMENTS: usize = 48;
 /// The number of agents that share a UDP socket. Its buffers can absorb a burst from this many.
 const AGENTS_PER_SOCKET: usize = 100;
-/// The time between the starts of two agents. `load reconnect` measures agents that all connect at once.
+/// The time between the starts of two agents. `load connect` measures agents that all connect at once.
 const START_INTERVAL: Duration = Duration::from_millis(4);
 /// The number of connection attempts that start in one round of this process's scheduler.
 const DIALS_PER_ROUND: usize = 4;
+
+/// The way in which light agents start their connection attempts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pacing {
+    /// The agents start one after the other, and a [`DialPacer`] limits their attempts.
+    Gradual,
+    /// All agents start at the same moment, and only their own backoff delays an attempt.
+    AtOnce,
+}
 
 /// A limit on the rate of connection attempts, which follows the load of this process and ignores that of the hubs.
 ///
@@ -167,14 +176,16 @@ impl AgentPool {
         Ok(Self(stream::iter(0..count).map(enrol).buffered(CONCURRENT_ENROLMENTS).try_collect().await?))
     }
 
-    /// Starts the agents one after the other, and runs them until the result is dropped.
+    /// Starts the agents, and runs them until the result is dropped.
     #[must_use]
-    pub(super) fn start(self, statistics: &AgentStatistics) -> JoinSet<()> {
-        let pacer = DialPacer::new();
+    pub(super) fn start(self, statistics: &AgentStatistics, pacing: Pacing) -> JoinSet<()> {
+        let pacer = (pacing == Pacing::Gradual).then(DialPacer::new);
         let run = |(number, (agent, dialer)): (u32, (LightAgent, Dialer))| {
             let (pacer, statistics) = (pacer.clone(), statistics.clone());
             async move {
-                sleep(START_INTERVAL * number).await;
+                if pacer.is_some() {
+                    sleep(START_INTERVAL * number).await;
+                }
                 agent.run(dialer, pacer, statistics).await;
             }
         };

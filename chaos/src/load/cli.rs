@@ -1,20 +1,23 @@
 //! Arguments and output of `windlass-chaos load`.
 
-use std::process::ExitCode;
+use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::Result;
 use clap::{Args, Subcommand, builder::RangedU64ValueParser};
 
 use super::{
+    benchmark::{Benchmark, Figures},
     commit::{self, CommitOptions},
     fleet::{AgentType, FleetOptions},
+    idle,
+    objects::{self, ObjectOptions},
     reports, rollout,
     sessions::{self, Restart},
     soak,
 };
 use crate::{
     cli::examples,
-    cluster::group::{GroupOptions, Network},
+    cluster::group::GroupOptions,
     host::{Programs, scenario},
 };
 
@@ -26,12 +29,37 @@ pub struct LoadArguments {
     /// Number of hubs to start
     #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
     hubs: u8,
+    /// Directory with other binaries, such as the last release. They run first, and the ratios to them are printed
+    #[arg(long, global = true, value_name = "DIR")]
+    baseline: Option<PathBuf>,
+    /// Time for which idle processes are measured. The default covers each of a session's timers once
+    #[arg(long, global = true, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    idle_seconds: u64,
     #[command(subcommand)]
     command: LoadCommand,
 }
 
-#[derive(Clone, Copy, Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 enum LoadCommand {
+    /// Measure the CPU time and the wake-ups of idle hubs with one agent and one Application
+    #[command(after_help = examples(&[("Measure one hub for two minutes", "load idle --idle-seconds 120")]))]
+    Idle,
+    /// Measure the time for agents that all connect at the same moment
+    #[command(after_help = examples(&[("Connect 10,000 agents", "load --agents 10000 --hubs 3 connect")]))]
+    Connect,
+    /// Measure the longest idle pass and the start of hubs with many Applications, on clusters without agents
+    #[command(after_help = examples(&[("Measure with 100,000 Applications", "load --agents 10000 applications")]))]
+    Applications {
+        /// Number of Applications per cluster
+        #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+        applications: u16,
+        /// Time for which the idle hubs are watched. The default covers one check of all Applications
+        #[arg(long, default_value_t = 330, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+        seconds: u64,
+    },
+    /// Measure the memory of one agent process per object, and its CPU time for one changed object
+    #[command(after_help = examples(&[("Change one of 2,000 objects", "load objects --objects 2000")]))]
+    Objects(ObjectOptions),
     /// Measure the CPU time, memory and traffic of idle agent sessions
     #[command(after_help = examples(&[("Measure with 5,000 agents", "load --agents 5000 sessions")]))]
     Sessions,
@@ -45,6 +73,7 @@ enum LoadCommand {
     /// Measure the time and the CPU time for a commit to be Synced on every cluster
     #[command(after_help = examples(&[
         ("Measure with 10,000 light agents", "load --agents 10000 --hubs 3 commit"),
+        ("Compare overlays with other binaries", "load --hubs 3 --baseline released commit --workload overlay"),
         ("Measure with 1,000 agent processes", "load --hubs 3 commit --agent-type process"),
     ]))]
     Commit {
@@ -101,24 +130,40 @@ pub(crate) fn run(arguments: &LoadArguments) -> ExitCode {
 
 #[allow(clippy::print_stdout, reason = "the output of the program")]
 async fn perform(arguments: &LoadArguments) -> Result<()> {
-    let options = GroupOptions {
-        programs: Programs::locate()?,
-        size: arguments.hubs.into(),
-        seed: 1,
-        network: Network::Direct,
-        environment: Vec::new(),
-    };
-    let (agents, print) = (arguments.agents, &mut |line: String| println!("{line}"));
-    match arguments.command {
-        LoadCommand::Sessions => sessions::measure_idle(options, agents, print).await,
-        LoadCommand::Reconnect { how } => sessions::measure_reconnection(options, agents, how).await.map(print),
-        LoadCommand::Commit { agent_type, options: workload } => {
-            commit::measure(options, FleetOptions { agents, agent_type }, workload, print).await
+    let (programs, print) = (Programs::locate()?, &mut |line: String| println!("{line}"));
+    programs.path("windlass-hub")?;
+    let mut baseline = None;
+    if let Some(folder) = &arguments.baseline {
+        print(format!("baseline, with the binaries in {}:", folder.display()));
+        baseline = Some(Box::pin(measure(arguments, Programs::within(folder.clone()), print)).await?);
+        print("\nbinaries under test:".to_owned());
+    }
+    let figures = Box::pin(measure(arguments, programs, print)).await?;
+    print(format!("\n{}", figures.table(baseline.as_ref())));
+    Ok(())
+}
+
+async fn measure(arguments: &LoadArguments, programs: Programs, print: &mut dyn FnMut(String)) -> Result<Figures> {
+    let (hubs, agents) = (GroupOptions::direct(programs, arguments.hubs.into()), arguments.agents);
+    let mut benchmark = Benchmark::new(Duration::from_secs(arguments.idle_seconds), print);
+    let run = &mut benchmark;
+    match arguments.command.clone() {
+        LoadCommand::Idle => Box::pin(idle::measure_wakeups(hubs, run)).await,
+        LoadCommand::Connect => Box::pin(sessions::measure_burst(hubs, agents, run)).await,
+        LoadCommand::Applications { applications, seconds } => {
+            Box::pin(idle::measure_applications(hubs, (agents, applications), Duration::from_secs(seconds), run)).await
+        }
+        LoadCommand::Objects(options) => Box::pin(objects::measure(hubs, &options, run)).await,
+        LoadCommand::Sessions => Box::pin(sessions::measure_idle(hubs, agents, run)).await,
+        LoadCommand::Reconnect { how } => Box::pin(sessions::measure_reconnection(hubs, agents, how, run)).await,
+        LoadCommand::Commit { agent_type, options } => {
+            Box::pin(commit::measure(hubs, FleetOptions { agents, agent_type }, options, run)).await
         }
         LoadCommand::Rollout { agent_type, commits } => {
-            rollout::measure(options, FleetOptions { agents, agent_type }, commits, print).await
+            Box::pin(rollout::measure(hubs, FleetOptions { agents, agent_type }, commits, run)).await
         }
-        LoadCommand::Soak { minutes } => soak::measure(options, agents, minutes, print).await,
-        LoadCommand::Reports { applications } => reports::measure(options, applications).await.map(print),
-    }
+        LoadCommand::Soak { minutes } => Box::pin(soak::measure(hubs, agents, minutes, run)).await,
+        LoadCommand::Reports { applications } => Box::pin(reports::measure(hubs, applications, run)).await,
+    }?;
+    Ok(benchmark.finish())
 }

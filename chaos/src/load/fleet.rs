@@ -1,6 +1,6 @@
 //! The agents of a measurement.
 
-use std::process::Command;
+use std::{path::Path, process::Command};
 
 use anyhow::{Result, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -10,7 +10,7 @@ use windlass_agent::cluster::EmbeddedCluster;
 use windlass_formats::json;
 
 use super::{
-    agent_pool::{AgentPool, AgentStatistics, CONCURRENT_ENROLMENTS},
+    agent_pool::{AgentPool, AgentStatistics, CONCURRENT_ENROLMENTS, Pacing},
     fixture::{LoadFixture, PHASE_TIMEOUT, cluster_name},
 };
 use crate::{
@@ -47,29 +47,39 @@ impl Fleet {
     pub(super) async fn start(fixture: &LoadFixture, options: FleetOptions) -> Result<Self> {
         eprintln!("enrolling {} agents", options.agents);
         if options.agent_type == AgentType::Light {
-            return Self::connect(AgentPool::enrol(fixture, options.agents).await?, options.agents).await;
+            return Self::connect(AgentPool::enrol(fixture, options.agents).await?, options.agents, Pacing::Gradual)
+                .await;
         }
-        let starting = stream::iter(0..options.agents).map(|number| start_process(fixture, number));
+        let starting = stream::iter(0..options.agents).map(|number| start_process(fixture, number, None));
         Ok(Self { processes: starting.buffered(CONCURRENT_ENROLMENTS).try_collect().await?, ..Self::default() })
     }
 
+    /// Starts one agent process, on the cluster of `kubeconfig` or else on a simulated one.
+    pub(super) async fn start_one(fixture: &LoadFixture, kubeconfig: Option<&Path>) -> Result<Self> {
+        Ok(Self { processes: vec![start_process(fixture, 0, kubeconfig).await?], ..Self::default() })
+    }
+
     /// Starts `count` enrolled light agents, and waits until all are connected.
-    pub(super) async fn connect(pool: AgentPool, count: usize) -> Result<Self> {
+    pub(super) async fn connect(pool: AgentPool, count: usize, pacing: Pacing) -> Result<Self> {
         let statistics = AgentStatistics::default();
-        let running = pool.start(&statistics);
+        let running = pool.start(&statistics, pacing);
         statistics.wait_for_sessions(count).await?;
         eprintln!("all agents are connected; {}", statistics.take_failures());
         Ok(Self { statistics, processes: Vec::new(), _light: running })
     }
 }
 
-async fn start_process(fixture: &LoadFixture, number: usize) -> Result<Process> {
+async fn start_process(fixture: &LoadFixture, number: usize, kubeconfig: Option<&Path>) -> Result<Process> {
     let (join, name, group) = (fixture.register(number).await?, cluster_name(number), &fixture.group);
     // Real agents have their own machines. With equal priority, a thousand processes would leave the hubs no CPU time
     // for their Raft heartbeats.
     let mut command = Command::new("chrt");
     command.args(["--idle", "0"]).arg(group.programs().path("windlass-agent")?);
-    join.configure_agent(command.args(["--cluster", "embedded"]), &group.folder().join("agents").join(&name));
+    match kubeconfig {
+        Some(file) => command.arg("--kubeconfig").arg(file).args(["--namespace", "default"]),
+        None => command.args(["--cluster", "embedded"]),
+    };
+    join.configure_agent(&mut command, &group.folder().join("agents").join(&name));
     command.env_remove("HTTPS_PROXY").env_remove("https_proxy");
     let process = Process::start(&name, group.folder(), command)?;
     wait_until(PHASE_TIMEOUT, format!("the agent of {name} to connect"), async || {

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{fixture::cluster_name, usage::ensure_hubs_respond};
+use super::{benchmark::Benchmark, fixture::cluster_name, usage::ensure_hubs_respond};
 use crate::cluster::{api::Api, fleet::CLUSTERS, group::Group, latency::Latencies};
 
 /// The pause between two reads.
@@ -31,15 +31,18 @@ impl HubMonitor {
         Ok(Self { leader, reader, stop: stop.drop_guard() })
     }
 
-    /// Returns a line about the reads. Fails if a hub does not respond, or if there was an election since the start.
-    pub(super) async fn finish(self, group: &Group) -> Result<String> {
+    /// Prints and records the latency of the reads. Fails if a hub does not respond, or if there was an election since the start.
+    pub(super) async fn finish(self, group: &Group, benchmark: &mut Benchmark<'_>) -> Result<()> {
         drop(self.stop);
         let (latencies, failed) = self.reader.await?;
         ensure_hubs_respond(group).await?;
         let (before, now) = (self.leader, group.leader_and_term().await.context("the hubs have no leader")?);
         let describe = |(hub, term): (usize, u64)| format!("hub {} in term {term}", hub + 1);
         ensure!(now == before, "the leader changed from {} to {}", describe(before), describe(now));
-        Ok(format!("API reads: {latencies}, {failed} failed; the leader did not change during these reads"))
+        benchmark
+            .print(format!("API reads: {latencies}, {failed} failed; the leader did not change during these reads"));
+        benchmark.record("P99 latency of API reads, ms", latencies.percentile(99).map(|it| it.as_secs_f64() * 1e3));
+        Ok(())
     }
 }
 

@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use windlass_model::{application_status::ApplicationStatus, manifest::ResourceKey};
 
 use super::{
+    benchmark::Benchmark,
     fixture::{LoadFixture, PHASE_TIMEOUT, cluster_name, config_map},
     fleet::start_embedded,
 };
@@ -22,13 +23,13 @@ const BETWEEN_LISTS: Duration = Duration::from_millis(200);
 
 /// Causes drift in `count` Applications of one cluster at once, and measures the time until the API shows all as
 /// OutOfSync.
-pub(super) async fn measure(options: GroupOptions, count: usize) -> Result<String> {
+pub(super) async fn measure(options: GroupOptions, count: usize, benchmark: &mut Benchmark<'_>) -> Result<()> {
     let fixture = LoadFixture::start(options).await?;
     fixture.commit("load", &config_map(0))?;
     let (cluster, _agent) = start_embedded(&fixture, 0).await?;
     let elements: Vec<Value> = (0..count).map(|number| json!({"name": number.to_string()})).collect();
     let destination = json!({"name": cluster_name(0), "namespace": "load-{{name}}"});
-    fixture.create_set("load", json!({}), json!({"list": {"elements": elements}}), destination).await?;
+    fixture.create_set(("load", "load"), json!({}), json!({"list": {"elements": elements}}), destination).await?;
     wait_for_status(&fixture, count, "Synced").await?;
     let keys: Vec<ResourceKey> = (0..count)
         .map(|number| ResourceKey {
@@ -42,8 +43,8 @@ pub(super) async fn measure(options: GroupOptions, count: usize) -> Result<Strin
     let patch = json!({"data": {"value": "changed"}});
     cluster.with(|cluster| keys.iter().try_for_each(|key| cluster.patch(key, &patch, "load").map(drop)))?;
     wait_for_status(&fixture, count, "OutOfSync").await?;
-    let time = begun.elapsed();
-    Ok(format!("{count} Applications of one cluster drifted: the API showed all as OutOfSync after {time:.2?}"))
+    benchmark.record("time until the API shows all as OutOfSync, s", begun.elapsed().as_secs_f64());
+    Ok(())
 }
 
 async fn wait_for_status(fixture: &LoadFixture, count: usize, status: &str) -> Result<()> {

@@ -8,10 +8,12 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{
-    fixture::{LoadFixture, PHASE_TIMEOUT, STEPS},
+    benchmark::Benchmark,
+    cost::{IdleUsage, Measurement},
+    fixture::{LoadFixture, PHASE_TIMEOUT, STEPS, deployment},
     fleet::{Fleet, FleetOptions},
     monitor::HubMonitor,
-    usage::{cpu_time, describe_hubs, per_cluster, wait_for_quiet},
+    usage::{record_hubs, wait_for_quiet},
 };
 use crate::{cluster::group::GroupOptions, host::wait_until};
 
@@ -21,7 +23,7 @@ const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rollouts";
 const POLICIES: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/rolloutpolicies";
 
 /// Measures the rollouts of `commits` commits, from the webhook until the Rollout succeeds. Then commits an image that
-/// crashes, and measures from the first failure until the rollback completes. Passes each line of the result to `print`.
+/// crashes, and measures from the first failure until the rollback completes.
 ///
 /// # Errors
 /// Fails if a Rollout does not reach the expected phase in time, or if the leader changes.
@@ -29,10 +31,10 @@ pub async fn measure(
     hubs: GroupOptions,
     agents: FleetOptions,
     commits: usize,
-    print: &mut dyn FnMut(String),
+    benchmark: &mut Benchmark<'_>,
 ) -> Result<()> {
     let fixture = LoadFixture::start(hubs).await?;
-    let _fleet = Fleet::start(&fixture, agents).await?;
+    let fleet = Fleet::start(&fixture, agents).await?;
     let (group, monitor) = (&fixture.group, HubMonitor::start(&fixture.group).await?);
     let step = |number: usize| json!({"clusters": {"matchLabels": {"step": number.to_string()}}});
     let policy = json!({
@@ -44,15 +46,18 @@ pub async fn measure(
     fixture.create_fleet_set("load", json!({"windlass.io/rollout-policy": "load"})).await?;
     wait_for_rollout(&fixture, &first, "Succeeded", has_phase("Succeeded")).await?;
     wait_for_quiet(group).await?;
+    let idle = IdleUsage::measure(&fixture, &fleet, benchmark).await?;
     for number in 1..=commits {
+        let measurement = Measurement::start(&fixture, &fleet).await?;
         let commit = fixture.commit("load", &deployment(&format!("load:{number}")))?;
-        let (begun, before) = (Instant::now(), cpu_time(group.processes())?);
+        let begun = Instant::now();
         fixture.send_webhook().await?;
         wait_for_rollout(&fixture, &commit, "Succeeded", has_phase("Succeeded")).await?;
         let time = begun.elapsed();
         wait_for_quiet(group).await?;
-        let cpu = per_cluster(cpu_time(group.processes())?.saturating_sub(before), agents.agents);
-        print(format!("commit {number}: {STEPS} steps rolled out in {time:.2?}; hub CPU time per cluster {cpu}"));
+        benchmark.record("time until the rollout has succeeded, s", time.as_secs_f64());
+        let cost = idle.record_cost(measurement, (&fixture, &fleet), agents.agents, benchmark).await?;
+        benchmark.print(format!("commit {number}: {STEPS} steps rolled out in {time:.2?}; per cluster: {cost}"));
     }
     // Simulated Pods crash with this image tag.
     let bad = fixture.commit("load", &deployment("load:bad"))?;
@@ -63,20 +68,9 @@ pub async fn measure(
     wait_for_rollout(&fixture, &bad, "failing", has_failed).await?;
     let failed_at = Instant::now();
     wait_for_rollout(&fixture, &bad, "RolledBack", has_phase("RolledBack")).await?;
-    print(format!("a bad commit was rolled back {:.2?} after its first failure", failed_at.elapsed()));
-    print(describe_hubs(group)?);
-    print(monitor.finish(group).await?);
-    Ok(())
-}
-
-fn deployment(image: &str) -> Value {
-    let labels = json!({"app": "load"});
-    json!({
-        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "load"},
-        "spec": {"replicas": 1, "selector": {"matchLabels": labels}, "template": {
-            "metadata": {"labels": labels}, "spec": {"containers": [{"name": "load", "image": image}]},
-        }},
-    })
+    benchmark.print(format!("a bad commit was rolled back {:.2?} after its first failure", failed_at.elapsed()));
+    record_hubs(group, benchmark)?;
+    monitor.finish(group, benchmark).await
 }
 
 fn has_phase(phase: &'static str) -> impl Fn(&Value) -> bool {

@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use reqwest::Method;
 use tokio::time::sleep;
 
+use super::benchmark::{Benchmark, to_f64};
 use crate::{
     cluster::group::Group,
     host::{Process, WAIT_DEADLINE, wait_until},
@@ -31,6 +32,18 @@ pub(super) fn describe_hubs(group: &Group) -> Result<String> {
     let (now, peak) = memory.iter().fold((0, 0), |most: (u64, u64), hub| (most.0.max(hub.0), most.1.max(hub.1)));
     let disk = (0..group.size()).map(|hub| directory_bytes(&group.data(hub))).max().unwrap_or_default();
     Ok(format!("largest hub: {} MiB of memory (peak {} MiB), {} MiB on disk", now >> 10, peak >> 10, disk >> 20))
+}
+
+/// Prints [`describe_hubs`], and records the memory of the hub that uses the most.
+pub(super) fn record_hubs(group: &Group, benchmark: &mut Benchmark<'_>) -> Result<()> {
+    let (mut resident, mut anonymous) = (0_u64, 0_u64);
+    for hub in group.processes() {
+        (resident, anonymous) = (resident.max(hub.memory_kib()?.0), anonymous.max(hub.anonymous_kib()?));
+    }
+    benchmark.print(describe_hubs(group)?);
+    benchmark.record("resident memory of the largest hub, MiB", to_f64(resident) / 1024.0);
+    benchmark.record("anonymous memory of the largest hub, MiB", to_f64(anonymous) / 1024.0);
+    Ok(())
 }
 
 /// Returns the size of all files below a directory. Files that the hub deletes meanwhile are ignored.
@@ -67,10 +80,4 @@ pub(super) async fn wait_for_quiet(group: &Group) -> Result<()> {
     }
     eprintln!("warning: the hubs are still writing after a minute; the next result omits the rest of their CPU time");
     Ok(())
-}
-
-/// Formats the share of `total` that falls on each of `count` clusters.
-pub(super) fn per_cluster(total: Duration, count: usize) -> String {
-    let share = total.checked_div(u32::try_from(count).unwrap_or(u32::MAX)).unwrap_or_default();
-    format!("{:.2} ms", share.as_secs_f64() * 1e3)
 }
