@@ -23,22 +23,26 @@ fn a_commit_reaches_every_cluster() -> Result<()> {
         let mut fleet = Fleet::start(["east", "west"]).await?;
         multi_cluster::check(&fleet).await?;
         drift::check(&fleet).await?;
+        // All Applications share a project, so one that is skipped, fails or waits for its wave postpones the others'
+        // deletions of data.
+        let skipping = Box::pin(rules::check_skipping(&fleet));
+        parts(vec![("manual", Box::pin(manual::check(&fleet))), ("skipping", skipping)]).await?;
         parts(vec![
-            ("manual", Box::pin(manual::check(&fleet))),
             ("prune", Box::pin(prune::check(&fleet))),
-            ("skipping", Box::pin(rules::check_skipping(&fleet))),
             ("consent", Box::pin(rules::check_consent(&fleet))),
             ("deletion", Box::pin(deletion::check_applications(&fleet))),
         ])
         .await?;
-        // All Applications share a project, so one that fails or waits for its wave postpones the others' deletions of data.
         late_poll::check_unsynced_children(&fleet).await?;
         parts(vec![
             ("failing receiver", Box::pin(late_poll::check_failing_receiver(&fleet))),
+            ("unsynced parent", Box::pin(late_poll::check_unsynced_parent(&fleet))),
+        ])
+        .await?;
+        parts(vec![
             ("late poll", Box::pin(late_poll::check(&fleet))),
             ("late poll of a sibling", Box::pin(late_poll::check_removed_child(&fleet))),
             ("late poll beside an ApplicationSet", Box::pin(late_poll::check_dropped_application(&fleet))),
-            ("unsynced parent", Box::pin(late_poll::check_unsynced_parent(&fleet))),
             ("new namespace", Box::pin(late_poll::check_new_namespace(&fleet))),
         ])
         .await?;

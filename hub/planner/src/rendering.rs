@@ -358,6 +358,11 @@ impl Renderer {
         self.bundles.indexes(bundles).await
     }
 
+    /// Returns an agent's detailed status report, or `None` if no reachable hub has it.
+    pub(crate) async fn reported_detail(&self, digest: Digest) -> Option<windlass_protocol::message::Detail> {
+        self.bundles.fetch_detail(digest).await
+    }
+
     /// Returns the manifests of a stored bundle.
     pub(crate) async fn manifests(&self, bundle: &Digest) -> Result<Vec<serde_json::Value>, BundleError> {
         self.bundles.manifests(bundle).await

@@ -24,6 +24,7 @@ use windlass_model::{
     application_status::ApplicationStatus,
     ids::NamespacedName,
     manifest,
+    permitted::Permitted,
     resource::{
         self, ALLOW_UNRESOLVED_SECRETS_ANNOTATION, AppProjectSpec, ApplicationSource, ApplicationSpec,
         CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Destination, Kind, SETTINGS_CONFIG_MAP, SyncOperation, parse,
@@ -293,15 +294,16 @@ impl Applications {
         self.projects.get(name)?.as_ref().ok()
     }
 
-    /// Returns whether one of the selected projects may deploy to a namespace of the Cluster with this UID.
-    pub(super) fn may_deploy(&self, is_selected: impl Fn(&str) -> bool, cluster: &str, namespace: &str) -> bool {
-        let Some(name) = self.names.get(cluster).cloned() else { return false };
+    /// Returns what each selected project permits in the Cluster with this UID, if it may deploy there.
+    pub(super) fn permissions(&self, is_selected: impl Fn(&str) -> bool, cluster: &str) -> Vec<Permitted> {
+        let Some(name) = self.names.get(cluster).cloned() else { return Vec::new() };
         let Ok(resolved) = self.destinations.resolve(&Destination { name, ..Destination::default() }) else {
-            return false;
+            return Vec::new();
         };
-        self.projects.iter().filter(|(name, _)| is_selected(name)).any(|(name, project)| {
-            project.as_ref().is_ok_and(|it| projects::is_destination_permitted(name, it, &resolved, namespace))
-        })
+        let selected = self.projects.iter().filter(|(name, _)| is_selected(name));
+        let valid = selected.filter_map(|(name, project)| Some((name, project.as_ref().ok()?)));
+        let present = valid.filter(|(name, project)| projects::is_cluster_permitted(name, project, &resolved));
+        present.map(|(name, project)| projects::permitted(name, project, &resolved)).collect()
     }
 
     /// Returns an Application's destination, which is empty if its spec is invalid.

@@ -2,36 +2,37 @@
 //!
 //! A resource reaches a cluster through one of its Applications, or through an Application that a parent or an
 //! ApplicationSet has yet to create or change. Each of these is a [`Receiver`] until the hub knows its newest manifests.
+//!
+//! Invariant: data waits for every receiver whose project may deploy it, however long that takes. Any other receiver holds
+//! it only if it has read the data's repository, so that a tenant cannot stop another's prunes by naming their repository.
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 
 use serde_json::Value;
 use windlass_formats::{
     glob::{self, Dialect},
     json,
-    time::Millis,
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps};
 use windlass_model::{
     application::project_or_default,
-    application_status::ApplicationStatus,
     ids::NamespacedName,
-    manifest,
+    manifest::{self, ResourceKey},
     repository_url::RepositoryUrl,
     resource::{ApplicationSetSpec, ApplicationSource, ApplicationSpec, Destination, Kind, parse},
     sources,
-    status::conditions::DELETION_PENDING,
 };
 
 use super::Applications;
-use crate::projects::is_source_permitted;
 
-/// The longest wait for a receiver that has another repository and may not deploy to the namespace of the data. Without
-/// this limit, one tenant's slow repository would stop the prunes of all others.
+/// The longest wait for the evaluation of any other receiver. Without this limit, one tenant's slow repository would stop
+/// the prunes of all others.
 const FOREIGN_WAIT_MAX: Duration = Duration::from_secs(15);
-/// The longest time between the two halves of a move across repositories and destination namespaces. An object that was
-/// already failing in the same way before that holds no data, or one abandoned Application would stop all prunes.
-const MOVE_WINDOW: Duration = Duration::from_secs(24 * 3_600);
 
 /// The location of data that is about to be deleted, and the repository of its manifest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +47,8 @@ pub struct Place {
     pub project: String,
     /// False for the objects of the hub, and for a child that its parent removes although it has no data.
     pub has_data: bool,
+    /// The resources with data, which may be outside the destination namespace. `None` if they cannot be read.
+    pub resources: Option<BTreeSet<ResourceKey>>,
 }
 
 /// The clusters to which a receiver can deploy.
@@ -64,11 +67,9 @@ pub enum Reach {
 pub enum Delay {
     /// A poll or a render is in progress.
     Evaluating,
-    /// It is being evaluated for an edit that came after the removal. On a busy hub, such edits never end.
-    EditedLater,
     /// It cannot be read or rendered, or is paused. Only a user or an outside service can end that.
     Stopped,
-    /// Its newest commit cannot be rendered. Its agent knows that, and keeps the data of its repository and namespaces.
+    /// Its newest commit cannot be rendered. Its agent knows that, and keeps the resources of its project's repositories.
     Unrendered,
     /// This parent has yet to create or change it.
     UnsyncedBy(NamespacedName),
@@ -81,8 +82,6 @@ pub struct Receiver {
     pub delay: Delay,
     pub reach: Reach,
     pub claim: Claim,
-    /// The time for which it has been stopped in the same way, or zero.
-    pub unchanged_for: Duration,
 }
 
 /// The places from which a receiver can take resources.
@@ -94,20 +93,19 @@ pub struct Claim {
     pub namespace: String,
     /// Patterns for the projects in which it, or an Application that it creates, deploys.
     pub projects: Vec<String>,
-    /// Its project, if that forbids one of its repositories. It then holds only the data of that project, so that no
-    /// tenant can stop another's prunes by naming their repository.
-    pub denied_by: Option<String>,
+    /// The identities of the repositories that it, or the parent that declares it, has been able to read.
+    pub readable: Vec<String>,
 }
 
 impl Claim {
     /// Returns the claim of an Application's spec or template that has not passed the checks of `project`.
     #[must_use]
-    pub fn of_spec(applications: &Applications, project: &str, spec: &Value) -> Self {
+    pub fn of_spec(project: &str, spec: &Value) -> Self {
         let urls = sources::of(spec).iter().map(|source| json::text(source, &["repoURL"]));
         let namespace = json::text(spec, &["destination", "namespace"]).to_owned();
         let projects = vec![if is_literal(project) { project } else { "*" }.to_owned()];
         let mut claim = Self { namespace, projects, ..Self::default() };
-        urls.for_each(|url| claim.add_repository(applications, project, url));
+        urls.for_each(|url| claim.add_repository(url));
         claim
     }
 
@@ -119,31 +117,56 @@ impl Claim {
     }
 
     /// Adds a repository, unless its URL is missing or templated.
-    pub fn add_repository(&mut self, applications: &Applications, project: &str, url: &str) {
+    pub fn add_repository(&mut self, url: &str) {
         if is_literal(url) {
             self.repositories.push(RepositoryUrl::new(url).identity());
-            if applications.project(project).is_some_and(|own| !is_source_permitted(&own.source_repos, url)) {
-                self.denied_by = Some(project.to_owned());
-            }
         }
     }
 
-    /// Returns whether the receiver has the repository or the namespace of the data.
+    /// Records that the hub has read a repository with the receiver's credentials.
+    pub fn add_readable(&mut self, url: &str) {
+        self.readable.push(RepositoryUrl::new(url).identity());
+    }
+
+    /// Records the repositories that the receiver shares with the parent of `record`, or with that of its ApplicationSet.
+    pub fn add_owners(&mut self, state: &State, record: &ObjectRecord) {
+        let is_owner = |set: &&Arc<ObjectRecord>| record.owners.contains(&set.uid);
+        let sets = (!record.owners.is_empty()).then(|| state.objects(Kind::ApplicationSet, None).map(|(_, set)| set));
+        let declared = sets.into_iter().flatten().filter(is_owner).map(Arc::as_ref).chain([record]);
+        for parent in declared.filter_map(|it| it.parent(state.control_namespace())) {
+            self.add_parent(state, parent);
+        }
+    }
+
+    /// Records the repositories that the receiver shares with a parent whose newest commit has been rendered.
+    fn add_parent(&mut self, state: &State, parent: &NamespacedName) {
+        let record = state.object(&ObjectKey::application(parent));
+        let rendered = record.filter(|record| !state.status_inputs(parent, &record.uid).is_failing());
+        let Some(spec) = rendered.and_then(|record| record.spec()) else { return };
+        let read = Self::of_spec("", &spec).repositories.into_iter();
+        self.readable.extend(read.filter(|it| self.repositories.contains(it)));
+    }
+
+    /// Returns whether one change can move a resource from `place` to the receiver.
     fn is_related(&self, applications: &Applications, place: &Place) -> bool {
         // The same commit may create the project.
         let lacks_project = || self.projects.iter().all(|project| applications.project(project).is_none());
-        let is_near = !self.namespace.is_empty()
-            && self.namespace == place.namespace
-            && (self.may_deploy_to(applications, place) || lacks_project());
-        (is_near || self.repositories.contains(&place.repository))
-            && self.denied_by.as_ref().is_none_or(|project| *project == place.project)
+        let is_near = (!self.namespace.is_empty() && self.namespace == place.namespace)
+            || self.repositories.contains(&place.repository);
+        self.readable.contains(&place.repository)
+            || (is_near && (self.may_take(applications, place) || lacks_project()))
     }
 
-    /// Returns whether the receiver may deploy to the namespace of the data. It could then delete the data itself, so
-    /// holding the data gives it no new power.
-    fn may_deploy_to(&self, applications: &Applications, place: &Place) -> bool {
+    /// Returns whether the receiver may deploy the data. It could then delete the data itself, so holding the data gives
+    /// it no new power.
+    fn may_take(&self, applications: &Applications, place: &Place) -> bool {
         let is_own = |project: &str| self.projects.iter().any(|it| glob::matches(it, project, Dialect::Text));
-        is_own(&place.project) || applications.may_deploy(is_own, &place.cluster, &place.namespace)
+        is_own(&place.project)
+            || applications.permissions(is_own, &place.cluster).iter().any(|permitted| {
+                let resources = place.resources.as_ref();
+                permitted.permits_namespace(&place.namespace)
+                    || resources.is_none_or(|all| all.iter().any(|key| permitted.check_key(key).is_ok()))
+            })
     }
 }
 
@@ -187,19 +210,10 @@ impl fmt::Display for Awaited {
     }
 }
 
-/// The duration of a deletion's wait so far.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Waited {
-    /// The time since the newest removal was found.
-    pub newest: Duration,
-    /// The time since the first removal that still waits was found, unless an earlier leader found it.
-    pub first: Option<Duration>,
-}
-
 impl Receiver {
-    /// Returns the event that data in `place` must still wait for.
+    /// Returns the event that data in `place` must still wait for, `waited` after its removal was found.
     #[must_use]
-    pub fn awaited_in(&self, applications: &Applications, place: &Place, waited: Waited) -> Option<Awaited> {
+    pub fn awaited_in(&self, applications: &Applications, place: &Place, waited: Duration) -> Option<Awaited> {
         match &self.reach {
             Reach::AnyCluster => {}
             Reach::Cluster(cluster) if *cluster == place.cluster => {}
@@ -208,35 +222,22 @@ impl Receiver {
         let event = match &self.delay {
             Delay::UnsyncedBy(parent) => Awaited::Sync { parent: parent.clone(), child: self.key.clone() },
             Delay::Stopped | Delay::Unrendered => Awaited::Repair(self.key.clone()),
-            Delay::Evaluating | Delay::EditedLater => Awaited::Evaluation(self.key.clone()),
+            Delay::Evaluating => Awaited::Evaluation(self.key.clone()),
         };
-        if self.claim.is_related(applications, place) {
-            return Some(event).filter(|_| self.delay != Delay::Unrendered);
+        let is_kept_by_agent = self.delay == Delay::Unrendered
+            && (!place.has_data
+                || (self.claim.projects == [place.project.as_str()]
+                    && self.claim.repositories.contains(&place.repository)));
+        if is_kept_by_agent {
+            return None;
         }
-        let before_removal = waited.first.map_or(Duration::ZERO, |first| self.unchanged_for.saturating_sub(first));
-        let is_concurrent = self.delay != Delay::EditedLater && before_removal <= MOVE_WINDOW;
-        if place.has_data && is_concurrent && self.claim.may_deploy_to(applications, place) {
+        if self.claim.is_related(applications, place) || (place.has_data && self.claim.may_take(applications, place)) {
             return Some(event);
         }
-        (self.delay == Delay::Evaluating && waited.newest < FOREIGN_WAIT_MAX).then_some(Awaited::Others)
+        // Its evaluation may show that it can read the repository.
+        let may_matter = !place.has_data || self.claim.repositories.contains(&place.repository);
+        (may_matter && self.delay == Delay::Evaluating && waited < FOREIGN_WAIT_MAX).then_some(Awaited::Others)
     }
-}
-
-/// Returns the time since a condition of an Application or ApplicationSet last changed, or zero if that is unknown.
-#[must_use]
-pub fn unchanged_for(record: &ObjectRecord, now: Millis) -> Duration {
-    let object = record.value();
-    let conditions = ApplicationStatus::of(&object).parse_conditions();
-    let changed = conditions.iter().filter_map(|it| Millis::parse_rfc3339(it.last_transition_time.as_deref()?)).max();
-    changed.map_or(Duration::ZERO, |at| Duration::from_secs(now.since(at).as_secs()))
-}
-
-/// Returns whether the status of an ApplicationSet says that a deletion waits.
-#[must_use]
-pub fn has_pending_deletion(set: &ObjectRecord) -> bool {
-    let object = set.value();
-    let conditions = ApplicationStatus::of(&object).conditions_json();
-    conditions.iter().any(|it| json::text(it, &["reason"]) == DELETION_PENDING)
 }
 
 /// The part of a child's spec that determines which resources it deploys, and where.
@@ -298,14 +299,15 @@ pub fn unsynced_children(
         // The parent's project limits a child that it may not create in another project.
         let is_allowed = |project: &&str| others.iter().any(|pattern| glob::matches(pattern, project, Dialect::Text));
         let project = Some(project_of(spec)).filter(is_allowed).unwrap_or(own_project);
-        let mut claim = Claim::of_spec(applications, project, spec);
+        let mut claim = Claim::of_spec(project, spec);
         if claim.repositories.len() < sources::of(spec).len().max(1) {
             claim.repositories.extend_from_slice(own.repository_identities());
         }
+        claim.add_parent(state, parent);
         if key.kind == Kind::Application && reach == Reach::AnyCluster {
             claim.extend_to_children(state, project);
         }
-        Some(Receiver { key, delay: Delay::UnsyncedBy(parent.clone()), reach, claim, unchanged_for: Duration::ZERO })
+        Some(Receiver { key, delay: Delay::UnsyncedBy(parent.clone()), reach, claim })
     };
     target.iter().filter_map(receiver).collect()
 }

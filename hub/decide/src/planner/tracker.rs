@@ -271,12 +271,6 @@ impl<S: SourceTypes> Tracker<S> {
         self.planned.get(name).is_some_and(|seen| seen.is_of(record) && is_at(seen))
     }
 
-    /// Returns the time at which a pass found an Application's unplanned edit.
-    #[must_use]
-    pub fn edited_at(&self, name: &NamespacedName) -> Option<&S::Time> {
-        self.fresh.get(name)
-    }
-
     /// Returns the references that an Application's current spec was planned with, and their states at that time. Returns
     /// `None` if that spec is not planned yet.
     pub fn planned_sources<'a>(

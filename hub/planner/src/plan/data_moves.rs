@@ -18,10 +18,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::AssignmentPolicy;
 
-use super::{
-    Planner,
-    receivers::{Found, ReceiverSearch},
-};
+use super::{Planner, receivers::ReceiverSearch};
 use crate::rendering::Renderer;
 
 /// The wait after which the condition names a receiver. Most waits end sooner, and each new message costs a write.
@@ -34,7 +31,8 @@ const STORED_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct PendingPrune {
     uid: String,
-    found: Found,
+    /// The time at which the newest removal was found.
+    found: Instant,
     /// The Application's newest rendered bundle. Planning it again with the same namespace does not restart the wait.
     bundle: Option<Digest>,
     /// The destination namespace of that bundle.
@@ -155,7 +153,7 @@ impl Planner {
             let replaced = target.filter(|it| Some(*it) != bundle && !record.status_flags().has_pending_prune);
             let pending = PendingPrune {
                 uid: record.uid.clone(),
-                found: Found::after(waiting.map(|it| it.found), found_at, record.status_flags().has_pending_prune),
+                found: found_at,
                 bundle,
                 namespace: change.namespace.clone(),
                 earlier_namespace: earlier.cloned().unwrap_or_default(),
@@ -188,7 +186,7 @@ impl Planner {
         let mut search = ReceiverSearch::new(self, &state, repositories);
         let is_stored = |name: &NamespacedName, pending: &PendingPrune| {
             let target = state.assignment(name).and_then(|known| Some(known.target.as_ref()?.digest));
-            pending.bundle.is_none() || target == pending.bundle || pending.found.newest.elapsed() > STORED_WITHIN
+            pending.bundle.is_none() || target == pending.bundle || pending.found.elapsed() > STORED_WITHIN
         };
         all.retain(|name, pending| {
             let record = state.object(&ObjectKey::application(name));
@@ -207,8 +205,8 @@ impl Planner {
             let mut givers = with_descendants(&state, removed_children(&renderer, &state, name).await);
             let bare = if have_data(&renderer, &state, &givers).await { BTreeSet::new() } else { givers.clone() };
             givers.insert(ObjectKey::application(name));
-            let awaited = search.awaited(&givers, &bare, &pending.earlier_namespace, pending.found).await;
-            let is_news = awaited.is_none() || pending.found.newest.elapsed() >= NAMED_AFTER;
+            let awaited = search.awaited(&givers, &bare, Some((name, &pending.earlier_namespace)), pending.found).await;
+            let is_news = awaited.is_none() || pending.found.elapsed() >= NAMED_AFTER;
             if is_news && awaited != pending.awaited {
                 pending.awaited = awaited;
                 outdated.push(name.clone());

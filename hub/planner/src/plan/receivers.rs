@@ -3,21 +3,23 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
 };
 
 use serde_json::Value;
 use tokio::time::Instant;
 use windlass_decide::planner::{
     Applications,
-    receivers::{Awaited, Claim, Delay, Place, Reach, Receiver, Waited, project_of, unchanged_for, unsynced_children},
+    receivers::{Awaited, Claim, Delay, Place, Reach, Receiver, project_of, unsynced_children},
     references::{RefSnapshot, SourceTypes as _},
     tracker::Tracker,
 };
+use windlass_engine::neighbours::may_own_data;
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped};
-use windlass_hub_state::{clock::time_of_day, repositories::Repositories};
-use windlass_model::{application::project_or_default, ids::NamespacedName, resource::Kind};
+use windlass_hub_state::repositories::Repositories;
+use windlass_model::{
+    application::project_or_default, ids::NamespacedName, manifest::ResourceKey, resource::Kind, status::ResourceStatus,
+};
 use windlass_source::{CommitId, Sources};
 
 use super::{
@@ -28,29 +30,6 @@ use super::{
     watch::{RefKey, Watches},
 };
 use crate::{generator_trees, rendering::Renderer};
-
-/// The time within which one pass finds all edits that were made together.
-const SAME_PASS: Duration = Duration::from_secs(1);
-
-/// The times at which the removals of one wait were found.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Found {
-    /// Only polls that started at or after this time count.
-    pub(super) newest: Instant,
-    /// `None` if the wait began before this leader knew of it.
-    pub(super) first: Option<Instant>,
-}
-
-impl Found {
-    /// Returns the times after a removal was found `at` this time. `was_waiting` is what the stored status says.
-    pub(super) fn after(earlier: Option<Self>, at: Instant, was_waiting: bool) -> Self {
-        Self { newest: at, first: earlier.map_or_else(|| (!was_waiting).then_some(at), |earlier| earlier.first) }
-    }
-
-    fn waited(self) -> Waited {
-        Waited { newest: self.newest.elapsed(), first: self.first.map(|first| first.elapsed()) }
-    }
-}
 
 /// A search in one snapshot of the state. It remembers its results, because many removals share a time and a cluster.
 pub(super) struct ReceiverSearch<'a> {
@@ -78,32 +57,69 @@ impl<'a> ReceiverSearch<'a> {
         Self { state, applications, repositories, sources, renderer, tracker, sets, watches, unplanned, dropped, found }
     }
 
-    /// Returns the event that the data of `givers` waits for. The givers in `bare` have no data. The data may also
-    /// be in `earlier_namespace`, unless that is empty.
+    /// Returns the event that the data of `givers` waits for. The givers in `bare` have no data. All are deleted,
+    /// except the Application in `pruning`, whose data may also be in the namespace beside it. Only polls that started at or after `found` count.
     pub(super) async fn awaited(
         &mut self,
         givers: &BTreeSet<ObjectKey>,
         bare: &BTreeSet<ObjectKey>,
-        earlier_namespace: &str,
-        found: Found,
+        pruning: Option<(&NamespacedName, &str)>,
+        found: Instant,
     ) -> Option<Awaited> {
-        let (state, applications, waited) = (self.state, Arc::clone(&self.applications), found.waited());
-        let mut places: BTreeSet<Place> =
-            givers.iter().flat_map(|giver| places_of(state, giver, !bare.contains(giver))).collect();
-        let moved = places.iter().filter(|place| !place.namespace.is_empty() && !earlier_namespace.is_empty());
-        let moved: Vec<Place> =
-            moved.map(|it| Place { namespace: earlier_namespace.to_owned(), ..it.clone() }).collect();
-        places.extend(moved);
+        let (state, earlier_namespace) = (self.state, pruning.map_or("", |(_, namespace)| namespace));
+        let places = |giver: &ObjectKey| places_of(state, giver, !bare.contains(giver), earlier_namespace);
+        let awaited = self.awaited_in(givers.iter().flat_map(places).collect(), givers, found).await;
+        let has_receivers = self.found.iter().any(|((_, since), all)| *since == found && !all.is_empty());
+        if !has_receivers || awaited.as_ref().is_some_and(|it| *it != Awaited::Others) {
+            return awaited;
+        }
+        // The destination namespaces usually decide, so the status reports are read only now.
+        let mut exact = BTreeSet::new();
+        for giver in givers {
+            let stays = pruning.is_some_and(|(name, _)| *name == giver.name);
+            for place in places(giver).into_iter().filter(|place| place.has_data) {
+                exact.insert(Place { resources: self.reported_data(&giver.name, stays).await, ..place });
+            }
+        }
+        self.awaited_in(exact, givers, found).await.into_iter().chain(awaited).min()
+    }
+
+    async fn awaited_in(
+        &mut self,
+        places: BTreeSet<Place>,
+        givers: &BTreeSet<ObjectKey>,
+        found: Instant,
+    ) -> Option<Awaited> {
+        let (applications, waited) = (Arc::clone(&self.applications), found.elapsed());
         // A parent can move the data of one child to another.
         let may_receive = |it: &&Receiver| matches!(it.delay, Delay::UnsyncedBy(_)) || !givers.contains(&it.key);
         let mut awaited = None;
         for place in places {
             for reach in [Reach::AnyCluster, Reach::Cluster(place.cluster.clone())] {
-                let receivers = self.receivers(reach, found.newest).await.iter().filter(may_receive);
+                let receivers = self.receivers(reach, found).await.iter().filter(may_receive);
                 awaited = receivers.filter_map(|it| it.awaited_in(&applications, &place, waited)).chain(awaited).min();
             }
         }
         awaited
+    }
+
+    /// Returns the resources with data in an Application's last status report, or `None` if that cannot be read. If the
+    /// Application `stays`, those of its target are left out.
+    async fn reported_data(&self, name: &NamespacedName, stays: bool) -> Option<BTreeSet<ResourceKey>> {
+        let digest = self.state.on_agent(name).and_then(|known| known.receipt.as_ref()?.detail);
+        let Some(digest) = digest else { return Some(BTreeSet::new()) };
+        let detail = self.renderer.reported_detail(digest).await?;
+        let target =
+            self.state.assignment(name).filter(|_| stays).and_then(|known| Some(known.target.as_ref()?.digest));
+        let indexes = self.renderer.indexes(target.into_iter().collect()).await?;
+        let kept: BTreeSet<&ResourceKey> = indexes.iter().flat_map(|index| index.iter().map(|it| &it.key)).collect();
+        // A manifest without a namespace is cluster-scoped or in a destination namespace, which counts anyway.
+        let is_kept = |key: &ResourceKey| {
+            kept.contains(key) || kept.contains(&ResourceKey { namespace: String::new(), ..key.clone() })
+        };
+        Some(
+            detail.resources.iter().map(ResourceStatus::key).filter(|key| may_own_data(key) && !is_kept(key)).collect(),
+        )
     }
 
     async fn receivers(&mut self, reach: Reach, since: Instant) -> &[Receiver] {
@@ -163,36 +179,31 @@ impl<'a> ReceiverSearch<'a> {
         let is_parent = state.assignment(name).is_some_and(|known| known.cluster == app_of_apps::CLUSTER);
         let is_paused = is_skipped(record) || self.applications.stays_paused(state, name, record);
         let is_failing = state.status_inputs(name, &record.uid).is_failing();
-        // An agent knows which of its own Applications are paused, but knows nothing about parents.
         let is_assigned = state.assignment(name).is_some();
-        let mut is_polled = true;
-        let delay = match tracker.planned_sources(name, record) {
-            _ if is_paused && !is_parent => return None,
-            _ if is_parent && (is_paused || is_failing) => Delay::Stopped,
-            None => edit_delay(tracker.is_recent(record), tracker.edited_at(name).copied(), since),
+        let sources: Option<Vec<_>> = tracker.planned_sources(name, record).map(Iterator::collect);
+        let read = sources.iter().flatten().filter(|(_, planned)| planned.error.is_none());
+        let read: Vec<&RefKey> = read.map(|(source, _)| *source).collect();
+        let delay = match sources {
+            _ if is_paused || (is_parent && is_failing) => Delay::Stopped,
+            None => Delay::Evaluating,
             Some(_) if !is_assigned => Delay::Stopped,
             Some(sources) => {
                 let mut delays = Vec::new();
-                for (source, planned) in sources.collect::<Vec<_>>() {
+                for (source, planned) in sources {
                     delays.extend(self.poll(source, since, |polled| polled == planned).await);
                 }
-                is_polled = !delays.contains(&Delay::Evaluating);
                 first_delay(delays).or_else(|| is_failing.then_some(Delay::Unrendered))?
             }
         };
         let delay = if is_failing && delay != Delay::Unrendered { Delay::Stopped } else { delay };
-        // A poll may find the commit that repairs the Application.
-        let unchanged_for = match delay {
-            Delay::Stopped if is_paused => Duration::MAX,
-            Delay::Stopped | Delay::Unrendered if is_polled => unchanged_for(record, time_of_day(state)),
-            _ => Duration::ZERO,
-        };
         let spec = record.spec().unwrap_or_default();
-        let mut claim = Claim::of_spec(&self.applications, project_of(&spec), &spec);
+        let mut claim = Claim::of_spec(project_of(&spec), &spec);
+        read.into_iter().for_each(|(origin, _)| claim.add_readable(&origin.url));
+        claim.add_owners(state, record);
         if *reach == Reach::AnyCluster {
             claim.extend_to_children(state, project_of(&spec));
         }
-        Some(Receiver { key, delay, reach: reach.clone(), claim, unchanged_for })
+        Some(Receiver { key, delay, reach: reach.clone(), claim })
     }
 
     /// Returns the children that a parent has yet to create or change.
@@ -205,7 +216,7 @@ impl<'a> ReceiverSearch<'a> {
         let Ok(target) = self.renderer.manifests(&target.digest).await else {
             let key = ObjectKey::application(parent);
             let spec = self.state.object(&key).and_then(|record| record.spec()).unwrap_or_default();
-            let mut claim = Claim::of_spec(&self.applications, project_of(&spec), &spec);
+            let mut claim = Claim::of_spec(project_of(&spec), &spec);
             claim.extend_to_children(self.state, project_of(&spec));
             return vec![creator(key, Delay::Stopped, claim)];
         };
@@ -222,28 +233,21 @@ impl<'a> ReceiverSearch<'a> {
         let reader = self.repositories.reader_for_set(self.sources, self.state, &value);
         let template = json::at(&value, &["spec", "template", "spec"]).unwrap_or(&Value::Null);
         let project = project_of(template);
-        let mut claim = Claim::of_spec(&self.applications, project, template);
-        let own = cache.map_or(Some(Delay::Evaluating), |cache| cache.delay(record)).map(|delay| match delay {
-            Delay::Evaluating => edit_delay(self.tracker.is_recent(record), cache.and_then(|it| it.fresh), since),
-            Delay::EditedLater | Delay::Stopped | Delay::Unrendered | Delay::UnsyncedBy(_) => delay,
-        });
-        let mut delays = Vec::from_iter(own);
+        let mut claim = Claim::of_spec(project, template);
+        let mut delays = Vec::from_iter(cache.map_or(Some(Delay::Evaluating), |cache| cache.delay(record)));
         for (url, revision) in cache.map(SetCache::references).unwrap_or_default() {
-            let mut own = Claim::default();
-            own.add_repository(&self.applications, project, url);
-            // A generator may list a repository that the project cannot deploy from.
-            claim.repositories.extend(own.repositories.into_iter().filter(|_| own.denied_by.is_none()));
+            claim.add_repository(url);
             let repository = reader.repository(url);
             let source = (repository.origin(), generator_trees::reference(revision).to_owned());
             let generated = cache.and_then(|cache| cache.revision(&source));
+            if generated.is_some() {
+                claim.add_readable(url);
+            }
             let polled = self.watches.read_since(&repository, &source.1, since).await.map(|it| snapshot(&it));
             delays.extend(poll_delay(polled, |polled| polled.pinned(Polled::name(&source)).as_ref() == generated));
         }
-        let mut receiver = creator(key.clone(), first_delay(delays)?, claim);
-        if receiver.delay == Delay::Stopped {
-            receiver.unchanged_for = unchanged_for(record, time_of_day(self.state));
-        }
-        Some(receiver)
+        claim.add_owners(self.state, record);
+        Some(creator(key.clone(), first_delay(delays)?, claim))
     }
 
     async fn poll(
@@ -255,13 +259,6 @@ impl<'a> ReceiverSearch<'a> {
         let polled = self.watches.read_since(&self.repositories.at(origin), reference, since).await;
         poll_delay(polled.map(|it| snapshot(&it)), is_evaluated)
     }
-}
-
-/// Returns the delay of an object whose spec is not evaluated. `is_recent` is whether it was written under this leader,
-/// and `found_at` is the time at which a pass found that.
-fn edit_delay(is_recent: bool, found_at: Option<Instant>, since: Instant) -> Delay {
-    let is_later = is_recent && found_at.unwrap_or_else(Instant::now) > since + SAME_PASS;
-    if is_later { Delay::EditedLater } else { Delay::Evaluating }
 }
 
 /// Returns the delay that one reference causes. `polled` is `None` until its poll has finished.
@@ -283,11 +280,11 @@ fn first_delay(mut delays: Vec<Delay>) -> Option<Delay> {
 
 /// Returns a receiver that may create Applications.
 const fn creator(key: ObjectKey, delay: Delay, claim: Claim) -> Receiver {
-    Receiver { key, delay, reach: Reach::AnyCluster, claim, unchanged_for: Duration::ZERO }
+    Receiver { key, delay, reach: Reach::AnyCluster, claim }
 }
 
-/// Returns each cluster of an Application, paired with each of its repositories.
-fn places_of(state: &State, giver: &ObjectKey, has_data: bool) -> Vec<Place> {
+/// Returns each cluster of an Application, paired with each of its repositories and namespaces.
+fn places_of(state: &State, giver: &ObjectKey, has_data: bool, earlier_namespace: &str) -> Vec<Place> {
     let Some(record) = state.object(giver).filter(|_| giver.kind == Kind::Application) else { return Vec::new() };
     let mut places = Vec::new();
     // A parent can have objects in the hub and resources in a cluster.
@@ -299,7 +296,11 @@ fn places_of(state: &State, giver: &ObjectKey, has_data: bool) -> Vec<Place> {
             namespace: namespace.to_owned(),
             project: project_or_default(record.project()).to_owned(),
             has_data: has_data && known.cluster != app_of_apps::CLUSTER,
+            resources: Some(BTreeSet::new()),
         }));
     }
+    let moved = places.iter().filter(|place| !place.namespace.is_empty() && !earlier_namespace.is_empty());
+    let moved: Vec<Place> = moved.map(|it| Place { namespace: earlier_namespace.to_owned(), ..it.clone() }).collect();
+    places.extend(moved);
     places
 }

@@ -12,7 +12,7 @@ use windlass_decide::{
     access,
     planner::{
         GeneratedApplications, SetOutcome, SetRender,
-        receivers::{Awaited, Delay, has_pending_deletion},
+        receivers::{Awaited, Delay},
         references::SourceTypes as _,
         regeneration::{self, SetInputs, SharedInputs},
         sets::{self, Moves, capacity},
@@ -38,7 +38,7 @@ use windlass_rollout::PinnedRevision;
 use super::{
     Planner,
     data_moves::{have_data, with_descendants},
-    receivers::{Found, ReceiverSearch},
+    receivers::ReceiverSearch,
     tracked_refs::Polled,
     watch::RefKey,
 };
@@ -65,7 +65,7 @@ pub(super) struct SetCache {
     /// The ApplicationSet's `metadata.generation` in the last committed run.
     generation: Option<u64>,
     /// The time at which a new or modified ApplicationSet started waiting for a fresh Git poll.
-    pub(super) fresh: Option<Instant>,
+    fresh: Option<Instant>,
     /// The Applications that the ApplicationSet cannot create because another owner has an Application of that name.
     taken: Vec<ObjectKey>,
     /// The Applications that the last run no longer generated, until they are recorded with its result.
@@ -75,7 +75,7 @@ pub(super) struct SetCache {
     /// The moves of the current pass, if they involve this ApplicationSet.
     moves: Arc<Moves>,
     /// The Applications that the last run wanted to delete, and the time at which a run first found them.
-    deleting: Option<(Vec<ObjectKey>, Found)>,
+    deleting: Option<(Vec<ObjectKey>, Instant)>,
     /// The UID and generation of the ApplicationSet in the last run, and its outcome.
     last_run: Option<(String, u64, SetOutcome)>,
     /// Whether the last run generated an invalid Application, which was not written.
@@ -349,13 +349,12 @@ impl Planner {
             return None;
         }
         let known = earlier.as_ref().filter(|(known, _)| *known == removed).map(|(_, found)| *found);
-        let was_waiting = state.object(set).is_some_and(|record| has_pending_deletion(record));
-        let found = known.unwrap_or_else(|| Found::after(earlier.map(|(_, it)| it), Instant::now(), was_waiting));
+        let found = known.unwrap_or_else(Instant::now);
         givers.insert(set.clone());
         let awaited =
-            ReceiverSearch::new(self, &state, repositories).awaited(&givers, &BTreeSet::new(), "", found).await;
+            ReceiverSearch::new(self, &state, repositories).awaited(&givers, &BTreeSet::new(), None, found).await;
         let awaited = awaited.or_else(|| (known.is_none() && changes_others).then_some(Awaited::Others))?;
-        if found.newest.elapsed() < EAGER_WAIT_MAX {
+        if found.elapsed() < EAGER_WAIT_MAX {
             self.watches.schedule_pass();
         }
         cache.deleting = Some((removed, found));

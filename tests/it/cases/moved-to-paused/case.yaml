@@ -11,7 +11,7 @@ steps:
 - hub: [annotate, applications.argoproj.io, moved-to-paused-there, argocd.argoproj.io/skip-reconcile=true]
 - commit: second
 - expect:
-  - {get: application/moved-to-paused, path: .status.operationState.message, contains: skip-reconcile}
+  - {get: application/moved-to-paused, path: '.status.conditions[?(@.type=="PrunePending")].message', contains: moved-to-paused-there}
 - lasting:
     seconds: 3
     expect:

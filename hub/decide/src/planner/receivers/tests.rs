@@ -12,11 +12,8 @@ const LONG: Duration = Duration::from_secs(3_600);
 
 fn place() -> Place {
     let (cluster, repository) = (CLUSTER.to_owned(), RepositoryUrl::new(SHOP).identity());
-    Place { cluster, repository, namespace: "shop".to_owned(), project: "default".to_owned(), has_data: true }
-}
-
-fn after(waited: Duration) -> Waited {
-    Waited { newest: waited, first: Some(waited) }
+    let (namespace, project) = ("shop".to_owned(), "default".to_owned());
+    Place { cluster, repository, namespace, project, has_data: true, resources: Some(BTreeSet::new()) }
 }
 
 fn child(repository: &str, path: &str, cluster: &str, namespace: &str) -> Value {
@@ -42,7 +39,7 @@ fn waits_in(place: &Place, applied: Option<Value>, live: Option<Value>, target: 
     }
     let (root, applications) = (NamespacedName::new("argocd", "root"), Applications::new(&hub.state));
     let found = unsynced_children(&hub.state, &applications, &root, applied.as_slice(), &[target]);
-    found.iter().any(|receiver| receiver.awaited_in(&applications, place, after(LONG)).is_some())
+    found.iter().any(|receiver| receiver.awaited_in(&applications, place, LONG).is_some())
 }
 
 proptest! {
@@ -102,19 +99,20 @@ fn with_tenant(destinations: &Value) -> Applications {
     let mut hub = Hub::new();
     let project = json!({
         "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "tenant"},
-        "spec": {"sourceRepos": [OWN], "destinations": destinations},
+        "spec": {"sourceRepos": [OWN], "destinations": destinations, "clusterResourceWhitelist": [
+            {"group": "", "kind": "PersistentVolume"},
+        ]},
     });
     hub.create(Kind::AppProject, "argocd", "tenant", "tenant-uid", project).unwrap();
     Applications::new(&hub.state)
 }
 
-fn receiver(applications: &Applications, (project, url, namespace): (&str, &str, &str), delay: Delay) -> Receiver {
+fn receiver((project, url, namespace): (&str, &str, &str), delay: Delay) -> Receiver {
     Receiver {
         key: ObjectKey::new(Kind::Application, "argocd", "other"),
         delay,
         reach: Reach::Cluster(CLUSTER.to_owned()),
-        claim: Claim::of_spec(applications, project, &child(url, "a", "east", namespace)["spec"]),
-        unchanged_for: Duration::ZERO,
+        claim: Claim::of_spec(project, &child(url, "a", "east", namespace)["spec"]),
     }
 }
 
@@ -133,14 +131,12 @@ proptest! {
         hours in 1..1_000_u64,
     ) {
         let applications = with_tenant(&json!([{"name": cluster, "namespace": namespace}]));
-        let receiver = receiver(&applications, (project, OWN, "tenant"), delay);
-        // The receiver stays as it was when the removal was found.
+        let receiver = receiver((project, OWN, "tenant"), delay);
         let waited = Duration::from_secs(hours * 3_600);
-        let receiver = Receiver { unchanged_for: waited, ..receiver };
-        let awaited = receiver.awaited_in(&applications, &place(), after(waited));
+        let awaited = receiver.awaited_in(&applications, &place(), waited);
         let may_deploy = project == "default" || (cluster != "west" && matches!(namespace, "*" | "shop"));
         prop_assert_eq!(awaited.is_some(), may_deploy);
-        prop_assert_eq!(receiver.awaited_in(&applications, &Place { has_data: false, ..place() }, after(waited)), None);
+        prop_assert_eq!(receiver.awaited_in(&applications, &Place { has_data: false, ..place() }, waited), None);
     }
 
     #[test]
@@ -150,30 +146,55 @@ proptest! {
         delay in delays(),
     ) {
         let applications = with_tenant(&json!([{"name": cluster, "namespace": namespace}]));
-        let receiver = receiver(&applications, ("tenant", url, "shop"), delay.clone());
-        let early = receiver.awaited_in(&applications, &place(), after(Duration::ZERO));
-        prop_assert_eq!(early, (delay == Delay::Evaluating).then_some(Awaited::Others));
-        prop_assert_eq!(receiver.awaited_in(&applications, &place(), after(FOREIGN_WAIT_MAX)), None);
+        let receiver = receiver(("tenant", url, "shop"), delay.clone());
+        let early = receiver.awaited_in(&applications, &place(), Duration::ZERO);
+        prop_assert_eq!(early, (url == SHOP && delay == Delay::Evaluating).then_some(Awaited::Others));
+        prop_assert_eq!(receiver.awaited_in(&applications, &place(), FOREIGN_WAIT_MAX), None);
+    }
+}
+
+proptest! {
+    #[test]
+    fn data_outside_the_destination_namespace_waits_for_whoever_may_deploy_it(
+        (kind, namespace, is_permitted) in proptest::sample::select(vec![
+            ("PersistentVolume", "", true),
+            ("Namespace", "", false),
+            ("PersistentVolumeClaim", "tenant", true),
+            ("PersistentVolumeClaim", "third", false),
+        ]),
+        cluster in proptest::sample::select(vec!["east", "west"]),
+        delay in delays(),
+    ) {
+        let applications = with_tenant(&json!([{"name": cluster, "namespace": "tenant"}]));
+        let key = ResourceKey { group: String::new(), kind: kind.into(), namespace: namespace.into(), name: "a".into() };
+        let holds = |resources: Option<BTreeSet<ResourceKey>>| {
+            let receiver = receiver(("tenant", OWN, "tenant"), delay.clone());
+            receiver.awaited_in(&applications, &Place { resources, ..place() }, LONG).is_some()
+        };
+        prop_assert_eq!(holds(Some(BTreeSet::from([key]))), is_permitted && cluster == "east");
+        prop_assert_eq!(holds(None), cluster == "east");
+    }
+
+    #[test]
+    fn a_receiver_that_may_not_deploy_the_data_holds_it_exactly_if_it_has_read_its_repository(
+        has_read in any::<bool>(),
+        delay in delays(),
+    ) {
+        let applications = with_tenant(&json!([{"name": "east", "namespace": "tenant"}]));
+        let mut receiver = receiver(("tenant", SHOP, "tenant"), delay);
+        if has_read {
+            receiver.claim.add_readable(SHOP);
+        }
+        prop_assert_eq!(receiver.awaited_in(&applications, &place(), LONG).is_some(), has_read);
     }
 }
 
 #[test]
-fn an_abandoned_application_holds_only_data_of_its_repository_or_namespace() {
-    let applications = with_tenant(&json!([]));
-    let holds = |url: &str, namespace: &str, waited: Waited| {
-        let receiver = receiver(&applications, ("default", url, namespace), Delay::Stopped);
-        let receiver = Receiver { unchanged_for: MOVE_WINDOW + LONG + LONG, ..receiver };
-        receiver.awaited_in(&applications, &place(), waited).is_some()
+fn only_a_failing_application_of_the_same_project_and_repository_is_left_to_the_agent() {
+    let applications = with_tenant(&json!([{"name": "east", "namespace": "shop"}]));
+    let holds = |project: &str, url: &str| {
+        receiver((project, url, "shop"), Delay::Unrendered).awaited_in(&applications, &place(), LONG).is_some()
     };
-    assert!(!holds(OWN, "other", after(LONG)));
-    assert!(holds(SHOP, "other", after(LONG)) && holds(OWN, "shop", after(LONG)));
-    // A new leader does not know when the data was removed.
-    assert!(holds(OWN, "other", Waited { newest: LONG, first: None }));
-}
-
-#[test]
-fn an_edit_after_the_removal_holds_no_unrelated_data() {
-    let applications = with_tenant(&json!([]));
-    let receiver = receiver(&applications, ("default", OWN, "other"), Delay::EditedLater);
-    assert_eq!(receiver.awaited_in(&applications, &place(), after(Duration::ZERO)), None);
+    assert!(!holds("default", SHOP));
+    assert!(holds("default", OWN) && holds("tenant", SHOP));
 }
