@@ -55,7 +55,7 @@ pub struct ClusterRules {
     /// `namespace/name`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub applications: BTreeMap<String, ApplicationRules>,
-    /// The current permissions of each project that has an Application being deleted, keyed by project name.
+    /// The current permissions of each project that has an Application being deleted or a newcomer, keyed by project name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<String, Permitted>,
     /// The Applications that are about to arrive on this cluster during a deletion, with their destination namespaces.
@@ -63,6 +63,9 @@ pub struct ClusterRules {
     /// it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub newcomers: BTreeMap<String, String>,
+    /// The key in [`Self::projects`] of each newcomer that may not deploy every cluster-scoped kind.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub newcomer_projects: BTreeMap<String, String>,
     /// The lists of rollout checks, keyed by the name that [`ApplicationRules::asked`] refers to.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, Vec<CheckDefinition>>,
@@ -343,6 +346,16 @@ impl ApplicationRules {
 }
 
 impl ClusterRules {
+    /// Returns the names and namespaces of the newcomers, except those whose project may not deploy `object`.
+    pub fn newcomers_for<'a>(&'a self, object: &'a ResourceKey) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let may_need = |(name, namespace): &(&String, &String)| {
+            let permitted = self.newcomer_projects.get(*name).and_then(|project| self.projects.get(project));
+            (object.kind == "Namespace" && object.name == **namespace)
+                || permitted.is_none_or(|permitted| permitted.check_key(object).is_ok())
+        };
+        self.newcomers.iter().filter(may_need).map(|(name, namespace)| (name.as_str(), namespace.as_str()))
+    }
+
     /// Returns the rules for the Application with this name and UID, or the defaults if there are none.
     #[must_use]
     pub fn of(&self, application: &NamespacedName, uid: &str) -> ApplicationRules {

@@ -204,8 +204,7 @@ impl Executor {
         // A new Application whose assignment has arrived is already included in `neighbours`.
         let has_arrived =
             |name: &str| self.slots.iter().any(|(other, slot)| !slot.ending && other.0.to_string() == name);
-        let newcomers = self.rules.newcomers.iter().filter(|(name, _)| !has_arrived(name));
-        let newcomers = newcomers.map(|(name, namespace)| (name.as_str(), namespace.as_str()));
+        let newcomers = self.rules.newcomers_for(object).filter(|(name, _)| !has_arrived(name));
         check_moved(object, leaver, neighbours, newcomers)
     }
 

@@ -131,7 +131,7 @@ impl CommonRules {
         let sops = sops::policies(state, cluster);
         let of = |detail: WindowDetail| {
             let frozen_owners = freezes::owners(state, cluster, !matches!(detail, WindowDetail::NoDefinitions));
-            let ClusterApplicationRules { mut applications, projects, checks } =
+            let ClusterApplicationRules { mut applications, mut projects, checks } =
                 applications(state, cluster, moment, detail, &names);
             let hold = holds::restrict(state, cluster, &mut applications);
             let newcomers = deletions::incoming_applications(state, cluster);
@@ -146,10 +146,12 @@ impl CommonRules {
             {
                 return self.document.clone();
             }
+            let newcomer_projects = deletions::confine(state, cluster, &newcomers, &mut projects);
             let mut rules = ClusterRules {
                 applications,
                 projects,
                 newcomers,
+                newcomer_projects,
                 checks,
                 observes,
                 hold,
@@ -375,7 +377,7 @@ fn applications(
         }
         known.push((name.to_string(), record, said));
     }
-    same_repository::link_unreadable_applications(&mut known);
+    same_repository::link_unreadable_applications(state, cluster, &mut known);
     let is_news =
         |said: &ApplicationRules| *said != ApplicationRules { uid: said.uid.clone(), ..ApplicationRules::default() };
     let mut rules: BTreeMap<_, _> = known.into_iter().map(|(name, _, said)| (name, said)).collect();

@@ -245,6 +245,7 @@ impl Transaction {
         for cluster in self.desired.keys().filter(|it| *it != app_of_apps::CLUSTER).cloned().collect::<Vec<_>>() {
             let Some(record) = self.state.cluster(&cluster).cloned() else { continue };
             self.edit_history(&cluster, |history| {
+                history.first_marked.get_or_insert(record.generation);
                 history.marks.push((record.generation, tag), record.session.is_some(), record.acknowledged);
             });
         }

@@ -102,6 +102,9 @@ pub struct ClusterHistory {
     pub is_unlisted: bool,
     /// The amount that keeps the order of exports above that of exports from a lost history.
     pub export_offset: u64,
+    /// The first generation that got a mark.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_marked: Option<Generation>,
 }
 
 /// A command about holds. An item that is outdated is skipped. This enum is stored, so only append variants.
@@ -301,6 +304,12 @@ impl State {
         self.holds.histories.get(cluster).map(|history| &**history)
     }
 
+    /// Returns whether a generation of a cluster came after the upgrade to state version 8.
+    #[must_use]
+    pub fn follows_upgrade(&self, cluster: &str, generation: Generation) -> bool {
+        self.cluster_history(cluster).and_then(|history| history.first_marked).is_some_and(|first| generation > first)
+    }
+
     /// Returns the mark of a cluster's newest generation.
     #[must_use]
     pub fn history_mark(&self, cluster: &str) -> Option<HistoryMark> {
@@ -317,6 +326,12 @@ impl State {
         }
         let is_known = |mark: HistoryMark| self.cluster_history(cluster).is_some_and(|it| it.marks.contains(&mark));
         claim.generation <= record.generation && claim.mark.is_none_or(is_known)
+    }
+
+    /// Returns whether an agent shows no mark although its cluster has some, so that its generation proves nothing.
+    #[must_use]
+    pub fn needs_full_state(&self, cluster: &str, claim: Option<&HistoryClaim>) -> bool {
+        claim.is_none_or(|claim| claim.mark.is_none()) && self.history_mark(cluster).is_some()
     }
 
     /// Returns whether the hubs need the list of the releases of a cluster's agent.

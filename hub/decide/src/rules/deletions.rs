@@ -8,6 +8,8 @@ use windlass_hub_core::names::cluster_aliases;
 use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
     application,
+    ids::NamespacedName,
+    manifest::Scope,
     permitted::Permitted,
     resource::{AppProjectSpec, ClusterSpec, Kind},
 };
@@ -84,4 +86,32 @@ pub(super) fn incoming_applications(state: &State, cluster: &str) -> BTreeMap<St
         is_its.then(|| (key.name.to_string(), to("namespace")))
     });
     coming.take(INCOMING_MAX).collect()
+}
+
+/// Returns the project of each incoming Application that may not deploy every cluster-scoped kind, and adds its
+/// permissions to `projects`. The agent then keeps for it only what it could adopt.
+pub(super) fn confine(
+    state: &State,
+    cluster: &str,
+    incoming: &BTreeMap<String, String>,
+    projects: &mut BTreeMap<String, Permitted>,
+) -> BTreeMap<String, String> {
+    // The upgrade by itself must not start a deletion that an earlier Windlass version had postponed.
+    let oldest = state.cluster(cluster).and_then(|record| record.tombstones.keys().min().copied());
+    if oldest.is_none_or(|ended_at| !state.follows_upgrade(cluster, ended_at)) {
+        return BTreeMap::new();
+    }
+    let mut read: BTreeMap<&str, Option<(String, Permitted)>> = BTreeMap::new();
+    let mut confined = BTreeMap::new();
+    for key in incoming.keys() {
+        let name = key.split_once('/').map(|(namespace, name)| NamespacedName::new(namespace, name));
+        let Some(record) = name.and_then(|name| state.object(&ObjectKey::application(&name))) else { continue };
+        let known = read.entry(record.project()).or_insert_with(|| permitted(state, cluster, record));
+        if let Some((project, permitted)) = known.as_ref().filter(|(_, it)| !it.permits_kind("*", "*", Scope::Cluster))
+        {
+            projects.entry(project.clone()).or_insert_with(|| permitted.clone());
+            confined.insert(key.clone(), project.clone());
+        }
+    }
+    confined
 }

@@ -4,34 +4,79 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_formats::json;
-use windlass_hub_core::state::ObjectRecord;
-use windlass_model::{repository_url::RepositoryUrl, sources};
+use windlass_hub_core::state::{ObjectRecord, State};
+use windlass_model::{
+    application::project_or_default, ids::NamespacedName, permitted::Permitted, repository_url::RepositoryUrl, sources,
+};
 use windlass_protocol::rules::ApplicationRules;
+
+use super::deletions;
 
 /// Sets each Application's `unread_beside` to another Application of the same repository whose desired state is
 /// unknown. One that fails to render is preferred over one with `skip-reconcile`, which may stay that way.
-pub(super) fn link_unreadable_applications(applications: &mut [(String, &Arc<ObjectRecord>, ApplicationRules)]) {
-    let unknown = applications.iter().filter(|(.., rules)| rules.unread || rules.skip_reconcile);
+pub(super) fn link_unreadable_applications(
+    state: &State,
+    cluster: &str,
+    applications: &mut [(String, &Arc<ObjectRecord>, ApplicationRules)],
+) {
+    let is_unknown = |rules: &ApplicationRules| rules.unread || rules.skip_reconcile;
+    let unknown = applications.iter().filter(|(.., rules)| is_unknown(rules));
     let mut unknown: Vec<_> = unknown.map(|(name, record, rules)| ((!rules.unread, name.clone()), *record)).collect();
     unknown.sort_by(|(one, _), (other, _)| one.cmp(other));
-    // The candidates of each spelling of a repository, best first.
-    let mut by_repository: BTreeMap<Spelling, Vec<&(bool, String)>> = BTreeMap::new();
+    // The candidates of each spelling of a repository and each project, best first.
+    let mut by_repository: BTreeMap<(Spelling, &str), Vec<_>> = BTreeMap::new();
     for (candidate, record) in &unknown {
         for source in sources::of_application(&record.value()) {
-            let candidates = by_repository.entry(Spelling::of(json::text(source, &["repoURL"]))).or_default();
+            let key = (Spelling::of(json::text(source, &["repoURL"])), project_or_default(record.project()));
+            let candidates = by_repository.entry(key).or_default();
             // Keep two, because the first Application needs another one for itself.
-            if candidates.len() < 2 && !candidates.contains(&candidate) {
-                candidates.push(candidate);
+            if candidates.len() < 2 && candidates.iter().all(|(known, _)| *known != candidate) {
+                candidates.push((candidate, *record));
             }
         }
     }
-    by_repository.retain(|repository, _| !repository.identity.is_empty());
+    by_repository.retain(|(repository, _), _| !repository.identity.is_empty());
+    let mut reach = ProjectReach { state, cluster, namespaces: BTreeMap::new() };
     for (name, record, rules) in applications {
-        let shared = by_repository.iter().filter(|(repository, _)| may_use(record, repository));
-        let candidates = shared.flat_map(|(_, candidates)| candidates);
-        if let Some((_, other)) = candidates.filter(|(_, other)| other != name).min() {
+        let shared = by_repository.iter().filter(|((repository, _), _)| may_use(record, repository));
+        let candidates = shared.flat_map(|(_, candidates)| candidates).filter(|((_, other), _)| other != name);
+        // An agent takes two unknown Applications with the same link for siblings, so their links must be mutual.
+        let candidates = candidates.filter(|((_, other), its_record)| {
+            reach.may_hold(its_record, (name, record))
+                && (!is_unknown(rules) || reach.may_hold(record, (other, its_record)))
+        });
+        if let Some((_, other)) = candidates.map(|(candidate, _)| *candidate).min() {
             rules.unread_beside.clone_from(other);
         }
+    }
+}
+
+/// What the projects of one cluster may deploy there.
+struct ProjectReach<'a> {
+    state: &'a State,
+    cluster: &'a str,
+    namespaces: BTreeMap<String, Option<Permitted>>,
+}
+
+impl ProjectReach<'_> {
+    /// Returns whether `holder` may postpone the prunes of an Application: its project may deploy to that namespace.
+    /// Otherwise any tenant could stop another's prunes by naming their repository.
+    fn may_hold(&mut self, holder: &ObjectRecord, (name, held): (&str, &ObjectRecord)) -> bool {
+        let (state, cluster, project) = (self.state, self.cluster, project_or_default(holder.project()));
+        if project == project_or_default(held.project()) {
+            return true;
+        }
+        let Some((namespace, name)) = name.split_once('/') else { return true };
+        let name = NamespacedName::new(namespace, name);
+        let ending = || state.endings_of(cluster).find(|(ended, _)| **ended == name).map(|(_, it)| it);
+        let Some(assignment) = state.on_agent(&name).or_else(ending) else { return true };
+        // The upgrade by itself must not start a prune that an earlier Windlass version had postponed.
+        if !state.follows_upgrade(cluster, assignment.changed_at) {
+            return true;
+        }
+        let read = || deletions::permitted(state, cluster, holder).map(|(_, permitted)| permitted);
+        let permitted = self.namespaces.entry(project.to_owned()).or_insert_with(read);
+        permitted.as_ref().is_none_or(|permitted| permitted.permits_namespace(&assignment.namespace))
     }
 }
 

@@ -214,6 +214,48 @@ fn pruning_waits_for_an_application_that_fails_to_render_rather_than_for_a_skipp
     assert_eq!(postponed_by(&hub, "both"), "argocd/unreadable");
 }
 
+/// Creates the project `tenant` with one namespace, and its Application `stranger`, which names any repository.
+fn add_stranger(hub: &mut Hub, namespace: &str, url: &str) {
+    let project = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "tenant"},
+        "spec": {"sourceRepos": ["*"], "destinations": [{"name": "east", "namespace": namespace}]},
+    });
+    hub.create(Kind::AppProject, "argocd", "tenant", "tenant-uid", project).unwrap();
+    let spec = json!({"project": "tenant", "destination": {"name": "east"}, "source": {"repoURL": url}});
+    let body = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "stranger"}, "spec": spec,
+    });
+    hub.create(Kind::Application, "argocd", "stranger", "stranger", body).unwrap();
+    hub.target("stranger", "stranger", "v1", true).unwrap();
+}
+
+#[test]
+fn another_project_postpones_pruning_only_where_it_may_deploy() {
+    for (namespace, expected) in [("*", "argocd/stranger"), ("elsewhere", "")] {
+        let mut hub = Hub::new();
+        add_stranger(&mut hub, namespace, "https://git/one");
+        add_with_repositories(&mut hub, "shop", &["https://git/one"]);
+        fail_to_render(&mut hub, "stranger");
+        assert_eq!(postponed_by(&hub, "shop"), expected);
+    }
+}
+
+#[test]
+fn a_new_application_holds_only_resources_that_its_project_may_deploy() {
+    let mut hub = Hub::new();
+    hub.application("old", "o", &[RESOURCES_FINALIZER]);
+    hub.target("old", "o", "v1", true).unwrap();
+    hub.receipt(1, "old", "v1", HealthStatus::Healthy).unwrap();
+    add_stranger(&mut hub, "tenant", "https://git/one");
+    hub.delete("old");
+    let holds = |kind: &str, namespace: &str| {
+        let (kind, namespace) = (kind.to_owned(), namespace.to_owned());
+        let key = windlass_model::manifest::ResourceKey { kind, namespace, ..Default::default() };
+        rules(&hub).newcomers_for(&key).count() == 1
+    };
+    assert!(holds("PersistentVolumeClaim", "tenant") && !holds("PersistentVolume", ""));
+}
+
 #[test]
 fn a_deletion_approval_must_follow_the_deletion_request() {
     let mut hub = Hub::new();
