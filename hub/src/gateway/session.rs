@@ -108,6 +108,8 @@ struct Session {
     takes_ended: bool,
     /// The history in the agent's hello. Agents of an earlier Windlass version present none.
     claim: Option<HistoryClaim>,
+    /// Whether the next delta is the full state, because the agent has shown no history to compare.
+    needs_full_state: bool,
     is_history_compared: bool,
     /// The number of parts that the agent's list of releases may still have.
     awaited_reports: usize,
@@ -162,6 +164,7 @@ pub(super) async fn serve(
         capabilities: Vec::new(),
         takes_ended: false,
         claim: None,
+        needs_full_state: false,
         is_history_compared: false,
         awaited_reports: 0,
         waiting: None,
@@ -356,6 +359,7 @@ impl Session {
                 self.send_trust();
                 self.send_rules(&self.gateway.replica.state());
                 self.request_releases();
+                self.distrust_unmarked_history();
                 // Pick up any changes since the session started.
                 self.command(SessionCommand::StateChanged)
             }
@@ -442,7 +446,8 @@ impl Session {
             self.send_rules(&state);
         }
         let delta = if self.takes_ended { desired::delta_with_deletions } else { desired::delta };
-        let mut parts = delta(&state, &self.cluster, epoch, generation);
+        let from = if std::mem::take(&mut self.needs_full_state) { Generation::ZERO } else { generation };
+        let mut parts = delta(&state, &self.cluster, epoch, from);
         let newest = parts.last().map(|part| (part.epoch, part.to));
         let encrypted = match self.machine.missing_features().contains(&AgentFeature::Sops) {
             true => self.gateway.encrypted.applications(&self.gateway.bundles, &parts).await,

@@ -82,6 +82,8 @@ pub struct HubSession {
     current: (Epoch, Generation),
     /// Whether a delta is being computed or is awaiting acknowledgement.
     in_flight: bool,
+    /// Whether the agent gets a delta even if it has the latest generation.
+    is_delta_due: bool,
     detail: Assembly,
     /// The digest of the roots and hub addresses that the agent is known to have.
     trust: Option<Digest>,
@@ -112,6 +114,7 @@ impl HubSession {
             have: None,
             current: (epoch, generation),
             in_flight: false,
+            is_delta_due: false,
             detail: Assembly::new(),
             trust: None,
             rules: None,
@@ -195,6 +198,12 @@ impl HubSession {
     /// Records that the cluster's desired state has changed, and requests a delta if none is in flight.
     pub fn handle_changed(&mut self, epoch: Epoch, generation: Generation) {
         self.current = self.current.max((epoch, generation));
+        self.advance();
+    }
+
+    /// Requests one delta even if the agent has the latest generation, whose number may come from another history.
+    pub fn request_delta(&mut self) {
+        self.is_delta_due = true;
         self.advance();
     }
 
@@ -353,8 +362,8 @@ impl HubSession {
     fn advance(&mut self) {
         let Some((epoch, generation)) = self.have else { return };
         let is_delivered = (epoch, generation) == self.current || self.withheld_from >= Some(self.current);
-        if self.phase == Phase::Ready && !self.in_flight && !is_delivered {
-            self.in_flight = true;
+        if self.phase == Phase::Ready && !self.in_flight && (self.is_delta_due || !is_delivered) {
+            (self.in_flight, self.is_delta_due) = (true, false);
             self.actions.push_back(HubAction::Delta { epoch, generation });
         }
     }

@@ -175,6 +175,21 @@ fn a_delta_is_fetched_checkpointed_and_acknowledged() {
 }
 
 #[test]
+fn a_requested_delta_replaces_another_history_with_the_same_generation() {
+    let (mut agent, mut hub) = pair(3);
+    let (mut disk, mut state) = (Disk::default(), Hub::default());
+    let (lost, current) = (bundle(&mut state, &["a"]), bundle(&mut state, &["b"]));
+    state.delta = vec![full(3, vec![assignment("web", &lost)])];
+    drive(&mut agent, &mut disk, &mut hub, &mut state).unwrap();
+    state.delta = vec![full(3, vec![assignment("web", &current)])];
+    hub.request_delta();
+    drive(&mut agent, &mut disk, &mut hub, &mut state).unwrap();
+    let released: Vec<_> =
+        disk.checkpoints.iter().flat_map(|change| change.assignments.values()).map(|it| it.released.clone()).collect();
+    assert_eq!(released, [Some(lost), Some(current)]);
+}
+
+#[test]
 fn a_checkpointed_bundle_is_not_looked_up_again() {
     let (mut agent, mut hub) = pair(1);
     let (mut disk, mut state) = (Disk::default(), Hub::default());

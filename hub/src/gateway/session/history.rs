@@ -34,6 +34,15 @@ impl Session {
         self.propose_hold(HoldCommand::Diverged { cluster: self.cluster.clone(), claim }).await
     }
 
+    /// Sends the full state to an agent without a mark, such as one of an earlier Windlass version. After a reverted data
+    /// directory, its generation may name another state than the hub's, and a delta would then skip changes.
+    pub(super) fn distrust_unmarked_history(&mut self) {
+        if self.gateway.replica.state().needs_full_state(&self.cluster, self.claim.as_ref()) {
+            self.needs_full_state = true;
+            self.machine.request_delta();
+        }
+    }
+
     /// Requests the agent's releases if the hub needs them. An agent of a later epoch would ignore any result.
     pub(super) fn request_releases(&mut self) {
         let state = self.gateway.replica.state();
