@@ -6,6 +6,9 @@
 //!
 //! A hold protects the resources that the agent's release lacks, because a review of the manifests cannot show their
 //! deletion. A hub of an earlier Windlass version has no holds, so a new epoch protects all resources with data.
+//!
+//! An agent without a checkpoint may have no history to show to a reverted hub, so it protects the resources that the
+//! hub has never heard of.
 
 use windlass_model::{ids::Epoch, manifest::ResourceKey};
 use windlass_protocol::rules::LastReportedStatus;
@@ -32,6 +35,9 @@ pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
 /// Protects the resources with data that were `extraneous` before the agent lost its checkpoint, if the hub has ever
 /// been restored. The lost record may have protected them.
 pub(super) fn recall_kept(record: &mut Record, last: &LastReportedStatus) {
+    if !last.resources.is_empty() {
+        record.edit().known_to_hub = Some(last.resources.keys().filter(|key| may_own_data(key)).cloned().collect());
+    }
     if last.was_held || record.epoch.is_some_and(|epoch| epoch > FIRST_EPOCH) {
         let extraneous = last.resources.extraneous.iter();
         record.edit().kept_after_restore.extend(extraneous.filter(|key| may_own_data(key)).cloned());
@@ -43,6 +49,14 @@ pub(super) fn recall_kept(record: &mut Record, last: &LastReportedStatus) {
 pub(super) fn update(view: View<'_>, record: &mut Record) {
     let released = view.inputs.assignment.released.as_ref().and_then(|bundle| view.bundles.comparison(bundle.digest));
     let is_released = |key: &ResourceKey| released.is_some_and(|released| released.has(key));
+    record.update(|point| {
+        let Some((known, released)) = point.known_to_hub.as_mut().zip(released) else { return false };
+        let count = known.len();
+        known.retain(|key| view.cache.inventory().contains_key(key) || released.has(key));
+        let retained = known.len();
+        known.extend(released.placed.items.keys().filter(|key| may_own_data(key)).cloned());
+        retained != count || known.len() != retained
+    });
     record.update(|point| {
         let (kept, inventory) = (&mut point.kept_after_restore, view.cache.inventory());
         let count = kept.len();
@@ -57,5 +71,6 @@ pub(super) fn update(view: View<'_>, record: &mut Record) {
 
 /// Returns whether a resource is protected from automatic pruning because of a restore.
 pub(super) fn is_kept(cache: &LiveCache, record: &Record, key: &ResourceKey) -> bool {
-    record.kept_after_restore.contains(key) && cache.may_contain_data(key)
+    let is_unknown = record.known_to_hub.as_ref().is_some_and(|known| !known.contains(key));
+    (is_unknown || record.kept_after_restore.contains(key)) && cache.may_contain_data(key)
 }

@@ -88,3 +88,21 @@ fn the_end_of_a_hold_prunes_no_claim_that_the_release_already_lacked() {
     driver.run(LONG);
     assert!(driver.live(CLAIM, "kept").is_some(), "a lost checkpoint ends the protection");
 }
+
+#[test]
+fn an_agent_without_a_checkpoint_keeps_a_claim_that_a_reverted_hub_has_never_heard_of() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[claim("old", "1Gi"), claim("removed", "1Gi"), config("a", "1")]);
+    driver.run(LONG);
+    let resources = ReportedResources::of(&driver.status().resources);
+    driver.release(&[claim("old", "1Gi"), claim("removed", "1Gi"), claim("new", "1Gi"), config("a", "2")]);
+    driver.run(LONG);
+
+    driver.release(&[claim("old", "1Gi"), config("a", "1")]);
+    driver.disk = None;
+    driver.restart();
+    let last = LastReportedStatus { resources, ..LastReportedStatus::default() };
+    driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });
+    driver.run(LONG);
+    assert!(driver.live(CLAIM, "new").is_some() && driver.live(CLAIM, "removed").is_none());
+}
