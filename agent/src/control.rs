@@ -46,12 +46,24 @@ pub(crate) enum Request {
     BeginImport { index: OfferedIndex, dry_run: bool },
     /// Stores blobs of the export that was verified last.
     ImportBlobs { order: ExportOrder, blobs: Vec<(Digest, String)> },
-    /// Returns the changes in the export that was verified last.
+    /// Returns the name of the Cluster that the agent has enrolled for or requested.
+    ClusterName,
+    /// Returns the images of an authentic export that is not newer than the site's desired state.
+    OutdatedImages { index: OfferedIndex },
+    /// Returns the images and the missing keys of the export that was verified last.
+    PlanImport { order: ExportOrder },
+    /// Returns the changes in the export that was verified last, with a diff.
     DiffImport { order: ExportOrder },
     /// Replaces the desired state with that of an export whose blobs are stored.
     CommitImport { index: OfferedIndex },
-    /// Returns the site's next report. Only an agent that has not enrolled uses the fields.
-    Report { cluster: Option<String>, root_pin: Option<String> },
+    /// Returns the site's next report. Only an agent that has not enrolled uses `cluster` and `root_pin`.
+    Report {
+        cluster: Option<String>,
+        root_pin: Option<String>,
+        /// The image layers that the command has found in the site's registry, if it could check.
+        #[serde(default)]
+        layers: Option<BTreeSet<String>>,
+    },
     /// Starts or cancels rollbacks at the site, and returns the state of all Applications.
     Rollback { applications: BTreeSet<NamespacedName>, cancels: bool },
     /// Returns the record of the image layers in the site's registry.
@@ -71,10 +83,13 @@ async fn dispatch(site: &Site, request: Request) -> Response {
         Request::AgentKey => reply(import::agent_key(site).await),
         Request::BeginImport { index, dry_run } => reply(import::begin(site, &index, dry_run).await),
         Request::ImportBlobs { order, blobs } => reply(import::store_blobs(site, order, blobs).await),
-        Request::DiffImport { order } => reply(import::diff(site, order).await),
+        Request::ClusterName => reply(site.record().await.map(|record| import::cluster_name(site, &record))),
+        Request::OutdatedImages { index } => reply(Box::pin(import::outdated_images(site, &index)).await),
+        Request::PlanImport { order } => reply(Box::pin(import::needs(site, order)).await),
+        Request::DiffImport { order } => reply(Box::pin(import::diff(site, order)).await),
         Request::CommitImport { index } => reply(Box::pin(import::commit(site, &index)).await),
-        Request::Report { cluster, root_pin } => {
-            reply(Box::pin(crate::site::report::write(site, cluster, root_pin)).await)
+        Request::Report { cluster, root_pin, layers } => {
+            reply(Box::pin(crate::site::report::write(site, cluster, root_pin, layers)).await)
         }
         Request::Hold { reason } => reply(site.start_hold(reason).await),
         Request::Resume => reply(site.end_hold().await),

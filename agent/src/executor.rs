@@ -6,7 +6,7 @@
 
 mod cgroup;
 mod conflicting_fields;
-mod decryption;
+pub(crate) mod decryption;
 mod dependencies;
 mod interest;
 mod last_statuses;

@@ -3,6 +3,9 @@
 //! Invariant: the index comes from one state, and every blob that its assignments refer to is either sent before the
 //! index or was confirmed by the site's latest report. Earlier exports are never relied on, so any of them may be lost.
 
+mod descriptions;
+mod forecast;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -14,13 +17,19 @@ use futures::stream::{self, BoxStream};
 use serde_json::Value;
 use tokio::sync::{Semaphore, mpsc};
 use windlass_airgap::export::{
-    BlobEntry, ExportOrder, ExportPreview, ExportRequest, Frame, INDEX_BYTES_MAX, PackError, SiteIndex,
+    BlobEntry, ExportOrder, ExportPreview, ExportRequest, FORMAT_VERSION, Frame, INDEX_BYTES_MAX, PackError, SiteIndex,
+    reads_format,
 };
-use windlass_decide::{desired, rules::CommonRules};
+use windlass_decide::{desired, rules::CommonRules, site_description};
 use windlass_encryption::Recipient;
 use windlass_formats::json;
 use windlass_hub_api::BackendError;
-use windlass_hub_core::{ObjectKey, State, air_gap::AirGapCommand, deletions::DeletionCommand, feature::Feature};
+use windlass_hub_core::{
+    Command, ObjectKey, State,
+    air_gap::{AirGapCommand, DeliveryChange, IN_TRANSIT_MAX},
+    deletions::DeletionCommand,
+    feature::Feature,
+};
 use windlass_hub_state::{blobs::Bundles, calendar, replica::Replica, trust::Trust};
 use windlass_model::{
     ids::{Digest, Epoch, Generation},
@@ -33,6 +42,8 @@ use windlass_protocol::{
     session::BLOB_BYTES_MAX,
 };
 
+pub(crate) use self::descriptions::describe_sites;
+use self::forecast::{Forecast, images_of};
 use crate::gateway::rules::with_reported_resources;
 
 /// The maximum number of sites that one hub exports at the same time.
@@ -85,11 +96,23 @@ impl Exporter {
     /// Returns the [`ExportPreview`] of a Cluster as JSON. The Cluster does not have to be enrolled.
     pub(crate) async fn preview(&self, cluster: &str) -> Result<Value, BackendError> {
         let site = self.site(cluster).await?;
-        let mut found: BTreeSet<String> = BTreeSet::new();
+        let (mut found, mut new_images): (BTreeSet<String>, BTreeSet<String>) = Default::default();
+        let mut forecast = Forecast::new(&site.state, cluster);
         for assignment in &site.desired.assignments {
+            let applied = site.reported_bundle(assignment);
             for bundle in applicable_bundles(assignment) {
                 let manifests = self.bundles.manifests(&bundle).await.map_err(unavailable)?;
-                found.extend(manifests.iter().flat_map(images::find));
+                forecast.check_keys(&site.state, assignment, &manifests);
+                let needed = images_of(&manifests);
+                if applied != Some(bundle) {
+                    // The hub may no longer have the bundle that the site runs.
+                    let running = match applied {
+                        Some(applied) => self.bundles.manifests(&applied).await.unwrap_or_default(),
+                        None => Vec::new(),
+                    };
+                    new_images.extend(needed.difference(&images_of(&running)).cloned());
+                }
+                found.extend(needed);
             }
             if let Some(application) = site.state.object(&ObjectKey::application(&assignment.application)) {
                 found.extend(images::find(&application.value()));
@@ -99,6 +122,8 @@ impl Exporter {
             root_pin: self.trust.pin().to_string(),
             generation: site.desired.to,
             images: found,
+            new_images,
+            warnings: forecast.warnings,
             image_layers: site.state.air_gap(&site.uid).map(|it| it.inventory.image_layers()).unwrap_or_default(),
         };
         serde_json::to_value(preview).map_err(internal)
@@ -191,6 +216,13 @@ impl Exporter {
         if request.generation.is_some_and(|generation| generation != site.desired.to) {
             return Err(BackendError::Invalid(format!(
                 "the desired state of cluster {name:?} changed while its images were pulled: run the export again"
+            )));
+        }
+        let object = site.state.object(&ObjectKey::new(Kind::Cluster, "", name.as_str())).map(|it| it.value());
+        if json::at(&object.unwrap_or_default(), &["status", "facts"]).is_some_and(|facts| !reads_format(facts)) {
+            return Err(BackendError::Invalid(format!(
+                "the agent of cluster {name:?} cannot read the export format {FORMAT_VERSION}, according to its last \
+                 report: upgrade the hubs to the agent's Windlass version"
             )));
         }
         let needed = self.needed_blobs(&site).await?;
@@ -289,13 +321,39 @@ impl Exporter {
             return Err(BackendError::Invalid(message));
         }
         // This command also gives the next export a greater order, even if nothing else changes.
-        let command = AirGapCommand::Exported { cluster: site.uid.clone(), generation: site.desired.to };
-        self.replica.propose(&by.0, &by.1, Vec::new(), command.into()).await?;
+        let command = site.export_command(&index)?;
+        self.replica.propose(&by.0, &by.1, Vec::new(), command).await?;
         Ok(text)
     }
 }
 
 impl ExportedSite {
+    /// Returns the bundle that the site last reported as applied for an Application.
+    fn reported_bundle(&self, assignment: &Assignment) -> Option<Digest> {
+        self.state.on_agent(&assignment.application)?.receipt.as_ref()?.applied
+    }
+
+    /// Returns the command that records an export.
+    fn export_command(&self, index: &SiteIndex) -> Result<Command, BackendError> {
+        let (state, generation) = (&self.state, self.desired.to);
+        if !state.has(Feature::SiteDeliveries) {
+            return Ok(AirGapCommand::Exported { cluster: self.uid.clone(), generation }.into());
+        }
+        let description = site_description::describe(&CommonRules::new(state), state, &self.uid, &index.roots);
+        let releases = self.desired.assignments.iter().filter_map(|assignment| {
+            let released =
+                assignment.released.as_ref().filter(|it| Some(it.digest) != self.reported_bundle(assignment));
+            Some((assignment.application.clone(), released?.clone()))
+        });
+        let change = DeliveryChange::Exported {
+            number: (index.order.epoch, index.order.sequence),
+            generation,
+            description: description.map_err(internal)?,
+            releases: releases.take(IN_TRANSIT_MAX).collect(),
+        };
+        Ok(change.command(&self.uid))
+    }
+
     /// Returns the key to which the site's Secrets are encrypted.
     fn recipient(&self) -> Result<Recipient, BackendError> {
         let object = self.state.object(&ObjectKey::new(Kind::Cluster, "", self.name.as_str()));

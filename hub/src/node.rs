@@ -39,7 +39,7 @@ use windlass_transport::{clock::system_time, https::ApiListener, identity::RootP
 
 use self::sockets::Sockets;
 use crate::{
-    airgap_export::Exporter,
+    airgap_export::{Exporter, describe_sites},
     api_backend::{self, NodeBackend},
     app_of_apps::{HubApiAdapter, sync_parents},
     backup::{BackupSource, Backups, OnDemandBackups},
@@ -348,6 +348,7 @@ impl Components {
         tasks.spawn(self.planner.run(shutdown.clone()));
         tasks.spawn(windlass_hub_planner::resolve_dependencies(self.replica.clone(), shutdown.clone()));
         tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
+        tasks.spawn(describe_sites(self.replica.clone(), Arc::clone(&self.backend.trust), shutdown.clone()));
         tasks.spawn(publish_clock(self.replica.clone(), shutdown.clone()));
         tasks.spawn(confirm_majority(self.replica.clone(), shutdown.clone()));
         tasks.spawn(watch_elections(self.replica.clone(), config.heartbeat, shutdown.clone()));

@@ -325,6 +325,8 @@ declare namespace Api {
   /** The exchange of files with an air-gapped site. */
   interface AirGapStatus {
     needsExport: boolean;
+    needsExportReason?: string;
+    transitWarning?: string;
     awaitsReport: boolean;
     awaitsReportReason?: string;
     reportWarning?: string;

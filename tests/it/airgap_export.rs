@@ -121,12 +121,13 @@ impl Plant {
         let site = Site {
             anchor: Anchor::Pin(self.pin),
             agent_key: Digest(self.key.public().digest()),
+            cluster: None,
             cluster_uid: None,
             imported: None,
             desired: (Epoch::ZERO, Generation::ZERO),
         };
         let export = Export::open(directory)?;
-        let index = SiteIndex::verify(&export.index_for(&site.agent_key)?, &site)?;
+        let index = SiteIndex::verify(&export.index_for(&site.agent_key, site.cluster)?, &site)?;
         let mut contents = BTreeMap::new();
         for (digest, entry) in &index.blobs {
             let content = entry.open(&export.stored(entry)?, &self.age_key)?;

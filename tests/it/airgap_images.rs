@@ -6,7 +6,7 @@ mod registry;
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use anyhow::{Result, ensure};
-use windlass_images::{Delivery, ImageError, Inventory, PackSummary, Packer, Pins, RegistryOptions};
+use windlass_images::{Delivery, ImageError, Inventory, PackSummary, Packer, Pins, RegistryOptions, SiteRegistry};
 use windlass_tests::{Workdir, scenario, skip};
 
 use self::registry::{ImageRegistry, Layer};
@@ -85,6 +85,7 @@ fn confirmed_layers_are_omitted_even_for_another_repository() -> Result<()> {
         let inventory = both.plan("one", &pins, &Inventory::default()).await?.push().await?;
         ensure!(both.site.pull(&both.mirrored("web"), "1").await? == first);
         ensure!(both.plan("one", &pins, &inventory).await?.summary().layers == 0);
+        let older = pins;
 
         let api = both.central.push_image("team/api", "1", &[BASE, FIRST, SECOND]).await?;
         let (pins, summary) = both.pack("two", &["web:1", "team/api:1"], &inventory.layers()).await?;
@@ -95,6 +96,15 @@ fn confirmed_layers_are_omitted_even_for_another_repository() -> Result<()> {
         ensure!(both.site.pull(&both.mirrored("web"), "1").await? == second);
         ensure!(both.site.pull(&both.mirrored("team/api"), "1").await? == api);
         ensure!(both.site.pull(&both.mirrored("web"), &first.replace("sha256:", "windlass-")).await? == first);
+
+        let mut late = both.plan("one", &older, &inventory).await?;
+        late.keep_tags().await?;
+        late.push().await?;
+        ensure!(both.site.pull(&both.mirrored("web"), "1").await? == second, "an older export has moved a tag");
+        let names = ["web:1", "web:2"].map(|name| format!("{}/{name}", both.central.address));
+        let site: SiteRegistry = both.site_url().parse()?;
+        let missing = site.missing_images(names.iter().cloned().collect(), &Pins::new(), both.options()).await?;
+        ensure!(missing.iter().eq(names.last()), "{missing:?}");
         Ok(())
     })
 }

@@ -112,12 +112,25 @@ impl SiteReleases {
         true
     }
 
-    /// Returns the assignment to reconcile in place of the hub's, or `None` if no rollback applies to it. A new release
-    /// or a newly requested sync ends a rollback.
-    pub(crate) fn rolled_back(&self, assignment: &Assignment) -> Option<Assignment> {
+    /// Returns whether `assignment` releases the current version, possibly under another ordinal, as a restored hub does.
+    fn has_same_manifests(&self, assignment: &Assignment) -> bool {
+        // If the two versions have the same bundle, their sync rules are all that distinguishes them.
+        let compares_rules = self.previous.as_ref().is_some_and(|it| it.bundle.digest == self.current.bundle.digest);
+        let is_current = |version: SiteVersion| {
+            (!compares_rules || version.rules == self.current.rules)
+                && SiteVersion { rules: None, ..version }.is_same(&self.current)
+        };
+        self.describes(assignment) || SiteVersion::of(assignment).is_some_and(is_current)
+    }
+
+    /// Returns the assignment to reconcile in place of the hub's, or `None` if no rollback applies to it. A release of
+    /// other manifests or a newly requested sync ends a rollback.
+    #[must_use]
+    pub fn rolled_back(&self, assignment: &Assignment) -> Option<Assignment> {
         let (rollback, previous) = self.rollback.as_ref().zip(self.previous.clone())?;
         let requested = assignment.operation.as_ref().filter(|operation| operation.id > rollback.operation);
-        if !self.describes(assignment) || requested.is_some_and(|operation| !operation.dry_run && !operation.terminate)
+        if !self.has_same_manifests(assignment)
+            || requested.is_some_and(|operation| !operation.dry_run && !operation.terminate)
         {
             return None;
         }

@@ -53,7 +53,7 @@ impl Checkpoint {
 
     /// Returns the rules to store for a document from a hub. They include the agent's own rules for the Applications
     /// that the hub holds or does not know.
-    pub(super) fn rules_to_store(
+    pub(crate) fn rules_to_store(
         &self,
         document: &RulesDocument,
     ) -> Result<(ClusterRules, RulesDocument), CheckpointError> {

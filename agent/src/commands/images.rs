@@ -1,8 +1,11 @@
 //! The container images of `windlass-agent import`. The command's own process pushes them to the site's registry.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use windlass_images::{Delivery, DeliverySummary, Inventory, Pins, RegistryOptions, SiteRegistry};
 
 use crate::control::{Client, Request};
@@ -17,50 +20,81 @@ pub(super) struct RegistryArgs {
     /// A PEM file with additional CA certificates for the registry.
     #[arg(long, value_name = "FILE", requires = "registry")]
     registry_ca: Option<PathBuf>,
-    /// Do not push the export's images, because they reach the site's nodes in another way.
+    /// Neither push nor check images, because they reach the site's nodes in another way.
     #[arg(long)]
     skip_images: bool,
 }
 
-/// Verifies the images that a signed index pins and, except in a dry run, pushes them. Returns the text for the user.
-pub(super) async fn push(
-    args: &RegistryArgs,
-    pins: &Pins,
-    export: &Path,
-    is_dry_run: bool,
-    control: &mut Client,
-) -> Result<String> {
-    if pins.is_empty() {
-        let note = "The export contains no images, so nothing is pushed to the registry.\n";
-        return Ok(args.registry.as_ref().map(|_| note.to_owned()).unwrap_or_default());
+impl RegistryArgs {
+    /// Returns whether the flags request a push.
+    pub(super) const fn pushes(&self) -> bool {
+        self.registry.is_some() && !self.skip_images
     }
-    if args.skip_images {
-        return Ok(format!("Skipped the export's images ({}).\n", pins.len()));
+
+    fn connection(&self) -> Result<(SiteRegistry, RegistryOptions)> {
+        // The flag is parsed here, because clap would repeat a password in its error message.
+        let site: SiteRegistry = self
+            .registry
+            .as_deref()
+            .context("the export contains images: name the site's registry with --registry, or pass --skip-images")?
+            .parse()?;
+        let docker_config = RegistryOptions::default_docker_config();
+        Ok((site, RegistryOptions { docker_config, ca_file: self.registry_ca.clone(), plain_http: Vec::new() }))
     }
-    // The flag is parsed here, because clap would repeat a password in its error message.
-    let site: SiteRegistry = args
-        .registry
-        .as_deref()
-        .context("the export contains images: name the site's registry with --registry, or pass --skip-images")?
-        .parse()?;
-    let options = RegistryOptions {
-        docker_config: RegistryOptions::default_docker_config(),
-        ca_file: args.registry_ca.clone(),
-        plain_http: Vec::new(),
-    };
-    let inventory: Inventory = control.call(Request::ImageInventory).await?;
-    let delivery = Delivery::plan(pins, export, inventory, &site, options).await?;
-    let DeliverySummary { images, layers, bytes } = delivery.summary();
-    if !is_dry_run {
-        let inventory = delivery.push().await?;
-        control.call::<()>(Request::SaveImageInventory(inventory)).await?;
+
+    /// Checks that the export or the site's registry has each `needed` image. Returns a warning about the images that
+    /// `--skip-image` has omitted, which are all that an export with images can lack.
+    pub(super) async fn check(&self, needed: BTreeSet<String>, pins: &Pins) -> Result<Option<String>> {
+        if !self.pushes() || needed.is_empty() {
+            return Ok(None);
+        }
+        let (site, options) = self.connection()?;
+        let missing = Vec::from_iter(Box::pin(site.missing_images(needed, pins, options)).await?).join(", ");
+        ensure!(
+            missing.is_empty() || !pins.is_empty(),
+            "the export changes workloads whose images are neither in it nor in the site's registry: {missing}. Nothing \
+             was imported. First import an export that has these images, even an older one, or pass --skip-images if \
+             they reach the nodes in another way"
+        );
+        Ok((!missing.is_empty()).then(|| format!("the export skips images that the site's registry lacks: {missing}")))
     }
-    let list: Vec<String> = pins.iter().map(|(name, digest)| format!("  {name} {digest}\n")).collect();
-    Ok(format!(
-        "{} images: {images}; new layers: {layers} ({bytes} bytes)\n{}\n\
-         Each node needs these mirror settings:\n\n{}\n",
-        if is_dry_run { "Would push" } else { "Pushed" },
-        list.concat(),
-        site.mirror_settings(pins)
-    ))
+}
+
+/// The push of an export's images.
+pub(super) struct ImagePush<'a> {
+    pub(super) args: &'a RegistryArgs,
+    pub(super) export: &'a Path,
+    pub(super) is_dry_run: bool,
+}
+
+impl ImagePush<'_> {
+    /// Verifies the images that a signed index pins and, except in a dry run, pushes them. Returns the text for the user.
+    pub(super) async fn run(&self, pins: &Pins, keeps_tags: bool, control: &mut Client) -> Result<String> {
+        if pins.is_empty() {
+            let note = "The export contains no images, so nothing is pushed to the registry.\n";
+            return Ok(self.args.registry.as_ref().map(|_| note.to_owned()).unwrap_or_default());
+        }
+        if self.args.skip_images {
+            return Ok(format!("Skipped the export's images ({}).\n", pins.len()));
+        }
+        let (site, options) = self.args.connection()?;
+        let inventory: Inventory = control.call(Request::ImageInventory).await?;
+        let mut delivery = Delivery::plan(pins, self.export, inventory, &site, options).await?;
+        if keeps_tags {
+            delivery.keep_tags().await?;
+        }
+        let DeliverySummary { images, layers, bytes } = delivery.summary();
+        if !self.is_dry_run {
+            let inventory = delivery.push().await?;
+            control.call::<()>(Request::SaveImageInventory(inventory)).await?;
+        }
+        let list: Vec<String> = pins.iter().map(|(name, digest)| format!("  {name} {digest}\n")).collect();
+        Ok(format!(
+            "{} images: {images}; new layers: {layers} ({bytes} bytes)\n{}\n\
+             Each node needs these mirror settings:\n\n{}\n",
+            if self.is_dry_run { "Would push" } else { "Pushed" },
+            list.concat(),
+            site.mirror_settings(pins)
+        ))
+    }
 }

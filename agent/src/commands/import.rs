@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use windlass_airgap::export::Export;
+use windlass_airgap::export::{Export, ExportOrder};
+use windlass_images::Pins;
 use windlass_model::ids::Digest;
 
-use super::images::{self, RegistryArgs};
+use super::images::{ImagePush, RegistryArgs};
 use crate::{
     config::Config,
     control::{Client, Request},
-    site::import::{ImportOutcome, ImportPlan, OfferedIndex},
+    site::import::{ImportNeeds, ImportOutcome, ImportPlan, OfferedIndex},
 };
 
 /// The size at which a batch of blobs is sent to the agent.
@@ -47,26 +48,54 @@ pub struct ImportArgs {
 pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client) -> anyhow::Result<String> {
     let export = Export::open(&args.directory)?;
     let key: Digest = control.call(Request::AgentKey).await?;
+    // An agent of the previous Windlass version knows neither this request nor those that check an import.
+    let name: Option<Option<String>> = control.call(Request::ClusterName).await.ok();
     let index = OfferedIndex {
-        text: export.index_for(&key)?,
+        text: export.index_for(&key, name.as_ref().and_then(Option::as_deref))?,
         root_pin: config.root_pin.clone(),
         new_root: args.trust_root.clone(),
     };
+    let push = ImagePush { args: &args.registry, export: &args.directory, is_dry_run: args.dry_run };
+    if name.is_some() && args.registry.pushes() {
+        let outdated: Option<(ExportOrder, Pins)> =
+            control.call(Request::OutdatedImages { index: index.clone() }).await?;
+        if let Some((order, pins)) = outdated.filter(|(_, pins)| !pins.is_empty()) {
+            let images = Box::pin(push.run(&pins, true, control)).await?;
+            return Ok(format!(
+                "{images}The site already has export {order} or a newer one, so its desired state and the existing tags \
+                 in its registry are unchanged."
+            ));
+        }
+    }
     let plan: ImportPlan = control.call(Request::BeginImport { index: index.clone(), dry_run: args.dry_run }).await?;
     send_blobs(&export, &plan, control).await?;
-    // Pushing moves tags in the registry, so it follows every check that can refuse the export.
-    let images = Box::pin(images::push(&args.registry, &plan.images, &args.directory, args.dry_run, control)).await?;
     let ImportPlan { cluster, order, .. } = &plan;
+    let mut needs: ImportNeeds = match name {
+        Some(_) => control.call(Request::PlanImport { order: *order }).await?,
+        None => ImportNeeds::default(),
+    };
+    let mut warnings = Vec::from_iter(Box::pin(args.registry.check(needs.images, &plan.images)).await?);
+    warnings.extend(name.is_none().then(|| "the agent is too old to check the export's images and keys".to_owned()));
+    let failing = needs.problems.len();
+    warnings.append(&mut needs.problems);
+    let warnings = warnings.iter().fold(String::new(), |text, warning| text + "Warning: " + warning + "\n");
+    // Pushing moves tags in the registry, so it follows every check that can refuse the export.
+    let images = Box::pin(push.run(&plan.images, false, control)).await?;
     if args.dry_run {
         let diff: String = control.call(Request::DiffImport { order: *order }).await?;
+        let result = match failing {
+            0 => "is valid".to_owned(),
+            _ => format!("can be imported, but the agent cannot sync {failing} of its Applications"),
+        };
         return Ok(format!(
-            "{images}{diff}\nExport {order} for cluster {cluster} is valid. Nothing was imported (dry run)."
+            "{images}{diff}\n{warnings}Export {order} for cluster {cluster} {result}. Nothing was imported (dry run)."
         ));
     }
     let ImportOutcome { changes, is_agent_running } = control.call(Request::CommitImport { index }).await?;
     let next = if is_agent_running { "The agent is applying it" } else { "Start the agent to apply it" };
     Ok(format!(
-        "{images}{changes}\nImported export {order} for cluster {cluster}. {next}; then run `windlass-agent report`."
+        "{images}{changes}\n{warnings}Imported export {order} for cluster {cluster}. {next}; then run `windlass-agent \
+         report`."
     ))
 }
 

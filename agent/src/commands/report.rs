@@ -1,8 +1,9 @@
 //! `windlass-agent report`: writes the file that carries the site's status to the hub.
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use anyhow::Context as _;
+use windlass_images::Inventory;
 
 use crate::{
     control::{Client, Request},
@@ -31,7 +32,15 @@ pub struct ReportArgs {
 
 pub(super) async fn run(args: ReportArgs, root_pin: Option<String>, control: &mut Client) -> anyhow::Result<String> {
     let ReportArgs { output, cluster } = args;
-    let SignedReport { text, summary } = control.call(Request::Report { cluster, root_pin }).await?;
+    let inventory: Inventory = control.call(Request::ImageInventory).await?;
+    let (layers, warning) = match Box::pin(inventory.present_layers()).await {
+        Ok(layers) => (layers, String::new()),
+        Err(error) => (
+            Some(BTreeSet::new()),
+            format!("Warning: the report lists no image layers, so the next export carries them all: {error}\n"),
+        ),
+    };
+    let SignedReport { text, summary } = control.call(Request::Report { cluster, root_pin, layers }).await?;
     if output.as_os_str() == "-" {
         return Ok(text);
     }
@@ -44,5 +53,5 @@ pub(super) async fn run(args: ReportArgs, root_pin: Option<String>, control: &mu
     };
     let file = output.display();
     tokio::task::spawn_blocking(write).await?.with_context(|| format!("cannot write the report to {file}"))?;
-    Ok(format!("{summary}\nCarry {file} to the hub, and run `windlass airgap import` with it."))
+    Ok(format!("{summary}{warning}\nCarry {file} to the hub, and run `windlass airgap import` with it."))
 }

@@ -31,7 +31,7 @@ const KEY_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The inputs that decide whether the values of an Application may be decrypted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct DecryptionContext {
+pub(crate) struct DecryptionContext {
     policy: SopsPolicy,
     namespace: String,
     /// The wrapped keys of the groups that `policy` names.
@@ -39,7 +39,7 @@ pub(super) struct DecryptionContext {
 }
 
 impl DecryptionContext {
-    pub(super) fn new(rules: &ClusterRules, assignment: &Assignment) -> Self {
+    pub(crate) fn new(rules: &ClusterRules, assignment: &Assignment) -> Self {
         let policy = rules.sops.get(&assignment.policy.permitted.project).cloned().unwrap_or_default();
         let groups = policy.sources().filter_map(|(source, _)| match source {
             KeySource::Group(name) => rules.group_keys.get(&name).map(|wrapped| (name, wrapped.clone())),
@@ -65,20 +65,21 @@ pub(super) fn is_encrypted(manifest: &Packed) -> bool {
 }
 
 /// The decrypter for one batch of bundles. It reads each source of keys once.
-pub(super) struct Decrypter {
-    port: Arc<dyn ClusterPort>,
+pub(crate) struct Decrypter {
+    /// `None` if no agent is running.
+    port: Option<Arc<dyn ClusterPort>>,
     identity: Arc<IdentityStorage>,
     age_key: Option<Result<AgeKey, String>>,
     keyrings: BTreeMap<KeySource, Result<Arc<Keyring>, String>>,
 }
 
 impl Decrypter {
-    pub(super) const fn new(port: Arc<dyn ClusterPort>, identity: Arc<IdentityStorage>) -> Self {
+    pub(crate) const fn new(port: Option<Arc<dyn ClusterPort>>, identity: Arc<IdentityStorage>) -> Self {
         Self { port, identity, age_key: None, keyrings: BTreeMap::new() }
     }
 
     /// Returns the manifests with their decrypted values, or the message for the Application's condition.
-    pub(super) async fn decrypt(
+    pub(crate) async fn decrypt(
         &mut self,
         manifests: Vec<Packed>,
         context: &DecryptionContext,
@@ -117,10 +118,11 @@ impl Decrypter {
                 Keyring::from_identity_file(&String::from_utf8_lossy(&keys)).map_err(|error| error.to_string())
             }
             KeySource::Secret { namespace, name } => {
-                let discovery = self.port.discovery(Freshness::Cached).await.map_err(|error| error.to_string())?;
+                let port = self.port.as_ref().ok_or("it can be read only while the agent is running")?;
+                let discovery = port.discovery(Freshness::Cached).await.map_err(|error| error.to_string())?;
                 let resource = discovery.find("", "Secret", None).map_err(|error| error.to_string())?.clone();
                 let target = Target { resource, namespace: namespace.clone(), name: name.clone() };
-                let secret = self.port.get(&target).await.map_err(|error| error.to_string())?;
+                let secret = port.get(&target).await.map_err(|error| error.to_string())?;
                 let secret = secret.ok_or("the Secret does not exist")?;
                 let mut keyring = Keyring::default();
                 keyring.add_secret(&secret).map_err(|error| error.to_string())?;

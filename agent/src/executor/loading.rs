@@ -177,7 +177,7 @@ impl Executor {
         let is_loaded = |key: &Key, digest| slots.get(key).is_some_and(|slot| slot.reconciler.has_loaded(digest));
         self.loader.ledger.retain(|key| slots.contains_key(key), is_loaded);
         let (checkpoint, limits, ledger) = (self.checkpoint.clone(), self.limits.clone(), self.loader.ledger.clone());
-        let decrypter = Decrypter::new(Arc::clone(&self.port), Arc::clone(&self.identity));
+        let decrypter = Decrypter::new(Some(Arc::clone(&self.port)), Arc::clone(&self.identity));
         self.tasks.spawn(async move {
             let (batch, before) = (requests.clone(), ledger.clone());
             let loaded = checkpoint.run(move |disk| Ok(load_batch(disk, &limits, ledger, batch))).await;

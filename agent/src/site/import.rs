@@ -5,6 +5,8 @@
 //! references, so an import that stops at any point can simply be repeated.
 
 mod changes;
+mod needs;
+mod settings;
 
 use std::{
     collections::BTreeMap,
@@ -14,11 +16,13 @@ use std::{
 use anyhow::{Context as _, bail};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
-use windlass_airgap::export::{self, Anchor, BlobEntry, ExportOrder, SiteIndex};
+use windlass_airgap::export::{self, Anchor, BlobEntry, ExportOrder, Refusal, SiteIndex};
 use windlass_model::ids::Digest;
 use windlass_protocol::{message::AgentEnrolment, rules::RulesDocument, session::DesiredChange};
 use windlass_transport::identity::TrustBundle;
 
+use self::changes::ImportEffects;
+pub(crate) use self::needs::ImportNeeds;
 use super::{RunningAgent, Site};
 use crate::{
     checkpoint::{Checkpoint, ImportRecord, Position},
@@ -120,8 +124,39 @@ pub(crate) async fn store_blobs(site: &Site, order: ExportOrder, blobs: Vec<(Dig
 pub(crate) async fn diff(site: &Site, order: ExportOrder) -> anyhow::Result<String> {
     let index = site.staged.of_export(order)?;
     site.staged.set(None);
-    let limits = site.config.limits.clone();
-    site.checkpoint.run(move |disk| Ok(changes::diff(disk, &index, &limits))).await?
+    let (effects, limits) = (effects(site, &site.record().await?, index).await?, site.config.limits.clone());
+    site.checkpoint.run(move |disk| Ok(effects.diff(disk, &limits))).await?
+}
+
+/// Returns the images that the import needs, and the Applications that it cannot decrypt.
+pub(crate) async fn needs(site: &Site, order: ExportOrder) -> anyhow::Result<ImportNeeds> {
+    let effects = effects(site, &site.record().await?, site.staged.of_export(order)?).await?;
+    Box::pin(needs::find(site, effects)).await
+}
+
+/// Returns the effects of importing an index now. The dry run, the checks and the import all use this result.
+async fn effects(site: &Site, record: &IdentityRecord, index: Arc<SiteIndex>) -> anyhow::Result<ImportEffects> {
+    let trust = record.enrolled.as_ref().map(|enrolled| settings::trust_changes(enrolled, &index)).unwrap_or_default();
+    let effects = site.checkpoint.run(move |disk| {
+        let (rules, _) = disk.rules_to_store(&RulesDocument::new(index.rules.clone().into_bytes()))?;
+        Ok(ImportEffects::new(&disk.restore()?, &index.desired, rules, trust))
+    });
+    Ok(effects.await?)
+}
+
+/// Returns the name of the Cluster that the agent has enrolled for or requested.
+pub(crate) fn cluster_name(site: &Site, record: &IdentityRecord) -> Option<String> {
+    let enrolled = record.enrolled.as_ref().map(|enrolled| &enrolled.cluster);
+    enrolled.or(record.requested_cluster.as_ref()).or(site.config.cluster_name.as_ref()).cloned()
+}
+
+/// Returns the order and the images of an authentic export that is too old to be imported, or `None` if it is newer.
+pub(crate) async fn outdated_images(
+    site: &Site,
+    offered: &OfferedIndex,
+) -> anyhow::Result<Option<(ExportOrder, BTreeMap<String, String>)>> {
+    let (index, in_order) = authenticate(site, &site.record().await?, offered).await?;
+    Ok(in_order.is_err().then_some((index.order, index.images)))
 }
 
 /// Makes the export's desired state the site's, and passes it to the executor if the agent is running.
@@ -133,11 +168,10 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
         None => None,
     };
     site.checkpoint.finish_work().await;
-    let stored = site.checkpoint.run(Checkpoint::restore).await?;
     let mut record = site.record().await?;
     let index = verify(site, &record, offered).await?;
     let document = RulesDocument::new(index.rules.clone().into_bytes());
-    let changes = changes::summary(&stored, &index.desired, &document.rules()?);
+    let changes = effects(site, &record, Arc::new(index.clone())).await?.summary();
     let was_enrolled = record.enrolled.is_some();
     // The identity is stored first. If the batch then fails, the new roots still verify this export.
     adopt_trust(&mut record, &index)?;
@@ -179,6 +213,18 @@ impl RunningAgent {
 }
 
 async fn verify(site: &Site, record: &IdentityRecord, offered: &OfferedIndex) -> anyhow::Result<SiteIndex> {
+    let (index, in_order) = Box::pin(authenticate(site, record, offered)).await?;
+    in_order?;
+    index.check_history(site.checkpoint.run(Checkpoint::mark).await?)?;
+    Ok(index)
+}
+
+/// Returns an index that the site's hubs made for it, with the result of checking its order.
+async fn authenticate(
+    site: &Site,
+    record: &IdentityRecord,
+    offered: &OfferedIndex,
+) -> anyhow::Result<(SiteIndex, Result<(), Refusal>)> {
     if let Some(revocation) = record.revocation {
         bail!("cannot import: {revocation}");
     }
@@ -202,9 +248,11 @@ async fn verify(site: &Site, record: &IdentityRecord, offered: &OfferedIndex) ->
         order.sequence = order.sequence.saturating_sub(1);
     }
     let (agent_key, desired) = (Digest(record.key()?.public().digest()), (position.epoch, position.generation));
-    let index = SiteIndex::verify(&offered.text, &export::Site { anchor, agent_key, cluster_uid, imported, desired })?;
-    index.check_history(site.checkpoint.run(Checkpoint::mark).await?)?;
-    Ok(index)
+    let name = cluster_name(site, record);
+    let own = export::Site { anchor, agent_key, cluster: name.as_deref(), cluster_uid, imported, desired };
+    let index = SiteIndex::authenticate(&offered.text, &own)?;
+    let in_order = index.check_order(&own);
+    Ok((index, in_order))
 }
 
 /// Checks that updates are not on hold, and that a running agent would apply the export.

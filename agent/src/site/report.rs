@@ -6,7 +6,10 @@ use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::timeout;
-use windlass_airgap::report::SiteReport;
+use windlass_airgap::{
+    export::{FORMAT_VERSION, FORMATS_FACT},
+    report::SiteReport,
+};
 use windlass_formats::json::{self, Json};
 use windlass_model::{
     ids::Digest,
@@ -39,6 +42,7 @@ pub(crate) async fn write(
     site: &Site,
     cluster: Option<String>,
     root_pin: Option<String>,
+    present_layers: Option<BTreeSet<String>>,
 ) -> anyhow::Result<SignedReport> {
     ensure!(
         site.running.is_none() || site.config.air_gapped,
@@ -48,7 +52,9 @@ pub(crate) async fn write(
     let term = if site.running.is_some() && cluster_uid.is_some() { Some(site.active_term().await?) } else { None };
     let last = site.checkpoint.run(Checkpoint::last_report).await?;
     // The export names the hub's newest report, which is ahead of this counter if the data directory was lost.
-    let acknowledged = site.checkpoint.run(Checkpoint::last_import).await?.map_or(0, |import| import.report);
+    let imported = site.checkpoint.run(Checkpoint::last_import).await?;
+    let acknowledged = imported.as_ref().map_or(0, |import| import.report);
+    let imported = imported.filter(|import| Some(&import.cluster_uid) == cluster_uid.as_ref());
     let number = last.number.max(acknowledged).saturating_add(1);
     let cluster_facts = read_cluster_facts(site).await.unwrap_or(last.cluster_facts.0);
     let last = LastReport { number, cluster_facts: Json(cluster_facts.clone()) };
@@ -65,7 +71,8 @@ pub(crate) async fn write(
         created_at: clock::wall(),
         is_agent_running: site.running.is_some(),
         facts: with_agent_facts(site, term.as_ref(), cluster_facts).await?,
-        inventory: SiteInventory::new(blobs, layers),
+        inventory: SiteInventory::new(blobs, present_layers.unwrap_or(layers)),
+        export: Some(imported.map(|import| import.order).unwrap_or_default()),
         recipient,
         ..SiteReport::default()
     };
@@ -88,6 +95,7 @@ async fn read_cluster_facts(site: &Site) -> Option<Value> {
 async fn with_agent_facts(site: &Site, term: Option<&Term>, mut facts: Value) -> anyhow::Result<Value> {
     json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
     json::set(&mut facts, &[windlass_protocol::rules::FREEZE_FACT], true.into());
+    json::set(&mut facts, &[FORMATS_FACT], json!([FORMAT_VERSION]));
     if site.running.is_some() {
         json::set(&mut facts, &["endpoints"], json!(site.config.endpoints.keys().collect::<Vec<_>>()));
     }

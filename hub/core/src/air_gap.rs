@@ -3,6 +3,7 @@
 //! Invariant: a report takes effect at most once, and never after a newer one. Reports are cumulative, so the state
 //! after the newest report does not depend on which earlier reports were lost.
 
+mod description;
 mod progress;
 
 use std::collections::BTreeMap;
@@ -18,7 +19,9 @@ use windlass_protocol::{
     codec,
     site_status::{REPORT_DEADLINE_ANNOTATION, SiteEvidence, SiteInventory, SiteStatus},
 };
+use windlass_rollout::Named;
 
+pub use self::description::{DeliveryChange, ExportNumber, IN_TRANSIT_MAX, KeyRefusal, SiteDelivery, SiteDescription};
 use crate::{
     Command, State,
     command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX},
@@ -94,6 +97,8 @@ pub enum AirGapCommand {
         facts: Json,
         inventory: SiteInventory,
     },
+    /// Changes the [`SiteDelivery`] of a cluster, from state version 8.
+    Delivery { cluster: String, change: Named<DeliveryChange> },
 }
 
 /// The fields that decide whether a report is accepted.
@@ -138,7 +143,7 @@ impl AirGapCommand {
     /// Returns the UID of the Cluster.
     pub(crate) fn cluster(&self) -> &str {
         match self {
-            Self::Exported { cluster, .. } | Self::Enrol { cluster, .. } => cluster,
+            Self::Exported { cluster, .. } | Self::Enrol { cluster, .. } | Self::Delivery { cluster, .. } => cluster,
             Self::Statuses { report, .. } | Self::Reported { report, .. } => &report.cluster,
         }
     }
@@ -147,7 +152,7 @@ impl AirGapCommand {
     pub(crate) fn describe(&self, state: &State) -> Option<(&'static str, String, String)> {
         let object = format!("Cluster {}", state.cluster(self.cluster())?.name);
         match self {
-            Self::Exported { .. } | Self::Statuses { .. } => None,
+            Self::Exported { .. } | Self::Statuses { .. } | Self::Delivery { .. } => None,
             Self::Enrol { key, .. } => Some(("join", object, format!("agent key sha256:{key}"))),
             Self::Reported { report, .. } => Some(("import-report", object, format!("report {}", report.number))),
         }

@@ -427,6 +427,7 @@ impl Command {
     pub fn since_version(&self) -> u32 {
         match self {
             Self::Reserved7 | Self::Reserved8 => u32::MAX,
+            Self::AirGap { command } if matches!(**command, AirGapCommand::Delivery { .. }) => 8,
             // Older hubs cannot decode the key of a kind that they do not know.
             Self::Write { writes } if writes.iter().any(|write| write.key().kind == Kind::PlacementDecision) => 6,
             Self::StageTransition { part, .. } | Self::Transition { part, .. }

@@ -133,6 +133,8 @@ pub enum Feature {
     Freezes,
     /// A dry run with `--approve-prune` stores no approval.
     HarmlessDryRuns,
+    /// An air-gapped site needs an export when its description changes, and its key and statuses belong to one agent.
+    SiteDeliveries,
 }
 
 impl Feature {
@@ -203,6 +205,7 @@ impl Feature {
             | Self::LeaderDependencies
             | Self::Freezes
             | Self::HarmlessDryRuns
+            | Self::SiteDeliveries
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::StepRollbacks => 8,

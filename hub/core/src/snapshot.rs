@@ -88,6 +88,7 @@ enum Record {
     Spec(NamespacedName, Named<crate::state::SpecRecord>),
     Freeze(Box<crate::state::freeze::FreezeRecord>),
     Hold(Box<Named<crate::state::holds::HoldRecord>>),
+    SiteDelivery(String, Box<Named<crate::air_gap::SiteDelivery>>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -251,6 +252,9 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     for (uid, record) in &state.air_gaps {
         put(&Record::AirGap(uid.clone(), Box::new((**record).clone())))?;
     }
+    for (uid, record) in &state.site_deliveries {
+        put(&Record::SiteDelivery(uid.clone(), Box::new(Named((**record).clone()))))?;
+    }
     if state.sync_counters.total != PhaseCounts::default() {
         put(&Record::SyncTotal(state.sync_counters.total))?;
     }
@@ -323,10 +327,7 @@ impl Reader {
             Record::Token(hash, record) => state.insert_token(hash, record),
             Record::Assignment(name, record) => state.insert_assignment(name, *record),
             Record::Rollout(name, record) => state.rollouts.insert_mut(name, Arc::new(record)),
-            Record::Request(request, record) => {
-                state.requests_by_time.insert_mut((record.at, request), Arc::new(()));
-                state.requests.insert_mut(request, Arc::new(record));
-            }
+            Record::Request(request, record) => load_request(state, request, record),
             Record::Hub(node, record) => state.hubs.insert_mut(node, Arc::new(record)),
             Record::HubToken(hash, record) => state.hub_tokens.insert_mut(hash, Arc::new(record)),
             Record::Trust(record) => state.trust = Arc::new(record),
@@ -363,6 +364,7 @@ impl Reader {
             Record::SyncTotal(total) => state.sync_counters.total = total,
             Record::Fleet(record) => state.fleet.load(*record),
             Record::AirGap(uid, record) => state.air_gaps.insert_mut(uid, Arc::new(*record)),
+            Record::SiteDelivery(uid, record) => state.site_deliveries.insert_mut(uid, Arc::new(record.0)),
             Record::ControlNamespace(name) => state.control_namespace = Some(name.into()),
             Record::Deletion(uid, Named(record)) => state.deletions.insert_mut(uid, Arc::new(record)),
             Record::Freeze(record) => state.freezes.load(*record),
@@ -387,6 +389,11 @@ impl Reader {
         }
         Ok(self.state)
     }
+}
+
+fn load_request(state: &mut State, request: RequestId, record: RequestRecord) {
+    state.requests_by_time.insert_mut((record.at, request), Arc::new(()));
+    state.requests.insert_mut(request, Arc::new(record));
 }
 
 /// Returns the digests of the bundles that one snapshot record refers to.
@@ -448,6 +455,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::SyncTotal(_)
         | Record::Fleet(_)
         | Record::AirGap(..)
+        | Record::SiteDelivery(..)
         | Record::GroupKey(_)
         | Record::Dependencies(..)
         | Record::Deletion(..)

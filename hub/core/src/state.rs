@@ -344,6 +344,8 @@ pub struct State {
     pub(crate) fleet: FleetRecords,
     /// The Clusters that are or were air-gapped, by UID, from state version 7.
     pub(crate) air_gaps: Map<String, AirGapRecord>,
+    /// The descriptions and exports of those Clusters, by UID, from state version 8.
+    pub(crate) site_deliveries: Map<String, crate::air_gap::SiteDelivery>,
     /// Assignments, by Application name.
     pub(crate) assignments: Map<NamespacedName, AssignmentRecord>,
     /// An index of the assignments by Cluster UID and Application name.

@@ -27,6 +27,7 @@
 //! | which inputs may render missing manifests again | `planner/lost_bundles.rs` |
 //! | whether a stored time may schedule work | `stored_time.rs` |
 //! | which settings an agent receives in addition to its assignments | `rules.rs` |
+//! | which changes an air-gapped site needs an export for | `site_description.rs`, compared in `hub/core/src/air_gap/progress.rs` |
 //! | which Secrets the hub mirrors from a cluster | `secret_mirror.rs` |
 //! | which inputs an Application has, and whether a scope is rendered | `planner/renders.rs` |
 //! | which facts the rollout rules read | `rollouts/fleet.rs` |
@@ -59,6 +60,7 @@ pub mod rules;
 pub mod secret_mirror;
 mod set_projects;
 pub mod settings;
+pub mod site_description;
 pub mod status;
 pub mod step_coverage;
 pub mod stored_time;

@@ -67,5 +67,7 @@ export const airGapFacts = (airGap) =>
         ["Last export", timeOrNever(airGap.lastExportAt)],
         ["Last report", timeOrNever(airGap.lastReportAt)],
         ["Report deadline", airGap.reportDeadline],
+        ["Export needed", airGap.needsExportReason],
+        ["In transit", airGap.transitWarning],
       ]
     : [];

@@ -24,6 +24,7 @@ pub use self::{
     index::{Anchor, ExportOrder, INDEX_BYTES_MAX, Site, SiteIndex},
     reader::Export,
     refusal::Refusal,
+    text::{FORMAT_VERSION, FORMATS_FACT, reads_format},
     transfer::{ExportPreview, ExportRequest, Frame, FrameDecoder, TransferError},
     writer::{ExportWriter, PART_BYTES_MAX, WriteError},
 };

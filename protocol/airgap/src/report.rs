@@ -28,6 +28,8 @@ use windlass_protocol::{
 };
 use windlass_transport::identity::{IdentityError, KeyMaterial, SubjectKey};
 
+use crate::export::ExportOrder;
+
 /// The maximum size of a report file in bytes.
 pub const REPORT_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// The maximum number of statuses in a report. It allows a deletion and an orphan next to each Application.
@@ -73,6 +75,9 @@ pub struct SiteReport {
     /// The releases in the site's checkpoint.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub releases: Vec<RunningApplication>,
+    /// The last export that the site imported, or the default if there is none. Older agents omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub export: Option<ExportOrder>,
 }
 
 /// The JSON of a report file.

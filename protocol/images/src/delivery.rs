@@ -45,6 +45,8 @@ struct PlannedImage {
     manifests: Vec<Manifest>,
     /// The blobs that the repository lacks.
     transfers: Vec<(Descriptor, BlobSource)>,
+    /// Whether the tag stays where it is.
+    keeps_tag: bool,
 }
 
 #[derive(Debug)]
@@ -61,14 +63,14 @@ impl Delivery {
     pub async fn plan(
         pins: &Pins,
         directory: &Path,
-        inventory: Inventory,
+        mut inventory: Inventory,
         site: &SiteRegistry,
-        mut options: RegistryOptions,
+        options: RegistryOptions,
     ) -> Result<Self, ImageError> {
-        options.plain_http.extend(site.is_plain.then(|| site.host.clone()));
+        inventory.note_registry(site, &options);
         let mut delivery = Self {
             layout: Layout::new(directory.join(LAYOUT_DIRECTORY)),
-            registry: Registry::new(options.client()?, &site.host, &options)?,
+            registry: site.connect(options)?,
             inventory,
             images: Vec::new(),
             repositories: BTreeMap::new(),
@@ -78,6 +80,18 @@ impl Delivery {
             delivery.images.push(planned.map_err(|error| error.in_image(name))?);
         }
         Ok(delivery)
+    }
+
+    /// Makes the push leave every tag that the registry already has, as the push of an older export must.
+    ///
+    /// # Errors
+    /// Fails if the registry cannot be read.
+    pub async fn keep_tags(&mut self) -> Result<(), ImageError> {
+        for image in &mut self.images {
+            let Some(tag) = &image.name.tag else { continue };
+            image.keeps_tag = Box::pin(self.registry.find_manifest(&image.repository, tag)).await?.is_some();
+        }
+        Ok(())
     }
 
     async fn plan_image(
@@ -105,7 +119,7 @@ impl Delivery {
             }
             self.repositories.insert(digest, repository.clone());
         }
-        Ok(PlannedImage { name, repository, root, manifests, transfers })
+        Ok(PlannedImage { name, repository, root, manifests, transfers, keeps_tag: false })
     }
 
     async fn find_source(&mut self, blob: &Descriptor) -> Result<BlobSource, ImageError> {
@@ -144,7 +158,7 @@ impl Delivery {
         }
         for image in &images {
             // A runtime ignores the tag of a name that has a digest, and another name may pin that tag differently.
-            if let (Some(tag), None) = (&image.name.tag, &image.name.digest) {
+            if let (Some(tag), None, false) = (&image.name.tag, &image.name.digest, image.keeps_tag) {
                 let tagged = Box::pin(registry.put_manifest(&image.repository, tag, &image.root)).await;
                 tagged.map_err(|error| error.in_image(&image.name.to_string()))?;
             }

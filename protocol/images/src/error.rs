@@ -33,6 +33,11 @@ pub enum ImageError {
     Denied { registry: String, repository: String },
     #[error("the registry {registry} responded with status {status}: {message}")]
     Status { registry: String, status: u16, message: String },
+    #[error(
+        "the registry {registry} limits requests (status 429), and accepts the next one in {seconds} seconds. Run the \
+         command again then, or log in with `docker login {registry}`"
+    )]
+    Limited { registry: String, seconds: u64 },
     #[error("the registry {registry} sent an invalid response: {reason}")]
     Response { registry: String, reason: String },
     #[error("unsupported manifest {digest}: {reason}")]

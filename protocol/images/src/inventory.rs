@@ -4,11 +4,15 @@
 //! repository for each layer, from which a later import can mount it. It remembers more layers than a report lists,
 //! because an export can be based on an old report.
 
-use std::{collections::BTreeSet, fs, io, path::Path};
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ImageError, digest::Digest, layout::replace_file};
+use crate::{ImageError, RegistryOptions, SiteRegistry, digest::Digest, layout::replace_file};
 
 const FILE: &str = "images.json";
 /// The maximum number of layers in a report.
@@ -21,6 +25,9 @@ const REMEMBERED_MAX: usize = 4 * REPORTED_MAX;
 pub struct Inventory {
     /// Each layer with a repository that contains it, the most recently needed first.
     layers: Vec<(Digest, String)>,
+    /// The address and the CA file of the registry in the last import. Older agents did not record them.
+    #[serde(default)]
+    registry: Option<(String, Option<PathBuf>)>,
 }
 
 impl Inventory {
@@ -45,6 +52,28 @@ impl Inventory {
     #[must_use]
     pub fn layers(&self) -> BTreeSet<String> {
         self.layers.iter().take(REPORTED_MAX).map(|(digest, _)| digest.to_string()).collect()
+    }
+
+    /// Returns those of [`Self::layers`] that the registry still has, or `None` if the registry's address is unknown.
+    ///
+    /// # Errors
+    /// Fails if the registry cannot be read.
+    pub async fn present_layers(&self) -> Result<Option<BTreeSet<String>>, ImageError> {
+        let Some((address, ca_file)) = self.registry.clone() else { return Ok(None) };
+        let docker_config = RegistryOptions::default_docker_config();
+        let options = RegistryOptions { docker_config, ca_file, plain_http: Vec::new() };
+        let (mut registry, mut present) = (address.parse::<SiteRegistry>()?.connect(options)?, BTreeSet::new());
+        for (digest, repository) in self.layers.iter().take(REPORTED_MAX) {
+            if Box::pin(registry.has_blob(repository, digest)).await? {
+                present.insert(digest.to_string());
+            }
+        }
+        Ok(Some(present))
+    }
+
+    pub(crate) fn note_registry(&mut self, site: &SiteRegistry, options: &RegistryOptions) {
+        let ca_file = options.ca_file.as_ref().and_then(|path| std::path::absolute(path).ok());
+        self.registry = Some((site.address(), ca_file));
     }
 
     /// Writes the inventory to an agent's data directory.

@@ -31,7 +31,11 @@ pub struct Platform {
 }
 
 impl Platform {
-    fn selects(&self, offered: &Self) -> bool {
+    pub(crate) fn is_known(&self) -> bool {
+        !["", "unknown"].contains(&self.architecture.as_str())
+    }
+
+    pub(crate) fn selects(&self, offered: &Self) -> bool {
         let is_variant = self.variant.is_none() || offered.variant.is_none() || self.variant == offered.variant;
         self.os == offered.os && self.architecture == offered.architecture && is_variant
     }
@@ -70,6 +74,9 @@ pub(crate) struct Descriptor {
     pub(crate) digest: Digest,
     pub(crate) size: u64,
     platform: Option<Platform>,
+    /// The addresses of a foreign layer, which registries do not store.
+    #[serde(default)]
+    urls: Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -91,6 +98,8 @@ pub(crate) struct Manifest {
     pub(crate) children: Vec<Descriptor>,
     /// The configuration and the layers of an image.
     pub(crate) blobs: Vec<Descriptor>,
+    /// The layers that are downloaded from their own URLs, and are not in `blobs`.
+    pub(crate) foreign_layers: Vec<Descriptor>,
 }
 
 impl Manifest {
@@ -106,8 +115,10 @@ impl Manifest {
         let stated = document.media_type.as_deref().unwrap_or(implied);
         let media_type = MEDIA_TYPES.into_iter().find(|known| *known == stated);
         let media_type = media_type.ok_or_else(|| unsupported(format!("its media type is {stated:?}")))?;
-        let blobs = document.config.into_iter().chain(document.layers.into_iter().flatten()).collect();
-        Ok(Self { digest, bytes, media_type, children: document.manifests.unwrap_or_default(), blobs })
+        let is_foreign = |layer: &Descriptor| layer.urls.as_ref().is_some_and(|urls| !urls.is_empty());
+        let (foreign_layers, layers): (Vec<_>, Vec<_>) = document.layers.into_iter().flatten().partition(is_foreign);
+        let blobs = document.config.into_iter().chain(layers).collect();
+        Ok(Self { digest, bytes, media_type, children: document.manifests.unwrap_or_default(), blobs, foreign_layers })
     }
 
     /// Returns an index of only the selected platforms, or this manifest if no platform has to be removed.
@@ -196,6 +207,15 @@ mod tests {
         let kept: Vec<_> = select(&["linux/arm/v7"]).unwrap().children.into_iter().map(|child| child.digest).collect();
         assert_eq!(kept, [Digest::of(b"linux/arm/v7")]);
         assert!(matches!(select(&["linux/s390x"]), Err(ImageError::NoPlatform { .. })));
+    }
+
+    #[test]
+    fn a_layer_with_urls_is_not_requested_from_the_registry() {
+        let blob = |name: &str, urls: &[&str]| json!({"digest": Digest::of(name.as_bytes()), "size": 1, "urls": urls});
+        let image = json!({"config": blob("config", &[]), "layers": [blob("base", &["https://a"]), blob("app", &[])]});
+        let manifest = Manifest::parse(image.to_string().into()).unwrap();
+        assert!(manifest.blobs.iter().map(|blob| &blob.digest).eq(&[Digest::of(b"config"), Digest::of(b"app")]));
+        assert_eq!(manifest.foreign_layers.len(), 1);
     }
 
     #[test]

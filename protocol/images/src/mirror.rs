@@ -7,8 +7,9 @@ use std::{collections::BTreeSet, str::FromStr};
 use reqwest::Url;
 
 use crate::{
-    ImageError, Pins,
+    ImageError, Pins, RegistryOptions,
     name::{ImageName, is_repository},
+    registry::Registry,
 };
 
 /// The registry of a site, such as `https://registry.plant:5000/mirror`.
@@ -45,6 +46,40 @@ impl FromStr for SiteRegistry {
 }
 
 impl SiteRegistry {
+    /// Returns a client for the registry.
+    pub(crate) fn connect(&self, mut options: RegistryOptions) -> Result<Registry, ImageError> {
+        options.plain_http.extend(self.is_plain.then(|| self.host.clone()));
+        Registry::new(options.client()?, &self.host, &options)
+    }
+
+    /// Returns those of the images with these names that are neither in `pins` nor in the registry.
+    ///
+    /// # Errors
+    /// Fails if the registry cannot be read.
+    pub async fn missing_images(
+        &self,
+        names: BTreeSet<String>,
+        pins: &Pins,
+        options: RegistryOptions,
+    ) -> Result<BTreeSet<String>, ImageError> {
+        let (mut registry, mut missing) = (self.connect(options)?, BTreeSet::new());
+        for name in names {
+            // No runtime can pull an invalid name. It is a placeholder that an operator or a webhook replaces.
+            let Some(image) = name.parse::<ImageName>().ok().filter(|it| !pins.contains_key(&it.to_string())) else {
+                continue;
+            };
+            if Box::pin(registry.find_manifest(&self.repository(&image), &image.reference())).await?.is_none() {
+                missing.insert(name);
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Returns the address in the form in which it is parsed.
+    pub(crate) fn address(&self) -> String {
+        format!("{}://{}/{}", if self.is_plain { "http" } else { "https" }, self.host, self.prefix)
+    }
+
     fn namespace(&self, registry: &str) -> String {
         format!("{}{}", self.prefix, registry.to_ascii_lowercase().replace(':', "_"))
     }

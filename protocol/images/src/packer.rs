@@ -32,6 +32,7 @@ pub struct Packer {
     /// The blobs of each pinned manifest and its children.
     blobs: BTreeMap<Digest, Vec<Descriptor>>,
     packed: BTreeSet<Digest>,
+    foreign_layers: BTreeSet<Digest>,
 }
 
 /// The contents of a layout. The configuration of an image is counted as a layer.
@@ -42,6 +43,8 @@ pub struct PackSummary {
     pub bytes: u64,
     /// The number of layers that every site that needs them has confirmed.
     pub omitted_layers: usize,
+    /// The number of layers that are skipped, because registries do not distribute them.
+    pub foreign_layers: usize,
 }
 
 impl Packer {
@@ -59,6 +62,7 @@ impl Packer {
             roots: BTreeMap::new(),
             blobs: BTreeMap::new(),
             packed: BTreeSet::new(),
+            foreign_layers: BTreeSet::new(),
         })
     }
 
@@ -81,7 +85,9 @@ impl Packer {
         let root = match self.roots.entry(image.to_string()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
-                let root = registry.manifest(&image.repository, &image.reference()).await?;
+                let root =
+                    Box::pin(load_manifest(registry, &self.layout, &image.repository, &image.reference())).await?;
+                Box::pin(check_platform(registry, &image.repository, &root, &self.platforms)).await?;
                 // An index that a workload names by digest cannot be changed.
                 entry.insert(if image.digest.is_some() { root } else { root.select(&self.platforms)? })
             }
@@ -91,10 +97,14 @@ impl Packer {
             Entry::Vacant(entry) => {
                 let mut traversal = Traversal::new(root.clone());
                 while let Some(digest) = traversal.next_digest() {
-                    traversal.add(registry.manifest(&image.repository, &digest.to_string()).await?)?;
+                    let reference = digest.to_string();
+                    traversal
+                        .add(Box::pin(load_manifest(registry, &self.layout, &image.repository, &reference)).await?)?;
                 }
                 let manifests = traversal.finish();
                 manifests.iter().try_for_each(|manifest| self.layout.write_manifest(manifest))?;
+                let foreign = manifests.iter().flat_map(|manifest| &manifest.foreign_layers);
+                self.foreign_layers.extend(foreign.map(|layer| layer.digest.clone()));
                 entry.insert(manifests.into_iter().flat_map(|manifest| manifest.blobs).collect())
             }
         };
@@ -120,7 +130,44 @@ impl Packer {
             images: self.roots.len(),
             layers: self.packed.len(),
             bytes: self.packed.iter().filter_map(|digest| sizes.get(digest)).sum(),
+            foreign_layers: self.foreign_layers.len(),
             omitted_layers: sizes.len().saturating_sub(self.packed.len()),
         })
+    }
+}
+
+/// Returns a manifest from the layout, or else pulls it and stores it there, so that a repeated export pulls it no more.
+async fn load_manifest(
+    registry: &mut Registry,
+    layout: &Layout,
+    repository: &str,
+    reference: &str,
+) -> Result<Manifest, ImageError> {
+    let digest = match reference.parse::<Digest>() {
+        Ok(digest) => Some(digest),
+        // The pull repeats any error, with the registry's message.
+        Err(_) => registry.find_manifest(repository, reference).await.ok().flatten().flatten(),
+    };
+    if let Some(stored) = digest.and_then(|digest| layout.read_manifest(&digest).ok()) {
+        return Ok(stored);
+    }
+    let manifest = registry.manifest(repository, reference).await?;
+    layout.write_manifest(&manifest).map(|()| manifest)
+}
+
+/// Checks that an image without an index is built for one of `platforms`. Its configuration names its platform.
+async fn check_platform(
+    registry: &mut Registry,
+    repository: &str,
+    image: &Manifest,
+    platforms: &[Platform],
+) -> Result<(), ImageError> {
+    let Some(config) = image.blobs.first().filter(|_| !platforms.is_empty()) else { return Ok(()) };
+    // The configuration of another artifact, such as the content of an image volume, names no platform.
+    match serde_json::from_slice::<Platform>(&registry.small_blob(repository, &config.digest).await?) {
+        Ok(offered) if offered.is_known() && !platforms.iter().any(|wanted| wanted.selects(&offered)) => {
+            Err(ImageError::NoPlatform { available: offered.to_string() })
+        }
+        _ => Ok(()),
     }
 }

@@ -28,6 +28,8 @@ const STALL_TIME_MAX: Duration = Duration::from_secs(60);
 const ATTEMPTS_MAX: u32 = 4;
 /// The delays between the attempts of one operation.
 const RETRY: Backoff<Duration> = Backoff::doubling(Duration::from_millis(250), Duration::from_secs(1));
+/// The longest `Retry-After` for which a request waits.
+const RETRY_AFTER_SECONDS_MAX: u64 = 120;
 /// The number of characters that are shown of a registry's error message.
 const MESSAGE_CHARS_MAX: usize = 300;
 
@@ -100,6 +102,30 @@ impl Registry {
             return Err(self.invalid(format!("the content of {reference} does not match its digest")));
         }
         Ok(manifest)
+    }
+
+    /// Returns `None` if the registry lacks a manifest, and otherwise its digest if the registry states it. Registries do
+    /// not count this request as a pull.
+    pub(crate) async fn find_manifest(
+        &mut self,
+        repository: &str,
+        reference: &str,
+    ) -> Result<Option<Option<Digest>>, ImageError> {
+        let request = self.request(Method::HEAD, repository, &format!("manifests/{reference}"));
+        let response = self.send(repository, request.header(header::ACCEPT, MEDIA_TYPES.join(", "))).await?;
+        if response.status() == StatusCode::NOT_FOUND {
+            return Ok(None);
+        }
+        let response = self.require_success(repository, response).await?;
+        let digest = response.headers().get("docker-content-digest").and_then(|value| value.to_str().ok());
+        Ok(Some(digest.and_then(|digest| digest.parse().ok())))
+    }
+
+    /// Fetches a blob that is at most as large as a manifest.
+    pub(crate) async fn small_blob(&mut self, repository: &str, digest: &Digest) -> Result<Bytes, ImageError> {
+        let request = self.request(Method::GET, repository, &format!("blobs/{digest}"));
+        let response = self.send(repository, request).await?;
+        self.read(self.require_success(repository, response).await?).await
     }
 
     pub(crate) async fn put_manifest(
@@ -181,6 +207,10 @@ impl Registry {
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             return Err(ImageError::Denied { registry, repository: repository.to_owned() });
         }
+        let delay = response.headers().get(header::RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse::<u64>().ok());
+        if let Some(seconds) = delay.filter(|_| status == StatusCode::TOO_MANY_REQUESTS) {
+            return Err(ImageError::Limited { registry, seconds });
+        }
         let body = self.read(response).await.unwrap_or_default();
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let message = body.pointer("/errors/0/message").and_then(Value::as_str).or_else(|| status.canonical_reason());
@@ -220,10 +250,14 @@ struct Attempts(u32);
 impl Attempts {
     /// Waits until the next attempt is due, or returns the error if it is permanent or no attempt is left.
     async fn wait_or_fail(&mut self, error: ImageError) -> Result<(), ImageError> {
-        if !error.is_transient() || self.0 + 1 >= ATTEMPTS_MAX {
+        let requested = match &error {
+            ImageError::Limited { seconds, .. } if *seconds <= RETRY_AFTER_SECONDS_MAX => Some(*seconds),
+            _ => None,
+        };
+        if (requested.is_none() && !error.is_transient()) || self.0 + 1 >= ATTEMPTS_MAX {
             return Err(error);
         }
-        sleep(RETRY.delay(self.0)).await;
+        sleep(RETRY.delay(self.0).max(Duration::from_secs(requested.unwrap_or(0)))).await;
         self.0 += 1;
         Ok(())
     }

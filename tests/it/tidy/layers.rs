@@ -122,6 +122,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "windlass-hub",
         &[
             "windlass-plugin",
+            "windlass-sops",
             "windlass-encryption",
             "windlass-airgap",
             "windlass-compression",

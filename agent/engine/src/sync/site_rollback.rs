@@ -1,7 +1,7 @@
 //! Rolls back a release at an air-gapped site, where the hub's decision would take days to arrive.
 //!
 //! Invariant: a rollback restores the newest other version that was healthy at this site, and lasts until the hub
-//! releases again, a sync is requested, or a user cancels it. Restarts and repeated imports do not end it. The rest of
+//! releases other manifests, a sync is requested, or a user cancels it. Restarts and repeated imports do not end it. The rest of
 //! the reconciler sees an ordinary assignment that releases the earlier version, and the hub sees a failed sync.
 
 use serde::{Deserialize, Serialize};
@@ -118,6 +118,11 @@ impl SiteRollbacks {
         self.replaced = None;
         let Some(site) = &record.site else { return assignment };
         if let Some(rolled_back) = site.rolled_back(&assignment) {
+            if site.ordinal != assignment.ordinal
+                && let Some((site, released)) = record.edit().site.as_mut().zip(assignment.released.clone())
+            {
+                (site.ordinal, site.current.bundle) = (assignment.ordinal, released);
+            }
             self.replaced = Some(Box::new(assignment));
             return rolled_back;
         }

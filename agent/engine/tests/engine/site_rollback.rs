@@ -140,6 +140,20 @@ fn a_requested_sync_ends_a_rollback() {
 }
 
 #[test]
+fn a_rollback_outlasts_another_release_of_the_same_manifests() {
+    let mut site = Site::new(true, POLICY);
+    site.import(&[deployment("web", "good:1")]);
+    assert!(site.driver.reconciler.roll_back_at_site("test", site.driver.now));
+    site.settle();
+    site.import(&[deployment("web", "good:1")]);
+    site.restart();
+    site.settle();
+    assert_eq!((site.image().as_str(), site.progress()), ("good:0", Some(SiteRollbackProgress::Applied)));
+    site.import(&[deployment("web", "good:2")]);
+    assert_eq!((site.image().as_str(), site.progress()), ("good:2", None));
+}
+
+#[test]
 fn a_hold_does_not_block_a_rollback() {
     let mut site = Site::new(true, POLICY);
     site.import(&[deployment("web", "good:1")]);

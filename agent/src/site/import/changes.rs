@@ -1,10 +1,9 @@
-//! Describes how an export differs from the desired state on the site's disk. It never shows the values of a Secret.
+//! Computes the effects of an import on the Applications that the site runs. It never shows the values of a Secret.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use serde_json::Value;
-use windlass_airgap::export::SiteIndex;
 use windlass_engine::ResumePoint;
 use windlass_formats::{unified, yaml};
 use windlass_model::{
@@ -15,9 +14,10 @@ use windlass_model::{
 };
 use windlass_protocol::{
     message::{Assignment, BundleRef, Cascade, Delta, Operation, Tombstone},
-    rules::{ClusterRules, FreezeRules, RulesDocument},
+    rules::{ClusterRules, FreezeRules},
 };
 
+use super::settings;
 use crate::{
     checkpoint::{Checkpoint, RestoredState},
     limits::Limits,
@@ -26,19 +26,27 @@ use crate::{
 /// The size at which the diff of the manifests is cut off.
 const DIFF_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The change of one Application.
+/// Everything that an import changes at the site.
 #[derive(Debug)]
-struct ApplicationChange<'a> {
-    application: &'a NamespacedName,
-    description: String,
-    /// The bundles whose manifests are compared.
-    bundles: [Option<&'a BundleRef>; 2],
+pub(super) struct ImportEffects {
+    pub(super) applications: Vec<ApplicationChange>,
+    /// The assignments that the agent reconciles after the import, with the rollbacks that last.
+    pub(super) assignments: Vec<Assignment>,
+    /// The rules after the import.
+    pub(super) rules: ClusterRules,
+    /// One line for each change of keys, trust or settings.
+    cluster: Vec<String>,
+    /// The annotations of Secrets that a diff masks.
+    masked: Vec<String>,
 }
 
-impl ApplicationChange<'_> {
-    fn line(&self) -> String {
-        format!("{}: {}\n", self.application, self.description)
-    }
+/// The change of one Application.
+#[derive(Debug)]
+pub(super) struct ApplicationChange {
+    pub(super) application: NamespacedName,
+    description: String,
+    /// The bundles that the site runs before and after the import.
+    pub(super) bundles: [Option<BundleRef>; 2],
 }
 
 /// An Application's freeze before and after the import, and what the site has run meanwhile.
@@ -67,6 +75,11 @@ impl<'a> FreezeChange<'a> {
         }
     }
 
+    /// Returns the assignment that the agent reconciles in place of this one, if the site's rollback applies to it.
+    fn rolled_back(self, assignment: &Assignment) -> Option<Assignment> {
+        self.progress?.site.as_ref()?.rolled_back(assignment)
+    }
+
     /// Returns whether the stored freeze has kept a requested sync from starting.
     fn has_delayed(self, operation: &Operation) -> bool {
         self.old.is_some_and(|freeze| operation.id <= freeze.operation)
@@ -74,87 +87,118 @@ impl<'a> FreezeChange<'a> {
     }
 }
 
-/// Returns one line for each Application that the export changes. `rules` are those of the export.
-pub(super) fn summary(stored: &RestoredState, desired: &Delta, rules: &ClusterRules) -> String {
-    let lines: String = changes(stored, desired, rules).iter().map(ApplicationChange::line).collect();
-    if lines.is_empty() { "No Application changes.\n".to_owned() } else { lines }
-}
-
-/// Returns the [`summary`], followed by a unified diff of each changed manifest.
-pub(super) fn diff(disk: &Checkpoint, index: &SiteIndex, limits: &Limits) -> anyhow::Result<String> {
-    let stored = disk.restore()?;
-    let rules = RulesDocument::new(index.rules.clone().into_bytes()).rules()?;
-    let settings = [&rules.settings, &stored.rules.settings].into_iter();
-    let masked = settings.filter_map(|settings| settings.get(secrets::MASKED_ANNOTATIONS_KEY));
-    let masked: Vec<String> = masked.flat_map(|names| secrets::annotation_names(names)).collect();
-    let mut text = summary(&stored, &index.desired, &rules);
-    for ApplicationChange { application, bundles: [old, new], .. } in changes(&stored, &index.desired, &rules) {
-        // A lost bundle is shown as empty, because this export may be the one that repairs the site.
-        let old = resources(disk, old, limits).unwrap_or_default();
-        let new = resources(disk, new, limits).with_context(|| format!("Application {application}"))?;
-        let keys: BTreeSet<&ResourceKey> = old.keys().chain(new.keys()).collect();
-        for key in keys.into_iter().filter(|key| old.get(*key) != new.get(*key)) {
-            if text.len() > DIFF_BYTES_MAX {
-                return Ok(format!(
-                    "{text}\nThe rest of the diff is omitted, because it exceeds {DIFF_BYTES_MAX} bytes.\n"
-                ));
-            }
-            let lines = manifest_diff(key, manifest(disk, old.get(key))?, manifest(disk, new.get(key))?, &masked);
-            text.push_str(&format!("\n===== {application}: {key} =====\n{}\n", lines.join("\n")));
+impl ImportEffects {
+    /// Compares an export's desired state and rules with the site's. `cluster` has the lines about changes of trust.
+    pub(super) fn new(stored: &RestoredState, desired: &Delta, rules: ClusterRules, mut cluster: Vec<String>) -> Self {
+        let settings = [&rules.settings, &stored.rules.settings].into_iter();
+        let masked = settings.filter_map(|settings| settings.get(secrets::MASKED_ANNOTATIONS_KEY));
+        let masked: Vec<String> = masked.flat_map(|names| secrets::annotation_names(names)).collect();
+        if !stored.is_empty() {
+            cluster.extend(settings::cluster_changes(&stored.rules, &rules));
         }
+        let assigned = stored.assignments.iter().map(|record| &record.assignment);
+        let mut old: BTreeMap<_, _> = assigned.map(|it| ((&it.application, it.uid.as_str()), it)).collect();
+        let mut new: BTreeMap<_, _> =
+            desired.assignments.iter().map(|it| ((&it.application, it.uid.as_str()), it)).collect();
+        let (mut applications, mut assignments) = (Vec::new(), Vec::new());
+        for tombstone in &desired.tombstones {
+            let key = (&tombstone.application, tombstone.uid.as_str());
+            // The export has the assignment of a deletion for an agent that has lost its own.
+            let (own, exported) = (old.remove(&key), new.remove(&key));
+            let is_known = stored.tombstones.iter().any(|it| (&it.application, it.uid.as_str()) == key);
+            applications.extend(deletion(own.or(exported), is_known, tombstone, FreezeChange::of(stored, &rules, key)));
+        }
+        for (key, assignment) in new {
+            let (freeze, old) = (FreezeChange::of(stored, &rules, key), old.remove(&key));
+            let (before, after) = (stored.rules.of(key.0, key.1), rules.of(key.0, key.1));
+            let changed_rules = settings::application_changes(old.map(|_| &before), &after);
+            applications.extend(update(old, assignment, freeze, changed_rules));
+            assignments.push(freeze.rolled_back(assignment).unwrap_or_else(|| assignment.clone()));
+        }
+        for (application, _) in old.into_keys() {
+            let description = "held by the hub or unknown to it, so it keeps running unchanged".to_owned();
+            applications.push(ApplicationChange {
+                application: application.clone(),
+                description,
+                bundles: [None, None],
+            });
+        }
+        Self { applications, assignments, rules, cluster, masked }
     }
-    Ok(text)
+
+    /// Returns one line for each Application that changes, followed by the changes for the whole cluster.
+    pub(super) fn summary(&self) -> String {
+        let mut lines: Vec<String> =
+            self.applications.iter().map(|it| format!("{}: {}", it.application, it.description)).collect();
+        if lines.is_empty() {
+            lines.push("No Application changes.".to_owned());
+        }
+        lines.extend(self.cluster.iter().cloned());
+        lines.join("\n") + "\n"
+    }
+
+    /// Returns the [summary](Self::summary), followed by a unified diff of each changed manifest.
+    pub(super) fn diff(&self, disk: &Checkpoint, limits: &Limits) -> anyhow::Result<String> {
+        let mut text = self.summary();
+        for ApplicationChange { application, bundles: [old, new], .. } in &self.applications {
+            // A lost bundle is shown as empty, because this export may be the one that repairs the site.
+            let old = resources(disk, old.as_ref(), limits).unwrap_or_default();
+            let new = resources(disk, new.as_ref(), limits).with_context(|| format!("Application {application}"))?;
+            let keys: BTreeSet<&ResourceKey> = old.keys().chain(new.keys()).collect();
+            for key in keys.into_iter().filter(|key| old.get(*key) != new.get(*key)) {
+                if text.len() > DIFF_BYTES_MAX {
+                    return Ok(format!(
+                        "{text}\nThe rest of the diff is omitted, because it exceeds {DIFF_BYTES_MAX} bytes.\n"
+                    ));
+                }
+                let (old, new) = (manifest(disk, old.get(key))?, manifest(disk, new.get(key))?);
+                let lines = manifest_diff(key, old, new, &self.masked);
+                text.push_str(&format!("\n===== {application}: {key} =====\n{}\n", lines.join("\n")));
+            }
+        }
+        Ok(text)
+    }
 }
 
-fn changes<'a>(stored: &'a RestoredState, desired: &'a Delta, rules: &ClusterRules) -> Vec<ApplicationChange<'a>> {
-    let identify = |assignment: &'a Assignment| ((&assignment.application, assignment.uid.as_str()), assignment);
-    let mut old: BTreeMap<_, _> = stored.assignments.iter().map(|record| identify(&record.assignment)).collect();
-    let mut new: BTreeMap<_, _> = desired.assignments.iter().map(identify).collect();
-    let mut changes = Vec::new();
-    for tombstone in &desired.tombstones {
-        let key = (&tombstone.application, tombstone.uid.as_str());
-        new.remove(&key);
-        changes.extend(deletion(old.remove(&key), tombstone, FreezeChange::of(stored, rules, key)));
-    }
-    for (key, assignment) in new {
-        changes.extend(update(old.remove(&key), assignment, FreezeChange::of(stored, rules, key)));
-    }
-    for (application, _) in old.into_keys() {
-        let description = "held by the hub or unknown to it, so it keeps running unchanged".to_owned();
-        changes.push(ApplicationChange { application, description, bundles: [None, None] });
-    }
-    changes
-}
-
-fn deletion<'a>(
-    old: Option<&'a Assignment>,
-    tombstone: &'a Tombstone,
+/// Describes a deletion, unless the site has already begun it. `is_known` is whether the site has its tombstone.
+fn deletion(
+    assignment: Option<&Assignment>,
+    is_known: bool,
+    tombstone: &Tombstone,
     freeze: FreezeChange<'_>,
-) -> Option<ApplicationChange<'a>> {
+) -> Option<ApplicationChange> {
     let [has_waited, waits] = [freeze.old, freeze.new].map(|rules| rules.is_some_and(|it| !it.permits_deletion));
     let (description, removed) = match tombstone.cascade {
         Cascade::Orphan => ("deleted, and its resources are kept", None),
         Cascade::Background | Cascade::Foreground if waits => ("its deletion waits for the end of the freeze", None),
         Cascade::Background | Cascade::Foreground => {
-            ("deleted with its resources", old.and_then(|old| old.released.as_ref()))
+            let running =
+                assignment.and_then(|it| freeze.rolled_back(it).map_or_else(|| it.released.clone(), |it| it.released));
+            ("deleted with its resources", running)
         }
     };
-    (old.is_some() || has_waited).then(|| ApplicationChange {
-        application: &tombstone.application,
+    (!is_known || has_waited).then(|| ApplicationChange {
+        application: tombstone.application.clone(),
         description: description.to_owned(),
         bundles: [removed, None],
     })
 }
 
-fn update<'a>(
-    old: Option<&'a Assignment>,
-    new: &'a Assignment,
-    freeze: FreezeChange<'a>,
-) -> Option<ApplicationChange<'a>> {
+/// Describes the change of an assignment. `changed_rules` are the changes of its pause and sync windows.
+fn update(
+    old: Option<&Assignment>,
+    new: &Assignment,
+    freeze: FreezeChange<'_>,
+    changed_rules: Vec<String>,
+) -> Option<ApplicationChange> {
+    let restored = old.and_then(|old| freeze.rolled_back(old)).and_then(|it| it.released);
+    let stays_rolled_back = restored.is_some() && freeze.rolled_back(new).is_some();
     let known = old.and_then(|old| old.operation.as_ref()).filter(|it| !freeze.has_delayed(it));
     let requested = new.operation.as_ref().filter(|it| Some(*it) != known && !it.terminate && !it.dry_run);
-    let before = old.and_then(|old| freeze.running(old));
+    let requested = requested.filter(|_| !stays_rolled_back);
+    let before = restored.as_ref().or_else(|| old.and_then(|old| freeze.running(old)));
     let after = requested.and_then(|operation| operation.bundle.as_ref()).or(new.released.as_ref());
+    let after = if stays_rolled_back { before } else { after };
     let mut parts = Vec::new();
     match (before, after) {
         (Some(before), Some(after)) if before.digest != after.digest => {
@@ -175,18 +219,26 @@ fn update<'a>(
         (Some(_), None) => parts.insert(0, "no longer frozen".to_owned()),
         _ => {}
     }
+    match &restored {
+        Some(bundle) if stays_rolled_back => {
+            parts.push(format!("stays rolled back to {} at the site", bundle.revision))
+        }
+        Some(_) => parts.push("ends the rollback at the site".to_owned()),
+        None => {}
+    }
     if old.is_some_and(|old| old.policy != new.policy || old.namespace != new.namespace) {
         parts.push("settings changed".to_owned());
     }
-    let bundles = [before, after.filter(|_| !waits).or(before)];
+    parts.extend(changed_rules);
+    let bundles = [before.cloned(), after.filter(|_| !waits).or(before).cloned()];
     (!parts.is_empty()).then(|| ApplicationChange {
-        application: &new.application,
+        application: new.application.clone(),
         description: parts.join("; "),
         bundles,
     })
 }
 
-fn resources(
+pub(super) fn resources(
     disk: &Checkpoint,
     bundle: Option<&BundleRef>,
     limits: &Limits,
@@ -195,7 +247,7 @@ fn resources(
     Ok(listed.into_iter().flatten().map(|resource| (resource.key, resource.digest)).collect())
 }
 
-fn manifest(disk: &Checkpoint, digest: Option<&Digest>) -> anyhow::Result<Option<Value>> {
+pub(super) fn manifest(disk: &Checkpoint, digest: Option<&Digest>) -> anyhow::Result<Option<Value>> {
     let content = digest.map(|digest| disk.blob(*digest)).transpose()?.flatten();
     Ok(content.map(|content| serde_json::from_slice(&content)).transpose()?)
 }
@@ -228,9 +280,47 @@ mod tests {
         let begins = FreezeChange { old: None, new: frozen, progress: Some(&point) };
         let ends = FreezeChange { old: frozen, new: None, ..begins };
         let [waiting, deployed] = [(&first, begins), (&second, ends)]
-            .map(|(old, freeze)| update(Some(old), &second, freeze).unwrap().description);
+            .map(|(old, freeze)| update(Some(old), &second, freeze, Vec::new()).unwrap().description);
         assert_eq!(waiting, "revision v1 -> v2; waits for the end of the freeze");
         assert_eq!(deployed, "no longer frozen; revision v1 -> v2");
+    }
+
+    #[test]
+    fn a_rollback_at_the_site_is_listed_as_lasting_or_ending() {
+        use windlass_engine::site::{ReleaseTrial, SiteReleases, SiteRollback, SiteVersion};
+
+        let application = NamespacedName::new("argocd", "a");
+        let bare = Tombstone { application, uid: "u".to_owned(), cascade: Cascade::Orphan }.assignment();
+        let release = |revision: &str| Assignment {
+            released: Some(BundleRef { digest: Digest::of(revision.as_bytes()), revision: revision.to_owned() }),
+            ..bare.clone()
+        };
+        let (at, operation) = Default::default();
+        let site = SiteReleases {
+            ordinal: bare.ordinal,
+            current: SiteVersion::of(&release("v2")).unwrap(),
+            import: Default::default(),
+            trial: ReleaseTrial::Unhealthy,
+            previous: SiteVersion::of(&release("v1")),
+            rollback: Some(SiteRollback { reason: String::new(), at, operation, sequence: 0 }),
+        };
+        let point = ResumePoint { site: Some(site), ..ResumePoint::default() };
+        let freeze = FreezeChange { old: None, new: None, progress: Some(&point) };
+        let [lasting, ending] = ["v2", "v3"].map(|revision| {
+            let new = Assignment { ordinal: bare.ordinal.next(), ..release(revision) };
+            update(Some(&release("v2")), &new, freeze, Vec::new()).unwrap().description
+        });
+        assert_eq!(lasting, "stays rolled back to v1 at the site");
+        assert_eq!(ending, "revision v1 -> v3; ends the rollback at the site");
+    }
+
+    #[test]
+    fn a_deletion_is_listed_for_an_agent_that_never_had_the_application() {
+        let application = NamespacedName::new("argocd", "a");
+        let tombstone = Tombstone { application, uid: "u".to_owned(), cascade: Cascade::Background };
+        let freeze = FreezeChange { old: None, new: None, progress: None };
+        assert_eq!(deletion(None, false, &tombstone, freeze).unwrap().description, "deleted with its resources");
+        assert!(deletion(None, true, &tombstone, freeze).is_none());
     }
 
     #[test]

@@ -8,7 +8,8 @@ use windlass_airgap::report::{REPORT_BYTES_MAX, SiteReport};
 use windlass_formats::{json::Json, time::Millis};
 use windlass_hub_core::{
     Command, ObjectKey,
-    air_gap::{AirGapCommand, ReportHeader, ReportRefusal, split_statuses},
+    air_gap::{AirGapCommand, DeliveryChange, ReportHeader, ReportRefusal, split_statuses},
+    feature::Feature,
     holds::HoldCommand,
 };
 use windlass_model::{ids::Digest, resource::Kind};
@@ -101,6 +102,9 @@ impl ApiServer {
         }
         let replaces = state.cluster(&uid).and_then(|record| record.key);
         let is_new = replaces != Some(key);
+        if let Some(refusal) = is_new.then(|| state.key_refusal(&uid, key)).flatten() {
+            return Err(conflict(refusal.to_string()));
+        }
         if let Some(enrolled) = replaces.filter(|_| is_new && !replaces_agent) {
             return Err(conflict(format!(
                 "the report is signed by the key {}, but the key {} is enrolled for the cluster; if the site has a new \
@@ -125,12 +129,18 @@ impl ApiServer {
         self.compare_site_history(request, &header, &mut report).await?;
         let details = prepare_statuses(&mut report, self.context.replica.time_of_day());
         let _leases = self.context.backend.store_details(details).await?;
-        let SiteReport { applications, created_at, recipient, facts, inventory, .. } = report;
+        let SiteReport { applications, created_at, recipient, facts, inventory, export, .. } = report;
         let mut parts = 0_u32;
         for statuses in split_statuses(applications) {
             let command = AirGapCommand::Statuses { report: header.clone(), part: parts, statuses };
             self.propose_for_site(request, command).await?;
             parts += 1;
+        }
+        let replica = &self.context.replica;
+        if replica.state().has(Feature::SiteDeliveries) {
+            let export = export.map(|order| (order.epoch, order.sequence));
+            let command = DeliveryChange::Imported { report: header.clone(), export }.command(&header.cluster);
+            replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
         }
         let facts = Json(facts);
         let command = AirGapCommand::Reported { report: header, parts, created_at, recipient, facts, inventory };

@@ -16,6 +16,10 @@ use crate::{
     state::{AssignmentRecord, ClusterRecord, has_sync_failed},
 };
 
+/// The maximum number of changed parts that the reason for an export names.
+const NAMED_PARTS_MAX: usize = 8;
+const UNCONFIRMED_EXPORT: &str = "no report shows that the site has imported the last export";
+
 impl AirGapRecord {
     /// Returns whether the site has confirmed that it has stored the cluster's current desired state.
     fn is_delivered(&self, cluster: &ClusterRecord, epoch: Epoch) -> bool {
@@ -84,14 +88,17 @@ impl State {
     pub(crate) fn air_gap_status(&self, uid: &str) -> Option<Value> {
         let (site, cluster, epoch) = (self.air_gap(uid)?, self.cluster(uid)?, self.meta.epoch);
         let awaited = self.awaited_report(uid, site, cluster);
-        let has_due_deletion =
-            self.has(Feature::DeletionRecords) && cluster.key.is_some() && self.due_deletions(uid).next().is_some();
+        let needed = self.needed_export(uid, site, cluster);
         let mut fields = vec![
-            ("needsExport", json!(site.needs_export(cluster, epoch) || has_due_deletion)),
+            ("needsExport", json!(needed.is_some())),
             ("awaitsReport", json!(awaited.is_some())),
             ("reportDeadline", json!(site.report_deadline().human_duration())),
         ];
         fields.extend(awaited.map(|reason| ("awaitsReportReason", json!(reason))));
+        if let Some(delivery) = self.site_delivery(uid) {
+            fields.extend(needed.map(|reason| ("needsExportReason", json!(reason))));
+            fields.extend(delivery.transit_warning().map(|warning| ("transitWarning", json!(warning))));
+        }
         if let Some(export) = site.export {
             fields.push(("lastExportAt", json!(export.at.rfc3339())));
             fields.push(("exportedGeneration", json!(export.generation.0)));
@@ -111,6 +118,21 @@ impl State {
         Some(Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()))
     }
 
+    /// Returns why a site needs an export: the parts of its description that differ from the last one that was sent.
+    fn needed_export(&self, uid: &str, site: &AirGapRecord, cluster: &ClusterRecord) -> Option<String> {
+        cluster.key?;
+        let has_due_deletion = self.has(Feature::DeletionRecords) && self.due_deletions(uid).next().is_some();
+        let mut parts = Vec::new();
+        parts.extend(site.needs_export(cluster, self.meta.epoch).then_some("releases"));
+        parts.extend(has_due_deletion.then_some("deletions"));
+        match self.site_delivery(uid).map(|record| (&record.wanted, &record.sent)) {
+            Some((Some(wanted), Some(sent))) => parts.extend(wanted.changes_since(sent).take(NAMED_PARTS_MAX)),
+            Some((Some(_), None)) => return Some("no export has recorded the site's keys and settings".to_owned()),
+            _ => {}
+        }
+        (!parts.is_empty()).then(|| format!("changed since the last export: {}", parts.join(", ")))
+    }
+
     /// Returns the first reason why the hub needs another report from a site.
     fn awaited_report(&self, uid: &str, site: &AirGapRecord, cluster: &ClusterRecord) -> Option<String> {
         let epoch = self.meta.epoch;
@@ -118,7 +140,10 @@ impl State {
             let is_unconfirmed = site.export.is_some_and(|it| {
                 it.epoch == epoch && (it.generation > cluster.acknowledged || it.generation == cluster.generation)
             });
-            return is_unconfirmed.then(|| "no report shows that the site has imported the last export".to_owned());
+            return is_unconfirmed.then(|| UNCONFIRMED_EXPORT.to_owned());
+        }
+        if self.site_delivery(uid).is_some_and(|record| record.unconfirmed.is_some()) {
+            return Some(UNCONFIRMED_EXPORT.to_owned());
         }
         if let Some(tombstone) = cluster.tombstones.values().next() {
             return Some(format!("no report shows that the deletion of {} has finished", tombstone.application));

@@ -85,8 +85,9 @@ fn age_condition(inputs: &StatusInputs<'_>, now: Millis) -> Option<Condition> {
     let uid = &state.on_agent(application)?.cluster;
     if let Some(site) = state.air_gap(uid).filter(|site| site.report > 0) {
         let (name, age) = (&cluster.name, age(now.since(site.imported_at)));
+        let running = inputs.reported_revision_message().map(|running| format!("; {running}")).unwrap_or_default();
         let message =
-            format!("the status is from the last report of the air-gapped cluster {name}, imported {age} ago");
+            format!("the status is from the last report of the air-gapped cluster {name}, imported {age} ago{running}");
         let last_transition_time = Some(site.imported_at.rfc3339());
         return Some(Condition { last_transition_time, ..Condition::new(conditions::STATUS_OUTDATED, message) });
     }

@@ -90,6 +90,8 @@ pub struct Site<'a> {
     pub anchor: Anchor<'a>,
     /// The digest of the agent's public key.
     pub agent_key: Digest,
+    /// The name of the Cluster that the agent has enrolled for or requested, if it has one.
+    pub cluster: Option<&'a str>,
     /// The UID of the site's Cluster, or `None` before enrolment.
     pub cluster_uid: Option<&'a str>,
     /// The order of the latest export that the site imported.
@@ -114,25 +116,36 @@ impl SiteIndex {
 
     /// Parses an index file, and returns it only if `site` may import it.
     pub fn verify(text: &str, site: &Site<'_>) -> Result<Self, Refusal> {
+        let index = Self::authenticate(text, site)?;
+        index.check_order(site).map(|()| index)
+    }
+
+    /// Parses an index file, and returns it only if the site's own hubs made it for the site, however long ago.
+    pub fn authenticate(text: &str, site: &Site<'_>) -> Result<Self, Refusal> {
         let (index, json, signature) = parse(text)?;
         if !site.anchor.issuer(&index.chain)?.verify(PURPOSE, json.as_bytes(), &signature) {
             return Err(Refusal::Forged);
         }
-        if index.agent_key != site.agent_key {
+        if index.agent_key != site.agent_key || site.cluster.is_some_and(|name| name != index.cluster) {
             return Err(Refusal::Foreign { sites: index.cluster });
         }
         if let Some(enrolled) = site.cluster_uid.filter(|uid| *uid != index.cluster_uid) {
             let (cluster, uid) = (index.cluster, index.cluster_uid);
             return Err(Refusal::OtherCluster { cluster, uid, enrolled: enrolled.to_owned() });
         }
-        let order = index.order;
+        Ok(index)
+    }
+
+    /// Checks that the index is newer than the site's desired state.
+    pub fn check_order(&self, site: &Site<'_>) -> Result<(), Refusal> {
+        let order = self.order;
         if site.imported == Some(order) {
             return Err(Refusal::Replayed { order });
         }
-        if site.imported > Some(order) || site.desired > (index.desired.epoch, index.desired.to) {
+        if site.imported > Some(order) || site.desired > (self.desired.epoch, self.desired.to) {
             return Err(Refusal::Older { order });
         }
-        Ok(index)
+        Ok(())
     }
 
     /// Checks that the hubs know the desired state with the site's mark. Otherwise the export could undo it.

@@ -61,9 +61,11 @@ impl Export {
         self.contents.sites.keys().map(String::as_str)
     }
 
-    /// Returns the text of the index for the agent whose public key has this digest.
-    pub fn index_for(&self, agent_key: &Digest) -> Result<String, Refusal> {
-        let Some((cluster, _)) = self.contents.sites.iter().find(|(_, key)| *key == agent_key) else {
+    /// Returns the text of the index for the agent whose public key has this digest, and whose Cluster has this name if
+    /// it is known.
+    pub fn index_for(&self, agent_key: &Digest, name: Option<&str>) -> Result<String, Refusal> {
+        let is_own = |cluster: &str, key: &Digest| key == agent_key && name.is_none_or(|name| name == cluster);
+        let Some((cluster, _)) = self.contents.sites.iter().find(|(cluster, key)| is_own(cluster, key)) else {
             let mut sites = self.sites().take(NAMED_MAX).collect::<Vec<_>>().join(", ");
             if self.contents.sites.len() > NAMED_MAX {
                 sites = format!("{sites} and {} more", self.contents.sites.len() - NAMED_MAX);

@@ -28,7 +28,7 @@ pub enum Refusal {
     Unsupported { version: u32 },
     /// The export has no index for this agent's key.
     #[error(
-        "the export is foreign: it was made for {sites}, and not for this agent's key; run `windlass airgap export` \
+        "the export is foreign: it was made for {sites}, and not for this agent's name and key; run `windlass airgap export` \
          for this site's Cluster, and import this site's report first if its agent is new"
     )]
     Foreign { sites: String },

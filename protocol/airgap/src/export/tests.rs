@@ -86,6 +86,7 @@ impl Hub {
         Site {
             anchor: Anchor::Pin(self.root.pin()),
             agent_key: key_of(cluster),
+            cluster: None,
             cluster_uid: None,
             imported: None,
             desired: (Epoch::ZERO, Generation::ZERO),
@@ -112,7 +113,7 @@ impl Hub {
 /// Returns the blobs that a site gets from an export.
 fn import(directory: &Path, site: &Site<'_>) -> Result<BTreeSet<Vec<u8>>, Refusal> {
     let export = Export::open(directory)?;
-    let index = SiteIndex::verify(&export.index_for(&site.agent_key)?, site)?;
+    let index = SiteIndex::verify(&export.index_for(&site.agent_key, site.cluster)?, site)?;
     index.blobs.values().map(|entry| entry.open(&export.stored(entry)?, &AGE_KEY)).collect()
 }
 
@@ -280,4 +281,20 @@ fn only_an_unfinished_export_is_overwritten() {
     hub.export(directory.path(), 100, &[("b", [].as_slice())]);
     assert!(!directory.path().join("sites/a.index").exists());
     assert!(matches!(create(), Err(WriteError::Occupied { .. })));
+}
+
+#[test]
+fn a_site_refuses_an_index_for_its_key_under_another_name() {
+    let hub = Hub::new();
+    let named = |name| Site { cluster: Some(name), ..hub.site("a") };
+    assert!(SiteIndex::verify(&hub.signed("a"), &named("a")).is_ok());
+    assert!(matches!(SiteIndex::authenticate(&hub.signed("a"), &named("b")), Err(Refusal::Foreign { .. })));
+}
+
+#[test]
+fn an_agent_reads_the_formats_that_it_lists_or_else_the_first() {
+    use serde_json::json;
+
+    assert!(reads_format(&json!({})) && reads_format(&json!({FORMATS_FACT: [1, 2]})));
+    assert!(!reads_format(&json!({FORMATS_FACT: [2]})));
 }

@@ -24,6 +24,10 @@ pub struct ExportPreview {
     pub generation: Generation,
     /// The images of the manifests that the site may apply.
     pub images: BTreeSet<String>,
+    /// Those of `images` that are not in the releases which the site last reported as applied.
+    pub new_images: BTreeSet<String>,
+    /// The problems that the import will have, according to the site's last report.
+    pub warnings: Vec<String>,
     /// The image layers that the site's latest report confirmed.
     pub image_layers: BTreeSet<String>,
 }

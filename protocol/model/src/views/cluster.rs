@@ -71,6 +71,8 @@ view! {
     /// The state of the file exchange with an air-gapped cluster.
     pub struct AirGapRef<'a> {
         needs_export: bool = "needsExport",
+        needs_export_reason: &'a str = "needsExportReason",
+        transit_warning: &'a str = "transitWarning",
         awaits_report: bool = "awaitsReport",
         awaits_report_reason: &'a str = "awaitsReportReason",
         last_export_at: &'a str = "lastExportAt",

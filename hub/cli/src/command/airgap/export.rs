@@ -55,11 +55,17 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
     let mut images = ImageExport::new(options.images, &options.output)?;
     let mut writer = ExportWriter::create(&options.output, part_bytes)?;
     let mut table = Table::new(&["CLUSTER", "EXPORT", "APPS", "INCLUDED", "OMITTED"]);
-    let mut deletions = Vec::new();
+    let (mut deletions, mut warnings) = (Vec::new(), Vec::new());
     for cluster in &clusters {
         let mut request = ExportRequest { full: options.full, ..ExportRequest::default() };
+        let site = preview(client, cluster).await.with_context(|| format!("cannot export cluster '{cluster}'"))?;
+        warnings
+            .extend(site.warnings.iter().map(|warning| format!("warning: cluster '{cluster}': {}", clean(warning))));
+        if images.is_none() && !site.image_layers.is_empty() && !site.new_images.is_empty() {
+            warnings.push(missing_images_message(cluster, &site.new_images));
+        }
         if let Some(images) = &mut images {
-            let packed = async { images.pack(preview(client, cluster).await?, &mut request, output).await };
+            let packed = images.pack(site, &mut request, output);
             Box::pin(packed).await.with_context(|| format!("cannot export the images of cluster '{cluster}'"))?;
         }
         let index = download(client, cluster, &request, &mut writer).await;
@@ -76,12 +82,25 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
     for deletion in deletions {
         output.line(deletion)?;
     }
+    for warning in warnings {
+        output.print_message(warning);
+    }
     output.print_message(format!(
         "wrote the export to {}, with {bytes} bytes of manifests; carry the directory to each site, and run \
          `windlass-agent import DIR --data DATA` there",
         options.output.display()
     ));
     Ok(())
+}
+
+/// Returns the warning for a site that gets its images from exports, if this one has none.
+fn missing_images_message(cluster: &str, images: &BTreeSet<String>) -> String {
+    let names: Vec<&str> = images.iter().map(String::as_str).collect();
+    format!(
+        "warning: cluster '{cluster}': the export needs images that the site has not reported running ({}); unless an \
+         earlier export delivers them, export again with --images",
+        clean(&names.join(", "))
+    )
 }
 
 /// Returns the line that names one deletion in an export.

@@ -79,6 +79,13 @@ impl ImageExport {
             "images: {}; layers included: {} ({} bytes); layers omitted, because the sites have them: {}",
             summary.images, summary.layers, summary.bytes, summary.omitted_layers
         ));
+        if summary.foreign_layers > 0 {
+            output.print_message(format!(
+                "skipped {} foreign layers, such as Windows base layers, which registries do not distribute; a node \
+                 that runs those images must already have them",
+                summary.foreign_layers
+            ));
+        }
         Ok(())
     }
 }

@@ -66,8 +66,8 @@ fn row(cluster: ClusterRef<'_>, now: Millis) -> Vec<String> {
     };
     let hold = LocalHold::of_cluster(cluster.as_json()).map(|hold| hold.message()).unwrap_or_default();
     // A needed export comes first, and replaces the one that a report is awaited for.
-    let awaited = if air_gap.needs_export() { "" } else { air_gap.awaits_report_reason() };
-    let messages = [hold.as_str(), air_gap.report_warning(), awaited, air_gap.problem()];
+    let awaited = if air_gap.needs_export() { air_gap.needs_export_reason() } else { air_gap.awaits_report_reason() };
+    let messages = [air_gap.transit_warning(), hold.as_str(), air_gap.report_warning(), awaited, air_gap.problem()];
     vec![
         cluster.metadata().name().to_owned(),
         state(cluster.status()).to_owned(),

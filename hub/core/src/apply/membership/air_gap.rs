@@ -11,15 +11,18 @@ use windlass_protocol::{
     site_status::{PAST_SYNCS_MAX, SiteInventory, SiteStatus},
 };
 
+use super::disconnection::with_unknown_status;
 use crate::{
     State,
     air_gap::{
-        AirGapCommand, AirGapRecord, ExportRecord, ReportHeader, ReportRefusal, SiteApplication, parse_deadline,
+        AirGapCommand, AirGapRecord, DeliveryChange, ExportRecord, ReportHeader, ReportRefusal, SiteApplication,
+        SiteDelivery, parse_deadline,
     },
     app_of_apps,
     apply::{Transaction, within_limit},
     command::{Rejection, SessionChange},
     effect::Effect,
+    feature::Feature,
     state::{ClusterRecord, ObjectKey},
 };
 
@@ -36,6 +39,7 @@ impl Transaction {
         let deadline = object.and_then(|object| parse_deadline(&object.value()));
         self.edit_air_gap(uid, |site| (site.is_active, site.deadline) = (is_active, deadline));
         if is_active != was_active {
+            self.edit_delivery(uid, |record| *record = record.restarted(None));
             // A site that is not expected to connect is not unreachable.
             self.state.silent.remove_mut(uid);
             self.dirty_applications.extend(self.state.assignments_of(uid).map(|(name, _)| name.clone()));
@@ -73,13 +77,10 @@ impl Transaction {
         if self.state.air_gap(uid).is_none() {
             return Err(refused(ReportRefusal::NotAirGapped));
         }
-        let (now, wall, epoch) = (self.state.meta.now, self.wall, self.state.meta.epoch);
+        let (now, wall) = (self.state.meta.now, self.wall);
         match command {
-            AirGapCommand::Exported { generation, .. } => {
-                let export = ExportRecord { at: wall, epoch, generation: *generation };
-                self.edit_air_gap(uid, |site| site.export = Some(export));
-                self.note_offered(uid, *generation);
-            }
+            AirGapCommand::Exported { generation, .. } => self.record_export(uid, *generation),
+            AirGapCommand::Delivery { change, .. } => self.change_delivery(uid, &change.0)?,
             AirGapCommand::Enrol { key, replaces, .. } => self.enrol_site(uid, *key, *replaces)?,
             AirGapCommand::Statuses { report, part, statuses } => self.store_site_statuses(report, *part, statuses)?,
             AirGapCommand::Reported { report, parts, created_at, recipient, facts, inventory } => {
@@ -110,9 +111,61 @@ impl Transaction {
         Ok(())
     }
 
+    fn record_export(&mut self, uid: &str, generation: Generation) {
+        let export = ExportRecord { at: self.wall, epoch: self.state.meta.epoch, generation };
+        self.edit_air_gap(uid, |site| site.export = Some(export));
+        self.note_offered(uid, generation);
+    }
+
+    fn change_delivery(&mut self, uid: &str, change: &DeliveryChange) -> Result<(), Rejection> {
+        match change {
+            DeliveryChange::Described(description) => {
+                let is_connected = !self.state.has_no_session(uid);
+                self.edit_delivery(uid, |record| {
+                    // A session delivers every change at once.
+                    if is_connected {
+                        *record = SiteDelivery { sent: Some(description.clone()), ..record.restarted(None) };
+                    }
+                    record.wanted = Some(description.clone());
+                });
+            }
+            DeliveryChange::Exported { number, generation, description, releases } => {
+                self.record_export(uid, *generation);
+                self.edit_delivery(uid, |record| record.note_export((*number, *generation), description, releases));
+            }
+            DeliveryChange::Imported { report, export } => {
+                self.stored_parts(report)?;
+                let last = self.state.air_gap(uid).and_then(|site| site.export);
+                let has_last = last.is_some_and(|it| (it.epoch, it.generation) == (report.epoch, report.generation));
+                self.edit_delivery(uid, |record| record.note_report(report, *export, has_last));
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks the releases in transit to a site that the hub has quarantined.
+    pub(in crate::apply) fn follow_quarantines_in_transit(&mut self, uid: &str) {
+        if let Some(record) = self.state.site_delivery(uid).and_then(|record| record.with_quarantines(&self.state)) {
+            self.state.site_deliveries.insert_mut(uid.to_owned(), Arc::new(record));
+        }
+    }
+
+    fn edit_delivery(&mut self, uid: &str, edit: impl FnOnce(&mut SiteDelivery)) {
+        if self.state.has(Feature::SiteDeliveries) {
+            let mut record = self.state.site_delivery(uid).cloned().unwrap_or_default();
+            edit(&mut record);
+            self.state.site_deliveries.insert_mut(uid.to_owned(), Arc::new(record));
+            self.dirty_clusters.insert(uid.to_owned());
+        }
+    }
+
     fn enrol_site(&mut self, uid: &str, key: Digest, replaces: Option<Digest>) -> Result<(), Rejection> {
         let known = self.state.cluster(uid).filter(|record| record.key == replaces).cloned();
         let known = known.ok_or_else(|| refused(ReportRefusal::OtherKey))?;
+        if let Some(refusal) = self.state.key_refusal(uid, key).filter(|_| self.state.has(Feature::SiteDeliveries)) {
+            return Err(Rejection::Precondition(refusal.to_string()));
+        }
+        self.reset_site(uid);
         let record = ClusterRecord {
             key: Some(key),
             serial: None,
@@ -124,18 +177,36 @@ impl Transaction {
             ..(*known).clone()
         };
         self.put_cluster(uid, record);
-        self.reset_site(uid);
         let reason = "another agent enrolled for this cluster".to_owned();
         self.effects.push(Effect::Disconnect { cluster: uid.to_owned(), keep_serial: None, reason });
         Ok(())
     }
 
-    /// Forgets the reports and exports of a cluster's previous agent.
+    /// Forgets the reports, statuses and exports of a cluster's agent. Call it before the new agent's key is stored.
     pub(in crate::apply) fn reset_site(&mut self, uid: &str) {
         if self.state.air_gaps.contains_key(uid) {
             self.edit_air_gap(uid, |site| {
                 *site = AirGapRecord { is_active: site.is_active, deadline: site.deadline, ..AirGapRecord::default() };
             });
+            let replaced = self.state.cluster(uid).and_then(|record| record.key);
+            self.edit_delivery(uid, |record| *record = record.restarted(replaced));
+        }
+        if self.state.air_gap(uid).is_none() || !self.state.has(Feature::SiteDeliveries) {
+            return;
+        }
+        let names: Vec<NamespacedName> = self.state.assignments_of(uid).map(|(name, _)| name.clone()).collect();
+        for name in names {
+            if let Some(record) = self.state.assignment(&name).filter(|record| record.cluster == uid).cloned() {
+                let mut record = with_unknown_status(&record);
+                // The details stay, because they tell the new agent which resources the Application had.
+                if let Some(receipt) = &mut record.receipt {
+                    receipt.applied = None;
+                }
+                self.keep_assignment(&name, record);
+            } else if let Some(parent) = self.state.parent(&name).cloned() {
+                let part = parent.part.as_ref().map(with_unknown_status);
+                self.put_parent(&name, app_of_apps::ParentRecord { part, ..(*parent).clone() });
+            }
         }
     }
 

@@ -17,6 +17,7 @@ impl Transaction {
         let Some(object) = self.state.object(&key).cloned() else { return };
         let basis = self.cluster_basis(uid, &record);
         let counters = ClusterCounters { acknowledged: record.acknowledged.0, generation: record.generation.0 };
+        self.follow_quarantines_in_transit(uid);
         let site = self.state.air_gaps.get(uid).cloned();
         if site.is_none()
             && let Some(StatusBasis::Cluster(known, positions)) = object.status_basis()

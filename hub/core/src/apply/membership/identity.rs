@@ -270,6 +270,7 @@ impl Transaction {
         self.state.remove_cluster(uid);
         self.state.silent.remove_mut(uid);
         self.state.air_gaps.remove_mut(uid);
+        self.state.site_deliveries.remove_mut(uid);
         self.state.holds.histories.remove_mut(uid);
         let endings: Vec<_> = self.state.endings_of(uid).map(|(name, _)| (uid.to_owned(), name.clone())).collect();
         for ending in endings {

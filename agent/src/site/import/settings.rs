@@ -1,0 +1,79 @@
+//! Describes how an import changes the site's keys, trust, pauses, sync windows and settings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use windlass_airgap::export::SiteIndex;
+use windlass_protocol::{
+    message::AgentEnrolment,
+    rules::{ApplicationRules, ClusterRules},
+};
+
+/// Returns one line for each change of the root certificates and the hubs' addresses.
+pub(super) fn trust_changes(enrolled: &AgentEnrolment, index: &SiteIndex) -> Vec<String> {
+    let changes = [
+        (enrolled.roots != index.roots, "The trusted root certificates change."),
+        (!index.hubs.is_empty() && enrolled.hubs != index.hubs, "The addresses of the hubs change."),
+    ];
+    changes.into_iter().filter(|(applies, _)| *applies).map(|(_, line)| line.to_owned()).collect()
+}
+
+/// Returns one line for each change of the rules for the whole cluster.
+pub(super) fn cluster_changes(old: &ClusterRules, new: &ClusterRules) -> Vec<String> {
+    let mut lines = entry_changes("Key group", &old.group_keys, &new.group_keys);
+    lines.extend(entry_changes("SOPS keys of project", &old.sops, &new.sops));
+    lines.extend(entry_changes("Setting", &old.settings, &new.settings));
+    lines.extend(entry_changes("Monitoring of orphaned resources in project", &old.orphans, &new.orphans));
+    if old.observes != new.observes {
+        lines.push(format!("Observe mode {}.", if new.observes { "begins" } else { "ends" }));
+    }
+    lines
+}
+
+fn entry_changes<T: PartialEq>(subject: &str, old: &BTreeMap<String, T>, new: &BTreeMap<String, T>) -> Vec<String> {
+    let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    let line = |name: &String| {
+        let change = match (old.get(name), new.get(name)) {
+            (None, _) => "added",
+            (_, None) => "removed",
+            (before, after) if before == after => return None,
+            _ => "changed",
+        };
+        Some(format!("{subject} {name}: {change}"))
+    };
+    names.into_iter().filter_map(line).collect()
+}
+
+/// Returns the changes of one Application's rules. `old` is `None` for a new Application.
+pub(super) fn application_changes(old: Option<&ApplicationRules>, new: &ApplicationRules) -> Vec<String> {
+    let was_paused = old.is_some_and(|old| old.skip_reconcile);
+    let windows = |rules: &ApplicationRules| rules.windows.as_ref().map(|schedule| schedule.definitions.clone());
+    let changes = [
+        (new.skip_reconcile, "paused, so nothing is applied"),
+        (was_paused && !new.skip_reconcile, "no longer paused"),
+        (old.is_some_and(|old| windows(old) != windows(new)), "sync windows changed"),
+        (old.is_some_and(|old| old.acts_as != new.acts_as), "service account changed"),
+        (new.deletion_approved > old.and_then(|old| old.deletion_approved), "deletions approved"),
+        (old.is_some_and(|old| old.keeps_data && !new.keeps_data), "may now prune resources with data"),
+    ];
+    changes.into_iter().filter(|(applies, _)| *applies).map(|(_, part)| part.to_owned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_and_pauses_are_listed() {
+        let rules = |keys: &[(&str, &str)]| ClusterRules {
+            group_keys: keys.iter().map(|(name, key)| ((*name).to_owned(), (*key).to_owned())).collect(),
+            ..ClusterRules::default()
+        };
+        let lines = cluster_changes(&rules(&[("a", "1"), ("b", "1"), ("c", "1")]), &rules(&[("a", "2"), ("c", "1")]));
+        assert_eq!(lines, ["Key group a: changed", "Key group b: removed"]);
+        let (running, paused) =
+            (ApplicationRules::default(), ApplicationRules { skip_reconcile: true, ..ApplicationRules::default() });
+        assert_eq!(application_changes(Some(&running), &paused), ["paused, so nothing is applied"]);
+        assert_eq!(application_changes(Some(&paused), &running), ["no longer paused"]);
+        assert!(application_changes(Some(&running), &running).is_empty());
+    }
+}

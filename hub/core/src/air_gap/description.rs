@@ -1,0 +1,235 @@
+//! The description of everything that an air-gapped site should have, and the record of its delivery.
+//!
+//! The leader stores the description that an export would have now. An export stores the description that it carries,
+//! and a report names the last export that the site imported. The releases are described by the cluster's generation.
+//!
+//! Invariant: a description is confirmed only by a report of an export after which no export had another one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
+use windlass_protocol::message::BundleRef;
+use windlass_rollout::Named;
+
+use super::{AirGapCommand, ReportHeader};
+use crate::{Command, ObjectKey, State, status_inputs::StatusInputs};
+
+/// The maximum number of releases in transit that are recorded for one site. The oldest are forgotten first.
+pub const IN_TRANSIT_MAX: usize = 1_000;
+/// The maximum number of replaced agent keys that are remembered for one site.
+const REPLACED_KEYS_MAX: usize = 16;
+
+/// The epoch and the sequence number of an export.
+pub type ExportNumber = (Epoch, u64);
+
+/// A digest of each part of a site's state, by the part's name, such as `keys`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteDescription(pub BTreeMap<String, Digest>);
+
+impl SiteDescription {
+    /// Returns the names of the parts that `earlier` lacks or has in another version. A part that only `earlier` has,
+    /// such as a finished deletion, needs no delivery.
+    pub fn changes_since<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a str> {
+        self.0.iter().filter(|(part, digest)| earlier.0.get(*part) != Some(*digest)).map(|(part, _)| part.as_str())
+    }
+}
+
+/// The progress of a site's description from the hub to the site, from state version 8.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SiteDelivery {
+    /// The description that an export would have now.
+    pub wanted: Option<SiteDescription>,
+    /// The description in the last export or session.
+    pub sent: Option<SiteDescription>,
+    /// The first export with `sent`, until a report shows that the site has imported it or a later one.
+    pub(crate) unconfirmed: Option<ExportNumber>,
+    /// The exported releases that the site has not reported on, oldest first.
+    pub(crate) in_transit: Vec<ReleaseInTransit>,
+    /// The keys of the site's earlier agents, newest first.
+    pub(crate) replaced_keys: Vec<Digest>,
+}
+
+/// A release that the site may still import.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ReleaseInTransit {
+    application: NamespacedName,
+    bundle: BundleRef,
+    /// The first and the last export with this release.
+    exports: (ExportNumber, ExportNumber),
+    /// The generation of the last of those exports.
+    generation: Generation,
+    /// Whether the hub has quarantined the release. It stays set when a newer commit ends the quarantine.
+    is_quarantined: bool,
+}
+
+/// A change to a [`SiteDelivery`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum DeliveryChange {
+    /// Stores the description that an export would have now.
+    Described(SiteDescription),
+    /// Records an export, with the releases that the site has not reported as applied.
+    Exported {
+        number: ExportNumber,
+        generation: Generation,
+        description: SiteDescription,
+        releases: Vec<(NamespacedName, BundleRef)>,
+    },
+    /// Records the last export that a site has imported. The agents of the previous Windlass version name none.
+    Imported { report: ReportHeader, export: Option<ExportNumber> },
+}
+
+impl DeliveryChange {
+    /// Returns the command that makes this change for the cluster with this UID.
+    #[must_use]
+    pub fn command(self, cluster: &str) -> Command {
+        AirGapCommand::Delivery { cluster: cluster.to_owned(), change: Named(self) }.into()
+    }
+}
+
+/// The reason why a key cannot be enrolled for a Cluster.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeyRefusal {
+    #[error(
+        "the report is signed by a key that is enrolled for another Cluster, as happens when sites are installed from \
+         one machine image; at this site, stop the agent, delete its data directory and identity, and write a new report"
+    )]
+    OtherCluster,
+    #[error(
+        "the report is signed by the key of an agent that has been replaced; discard the report, or, if that agent \
+         still runs the site, delete its data directory and identity, and enrol it again"
+    )]
+    Replaced,
+}
+
+impl SiteDelivery {
+    pub(crate) fn note_export(
+        &mut self,
+        (number, generation): (ExportNumber, Generation),
+        description: &SiteDescription,
+        releases: &[(NamespacedName, BundleRef)],
+    ) {
+        if self.sent.as_ref().is_none_or(|sent| description.changes_since(sent).next().is_some()) {
+            self.unconfirmed = self.unconfirmed.max(Some(number));
+        }
+        (self.wanted, self.sent) = (Some(description.clone()), Some(description.clone()));
+        let mut new: BTreeMap<_, _> = releases.iter().map(|(name, bundle)| ((name, bundle.digest), bundle)).collect();
+        let known: BTreeSet<_> = self.in_transit.iter().map(|it| (it.application.clone(), it.bundle.digest)).collect();
+        for release in &mut self.in_transit {
+            if new.contains_key(&(&release.application, release.bundle.digest)) {
+                (release.exports.1, release.generation) = (number, generation);
+            }
+        }
+        new.retain(|(name, digest), _| !known.contains(&((*name).clone(), *digest)));
+        self.in_transit.extend(new.into_iter().map(|((name, _), bundle)| ReleaseInTransit {
+            application: name.clone(),
+            bundle: bundle.clone(),
+            exports: (number, number),
+            generation,
+            is_quarantined: false,
+        }));
+        let excess = self.in_transit.len().saturating_sub(IN_TRANSIT_MAX);
+        self.in_transit.drain(..excess);
+    }
+
+    /// Records a report. `has_last_generation` is the only evidence from an agent that names no export.
+    pub(crate) fn note_report(
+        &mut self,
+        report: &ReportHeader,
+        export: Option<ExportNumber>,
+        has_last_generation: bool,
+    ) {
+        if export.map_or(has_last_generation, |imported| Some(imported) >= self.unconfirmed) {
+            self.unconfirmed = None;
+        }
+        self.in_transit.retain(|it| (it.exports.1.0, it.generation) > (report.epoch, report.generation));
+    }
+
+    /// Returns the record for a site whose state is unknown, because its agent or its mode has changed.
+    pub(crate) fn restarted(&self, replaced_key: Option<Digest>) -> Self {
+        let keys = replaced_key.iter().chain(&self.replaced_keys).copied();
+        Self { replaced_keys: keys.take(REPLACED_KEYS_MAX).collect(), ..Self::default() }
+    }
+
+    /// Returns the record with the current quarantines, or `None` if none has changed.
+    pub(crate) fn with_quarantines(&self, state: &State) -> Option<Self> {
+        let marks: Vec<bool> = self.in_transit.iter().map(|release| release.is_quarantined_in(state)).collect();
+        (!self.in_transit.iter().map(|release| &release.is_quarantined).eq(&marks)).then(|| {
+            let mut record = self.clone();
+            record.in_transit.iter_mut().zip(marks).for_each(|(release, mark)| release.is_quarantined = mark);
+            record
+        })
+    }
+
+    /// Returns a warning that names the exports in transit with a quarantined release.
+    pub(crate) fn transit_warning(&self) -> Option<String> {
+        let quarantined: Vec<_> = self.in_transit.iter().filter(|release| release.is_quarantined).collect();
+        let ReleaseInTransit { application, bundle, .. } = quarantined.first()?;
+        let first = quarantined.iter().map(|release| release.exports.0).min()?;
+        let last = quarantined.iter().map(|release| release.exports.1).max()?;
+        let name = |(epoch, sequence): ExportNumber| format!("{epoch}.{sequence}");
+        let exports = if first == last {
+            format!("export {} carries", name(first))
+        } else {
+            format!("exports {} to {} carry", name(first), name(last))
+        };
+        let more = Some(quarantined.len() - 1).filter(|more| *more > 0).map(|more| format!(" (and {more} more)"));
+        Some(format!(
+            "{exports} revision {} of {application}{}, which has since been rolled back; tell the site to import \
+             only a newer export",
+            bundle.revision,
+            more.unwrap_or_default()
+        ))
+    }
+}
+
+impl ReleaseInTransit {
+    fn is_quarantined_in(&self, state: &State) -> bool {
+        let (name, digest) = (&self.application, self.bundle.digest);
+        let released = state.assignment(name).and_then(|record| record.released.as_ref());
+        let is_blocked = state.ledger().track(name).is_some_and(|(_, _, track)| {
+            track.block.is_some() && track.target.as_ref().is_some_and(|target| target.bundle.digest == digest)
+        });
+        released.is_none_or(|bundle| bundle.digest != digest)
+            && (self.is_quarantined || is_blocked || state.quarantine(&ObjectKey::application(name), &digest).is_some())
+    }
+}
+
+impl State {
+    /// Returns the delivery record of the cluster with this UID.
+    #[must_use]
+    pub fn site_delivery(&self, cluster: &str) -> Option<&SiteDelivery> {
+        self.site_deliveries.get(cluster).map(|record| &**record)
+    }
+
+    /// Returns the UIDs of the air-gapped clusters.
+    pub fn air_gapped_clusters(&self) -> impl Iterator<Item = &str> {
+        self.air_gaps.iter().filter(|(_, record)| record.is_active).map(|(uid, _)| uid.as_str())
+    }
+
+    /// Returns why a key cannot be enrolled for the cluster with this UID, or `None` if it can.
+    #[must_use]
+    pub fn key_refusal(&self, cluster: &str, key: Digest) -> Option<KeyRefusal> {
+        if self.site_delivery(cluster).is_some_and(|record| record.replaced_keys.contains(&key)) {
+            return Some(KeyRefusal::Replaced);
+        }
+        let is_taken = self.clusters().any(|(uid, record)| uid.as_str() != cluster && record.key == Some(key));
+        is_taken.then_some(KeyRefusal::OtherCluster)
+    }
+}
+
+impl StatusInputs<'_> {
+    /// Returns a message with the revision that the agent last reported as applied, if another one is released.
+    #[must_use]
+    pub fn reported_revision_message(&self) -> Option<String> {
+        let record = self.assignment?;
+        let released = record.released.as_ref()?;
+        let applied = record.receipt.as_ref()?.applied.filter(|applied| *applied != released.digest)?;
+        let running =
+            self.revision_of(&applied).map_or_else(|| "another revision".to_owned(), |it| format!("revision {it}"));
+        Some(format!("the site last reported running {running}, and not the released revision {}", released.revision))
+    }
+}
