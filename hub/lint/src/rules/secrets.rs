@@ -52,6 +52,7 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
         if let Some((field, message)) = manifest::malformed_secret_field(secret.value) {
             findings.push(Finding::new(&SHAPE, secret.file, secret.at(&[field]).place(), message));
         }
+        readable_values(secret, findings);
         let full = |field: &str| secret.value.get(field).and_then(Value::as_object).is_some_and(|map| !map.is_empty());
         let field = ["stringData", "data"].into_iter().find(|field| full(field));
         // SOPS adds a top-level `sops` key to the documents that it encrypts.
@@ -61,6 +62,26 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
     for file in repository.files.iter().filter(|file| is_kustomization(&file.path)) {
         file.documents().for_each(|document| generators(repository, document, findings));
+    }
+}
+
+/// Reports the values of a partly encrypted Secret that the rule in `.sops.yaml` has left readable.
+fn readable_values(secret: Document<'_>, findings: &mut Findings) {
+    let is_encrypted = |value: &Value| value.as_str().is_some_and(|it| it.starts_with(windlass_sops::CIPHERTEXT_START));
+    let entries = ["stringData", "data"].into_iter().flat_map(|field| {
+        let values = secret.value.get(field).and_then(Value::as_object).into_iter().flatten();
+        values.map(move |(key, value)| (field, key.as_str(), value))
+    });
+    let (encrypted, readable): (Vec<_>, Vec<_>) = entries.partition(|(_, _, value)| is_encrypted(value));
+    if secret.value.get("sops").is_none() || encrypted.is_empty() {
+        return;
+    }
+    // SOPS never encrypts an empty value, and the suffix marks a value that is readable on purpose.
+    let is_secret = |key: &str, value: &Value| !value.is_null() && *value != "" && !key.ends_with("_unencrypted");
+    for (field, key, _) in readable.into_iter().filter(|(_, key, value)| is_secret(key, value)) {
+        let message = format!("the key '{key}' of the encrypted Secret '{}' is readable", secret.name());
+        let finding = Finding::new(&PLAIN, secret.file, secret.at(&[field, key]).place(), message);
+        findings.push(finding.help("correct the rule in .sops.yaml, encrypt the file again, and rotate the value"));
     }
 }
 

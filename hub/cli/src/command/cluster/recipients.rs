@@ -53,17 +53,20 @@ pub(crate) fn recipient_of(cluster: &Value) -> Result<String> {
 /// Prints a `.sops.yaml` for recipients with their labels, which `windlass lint` reads.
 pub(crate) fn print_rule(recipients: &[(String, String)], output: &mut Output) -> Result<()> {
     output.line("creation_rules:")?;
-    // Manifests keep their kind and metadata readable. Listing the readable fields encrypts a file that is no manifest too.
-    for rule in [
-        r"  - path_regex: \.enc\.(ya?ml|json)$",
-        "    unencrypted_regex: ^(apiVersion|kind|metadata|type|immutable)$",
-        "    key_groups: &keys",
-    ] {
-        output.line(rule)?;
-    }
+    // Helm values are no manifest, so they are encrypted as a whole.
+    output.line(r"  - path_regex: values[^/]*\.enc\.(ya?ml|json)$")?;
+    output.line("    key_groups: &keys")?;
     output.line("      - age:")?;
     for (recipient, label) in recipients {
         output.line(format!("          - {recipient} # {label}"))?;
+    }
+    // SOPS matches a key at any depth, so a list of readable fields would leave a Secret's key `metadata` readable too.
+    for rule in [
+        r"  - path_regex: \.enc\.(ya?ml|json)$",
+        "    encrypted_regex: ^(data|stringData|binaryData|spec)$",
+        "    key_groups: *keys",
+    ] {
+        output.line(rule)?;
     }
     output.line("  - key_groups: *keys")
 }
