@@ -66,6 +66,9 @@ pub(crate) struct IdentityRecord {
     /// The pin of the root certificate that must sign the first export.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) root_pin: Option<String>,
+    /// The hub's time in the last imported export, in Unix seconds. It replaces the site's clock in its first connection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) exported_at: Option<u64>,
 }
 
 /// The reason why the hubs no longer accept an identity.

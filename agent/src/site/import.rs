@@ -277,6 +277,7 @@ fn adopt_trust(record: &mut IdentityRecord, index: &SiteIndex) -> anyhow::Result
         hubs: Vec::new(),
     });
     (record.requested_cluster, record.root_pin) = (None, None);
+    record.exported_at = Some(index.created_at.as_secs());
     Ok(record.trust(index.roots.clone(), index.hubs.clone())?)
 }
 

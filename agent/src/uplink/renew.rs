@@ -43,7 +43,7 @@ impl Uplink {
             None => {
                 let bundle = TrustBundle::from_pem(&enrolled.roots)?;
                 let pin = *bundle.pins()?.first().context("this agent trusts no root certificate")?;
-                ClientTls { trust: Trust::Bundle(bundle), ..ClientTls::pinned(pin) }
+                ClientTls { trust: Trust::Bundle(bundle), signed_time: record.exported_at, ..ClientTls::pinned(pin) }
             }
         };
         match exchange(dialer, hub, &tls, &request).await? {
