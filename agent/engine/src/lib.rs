@@ -79,7 +79,7 @@ pub use self::{
     extension::{Extension, NoExtension},
     metadata::Metadata,
     outage::Outage,
-    packed::Packed,
+    packed::{Packed, WeakPacked},
     resume::ResumePoint,
     settings::{Environment, Settings},
     status::{DeletionProgress, StatusView},

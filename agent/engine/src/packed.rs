@@ -9,7 +9,11 @@ mod compression;
 mod header;
 mod narrow;
 
-use std::{borrow::Cow, fmt, sync::Arc};
+use std::{
+    borrow::Cow,
+    fmt,
+    sync::{Arc, Weak},
+};
 
 use serde_json::Value;
 
@@ -27,6 +31,18 @@ const COMPRESSED_FROM: usize = 1024;
 /// An immutable Kubernetes object, stored as canonical JSON and compressed if it is large. Cheap to clone.
 #[derive(Clone)]
 pub struct Packed(Arc<PackedObject>);
+
+/// A reference to a [`Packed`] that does not keep its content in memory.
+#[derive(Clone, Debug)]
+pub struct WeakPacked(Weak<PackedObject>);
+
+impl WeakPacked {
+    /// Returns the object if it is still in memory.
+    #[must_use]
+    pub fn upgrade(&self) -> Option<Packed> {
+        self.0.upgrade().map(Packed)
+    }
+}
 
 struct PackedObject {
     header: Header,
@@ -57,6 +73,11 @@ impl Packed {
             None => Content::Plain(text.into()),
         };
         Self(Arc::new(PackedObject { header, content }))
+    }
+
+    #[must_use]
+    pub fn downgrade(&self) -> WeakPacked {
+        WeakPacked(Arc::downgrade(&self.0))
     }
 
     /// Packs an edited copy of this object. If the edit changed nothing, both share their bytes.
@@ -119,7 +140,7 @@ impl Packed {
 
 impl PartialEq for Packed {
     fn eq(&self, other: &Self) -> bool {
-        self.text_len() == other.text_len() && self.text() == other.text()
+        Arc::ptr_eq(&self.0, &other.0) || (self.text_len() == other.text_len() && self.text() == other.text())
     }
 }
 

@@ -40,6 +40,8 @@ pub struct ResolvedManifest {
     pub denied: Option<String>,
     /// The project does not permit the object. Nothing that is reported may then depend on its live state.
     pub is_forbidden: bool,
+    /// The manifest as rendered, if it is a resource without any problem. Another bundle with it can reuse this result.
+    source: Option<Packed>,
 }
 
 impl fmt::Debug for ResolvedManifest {
@@ -89,21 +91,39 @@ pub struct ResolveContext<'a> {
 /// Resolves a bundle's manifests for the destination cluster.
 #[must_use]
 pub fn resolve_bundle(manifests: &[Value], place: &ResolveContext<'_>) -> ResolvedBundle {
-    resolve_packed_bundle(&manifests.iter().map(Packed::of).collect::<Vec<_>>(), place)
+    resolve_packed_bundle(&manifests.iter().map(Packed::of).collect::<Vec<_>>(), place, None)
 }
 
-/// Resolves packed manifests like [`resolve_bundle`], parsing only one at a time to limit memory.
-pub(crate) fn resolve_packed_bundle(manifests: &[Packed], place: &ResolveContext<'_>) -> ResolvedBundle {
+/// Resolves packed manifests like [`resolve_bundle`], parsing only one at a time to limit memory. `earlier` is a bundle
+/// that was resolved for the same `place`. The manifests that both share are not parsed again.
+pub(crate) fn resolve_packed_bundle(
+    manifests: &[Packed],
+    place: &ResolveContext<'_>,
+    earlier: Option<&ResolvedBundle>,
+) -> ResolvedBundle {
     let mut placed = ResolvedBundle { complete: true, permitted: place.permitted.clone(), ..ResolvedBundle::default() };
     placed.defines = manifests.iter().filter_map(Packed::defined_kind).cloned().collect();
+    // The CRDs of a bundle decide the scope of its other manifests.
+    let items =
+        earlier.filter(|earlier| earlier.defines == placed.defines).into_iter().flat_map(|it| it.items.values());
+    let known: BTreeMap<_, _> = items.filter_map(|item| Some((identity(item.source.as_ref()?), item))).collect();
     for manifest in manifests {
-        add(&mut placed, manifest, place);
+        match known.get(&identity(manifest)).filter(|item| item.source.as_ref() == Some(manifest)) {
+            Some(&item) => {
+                add_resource(&mut placed, ResolvedManifest { source: Some(manifest.clone()), ..item.clone() })
+            }
+            None => add(&mut placed, manifest, place),
+        }
     }
     let autoscalers = placed.items.values().filter(|item| item.manifest.kind() == "HorizontalPodAutoscaler");
     placed.autoscaled = autoscalers.filter_map(|item| autoscaled(&item.manifest.parse())).collect();
     placed.conditions.sort();
     placed.conditions.dedup();
     placed
+}
+
+fn identity(manifest: &Packed) -> (&str, &str, &str) {
+    (manifest.name(), manifest.kind(), manifest.namespace())
 }
 
 /// Returns the key of a HorizontalPodAutoscaler's scale target, or `None` for any other object.
@@ -159,7 +179,7 @@ fn add(placed: &mut ResolvedBundle, packed: &Packed, place: &ResolveContext<'_>)
         placed.skipped.push(key);
         return;
     }
-    placed.conditions.extend(duplicate_key_warning(&key, &object));
+    let warning = duplicate_key_warning(&key, &object);
     let checked = place.permitted.check(&key.group, &key.kind, scope, &key.namespace);
     let objection = place.customizations.exclusion_error().map(str::to_owned);
     placed.complete &= objection.is_none();
@@ -173,18 +193,22 @@ fn add(placed: &mut ResolvedBundle, packed: &Packed, place: &ResolveContext<'_>)
         key: key.clone(),
         version: version.to_owned(),
         manifest: packed.repack(&object),
+        source: (denied.is_none() && warning.is_none()).then(|| packed.clone()),
         denied,
         is_forbidden,
     };
+    placed.conditions.extend(warning);
     match role {
         Role::Skipped => placed.skipped.push(key),
         Role::Hook(phases) => placed.hooks.push((item, phases)),
-        Role::Resource => {
-            if placed.items.insert(key.clone(), item).is_some() {
-                let text = format!("Resource {key} appeared more than once among application resources.");
-                placed.conditions.push(Condition::new(conditions::REPEATED_RESOURCE_WARNING, text));
-            }
-        }
+        Role::Resource => add_resource(placed, item),
+    }
+}
+
+fn add_resource(placed: &mut ResolvedBundle, item: ResolvedManifest) {
+    if let Some(repeated) = placed.items.insert(item.key.clone(), item) {
+        let text = format!("Resource {} appeared more than once among application resources.", repeated.key);
+        placed.conditions.push(Condition::new(conditions::REPEATED_RESOURCE_WARNING, text));
     }
 }
 
@@ -322,6 +346,38 @@ mod tests {
                 "resource :Secret is not permitted in project p",
             ]
         );
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn reusing_an_earlier_bundle_changes_no_result(
+            bundles in proptest::collection::vec(proptest::collection::vec((0..7_usize, 0..2, 0..2), 0..8), 2),
+        ) {
+            let manifest = |&(shape, name, value): &(usize, i32, i32)| {
+                let mut manifest = [
+                    object("v1", "ConfigMap", ""),
+                    object("v1", "ConfigMap", "dest"),
+                    object("v1", "ConfigMap", "denied"),
+                    object("example.com/v1", "Widget", ""),
+                    json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+                        "spec": {"group": "example.com", "scope": "Cluster", "names": {"kind": "Widget"}}}),
+                    json!({"apiVersion": "v1", "kind": "ConfigMap",
+                        "metadata": {"annotations": {"argocd.argoproj.io/hook": "Sync"}}}),
+                    json!({"apiVersion": "v1", "kind": "Pod", "spec": {"containers": [{"name": "a"}, {"name": "a"}]}}),
+                ][shape].clone();
+                (manifest["metadata"]["name"], manifest["data"]) = (json!(format!("n{name}")), json!({"a": format!("{value}")}));
+                Packed::of(&manifest)
+            };
+            let [first, second] = [0, 1].map(|index| bundles[index].iter().map(manifest).collect::<Vec<_>>());
+            let permitted = Permitted { namespaces: vec!["dest".to_owned()], ..permitted() };
+            let (kinds, customizations) = (&kinds(), &Customizations::default());
+            let place = ResolveContext { namespace: "dest", tracking_name: "shop", permitted: &permitted, kinds, customizations };
+            let earlier = resolve_packed_bundle(&first, &place, None);
+            proptest::prop_assert_eq!(
+                resolve_packed_bundle(&second, &place, Some(&earlier)),
+                resolve_packed_bundle(&second, &place, None)
+            );
+        }
     }
 
     #[test]

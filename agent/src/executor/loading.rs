@@ -3,6 +3,8 @@
 //! One batch is loaded at a time, in an order that does not depend on timing. After a restart, the bundles that were applied come
 //! first, so an Application that was refused before cannot displace one that was running.
 
+mod loaded;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_engine::{
@@ -12,6 +14,7 @@ use windlass_engine::{
 use windlass_model::{ids::Digest, manifest::ResourceKey};
 use windlass_protocol::message::ResourceRef;
 
+use self::loaded::LoadedManifests;
 use super::{
     Executor, Key, TaskResult, cgroup,
     decryption::{self, Decrypter, DecryptionContext},
@@ -30,6 +33,8 @@ const REPAIRS_MAX: u8 = 3;
 #[derive(Debug)]
 pub(super) struct Loader {
     ledger: MemoryLedger,
+    /// Empty while a batch is in progress, which has it.
+    loaded: LoadedManifests,
     queue: Vec<(Key, Digest)>,
     is_busy: bool,
     /// Whether memory may have been freed, so that bundles that did not fit should be checked again.
@@ -45,6 +50,7 @@ impl Loader {
         tracing::info!(bytes = limit, "memory limit for Applications");
         Self {
             ledger: MemoryLedger::new(limit),
+            loaded: LoadedManifests::default(),
             queue: Vec::new(),
             is_busy: false,
             should_retry: false,
@@ -102,6 +108,7 @@ enum LoadResult {
 #[derive(Debug)]
 pub(super) struct LoadedBatch {
     ledger: MemoryLedger,
+    loaded: LoadedManifests,
     results: Vec<(LoadRequest, LoadResult)>,
 }
 
@@ -173,17 +180,23 @@ impl Executor {
             return;
         }
         self.loader.is_busy = true;
+        // The ledger does not count a replaced bundle.
+        if !self.loader.ledger.is_mostly_free() {
+            self.slots.values_mut().for_each(|slot| slot.reconciler.forget_replaced_bundle());
+        }
         let slots = &self.slots;
         let is_loaded = |key: &Key, digest| slots.get(key).is_some_and(|slot| slot.reconciler.has_loaded(digest));
         self.loader.ledger.retain(|key| slots.contains_key(key), is_loaded);
         let (checkpoint, limits, ledger) = (self.checkpoint.clone(), self.limits.clone(), self.loader.ledger.clone());
         let decrypter = Decrypter::new(Some(Arc::clone(&self.port)), Arc::clone(&self.identity));
+        let known = std::mem::take(&mut self.loader.loaded);
         self.tasks.spawn(async move {
             let (batch, before) = (requests.clone(), ledger.clone());
-            let loaded = checkpoint.run(move |disk| Ok(load_batch(disk, &limits, ledger, batch))).await;
+            let loaded = checkpoint.run(move |disk| Ok(load_batch(disk, &limits, (ledger, known), batch))).await;
             let loaded = loaded.unwrap_or_else(|_| {
                 let stopping = || LoadResult::Failed(CheckpointError::Stopping.into());
-                LoadedBatch { ledger: before, results: requests.into_iter().map(|it| (it, stopping())).collect() }
+                let results = requests.into_iter().map(|it| (it, stopping())).collect();
+                LoadedBatch { ledger: before, loaded: LoadedManifests::default(), results }
             });
             TaskResult::Bundles(loaded.decrypt(decrypter).await)
         });
@@ -205,7 +218,7 @@ impl Executor {
     }
 
     pub(super) fn handle_bundles(&mut self, batch: LoadedBatch) {
-        self.loader.ledger = batch.ledger;
+        (self.loader.ledger, self.loader.loaded) = (batch.ledger, batch.loaded);
         self.loader.has_changed = true;
         self.loader.is_busy = false;
         for (request, result) in batch.results {
@@ -266,28 +279,29 @@ impl Executor {
 fn load_batch(
     disk: &Checkpoint,
     limits: &Limits,
-    mut ledger: MemoryLedger,
+    (mut ledger, mut loaded): (MemoryLedger, LoadedManifests),
     mut requests: Vec<LoadRequest>,
 ) -> LoadedBatch {
     // Only the sizes are kept: the indexes of all Applications together may be large.
     let mut sizes = BTreeMap::new();
-    for LoadRequest { digest, .. } in &requests {
+    for LoadRequest { digest, .. } in requests.iter().filter(|_| requests.len() > 1) {
         let read = || disk.bundle_index(*digest, limits).map_or(0, |resources| index_size(&resources).bytes);
         sizes.entry(*digest).or_insert_with(read);
     }
     requests.sort_by_key(|request| (request.priority, sizes.get(&request.digest).copied()));
     let results = requests.into_iter().map(|request| {
-        let result = load(disk, limits, &mut ledger, &request).unwrap_or_else(LoadResult::Failed);
+        let result = load(disk, limits, (&mut ledger, &mut loaded), &request).unwrap_or_else(LoadResult::Failed);
         (request, result)
     });
     let results = results.collect();
-    LoadedBatch { ledger, results }
+    loaded.forget_unloaded();
+    LoadedBatch { ledger, loaded, results }
 }
 
 fn load(
     disk: &Checkpoint,
     limits: &Limits,
-    ledger: &mut MemoryLedger,
+    (ledger, loaded): (&mut MemoryLedger, &mut LoadedManifests),
     request: &LoadRequest,
 ) -> Result<LoadResult, BundleError> {
     let LoadRequest { key, digest, .. } = request;
@@ -296,8 +310,8 @@ fn load(
     let error = match ledger.check(key, *digest, size) {
         Err(error) => error,
         Ok(()) => {
-            let manifests = disk.manifests(&resources, |_| true)?;
-            size = packed_size(&manifests);
+            let (manifests, largest_tree) = loaded.read(disk, &resources)?;
+            size = packed_size(&manifests, largest_tree);
             let Err(error) = ledger.check(key, *digest, size) else {
                 ledger.admit(key, *digest, size);
                 return Ok(LoadResult::Whole(manifests));
@@ -307,7 +321,7 @@ fn load(
     };
     if request.is_ending {
         let hooks = disk.manifests(&resources, |manifest| matches!(hook::role(manifest), Role::Hook(_)))?;
-        let size = packed_size(&hooks);
+        let size = packed_size(&hooks, hooks.iter().map(Packed::tree_bytes).max().unwrap_or(0));
         if ledger.check(key, *digest, size).is_ok() {
             ledger.admit(key, *digest, size);
             return Ok(LoadResult::HooksOnly(hooks));
@@ -322,12 +336,12 @@ fn index_size(resources: &[ResourceRef]) -> BundleSize {
     BundleSize { bytes, objects: to_u64(resources.len()), ..BundleSize::default() }
 }
 
-fn packed_size(manifests: &[Packed]) -> BundleSize {
+fn packed_size(manifests: &[Packed], largest_tree: usize) -> BundleSize {
     BundleSize {
         bytes: to_u64(manifests.iter().map(Packed::text_len).sum()),
         objects: to_u64(manifests.len()),
         largest_manifest: to_u64(manifests.iter().map(Packed::text_len).max().unwrap_or(0)),
-        largest_tree: to_u64(manifests.iter().map(Packed::tree_bytes).max().unwrap_or(0)),
+        largest_tree: to_u64(largest_tree),
     }
 }
 

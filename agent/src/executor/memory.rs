@@ -131,6 +131,12 @@ impl MemoryLedger {
         MemoryUse { bytes: all.map(Usage::resident).fold(shared, u64::saturating_add), limit: self.limit, largest }
     }
 
+    /// Returns whether so little memory is in use that a replaced bundle can stay while its successor is loaded.
+    pub(super) fn is_mostly_free(&self) -> bool {
+        let resident = self.applications.values().map(Usage::resident).fold(0, u64::saturating_add);
+        self.limit.is_none_or(|limit| resident <= limit / 4)
+    }
+
     pub(super) fn admit(&mut self, key: &Key, digest: Digest, size: BundleSize) {
         self.applications.entry(key.clone()).or_default().add(digest, size);
     }

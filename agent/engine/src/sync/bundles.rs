@@ -37,6 +37,8 @@ pub(super) struct Bundles {
     /// The bundles whose last load failed because their SOPS values could not be decrypted.
     undecryptable: BTreeSet<Digest>,
     comparisons: BTreeMap<Digest, Comparison>,
+    /// The comparison of a replaced bundle, until its successor is loaded and has reused it.
+    replaced: Option<Comparison>,
     ignore: IgnoreRules,
 }
 
@@ -47,6 +49,7 @@ impl Bundles {
             oversized: BTreeMap::new(),
             undecryptable: BTreeSet::new(),
             comparisons: BTreeMap::new(),
+            replaced: None,
             ignore: ignore_rules(inputs),
         }
     }
@@ -129,7 +132,13 @@ impl Bundles {
         let needed = self.needed(inputs, record);
         self.manifests.retain(|digest, _| needed.contains(digest));
         self.oversized.retain(|digest, _| needed.contains(digest));
-        self.comparisons.retain(|digest, _| needed.contains(digest));
+        let replaced = self.comparisons.extract_if(.., |digest, _| !needed.contains(digest)).last();
+        self.replaced = replaced.map(|(_, comparison)| comparison).or_else(|| self.replaced.take());
+    }
+
+    /// Frees the comparison of a replaced bundle. Its successor is then compared in full.
+    pub(super) fn forget_replaced(&mut self) {
+        self.replaced = None;
     }
 
     /// Marks the bundles that failed to load as missing again, unless their keys are known.
@@ -178,6 +187,7 @@ impl Bundles {
     /// Discards all comparisons, so that [`Self::compare`] resolves and compares every manifest again.
     pub(super) fn discard_comparisons(&mut self) {
         self.comparisons.clear();
+        self.replaced = None;
     }
 
     /// Compares the `changed` resources again, and compares the needed bundles that have no comparison yet. Returns
@@ -198,7 +208,7 @@ impl Bundles {
             differences_max: environment.settings.differences_max,
             options: &options,
         };
-        for comparison in self.comparisons.values_mut() {
+        for comparison in self.comparisons.values_mut().chain(&mut self.replaced) {
             comparison.update(changed, cache, &criteria);
         }
         let destination = scope::ResolveContext {
@@ -209,16 +219,20 @@ impl Bundles {
             customizations: &environment.customizations,
         };
         let mut has_new_bundle = false;
-        for digest in self.needed(inputs, record) {
+        let needed = self.needed(inputs, record);
+        for &digest in &needed {
             if self.comparisons.contains_key(&digest) {
                 continue;
             }
             let Some(Ok(manifests)) = self.manifests.get(&digest) else { continue };
-            let resolved = scope::resolve_packed_bundle(manifests, &destination);
+            let earlier = self.replaced.as_ref().or_else(|| self.comparisons.values().next());
+            let resolved = scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed));
             let customizations = Arc::clone(&environment.customizations);
-            self.comparisons.insert(digest, Comparison::new(resolved, customizations, cache, &criteria));
+            let comparison = Comparison::new(resolved, customizations, earlier, cache, &criteria);
+            self.comparisons.insert(digest, comparison);
             has_new_bundle = true;
         }
+        self.replaced.take_if(|_| needed.iter().all(|digest| self.manifests.contains_key(digest)));
         has_new_bundle
     }
 

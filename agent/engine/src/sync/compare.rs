@@ -85,18 +85,31 @@ pub(super) struct Criteria<'a> {
 }
 
 impl Comparison {
+    /// Compares a bundle with the cluster. A manifest that is in sync in `earlier`, an up-to-date comparison with the same
+    /// criteria, is not compared again.
     pub(super) fn new(
         placed: ResolvedBundle,
         customizations: Arc<Customizations>,
+        earlier: Option<&Self>,
         cache: &LiveCache,
         criteria: &Criteria<'_>,
     ) -> Self {
         let mut postponed = BTreeSet::new();
         let verdicts = placed.items.iter().map(|(key, item)| {
-            (key.clone(), verdict_in_turn(item, placed.autoscaled.contains(key), cache, criteria, &mut postponed))
+            let is_autoscaled = placed.autoscaled.contains(key);
+            if earlier.is_some_and(|it| it.has_in_sync(item, is_autoscaled)) && cache.get(key).is_some() {
+                return (key.clone(), ResourceComparison::Synced);
+            }
+            (key.clone(), verdict_in_turn(item, is_autoscaled, cache, criteria, &mut postponed))
         });
         let verdicts = verdicts.collect();
         Self { placed, customizations, verdicts, postponed }
+    }
+
+    fn has_in_sync(&self, item: &ResolvedManifest, is_autoscaled: bool) -> bool {
+        self.placed.items.get(&item.key) == Some(item)
+            && self.placed.autoscaled.contains(&item.key) == is_autoscaled
+            && self.verdict(&item.key) == Some(&ResourceComparison::Synced)
     }
 
     /// Compares the `changed` resources again. They must include the postponed ones.

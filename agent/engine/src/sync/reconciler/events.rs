@@ -127,6 +127,11 @@ impl Reconciler {
         self.bundles.supply(&self.inputs, &self.record, digest, manifests);
     }
 
+    /// Frees the manifests of a replaced bundle, which are otherwise kept until its successor has been compared.
+    pub fn forget_replaced_bundle(&mut self) {
+        self.bundles.forget_replaced();
+    }
+
     /// Records that a bundle exceeds the memory limit. `keys` are those of its manifests, with the namespaces as
     /// rendered. `message` is reported as a condition until the manifests are supplied or the bundle is no longer
     /// needed.
