@@ -13,7 +13,7 @@ use windlass_hub_planner::{
     change_plan::ChangePlanner,
     previews::Previews,
     providers::{CurrentState, Providers},
-    rendering::{EnvironmentBuilder, Renderer},
+    rendering::{EnvironmentBuilder, RenderCacheFile, Renderer},
 };
 use windlass_hub_state::{
     blobs::{BundleLimits, Bundles, Hubs},
@@ -345,7 +345,8 @@ impl Components {
         tasks.spawn(self.gateway.run(sockets.agents, shutdown.clone()));
         tasks.spawn(self.planner.rollout_loop().run(shutdown.clone()));
         tasks.spawn(self.planner.repair_renderer(self.bundles.clone()).run(shutdown.clone()));
-        tasks.spawn(self.planner.run(shutdown.clone()));
+        let renders = RenderCacheFile::new(self.backend.renderer.clone(), config.data.join("git/render-cache"));
+        tasks.spawn(renders.keep_during(Box::pin(self.planner.run(shutdown.clone()))));
         tasks.spawn(windlass_hub_planner::resolve_dependencies(self.replica.clone(), shutdown.clone()));
         tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
         tasks.spawn(describe_sites(self.replica.clone(), Arc::clone(&self.backend.trust), shutdown.clone()));

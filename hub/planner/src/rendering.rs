@@ -10,6 +10,7 @@
 
 mod build_environment;
 mod cache;
+mod cache_file;
 mod fetching;
 mod inputs;
 mod memo;
@@ -46,6 +47,7 @@ pub(crate) use self::plugin_jobs::Purpose;
 pub(crate) use self::unreviewed::{Captured, PlanRenderer, is_within_project};
 pub use self::{
     build_environment::EnvironmentBuilder,
+    cache_file::RenderCacheFile,
     sources::{OpenedSource, SourceRef, revision},
 };
 use self::{

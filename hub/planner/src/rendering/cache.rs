@@ -24,10 +24,14 @@ const READ_SETS_MAX: usize = 4;
 /// The part of a render's result that does not depend on the Application's name, unless the render read that name.
 #[derive(Debug)]
 pub(super) struct CachedRender {
+    /// The digest of the inputs that count whatever the render reads.
+    pub(super) common: Digest,
     pub(super) inputs: Arc<[Input]>,
     pub(super) read: Arc<[ReadPaths]>,
     pub(super) environment_reads: EnvironmentReads,
     pub(super) has_charts: bool,
+    /// Whether the render had the project's keys for Helm value files.
+    pub(super) has_keys: bool,
     pub(super) observed: RenderedSources,
     pub(super) unreadable: Arc<[Vec<String>]>,
 }
@@ -109,15 +113,23 @@ impl RenderCache {
     }
 
     pub(super) fn insert(&self, key: &CacheKey<'_>, result: Arc<CachedRender>) {
-        let (reads, bytes) = (result.environment_reads, result.bytes());
-        let digest = key.digest(reads);
+        self.insert_at(key.digest(result.environment_reads), result);
+    }
+
+    /// Returns all results, each with the digest for [`Self::insert_at`].
+    pub(super) fn results(&self) -> Vec<(Digest, Arc<CachedRender>)> {
+        lock(&self.results).entries().collect()
+    }
+
+    pub(super) fn insert_at(&self, digest: Digest, result: Arc<CachedRender>) {
+        let (common, reads, bytes) = (result.common, result.environment_reads, result.bytes());
         lock(&self.results).insert(digest, result, bytes);
         if reads != EnvironmentReads::NONE {
             let mut read_sets = lock(&self.read_sets);
-            let known = read_sets.get(&key.common).unwrap_or_default();
+            let known = read_sets.get(&common).unwrap_or_default();
             let others = known.iter().copied().filter(|other| *other != reads);
             let all: Vec<_> = std::iter::once(reads).chain(others).take(READ_SETS_MAX).collect();
-            read_sets.insert(key.common, all, STRING_OVERHEAD);
+            read_sets.insert(common, all, STRING_OVERHEAD);
         }
     }
 

@@ -26,6 +26,10 @@ impl<T> Memo<T> {
         self.entries.get(key).map(|(value, _)| Arc::clone(value))
     }
 
+    pub(super) fn entries(&self) -> impl Iterator<Item = (Digest, Arc<T>)> {
+        self.entries.iter().map(|(key, (value, _))| (*key, Arc::clone(value)))
+    }
+
     /// Stores a value that takes `bytes` of memory.
     pub(super) fn insert(&mut self, key: Digest, value: impl Into<Arc<T>>, bytes: usize) {
         let replaced = self.entries.insert(key, (value.into(), bytes)).map_or(0, |(_, bytes)| bytes);

@@ -30,7 +30,7 @@ struct Hub {
     repositories: Repositories,
     runtime: Runtime,
     requests: u8,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Hub {
@@ -45,7 +45,7 @@ impl Hub {
         let surroundings = EnvironmentBuilder { now: CurrentState(Box::new(Arc::<State>::default)), sealer };
         let (remotes, timeout) = (Remotes::new(sources), Duration::from_secs(300));
         let renderer = Renderer::new(bundles, surroundings, remotes, Limits::default(), timeout, 4);
-        let mut hub = Self { renderer, state: State::default(), repositories, runtime, requests: 0, _folder: folder };
+        let mut hub = Self { renderer, state: State::default(), repositories, runtime, requests: 0, folder };
         let uids = ["1", "2", "3"].map(str::to_owned).to_vec();
         hub.apply(Command::Bootstrap { cluster_id: "c".to_owned(), trust_domain: "t".to_owned(), uids });
         hub
@@ -241,4 +241,25 @@ fn shared_renders_of_the_fixtures_equal_separate_ones() {
         }
     }
     assert!(rendered >= 100, "only {rendered} renders succeeded");
+}
+
+#[test]
+fn a_restart_of_the_same_build_renders_only_what_has_changed() {
+    let (mut hub, source) = (Hub::new(), json!({"repoURL": URL, "path": "chart"}));
+    let fleet: Vec<_> = (0..100).map(|it| hub.application(&format!("web-{it}"), "shop", &source)).collect();
+    hub.count_renders(&fleet, files(".Release.Name", "first"));
+    let (stopped, path) = (hub.renderer.clone(), hub.folder.path().join("render-cache"));
+    let mut restart = |build: fn() -> std::io::Result<Digest>, value: &str| {
+        RenderCacheFile::new(stopped.clone(), path.clone()).save(|| Ok(Digest::of(b"old"))).unwrap();
+        hub.renderer.cache = Arc::new(RenderCache::new());
+        let _ = RenderCacheFile::new(hub.renderer.clone(), path.clone()).load(build);
+        let loaded = hub.renderer.cache.results();
+        hub.count_renders(&fleet, files(".Release.Name", value));
+        let results = hub.renderer.cache.results();
+        results.iter().filter(|(_, result)| !loaded.iter().any(|(_, known)| Arc::ptr_eq(known, result))).count()
+    };
+    assert_eq!(restart(|| Ok(Digest::of(b"old")), "first"), 0);
+    assert_eq!(restart(|| Ok(Digest::of(b"old")), "second"), 100);
+    assert_eq!(restart(|| Ok(Digest::of(b"new")), "first"), 100);
+    assert!(!path.exists());
 }

@@ -15,7 +15,7 @@ use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_hub_state::blobs::EncodedBundle;
 use windlass_model::{ids::Digest, manifest, resource::ApplicationSource, sources};
 use windlass_protocol::message::BundleRef;
-use windlass_render::{BuildEnvironment, EnvironmentReads, MountedTree, OwnOverride, Request, Tree as _};
+use windlass_render::{BuildEnvironment, EnvironmentReads, HelmSecrets, MountedTree, OwnOverride, Request, Tree as _};
 use windlass_rollout::Input;
 
 use super::{
@@ -136,7 +136,18 @@ impl Work {
         self.renderer.capture(manifests, has_charts);
         let inputs = self.inputs(&read, environment_reads);
         let (read, unreadable) = (read.into(), unreadable.into());
-        let shared = Arc::new(CachedRender { inputs, read, environment_reads, has_charts, observed, unreadable });
+        let has_keys = self.parts.iter().any(|part| matches!(part.environment.sops.helm, HelmSecrets::Decrypt { .. }));
+        let common = self.common;
+        let shared = Arc::new(CachedRender {
+            common,
+            inputs,
+            read,
+            environment_reads,
+            has_charts,
+            has_keys,
+            observed,
+            unreadable,
+        });
         let rendering = self.rendering(&shared, own);
         Ok(Attempt::New(Box::new(UnstoredBundle { bundle, shared, rendering })))
     }

@@ -6,6 +6,7 @@
 
 use std::{cell::Cell, collections::BTreeMap, ops::BitOr};
 
+use serde::{Deserialize, Serialize};
 use windlass_model::{ids::Digest, jsonnet::Evaluator, resource::ApplicationSource};
 
 use super::{BuildEnvironment, expand_with};
@@ -16,7 +17,7 @@ use crate::{
 };
 
 /// The set of Application-specific values that a rendering has read.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnvironmentReads(u8);
 
 impl EnvironmentReads {
