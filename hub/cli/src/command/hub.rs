@@ -132,7 +132,7 @@ const TRUST: &str = "/apis/windlass.io/v1alpha1/hubtrust";
 /// The API path for the status and rotation of operator keys.
 const KEYS: &str = "/apis/windlass.io/v1alpha1/hubkeys";
 /// The API path for operations on one hub, such as removal and leadership transfer.
-const HUBS: &str = "/apis/windlass.io/v1alpha1/hubs";
+pub(super) const HUBS: &str = "/apis/windlass.io/v1alpha1/hubs";
 
 pub(crate) async fn run(client: &Client, command: Hub, output: &mut Output) -> Result<()> {
     match command {

@@ -26,8 +26,9 @@ use windlass_model::{
 };
 use windlass_sops::fingerprint;
 
+pub(super) use self::entitlement::{is_key_group, keep_membership};
 use self::{
-    entitlement::{HOLDER_PREFIX, generation, holder, is_entitled, roster},
+    entitlement::{HOLDER_PREFIX, generation, holder, holder_key, is_entitled, is_unconfirmed, roster},
     key_file::GroupKeys,
 };
 use super::cluster::recipients::{ClusterSelection, print_rule, recipient_of};
@@ -66,7 +67,7 @@ pub(crate) enum KeyGroupCommand {
         group: GroupName,
         #[command(flatten)]
         clusters: ClusterSelection,
-        /// Key file in which to record the removal, so that it also outlasts a restore of the hub
+        /// Key file in which to record the removal, so that it also outlasts a rollback of the hub's data directory
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
     },
@@ -84,7 +85,8 @@ pub(crate) enum KeyGroupCommand {
     },
     /// Restore a key file from a backup, or a group from its key file
     ///
-    /// The command registers the group if the hub lacks it, and gives the newest key to the members that it was made for.
+    /// The command registers the group if the hub lacks it, and finishes an interrupted rotation. After a restore of the
+    /// hub, add the members again.
     Restore(Restore),
     /// Delete a key group that has no members
     Delete(GroupName),
@@ -154,22 +156,7 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
         KeyGroupCommand::Remove { group, clusters, key_file } => {
             remove(client, group, &clusters, key_file, output).await
         }
-        KeyGroupCommand::Rotate(group) => {
-            let mut keys = group.keys(client).await?;
-            let record = group.group.get(client).await?;
-            let members = group.group.members(client).await?.into_iter();
-            let members = members.filter(|(cluster, it)| is_entitled(&keys, Some(&record), cluster, it));
-            let members: Vec<Value> = members.map(|(cluster, _)| cluster).collect();
-            keys.rotate(roster(&members))?;
-            keys.save(&group.key_file)?;
-            group.group.distribute(client, &keys, output).await?;
-            output.print_message(format!(
-                "Back up the key file. Put the output of `windlass key-group recipients {}` into .sops.yaml, then run `sops \
-                 updatekeys` and `sops rotate --in-place` on each file.",
-                group.group.name
-            ));
-            Ok(())
-        }
+        KeyGroupCommand::Rotate(group) => rotate(client, &group, output).await,
         KeyGroupCommand::Backup { group, to } => {
             output.raw(&encrypt_armored(&to, group.keys(client).await?.text().as_bytes()).context("invalid --to")?)
         }
@@ -181,6 +168,37 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
             output.line(format!("key group '{name}' deleted"))
         }
     }
+}
+
+/// Returns the hub's epoch, which each restore increases.
+async fn epoch(client: &Client) -> Result<u64> {
+    let status = client.get(super::hub::HUBS).await?;
+    json::at(&status, &["status", "epoch"]).and_then(Value::as_u64).context("the hub's status has no epoch")
+}
+
+async fn rotate(client: &Client, options: &GroupWithKeys, output: &mut Output) -> Result<()> {
+    let (group, name) = (&options.group, &options.group.name);
+    let mut keys = options.keys(client).await?;
+    let (record, epoch, members) = (group.get(client).await?, epoch(client).await?, group.members(client).await?);
+    let unconfirmed = members.iter().map(|(cluster, _)| cluster).filter(|it| is_unconfirmed(&record, it, epoch));
+    let unconfirmed: Vec<&str> = unconfirmed.map(manifest::name).collect();
+    ensure!(
+        unconfirmed.is_empty(),
+        "the key was not rotated, because these members predate a restore, an import or an upgrade of the hub, so they may \
+         have been removed since: {}. Confirm each with `windlass key-group add {name}`, or run `windlass key-group remove \
+         {name}`",
+        unconfirmed.join(", ")
+    );
+    let members = members.into_iter().filter(|(cluster, it)| is_entitled(&keys, (Some(&record), epoch), cluster, it));
+    let members: Vec<Value> = members.map(|(cluster, _)| cluster).collect();
+    keys.rotate(roster(&members))?;
+    keys.save(&options.key_file)?;
+    group.distribute(client, &keys, output).await?;
+    output.print_message(format!(
+        "Back up the key file. Put the output of `windlass key-group recipients {name}` into .sops.yaml, then run `sops \
+         updatekeys` and `sops rotate --in-place` on each file."
+    ));
+    Ok(())
 }
 
 async fn selected(client: &Client, clusters: &ClusterSelection) -> Result<Vec<Value>> {
@@ -214,7 +232,8 @@ impl GroupName {
         holders: &[Value],
         existing: Option<Value>,
     ) -> Result<()> {
-        let mut data = Value::Object(holders.iter().map(holder).collect());
+        let epoch = epoch(client).await?;
+        let mut data = Value::Object(holders.iter().map(|it| holder(it, epoch)).collect());
         json::set(&mut data, &[RECIPIENT], keys.recipient(keys.generation()).into());
         json::set(&mut data, &["generation"], keys.generation().to_string().into());
         let current = roster(holders);
@@ -258,16 +277,17 @@ impl GroupName {
     }
 
     async fn record_holders(&self, client: &Client, clusters: &[Value]) -> Result<()> {
-        let data: serde_json::Map<String, Value> = clusters.iter().map(holder).collect();
+        let epoch = epoch(client).await?;
+        let data: serde_json::Map<String, Value> = clusters.iter().map(|it| holder(it, epoch)).collect();
         Ok(client.patch_without_response(&self.path(client).await?, &json!({"data": data})).await?)
     }
 
     /// Gives the newest key to the members that are entitled to it, and then publishes it.
     async fn distribute(&self, client: &Client, keys: &GroupKeys, output: &mut Output) -> Result<()> {
-        let record = self.find(client).await?;
+        let (record, epoch) = (self.find(client).await?, epoch(client).await?);
         let (mut holders, mut outdated, mut unverified) = (Vec::new(), Vec::new(), Vec::new());
         for (cluster, membership) in self.members(client).await? {
-            if !is_entitled(keys, record.as_ref(), &cluster, &membership) {
+            if !is_entitled(keys, (record.as_ref(), epoch), &cluster, &membership) {
                 unverified.push(manifest::name(&cluster).to_owned());
                 continue;
             }
@@ -282,8 +302,8 @@ impl GroupName {
         self.publish(client, keys, &holders, record).await.with_context(unfinished)?;
         ensure!(
             unverified.is_empty(),
-            "these clusters were skipped, because they were removed, their age key has changed, or this key file does not \
-             record them as members: {}. Verify them, then run `windlass key-group add {name}` or `windlass key-group \
+            "these clusters were skipped, because they were removed, their age key has changed, or their membership \
+             predates a restore: {}. Verify them, then run `windlass key-group add {name}` or `windlass key-group \
              remove {name}`",
             unverified.join(", ")
         );
@@ -335,7 +355,7 @@ async fn remove(
     let mut members = selected(client, clusters).await?;
     // A member could hide from its removal by taking the annotation off for a while.
     let is_holder = |cluster: &Value| {
-        record.as_ref().is_some_and(|record| json::at(record, &["data", holder(cluster).0.as_str()]).is_some())
+        record.as_ref().is_some_and(|record| json::at(record, &["data", holder_key(cluster).as_str()]).is_some())
     };
     members.retain(|cluster| GroupMembership::of_cluster(cluster).contains_key(name) || is_holder(cluster));
     ensure!(!members.is_empty(), "none of the selected clusters is a member of key group {name}");
@@ -346,7 +366,7 @@ async fn remove(
         keys.save(&key_file)?;
     }
     if record.is_some() {
-        let mut data = Value::Object(members.iter().map(|cluster| (holder(cluster).0, Value::Null)).collect());
+        let mut data = Value::Object(members.iter().map(|cluster| (holder_key(cluster), Value::Null)).collect());
         json::set(&mut data, &[ROTATION_DUE], "true".into());
         client.patch(&group.path(client).await?, &json!({"data": data})).await?;
     }
@@ -392,13 +412,16 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
     let records = client.list(Kind::ConfigMap, Some(client.control_namespace().await?), &query).await?;
     let clusters = client.list(Kind::Cluster, None, &Query { selector: None }).await?;
     let memberships: Vec<_> = clusters.iter().map(|cluster| (cluster, GroupMembership::of_cluster(cluster))).collect();
+    let epoch = epoch(client).await?;
     let mut table = Table::new(&["NAME", "KEYS", "STATUS", "MEMBERS"]);
     for record in &records {
         let name = manifest::label(record, GROUP_LABEL).unwrap_or_default();
         let describe = |cluster: &Value, membership: &GroupMembership| {
             let is_current = membership.generation >= generation(record)
                 && membership.cluster_key == fingerprint(ClusterRef::new(cluster).status().recipient());
-            format!("{}{}", manifest::name(cluster), if is_current { "" } else { " (outdated)" })
+            let note = if is_current { "" } else { " (outdated)" };
+            let note = if is_unconfirmed(record, cluster, epoch) { " (unconfirmed)" } else { note };
+            format!("{}{note}", manifest::name(cluster))
         };
         let members = memberships.iter().filter_map(|(cluster, groups)| Some(describe(cluster, groups.get(name)?)));
         let current = memberships.iter().filter(|(_, groups)| groups.contains_key(name));
@@ -407,7 +430,13 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
             key == ROTATION_DUE || key.strip_prefix(HOLDER_PREFIX).is_some_and(|it| !current.contains(it))
         };
         let data = record.get("data").and_then(Value::as_object);
-        let status = if data.is_some_and(|data| data.keys().any(is_due)) { "RotationDue" } else { "Ready" };
+        let status = if data.is_some_and(|data| data.keys().any(is_due)) {
+            "RotationDue"
+        } else if clusters.iter().any(|cluster| is_unconfirmed(record, cluster, epoch)) {
+            "Unconfirmed"
+        } else {
+            "Ready"
+        };
         table.row([name, &generation(record).to_string(), status, &members.collect::<Vec<_>>().join(", ")]);
     }
     output.table(&table)

@@ -3,10 +3,18 @@
 //! A Cluster's annotation is never enough: a tenant can edit it, and a former member knows the key of its proof. The cluster
 //! must also be in the group's ConfigMap, which only administrators can change. If that is older than the key file, it
 //! must be in the key file too.
+//!
+//! An entry of the ConfigMap is valid only in the hub's epoch in which an administrator added it. A restored or imported
+//! ConfigMap can lack a removal, and so can that of an earlier release.
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::{manifest, sops::GroupMembership, views::ClusterRef};
+use windlass_model::{
+    manifest,
+    resource::Kind,
+    sops::{GROUP_ANNOTATION_PREFIX, GROUP_RECORD_PREFIX, GroupMembership},
+    views::ClusterRef,
+};
 use windlass_sops::fingerprint;
 
 use super::key_file::{GroupKeys, Roster};
@@ -28,28 +36,64 @@ pub(super) fn roster(clusters: &[Value]) -> Roster {
 }
 
 /// Returns the entry of a member in the group's ConfigMap. It does not match a later Cluster with the same name.
-pub(super) fn holder(cluster: &Value) -> (String, Value) {
-    let identity = format!("{} {}", json::text(cluster, &["metadata", "uid"]), cluster_key(cluster));
-    (format!("{HOLDER_PREFIX}{}", manifest::name(cluster)), identity.into())
+pub(super) fn holder(cluster: &Value, epoch: u64) -> (String, Value) {
+    let identity = format!("{} {} {epoch}", json::text(cluster, &["metadata", "uid"]), cluster_key(cluster));
+    (holder_key(cluster), identity.into())
+}
+
+pub(super) fn holder_key(cluster: &Value) -> String {
+    format!("{HOLDER_PREFIX}{}", manifest::name(cluster))
+}
+
+/// Returns whether a group's ConfigMap has an entry for a cluster that was not made in this epoch.
+pub(super) fn is_unconfirmed(record: &Value, cluster: &Value, epoch: u64) -> bool {
+    let entry = json::at(record, &["data", holder_key(cluster).as_str()]).and_then(Value::as_str);
+    entry.is_some_and(|entry| !entry.ends_with(&format!(" {epoch}")))
 }
 
 /// Returns whether a cluster may receive the newest of `keys`. `record` is the group's ConfigMap, if the hub has one.
 pub(super) fn is_entitled(
     keys: &GroupKeys,
-    record: Option<&Value>,
+    (record, epoch): (Option<&Value>, u64),
     cluster: &Value,
     membership: &GroupMembership,
 ) -> bool {
-    let (name, (entry, identity)) = (manifest::name(cluster), holder(cluster));
-    // An entry of an earlier release is empty.
-    let is_holder = |record: &Value| {
-        json::at(record, &["data", entry.as_str()]).is_some_and(|it| *it == identity || it.as_str() == Some(""))
-    };
-    let is_record_current = record.is_some_and(|record| generation(record) == keys.generation());
+    let (name, (entry, identity)) = (manifest::name(cluster), holder(cluster, epoch));
+    let Some(record) = record else { return false };
     keys.has_admitted(membership, name, ClusterRef::new(cluster).status().recipient())
         && !keys.removed.contains(name)
-        && record.is_none_or(is_holder)
-        && (is_record_current || keys.roster.get(name) == Some(&cluster_key(cluster)))
+        && json::at(record, &["data", entry.as_str()]) == Some(&identity)
+        && (generation(record) == keys.generation() || keys.roster.get(name) == Some(&cluster_key(cluster)))
+}
+
+/// Returns whether an object is the ConfigMap of a key group.
+pub(crate) fn is_key_group(object: &Value) -> bool {
+    manifest::kind(object) == "ConfigMap" && manifest::name(object).starts_with(GROUP_RECORD_PREFIX)
+}
+
+/// Changes an imported object so that it neither adds a member to a key group nor brings back an earlier key. `live` is the
+/// hub's version of the object.
+pub(crate) fn keep_membership(kind: Kind, imported: &mut Value, live: Option<&Value>) {
+    match live {
+        Some(live) if kind == Kind::Cluster => {
+            for name in GroupMembership::of_cluster(imported).keys().chain(GroupMembership::of_cluster(live).keys()) {
+                let annotation = format!("{GROUP_ANNOTATION_PREFIX}{name}");
+                let path = ["metadata", "annotations", annotation.as_str()];
+                match json::at(live, &path) {
+                    Some(value) => json::set(imported, &path, value.clone()),
+                    None => drop(json::remove(imported, &path)),
+                }
+            }
+        }
+        Some(live) if is_key_group(imported) => {
+            json::set(imported, &["data"], live.get("data").cloned().unwrap_or_default())
+        }
+        None if is_key_group(imported) => {
+            let data = imported.get_mut("data").and_then(Value::as_object_mut).into_iter().flatten();
+            data.filter(|(key, _)| key.starts_with(HOLDER_PREFIX)).for_each(|(_, entry)| *entry = "".into());
+        }
+        Some(_) | None => {}
+    }
 }
 
 #[cfg(test)]
@@ -60,9 +104,9 @@ mod tests {
     use super::*;
 
     fn record(generation: usize, holders: &[Value]) -> Value {
-        let mut data: serde_json::Map<String, Value> = holders.iter().map(holder).collect();
+        let mut data: serde_json::Map<String, Value> = holders.iter().map(|it| holder(it, 1)).collect();
         data.insert("generation".to_owned(), generation.to_string().into());
-        json!({"data": data})
+        json!({"kind": "ConfigMap", "metadata": {"name": "windlass-key-group-a"}, "data": data})
     }
 
     #[test]
@@ -77,17 +121,30 @@ mod tests {
         // Both Clusters keep their first annotation, as after an edit or a restore of the hub.
         let entitled = |keys: &GroupKeys, record: Option<&Value>| {
             let keys = GroupKeys::parse(&keys.text()).unwrap();
-            [0, 1].map(|index| is_entitled(&keys, record, &both[index], &annotations[index]))
+            [0, 1].map(|index| is_entitled(&keys, (record, 1), &both[index], &annotations[index]))
         };
         let (first, mut reused) = (record(1, &both), both.clone());
         reused[1]["metadata"]["uid"] = json!("earlier");
         assert_eq!(entitled(&keys, Some(&first)), [true, true]);
         assert_eq!(entitled(&keys, Some(&record(1, &both[..1]))), [true, false], "removed on the hub");
         assert_eq!(entitled(&keys, Some(&record(1, &reused))), [true, false], "a reused name");
+        assert_eq!(entitled(&keys, None), [false; 2], "the hub has lost the group");
+        assert!(!is_entitled(&keys, (Some(&first), 2), &both[1], &annotations[1]), "a restored hub");
+        assert_eq!([1, 2].map(|epoch| is_unconfirmed(&first, &both[1], epoch)), [false, true]);
+        for (live, expected) in [(Some(record(1, &both[..1])), [true, false]), (None, [false; 2])] {
+            let mut imported = first.clone();
+            keep_membership(Kind::ConfigMap, &mut imported, live.as_ref());
+            assert_eq!(entitled(&keys, Some(&imported)), expected, "an import over {live:?}");
+        }
+        let (mut imported, annotation) = (both[1].clone(), format!("{GROUP_ANNOTATION_PREFIX}a"));
+        imported["metadata"]["annotations"] = json!({annotation: serde_json::to_string(&annotations[1]).unwrap()});
+        assert!(!GroupMembership::of_cluster(&imported).is_empty());
+        keep_membership(Kind::Cluster, &mut imported, Some(&both[1]));
+        assert!(GroupMembership::of_cluster(&imported).is_empty(), "an import has restored the keys");
         keys.removed.insert("lost".to_owned());
         assert_eq!(entitled(&keys, Some(&first)), [true, false], "removed in the key file");
         keys.rotate(roster(&both[..1])).unwrap();
-        for record in [Some(&first), Some(&record(2, &both[..1])), None] {
+        for record in [Some(&first), Some(&record(2, &both[..1]))] {
             assert_eq!(entitled(&keys, record), [true, false], "{record:?}");
         }
     }
