@@ -34,6 +34,10 @@ struct TokenImport {
     /// Whether `items` has all tokens of the holder, so that the other tokens with this signing key are revoked.
     #[serde(default)]
     complete: bool,
+    /// Whether tokens with this signing key were imported before. No token is added then, because an earlier Windlass version
+    /// kept no record of the tokens that were deleted.
+    #[serde(default)]
+    repeated: bool,
 }
 
 #[derive(Deserialize)]
@@ -55,7 +59,7 @@ impl ApiServer {
         input: &Value,
     ) -> Result<Value, ApiError> {
         // The parser's message is dropped, because it could quote the key.
-        let TokenImport { signing_key, items, complete } = TokenImport::deserialize(input).map_err(|_| {
+        let TokenImport { signing_key, items, complete, repeated } = TokenImport::deserialize(input).map_err(|_| {
             ApiError::bad_request("the request body must have signingKey, and items with id and issuedAt")
         })?;
         if !items.is_empty() && !jwt::is_enabled(state) {
@@ -72,7 +76,7 @@ impl ApiServer {
         let unlisted: Vec<_> =
             all.tokens.extract_if(.., |it| it.is_imported_with(&signing_key) && is_unlisted(&it.id)).collect();
         let revocations = Revocations::of(vault, state, &all.holder);
-        let (before, mut skipped) = (all.tokens.len(), 0_usize);
+        let (before, mut skipped, mut withheld) = (all.tokens.len(), 0_usize, Vec::new());
         for ListedToken { id, issued_at, expires_at } in items {
             if !(1..=ID_BYTES_MAX).contains(&id.len()) || id.contains(char::is_control) {
                 return Err(ApiError::bad_request(format!(
@@ -92,8 +96,10 @@ impl ApiServer {
                     "'{name}' already has another token with id '{id}': delete that token, and import again"
                 )));
             }
-            if expires_at.is_none_or(|end| now < end) {
-                all.import(id, issued_at, expires_at, &signing_key, vault.sealer.random()?);
+            match (expires_at.is_none_or(|end| now < end), repeated) {
+                (true, false) => all.import(id, issued_at, expires_at, &signing_key, vault.sealer.random()?),
+                (true, true) => withheld.push(id),
+                (false, _) => {}
             }
         }
         if all.tokens.len() > TOKENS_MAX {
@@ -105,6 +111,9 @@ impl ApiServer {
         let mut result = json!({"imported": imported});
         for (field, count) in [("revoked", unlisted.len()), ("skipped", skipped)].into_iter().filter(|it| it.1 > 0) {
             windlass_formats::json::set(&mut result, &[field], count.into());
+        }
+        if !withheld.is_empty() {
+            windlass_formats::json::set(&mut result, &["withheld"], withheld.into());
         }
         if imported > 0 || !unlisted.is_empty() {
             revocations.add(vault, author(request), state, &unlisted).await?;

@@ -409,6 +409,10 @@ async fn a_repeated_import_revokes_tokens_and_restores_none() {
         whose(&hub, &signed(b"key", &json!({"iss": "argocd", "sub": "ci:apiKey", "jti": id, "iat": 5}))).await
     };
     let all = ["kept", "unlisted", "deleted"];
+    let repeated =
+        json!({"signingKey": STANDARD.encode("key"), "items": [{"id": "kept", "issuedAt": 5}], "repeated": true});
+    let answer = with_token(&hub, "admin-token", "PUT /apis/windlass.io/v1alpha1/accounts/ci/tokens", repeated).await;
+    assert_eq!((answer.body, user("kept").await), (json!({"imported": 0, "withheld": ["kept"]}), "401".to_owned()));
     assert_eq!(import(&all).await, json!({"imported": 3}));
     assert_eq!(hub.delete("/api/v1/account/ci/token/deleted", &Value::Null).await.code, 200);
     assert_eq!(import(&["kept", "deleted"]).await, json!({"imported": 0, "revoked": 1, "skipped": 1}));

@@ -15,14 +15,20 @@ use windlass_decide::settings::kind_of;
 use windlass_formats::json;
 use windlass_model::{manifest, resource::Kind};
 
-use super::{export::is_accounts, tokens::ImportedTokens};
+use super::{
+    export::is_accounts,
+    tokens::{ArgoTokens, ImportedTokens},
+};
 use crate::{
     args::Global,
     client::{Client, Query, path},
-    command::migrate::{self, installation::Installation, live::ArgoCdFlags},
+    command::{
+        key_group::is_key_group,
+        migrate::{self, installation::Installation, live::ArgoCdFlags},
+    },
     failure::Failure,
     manifest::Manifest,
-    output::Output,
+    output::{Output, clean},
 };
 
 #[derive(Args, Debug)]
@@ -39,6 +45,9 @@ pub(crate) struct Import {
     /// Put the imported Clusters into observe mode, in which their agents do not write
     #[arg(long)]
     observe: bool,
+    /// Add the tokens of Argo CD that the hub lacks, even if this installation was imported before
+    #[arg(long)]
+    add_tokens: bool,
     /// Delete Applications, ApplicationSets, AppProjects, Rollouts and RolloutPolicies that are not in the file; their
     /// deployed resources stay in the clusters
     #[arg(long)]
@@ -104,30 +113,21 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
         failures: Vec::new(),
     };
     let mut manifests = installation.manifests.clone();
+    let tokens = is_argo_cd.then(|| installation.tokens());
+    // The import stores the signing key, so only now can it tell whether an earlier one did.
+    let is_repeated = match &tokens {
+        Some(tokens) => !options.add_tokens && tokens.were_imported(&client).await?,
+        None => false,
+    };
     if is_argo_cd {
         argo_cd::add_hub_objects(&importer, &installation, &mut manifests, output).await?;
     }
     importer.write_all(&installation, manifests, output).await?;
-    if is_argo_cd {
-        let tokens = installation.tokens();
-        let count = tokens.count();
-        let is_applied = tokens.has_signing_key() && !options.dry_run;
-        let result =
-            if is_applied { tokens.import(&client, &importer.namespace).await } else { ImportedTokens::default() };
-        if count > 0 && result.failures.is_empty() {
-            output.line(format!(
-                "{} tokens imported{}",
-                count.saturating_sub(result.skipped),
-                note(options.dry_run)
-            ))?;
-        }
-        if result.revoked > 0 {
-            output.line(format!("{} tokens revoked, because the export no longer lists them", result.revoked))?;
-        }
-        if result.skipped > 0 {
-            output.line(format!("{} tokens skipped, because they were revoked on the hub", result.skipped))?;
-        }
-        importer.failures.extend(result.failures);
+    if installation.manifests.iter().any(|it| is_key_group(&it.object)) {
+        output.print_message("An import adds no cluster to a key group: use `windlass key-group add`.");
+    }
+    if let Some(tokens) = tokens {
+        importer.write_tokens(tokens, is_repeated, output).await?;
         argo_cd::print_findings(&installation, output);
     }
     if !importer.failures.is_empty() {
@@ -137,6 +137,37 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
 }
 
 impl Importer<'_> {
+    /// Imports Argo CD's tokens. If `is_repeated`, it adds none, because the hub may have no record of a token's deletion.
+    async fn write_tokens(&mut self, tokens: ArgoTokens, is_repeated: bool, output: &mut Output) -> Result<()> {
+        let (count, is_dry) = (tokens.count(), self.options.dry_run);
+        let result = if tokens.has_signing_key() && !is_dry {
+            tokens.import(self.client, &self.namespace, is_repeated).await
+        } else {
+            ImportedTokens::default()
+        };
+        if count > 0 && is_dry && is_repeated {
+            output.line(format!("{count} tokens listed; none is added without --add-tokens{}", note(is_dry)))?;
+        } else if count > 0 && result.failures.is_empty() {
+            let imported = count.saturating_sub(result.skipped + result.withheld.len());
+            output.line(format!("{imported} tokens imported{}", note(is_dry)))?;
+        }
+        if result.revoked > 0 {
+            output.line(format!("{} tokens revoked, because the export no longer lists them", result.revoked))?;
+        }
+        if result.skipped > 0 {
+            output.line(format!("{} tokens skipped, because they were revoked on the hub", result.skipped))?;
+        }
+        if !result.withheld.is_empty() {
+            output.print_message(clean(&format!(
+                "warning: these tokens were not added, because they may have been deleted after an earlier import: {}. If \
+                 they are all new, repeat the import with --add-tokens",
+                result.withheld.join(", ")
+            )));
+        }
+        self.failures.extend(result.failures);
+        Ok(())
+    }
+
     async fn write_all(&mut self, source: &Installation, mut all: Vec<Manifest>, output: &mut Output) -> Result<()> {
         for Manifest { object, .. } in &mut all {
             if kind_of(object).is_some_and(|kind| kind.info().namespaced) && manifest::namespace(object).is_empty() {

@@ -33,6 +33,8 @@ pub(crate) struct ImportedTokens {
     pub(crate) revoked: usize,
     /// The number of listed tokens that were revoked earlier.
     pub(crate) skipped: usize,
+    /// The ID and the holder of each token that a repeated import has not added.
+    pub(crate) withheld: Vec<String>,
     /// One message for each account or role that failed.
     pub(crate) failures: Vec<String>,
 }
@@ -73,8 +75,17 @@ impl ArgoTokens {
         self.listed.values().map(BTreeMap::len).sum()
     }
 
-    /// Makes the hub's imported tokens equal to those of the export. The hub's projects are in `namespace`.
-    pub(crate) async fn import(mut self, client: &Client, namespace: &str) -> ImportedTokens {
+    /// Returns whether an earlier import may have registered tokens of this installation, because the hub has its signing key.
+    pub(crate) async fn were_imported(&self, client: &Client) -> anyhow::Result<bool> {
+        match client.find(&client.control_path(Kind::Secret, Some("argocd-secret")).await?).await {
+            Err(error) if error.is_forbidden() => Ok(true),
+            found => Ok(found?.is_some_and(|live| secret_data(&live).get(KEY) == Some(&self.signing_key))),
+        }
+    }
+
+    /// Makes the hub's imported tokens equal to those of the export, but adds none if `is_repeated`. The hub's projects are in
+    /// `namespace`.
+    pub(crate) async fn import(mut self, client: &Client, namespace: &str, is_repeated: bool) -> ImportedTokens {
         let mut result = ImportedTokens::default();
         // The export may not mention an account whose last token was revoked.
         match client.get("/apis/windlass.io/v1alpha1/accounts").await {
@@ -98,13 +109,15 @@ impl ArgoTokens {
                 }
             };
             let items: Vec<&Value> = tokens.values().collect();
-            let body = json!({"signingKey": STANDARD.encode(&self.signing_key), "items": items, "complete": true});
+            let body = json!({"signingKey": STANDARD.encode(&self.signing_key), "items": items, "complete": true, "repeated": is_repeated});
             match client.replace(&format!("{path}/tokens"), &body).await {
                 Ok(counts) => {
                     let count =
                         |field: &str| counts.get(field).and_then(Value::as_u64).and_then(|it| usize::try_from(it).ok());
                     result.revoked += count("revoked").unwrap_or_default();
                     result.skipped += count("skipped").unwrap_or_default();
+                    let ids = counts.get("withheld").and_then(Value::as_array).into_iter().flatten();
+                    result.withheld.extend(ids.filter_map(Value::as_str).map(|id| format!("{id} of {name}")));
                 }
                 Err(error) if error.is_not_found() && tokens.is_empty() => {}
                 Err(error) => result.failures.push(format!("cannot import the tokens of {name}: {error}")),
