@@ -5,6 +5,7 @@
 //! Application, compares it with the hub's manifests, and evaluates the rollout rules.
 
 mod applications;
+mod confined_tree;
 mod hierarchy;
 mod impact;
 mod overlay;

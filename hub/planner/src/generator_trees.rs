@@ -51,6 +51,8 @@ pub struct Trees {
 pub struct RequestedInputs {
     pub(crate) references: BTreeSet<Reference>,
     pub(crate) kinds: BTreeSet<Kind>,
+    /// The patterns with which each revision was searched. Only previews and plans record them.
+    pub(crate) searches: BTreeSet<(Reference, String)>,
     /// The version of each provider result that was read, by query key.
     pub(crate) queries: BTreeMap<String, u64>,
     /// Whether a provider query has no result yet. If so, the run's output must be discarded.
@@ -105,12 +107,13 @@ impl Trees {
         asked.references.iter().filter(|reference| !self.trees.contains_key(reference)).cloned().collect()
     }
 
-    /// Calls `read` with the tree of a revision and records the request. Returns an empty result if the tree has not
-    /// been added yet.
+    /// Calls `read` with the tree of a revision and records the request, with the `search` that it makes. Returns an empty
+    /// result if the tree has not been added yet.
     fn with<T: Default>(
         &self,
         repo_url: &str,
         revision: &str,
+        search: (&str, &[GitItem]),
         read: impl FnOnce(&dyn Tree) -> Result<T, String>,
     ) -> Result<T, SourceUnavailable> {
         let reference = (repo_url.to_owned(), revision.to_owned());
@@ -120,6 +123,7 @@ impl Trees {
             None => Ok(T::default()),
         };
         let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        asked.searches.extend(self.preview.is_some().then(|| (reference.clone(), format!("{search:?}"))));
         // Limit the recorded references, because each one is fetched and polled.
         let result = if asked.references.len() < REFERENCES_MAX || asked.references.contains(&reference) {
             asked.references.insert(reference);
@@ -146,14 +150,16 @@ impl GeneratorSources for Trees {
     }
 
     fn files(&self, repo_url: &str, revision: &str, items: &[GitItem]) -> Result<Vec<SourceFile>, SourceUnavailable> {
-        self.with(repo_url, revision, |tree| {
+        self.with(repo_url, revision, ("files", items), |tree| {
             let read = |path: &str| tree.read(path).map_err(|error| error.to_string());
             Selection::files(items).read_files(|directory| list(tree, directory), read)
         })
     }
 
     fn directories(&self, repo_url: &str, revision: &str, items: &[GitItem]) -> Result<Vec<String>, SourceUnavailable> {
-        self.with(repo_url, revision, |tree| Selection::directories(items).find(|directory| list(tree, directory)))
+        self.with(repo_url, revision, ("directories", items), |tree| {
+            Selection::directories(items).find(|directory| list(tree, directory))
+        })
     }
 
     fn objects(&self, kind: Kind, namespace: Option<&str>) -> Vec<Value> {

@@ -94,6 +94,11 @@ fn uploaded_files_reveal_only_what_the_callers_applications_read() -> Result<()>
             has_problem(&plan, "NotPlanned", "web", "applications, override")?;
             ensure!(!plan.to_string().contains("value-of-hidden"), "{plan:#}");
         }
+        let (existing, missing) = (include("../hidden").await?, include("../absent").await?);
+        ensure!(
+            existing["problems"].to_string().replace("hidden", "absent") == missing["problems"].to_string(),
+            "{missing:#}"
+        );
         Ok(())
     })
 }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use serde_json::Value;
+use windlass_generate::ClusterView;
 use windlass_hub_core::{ObjectKey, State};
-use windlass_model::ids::NamespacedName;
+use windlass_model::{ids::NamespacedName, secrets::MASK};
 
 use super::{Need, Permission, Resource, Rights, qualified, sets};
+use crate::set_projects::masked_names;
 
 /// The RBAC action on `applications` that permits a plan.
 const PLAN_ACTION: &str = "plan";
@@ -86,12 +88,34 @@ impl PlanAccess {
             || members.any(|(key, _)| self.may_plan(&[state], &key.name))
     }
 
-    /// Returns whether the caller may see the clusters that an unreviewed ApplicationSet could copy into Applications.
-    #[must_use]
-    pub fn may_list_clusters_of(&self, set: &Value) -> bool {
-        let [is_restricted, _] = sets::marks(set);
-        let lists_all = (sets::has_generator(set, "clusters") && !is_restricted)
-            || sets::has_generator(set, "clusterDecisionResource");
-        !lists_all || self.0.have(&Permission::Everywhere(Resource::Clusters, "get"))
+    /// Returns the RBAC permission that the caller lacks to see the clusters that an unreviewed ApplicationSet could copy into
+    /// Applications. `all` returns all clusters of the hub.
+    pub fn lack_for_clusters(
+        &self,
+        state: &State,
+        name: &NamespacedName,
+        set: &Value,
+        all: impl FnOnce() -> Vec<ClusterView>,
+    ) -> Option<&'static str> {
+        let everywhere = |action| self.0.have(&Permission::Everywhere(Resource::Clusters, action));
+        let has_decisions = sets::has_generator(set, "clusterDecisionResource");
+        if !has_decisions && !sets::has_generator(set, "clusters") {
+            return None;
+        }
+        let (all, projects) = (all(), sets::projects(set));
+        let own = sets::own_clusters(state, set, &all).filter(|_| !has_decisions);
+        // The unreviewed ApplicationSet chooses its projects itself.
+        if !everywhere("get") && (own.is_none() || !projects.iter().all(|it| self.may_plan_in(state, it, name))) {
+            return Some("clusters, get, *");
+        }
+        let may_write = |project: &String| self.has(Resource::ApplicationSets, "create", state, project, name);
+        if everywhere("update") || (own.is_some() && projects.iter().all(may_write)) {
+            return None;
+        }
+        let masked = masked_names(state);
+        let is_revealed = |cluster: &ClusterView| {
+            masked.iter().any(|name| cluster.annotations.get(name).is_some_and(|value| value != MASK))
+        };
+        own.unwrap_or(all).iter().any(is_revealed).then_some("clusters, update, *")
     }
 }

@@ -35,6 +35,11 @@ impl LocalFiles {
         self.0.len()
     }
 
+    /// Returns whether these files alone decide if `path` exists.
+    pub(super) fn decide(&self, path: &str) -> bool {
+        self.0.contains_key(path) || self.below(path).any(|(_, content)| content.is_some())
+    }
+
     pub(super) fn contains(&self, path: &str) -> bool {
         self.0.contains_key(path)
     }

@@ -1,27 +1,31 @@
 //! Runs the generators of an ApplicationSet for a plan.
 //!
 //! Invariant: unreviewed files cause no request that the live ApplicationSet does not make, except to repositories of
-//! its live project. A generator's token therefore never reaches a server that a branch has chosen.
+//! its live project. A generator's token therefore never reaches a server that a branch has chosen. With uploaded files, a
+//! caller without `override` can only repeat the searches of the live ApplicationSet, because their results name files.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
 use windlass_decide::{
-    access::{SetLimits, sets, without_password},
+    access::{SetLimits, authorize_run, sets, without_password},
     change_plan::{Finding, ProblemType},
     planner::{Applications, SetOutcome, SetRender},
     projects::SourceRules,
 };
 use windlass_formats::json;
 use windlass_generate::{GenerateCause, GeneratorRun};
-use windlass_hub_core::{ObjectKey, ObjectRecord, app_of_apps::bound_parent};
+use windlass_hub_core::{ObjectKey, ObjectRecord, app_of_apps::limiting_project};
 use windlass_model::resource::{ApplicationSetSpec, parse};
 
-use super::{Followed, PlanError, PlanRun, Side, edit, living, off_thread, readable::Refusal};
+use super::{Followed, PlanError, PlanRun, Side, edit, living, off_thread};
 use crate::{
     generator_trees::{self, ROUNDS_MAX, RequestedInputs, Trees},
     rendering::{SourceRef, is_within_project},
 };
+
+const NEW_SEARCH: &str = "other files or directories, which uploaded files can only select with the RBAC permission \
+                          `applications, override`: push the change, and plan it with --revision";
 
 /// A completed run of an ApplicationSet's generators.
 struct Generated {
@@ -55,9 +59,10 @@ impl PlanRun {
             return Ok(false);
         }
         let (mut findings, has_conflicts) = match self.generate_permitted(followed, key, &set).await {
-            Ok(Generated { spec, run, .. }) => {
+            Ok(Generated { spec, mut run, .. }) => {
                 let (own, record): (ObjectKey, Arc<ObjectRecord>) = (key.clone(), record);
                 let (changes, result) = edit(&mut followed.draft, move |draft| {
+                    authorize_run(draft.state(), (&own, &record), &spec, &mut run);
                     (draft.apply_generated(&own, &spec, &run), SetRender::of(&own, &record, &run, Vec::new()))
                 })
                 .await?;
@@ -107,10 +112,13 @@ impl PlanRun {
                 .as_ref()
                 .is_some_and(|it| json::at(it, field) == json::at(set, field) && sets::marks(it) == sets::marks(set))
         };
-        if !is_reviewed(&["spec"]) && !self.access.may_list_clusters_of(set) {
-            return Err(Finding::not_planned(
-                "the changed ApplicationSet can list all clusters, which requires the RBAC permission `clusters, get, *`",
-            ));
+        if !is_reviewed(&["spec"])
+            && let Some(lack) =
+                self.access.lack_for_clusters(live, &key.name, set, || Applications::cluster_views(live))
+        {
+            return Err(Finding::not_planned(format!(
+                "the changed ApplicationSet can list clusters and their annotations, which requires the RBAC permission `{lack}`"
+            )));
         }
         if followed.stage.has_new_settings && sets::has_generator(set, "clusters") {
             let all = Applications::cluster_views(live);
@@ -123,7 +131,7 @@ impl PlanRun {
             }
         }
         let draft = followed.draft.state();
-        let has_parent = bound_parent(draft, set).is_some();
+        let has_parent = limiting_project(draft, set).is_some();
         let limits = has_parent.then(|| SetLimits::of(draft, key, set, &Applications::cluster_views(live)));
         if let Some(denial) = limits.and_then(|limits| limits.denial()) {
             let kind = if is_reviewed(&["spec"]) { ProblemType::Existing } else { ProblemType::Denied };
@@ -136,6 +144,9 @@ impl PlanRun {
             if !is_reviewed(&["spec"]) {
                 // Other paths in a generator could read any file of those repositories.
                 requested.references.retain(|_| is_reviewed(&["spec", "generators"]));
+                // A changed template could copy the parameters of other projects' Applications.
+                let may_repeat = sets::projects(stored).iter().all(|it| self.access.may_plan_in(live, it, &key.name));
+                requested.searches.retain(|_| may_repeat);
             }
             result = self.generate(key, set, Some(&requested)).await;
         }
@@ -156,6 +167,7 @@ impl PlanRun {
         permitted: Option<&RequestedInputs>,
     ) -> Result<Generated, NotGenerated> {
         let (live, services) = (&self.live.state, &self.services);
+        let set = &SetLimits::restricted(live, set);
         let spec = parse::<ApplicationSetSpec>("spec", set.get("spec").unwrap_or(&Value::Null));
         let spec = Arc::new(
             spec.map_err(|error| NotGenerated::Failed(Finding::new(ProblemType::Error, error.to_string())))?.value,
@@ -170,7 +182,7 @@ impl PlanRun {
         let trees = Trees::new(Arc::clone(live), services.providers.clone());
         let mut trees = trees.map_err(|error| PlanError::Unavailable(error.to_string()))?.for_preview(reservation);
         trees.permitted_queries = permitted.map(|permitted| permitted.queries.keys().cloned().collect());
-        let refusal = Refusal::default();
+        let is_confined = self.change.files.len() > 0 && !self.access.may_override_all();
         for _ in 0..ROUNDS_MAX {
             let (name, shared, clusters) = (key.name.clone(), Arc::clone(&spec), Arc::clone(&clusters));
             let limits = services.previews.limits;
@@ -179,10 +191,10 @@ impl PlanRun {
                 (windlass_generate::generate_again(&name, &shared, &clusters, &trees, &limits, &BTreeMap::new()), trees)
             })
             .await?;
-            if let Some(file) = refusal.get() {
-                return Err(NotGenerated::Refused(file.clone()));
-            }
             let requested = trees.take_requested();
+            if permitted.is_some_and(|it| is_confined && !requested.searches.is_subset(&it.searches)) {
+                return Err(NotGenerated::Refused(NEW_SEARCH.to_owned()));
+            }
             let missing = trees.missing(&requested);
             if let Err(error) = &run.result
                 && matches!(error.cause.innermost(), GenerateCause::Interrupted(_))
@@ -196,7 +208,7 @@ impl PlanRun {
                 return Ok(Generated { spec, run, requested });
             }
             for reference in missing {
-                let tree = self.open_for_set(key, set, &reference, permitted, &refusal).await?;
+                let tree = self.open_for_set(key, set, &reference, permitted).await?;
                 trees.insert(reference, tree);
             }
         }
@@ -213,7 +225,6 @@ impl PlanRun {
         set: &Value,
         reference: &generator_trees::Reference,
         permitted: Option<&RequestedInputs>,
-        refusal: &Refusal,
     ) -> Result<Result<Arc<dyn windlass_render::Tree>, String>, NotGenerated> {
         let (live, (url, revision)) = (self.live.state.as_ref(), reference);
         let rules = SourceRules::named(live, json::text(set, &["spec", "template", "spec", "project"]));
@@ -234,17 +245,7 @@ impl PlanRun {
         };
         let side = if permitted.is_some() { Side::Proposed } else { Side::Base };
         match Box::pin(self.open(&reader, &rules, &source, side)).await {
-            Ok((_, tree)) => {
-                // A changed template could copy the parameters of other projects' Applications.
-                let may_repeat = living(live, key).is_some_and(|stored| {
-                    let stored = stored.value();
-                    stored.get("spec") == set.get("spec")
-                        || sets::projects(&stored)
-                            .iter()
-                            .all(|project| self.access.may_plan_in(live, project, &key.name))
-                });
-                Ok(Ok(self.watch_generator(tree, (&key.name, &source, side), may_repeat, refusal)))
-            }
+            Ok((_, tree)) => Ok(Ok(tree)),
             Err(finding) if finding.kind.is_failure() => Ok(Err(finding.message)),
             Err(finding) => Err(NotGenerated::Failed(finding)),
         }
