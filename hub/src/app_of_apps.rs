@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `compare` | Read-only comparison of desired and live objects, for API requests |
 //! | `deletions` | The deletions of children that wait, or that their parent takes back |
+//! | `denials` | The condition of a parent that lacks the right to write one of its objects |
 //! | `holds` | The parents that are held after a restore |
 //! | `slot` | The reconciler of one Application, and its status reports |
 //! | `port` | The adapter that presents the hub's API to the engine as a cluster |
@@ -18,6 +19,7 @@
 
 mod compare;
 mod deletions;
+mod denials;
 mod dependencies;
 mod holds;
 mod part;

@@ -16,7 +16,7 @@ mod grant;
 use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
     ids::Digest,
@@ -102,6 +102,26 @@ pub struct ClusterRequest {
     pub is_rejected: bool,
 }
 
+impl ClusterRequest {
+    /// Returns the Cluster that this request creates.
+    #[must_use]
+    pub fn object(&self) -> (ObjectKey, Value) {
+        let Self { cluster: name, token, labels, project, .. } = self;
+        let info = Kind::Cluster.info();
+        let mut body = json!({
+            "apiVersion": info.api_version(), "kind": info.name, "spec": {},
+            "metadata": {"name": name, "annotations": {FLEET_TOKEN_ANNOTATION: token}},
+        });
+        if !labels.is_empty() {
+            json::set(&mut body, &["metadata", "labels"], json!(labels));
+        }
+        if !project.is_empty() {
+            json::set(&mut body, &["spec", "project"], json!(project));
+        }
+        (ObjectKey::new(Kind::Cluster, "", name.as_str()), body)
+    }
+}
+
 /// The replicated records of fleet tokens.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FleetRecords {
@@ -162,6 +182,18 @@ impl State {
     /// Returns the requests that await approval, with the key of each agent.
     pub fn pending_clusters(&self) -> impl Iterator<Item = (&Digest, &ClusterRequest)> {
         self.fleet.requests.iter().map(|(key, request)| (key, &**request)).filter(|(_, request)| !request.is_rejected)
+    }
+
+    /// Returns the request for a new Cluster that an enrolment would make, with the grant of its token.
+    #[must_use]
+    pub fn requested_cluster(&self, enrolment: &FleetEnrolment) -> Option<(ClusterRequest, &FleetGrant)> {
+        match self.decide_enrolment(enrolment, "").ok()? {
+            EnrolmentDecision::Certify(_) => None,
+            EnrolmentDecision::Register(request) | EnrolmentDecision::AwaitApproval(request) => {
+                let token = self.fleet.tokens.get(&request.token)?;
+                Some((request, &token.grant))
+            }
+        }
     }
 
     /// Decides an agent's attempt to register a Cluster. `address` is the agent's network address.

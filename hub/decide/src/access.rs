@@ -5,7 +5,8 @@
 //! an object, or a change to it -----> Permission, made of Needs -------+-> allowed, or the missing permission
 //! ```
 //!
-//! A parent Application gets its [`Rights`] from its project instead, and [`Rights::authorize`] decides every write.
+//! A parent Application gets its [`Rights`] from its project instead, an ApplicationSet from its author, and an agent from its
+//! fleet token. [`Rights::authorize`] decides every write.
 //!
 //! Policies have Argo CD's format and semantics. The caller is responsible for authentication.
 
@@ -13,6 +14,7 @@ mod applications;
 mod effects;
 mod freezes;
 mod gate;
+mod generated;
 mod grants;
 mod identity;
 mod lines;
@@ -23,6 +25,7 @@ mod ownership;
 mod pattern;
 mod plans;
 mod policy;
+mod revoked;
 mod rights;
 mod set_limits;
 pub mod sets;
@@ -33,13 +36,15 @@ mod writes;
 pub use windlass_hub_core::audit::POLICY_CONFIG_MAP;
 
 pub use self::{
-    gate::{WriteDenied, check_hub_object, check_manifest},
+    gate::{WriteDenied, check_enrolment, check_hub_object, check_manifest, check_sync},
+    generated::{ADOPTION_ANNOTATION, authorize_run},
     grants::{GRANT_ANNOTATIONS, ProjectGrant},
     identity::{ADMIN_ACCOUNT, Identity, Origin},
     need::{Need, Permission, Resource, UnknownNeed},
     objects::{Authorizer, Verb, qualified},
     plans::PlanAccess,
     policy::Policy,
+    revoked::matches_setting,
     rights::Rights,
     set_limits::SetLimits,
 };

@@ -1,13 +1,12 @@
 //! Decides which existing Applications an ApplicationSet may adopt.
 //!
-//! Invariant: an ApplicationSet gains an Application only if no other controller owns it, and only if the author of the
-//! ApplicationSet's current spec could have changed that Application anyway. That is true for an Application in the
-//! template's project, and for every Application if the author is an administrator.
+//! Invariant: an ApplicationSet gains an Application only if no other controller owns it, and only in the template's project
+//! unless the author of the ApplicationSet's current spec is an administrator. The write itself is then authorized like any other.
 
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_hub_core::{
-    app_of_apps::{bound_parent, is_trusted},
+    app_of_apps::{is_trusted, limiting_project},
     state::{ObjectRecord, State},
 };
 use windlass_model::{application, ids::Digest, manifest, resource::Kind};
@@ -63,9 +62,9 @@ pub(crate) fn claims_administrator(old: Option<&Value>, new: &Value) -> bool {
 }
 
 /// Returns whether an administrator wrote the spec. A parent is one only while its project is trusted.
-fn is_by_administrator(state: &State, set: &Value) -> bool {
+pub(crate) fn is_by_administrator(state: &State, set: &Value) -> bool {
     manifest::annotation(set, ADMINISTRATOR_SPEC).is_some_and(|digest| digest == spec_digest(set))
-        && bound_parent(state, set).is_none_or(|(_, parent)| is_trusted(state, parent.project()))
+        && limiting_project(state, set).is_none_or(|project| is_trusted(state, project))
 }
 
 fn spec_digest(set: &Value) -> String {

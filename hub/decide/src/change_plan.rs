@@ -14,6 +14,7 @@ mod rollouts;
 mod tests;
 mod usage;
 
+pub(crate) use self::draft::merge;
 pub use self::{
     builder::{ApplicationChange, PlanBuilder},
     dependencies::dependency_findings,

@@ -104,7 +104,11 @@ impl JoinRenderer {
         repositories: &Repositories,
     ) -> Result<Option<(Arc<EarlierSet>, GeneratorRun)>, JoinFailure> {
         let Some(earlier) = EarlierSet::of(state, set, recipe).map(Arc::new) else { return Ok(None) };
-        let reader = repositories.reader_for_set(&self.sources, state, &earlier.value);
+        let reader = repositories.reader_for_set(
+            &self.sources,
+            state,
+            &windlass_decide::access::SetLimits::restricted(state, &earlier.value),
+        );
         let clusters = Arc::new(earlier.clusters(state));
         // Like a preview, this run waits for providers and does not start polling them.
         let (reservation, _cancel) = Previews::new(self.limits).begin();

@@ -23,7 +23,7 @@ use windlass_protocol::{
 use windlass_store::blobs::BlobLease;
 
 use super::{
-    Clock,
+    Clock, denials,
     part::{self, AgentWaves},
     port::{self, HubApiAdapter},
     removals,
@@ -58,6 +58,10 @@ pub(super) struct ParentSync {
     unready: BTreeSet<ObjectKey>,
     /// The condition about prunes that wait for a rollout. They are polled.
     postponed: Option<Condition>,
+    /// The condition about a write that the parent would be denied.
+    denial: Option<Condition>,
+    /// The number of resources to prune when `denial` was computed, or `None` if another input has changed since.
+    denial_prunes: Option<usize>,
     dirty: bool,
     poll_at: Millis,
     report_at: Option<Millis>,
@@ -90,6 +94,8 @@ impl ParentSync {
             failed: BTreeSet::new(),
             unready: BTreeSet::new(),
             postponed: None,
+            denial: None,
+            denial_prunes: None,
             dirty: true,
             poll_at: now.plus(POLL_INTERVAL),
             report_at: None,
@@ -106,7 +112,7 @@ impl ParentSync {
         if *self.reconciler.assignment() != assignment {
             self.reconciler.handle_assignment(assignment);
             self.failed.clear();
-            self.dirty = true;
+            (self.dirty, self.denial_prunes) = (true, None);
         }
     }
 
@@ -131,11 +137,14 @@ impl ParentSync {
     /// Makes the reconciler compare all resources again.
     pub(super) fn refresh(&mut self) {
         self.reconciler.handle_refresh();
-        self.dirty = true;
+        (self.dirty, self.denial_prunes) = (true, None);
     }
 
     /// Passes an object change to the reconciler if the Application owns or needs the object.
     pub(super) fn handle_change(&mut self, port: &HubApiAdapter, state: &State, change: &Change) {
+        if denials::changes_grants(self.reconciler.assignment(), change) {
+            (self.dirty, self.denial_prunes) = (true, None);
+        }
         let key = port::resource_key(&change.key);
         let records = std::iter::once(&change.object).chain(&change.previous);
         let mut labels = records.filter_map(|record| record.labels.get(OWNER_LABEL));
@@ -143,6 +152,7 @@ impl ParentSync {
             return;
         }
         self.dirty = true;
+        self.denial_prunes.take_if(|_| denials::changes_permission(change));
         if change.change == ChangeType::Deleted {
             self.unready.remove(&change.key);
             self.reconciler.handle_live(LiveChange::Gone { key, uid: change.object.uid.clone() });
@@ -319,7 +329,15 @@ impl ParentSync {
             view.show_ended(ended, self.told.as_ref().and_then(Receipt::assignment));
             self.report_at = Some(now);
         }
-        view.conditions.extend(self.postponed.clone());
+        let prunes = Some(view.resources.iter().filter(|line| line.requires_pruning).count());
+        if self.denial_prunes != prunes {
+            let assignment = self.reconciler.assignment().clone();
+            // The reconciler reports and retries a bundle that cannot be read.
+            if let Ok(denial) = denials::find(port, &assignment, &view).await {
+                (self.denial, self.denial_prunes) = (denial, prunes);
+            }
+        }
+        view.conditions.extend(self.postponed.iter().chain(&self.denial).cloned());
         part::merge(&mut view, port).await;
         view.release = view.release.filter(|_| port.replica.state().has(Feature::Policies));
         let told = self.told.as_ref().and_then(Receipt::assignment);

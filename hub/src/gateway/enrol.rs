@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use windlass_decide::wording;
+use windlass_decide::{access, wording};
 use windlass_hub_core::{
     Command, Rejection,
     fleet_tokens::{FleetCommand, FleetEnrolment, awaiting_approval},
@@ -106,7 +106,12 @@ async fn certify(
     if let Err(exceeded) = windlass_decide::quotas::Growth::of_command(&state, &command).check(&state) {
         return refused(exceeded.to_string(), Retry::Later);
     }
-    let approval = approval_message(&command);
+    let enrolment = fleet_enrolment(&command);
+    if let Some(Err(denied)) = enrolment.map(|enrolment| access::check_enrolment(&state, enrolment)) {
+        return refused(denied.to_string(), Retry::Never);
+    }
+    // Only a fleet token can be accepted without a Cluster.
+    let approval = enrolment.map(|enrolment| awaiting_approval(&enrolment.cluster, &enrolment.key));
     let reply = match gateway.replica.propose_unauthenticated(subject, source, command).await {
         Ok(reply) => reply,
         Err(CommandError::Rejected(Rejection::Precondition(reason))) if approval.is_some() => {
@@ -130,11 +135,10 @@ async fn certify(
     }
 }
 
-/// Returns the message for an agent whose command is accepted without a Cluster. Only a fleet token has that outcome.
-fn approval_message(command: &Command) -> Option<String> {
+fn fleet_enrolment(command: &Command) -> Option<&FleetEnrolment> {
     let Command::Fleet { command } = command else { return None };
     let FleetCommand::Redeem(enrolment) = &**command else { return None };
-    Some(awaiting_approval(&enrolment.cluster, &enrolment.key))
+    Some(enrolment)
 }
 
 /// Returns a new join token, and the hash under which the replicated state stores it.

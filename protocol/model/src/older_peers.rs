@@ -39,7 +39,8 @@ impl OperationWait {
 pub enum OperationFailure<'a> {
     /// The dry run that precedes a sync has failed, so the sync has not changed the cluster.
     DryRun,
-    /// An app-of-apps parent may not write an object on the hub, and a project annotation could allow it.
+    /// An app-of-apps parent may not write an object on the hub, and a project annotation could allow it. Newer hubs also
+    /// report [`conditions::WRITE_DENIED_WARNING`].
     HubWriteDenied,
     /// The project does not permit this resource.
     NotPermitted(&'a NotPermitted),
@@ -50,9 +51,9 @@ impl OperationFailure<'_> {
     pub(crate) fn is_in(self, message: &str) -> bool {
         match self {
             Self::DryRun => message.contains(DRY_RUN),
-            Self::HubWriteDenied => ["windlass.io/hub-objects", "windlass.io/child-projects", "windlass proj trust"]
-                .iter()
-                .any(|it| message.contains(it)),
+            Self::HubWriteDenied => {
+                ["windlass.io/hub-objects", "windlass.io/child-projects"].iter().any(|it| message.contains(it))
+            }
             Self::NotPermitted(error) => message.contains(&error.to_string()),
         }
     }

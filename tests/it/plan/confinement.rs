@@ -94,11 +94,9 @@ fn uploaded_files_reveal_only_what_the_callers_applications_read() -> Result<()>
             has_problem(&plan, "NotPlanned", "web", "applications, override")?;
             ensure!(!plan.to_string().contains("value-of-hidden"), "{plan:#}");
         }
-        let (existing, missing) = (include("../hidden").await?, include("../absent").await?);
-        ensure!(
-            existing["problems"].to_string().replace("hidden", "absent") == missing["problems"].to_string(),
-            "{missing:#}"
-        );
+        let [existing, missing] =
+            [include("../hidden").await?, include("../absent").await?].map(|plan| plan["problems"].to_string());
+        ensure!(existing.replace("hidden", "absent") == missing, "{existing} differs from {missing}");
         Ok(())
     })
 }

@@ -1,5 +1,7 @@
 //! The endpoints for fleet tokens, and for the Cluster requests that await approval.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use http::{Method, Response, StatusCode};
@@ -7,7 +9,7 @@ use serde_json::{Value, json};
 use windlass_decide::access::{Authorizer, Permission, Resource, Verb};
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
-    Rejection, State,
+    ObjectRecord, Rejection, State,
     fleet_tokens::{ClusterRequest, FleetCommand, FleetGrant, FleetToken},
 };
 use windlass_hub_state::replica::CommandError;
@@ -34,7 +36,7 @@ pub(crate) fn permission(route: &FleetRoute, method: &Method, objects: &Authoriz
         FleetRoute::Tokens | FleetRoute::Token(_) => Permission::Everywhere(Resource::Clusters, "create"),
         FleetRoute::Requests => objects.on_some(Verb::Get, Kind::Cluster, None),
         FleetRoute::Approve(name) | FleetRoute::Reject(name) => match pending(objects.state, name) {
-            Some((_, request)) => Authorizer::on_cluster_request(Verb::Create, request),
+            Some((_, request)) => objects.on_cluster_request(Verb::Create, request),
             None => objects.on_some(Verb::Create, Kind::Cluster, None),
         },
     }
@@ -114,7 +116,12 @@ impl ApiServer {
             .map_err(|error| invalid(format!("spec.key: {error}")))?;
         let (state, _) = self.read_state(None).await?;
         // The request may have been replaced since the route was authorized.
-        let is_permitted = |found| request.has_permission(&Authorizer::on_cluster_request(Verb::Create, found));
+        let view = self.view_of(request, Arc::clone(&state));
+        let is_permitted = |found: &ClusterRequest| {
+            view.guarded(|it| {
+                request.rights.authorize(&found.object().0, &it.on_cluster_request(Verb::Create, found)).is_ok()
+            })
+        };
         if pending(&state, name).is_some_and(|(known, found)| *known == key && is_permitted(found)) {
             return Ok(key);
         }
@@ -150,7 +157,8 @@ fn token_object(name: &str, token: &FleetToken, now: Millis) -> Value {
 
 /// Returns the pending requests for the Clusters that the caller could read, sorted by name.
 fn request_list(state: &State, caller: &ApiRequest) -> Value {
-    let is_shown = |request| caller.has_permission(&Authorizer::on_cluster_request(Verb::Get, request));
+    let objects = Authorizer { state, policy: caller.rights.policy(), unseal: &ObjectRecord::value };
+    let is_shown = |request| caller.has_permission(&objects.on_cluster_request(Verb::Get, request));
     let mut shown: Vec<_> = state.pending_clusters().filter(|(_, request)| is_shown(*request)).collect();
     shown.sort_by_key(|(_, request)| request.cluster.clone());
     let object = |(key, request): (&Digest, &ClusterRequest)| {

@@ -8,6 +8,10 @@ use crate::state::{ObjectKey, ObjectRecord, State};
 /// The annotation that binds an object to a parent, as `NAMESPACE/NAME/UID`. Only the hub and administrators set it.
 pub const PARENT_ANNOTATION: &str = "windlass.io/parent";
 
+/// The annotation of an ApplicationSet with the project of the parent that wrote it. That project's rights keep limiting the
+/// ApplicationSet after the parent is deleted. Only the hub and administrators set it.
+pub const PARENT_PROJECT_ANNOTATION: &str = "windlass.io/parent-project";
+
 /// The kinds that are bound to their parent. Access to the other kinds depends only on their project.
 pub const BOUND_KINDS: [Kind; 4] = [Kind::ApplicationSet, Kind::ConfigMap, Kind::RolloutPolicy, Kind::Secret];
 
@@ -44,12 +48,26 @@ pub fn binding(parent: &NamespacedName, uid: &str) -> String {
     format!("{}/{}/{uid}", parent.namespace, parent.name)
 }
 
+/// Returns the name and UID in an object's [`PARENT_ANNOTATION`].
+#[must_use]
+pub fn binding_of(object: &Value) -> Option<(NamespacedName, &str)> {
+    let (namespace, rest) = manifest::annotation(object, PARENT_ANNOTATION)?.split_once('/')?;
+    let (name, uid) = rest.split_once('/')?;
+    Some((NamespacedName::new(namespace, name), uid))
+}
+
+/// Returns the project whose rights limit an ApplicationSet that a parent wrote: that of the parent, or the recorded one if the
+/// parent no longer exists.
+#[must_use]
+pub fn limiting_project<'a>(state: &'a State, set: &'a Value) -> Option<&'a str> {
+    let current = bound_parent(state, set).map(|(_, parent)| parent.project());
+    current.or_else(|| manifest::annotation(set, PARENT_PROJECT_ANNOTATION))
+}
+
 /// Returns the parent that an object is bound to, or `None` if that parent no longer exists.
 #[must_use]
 pub fn bound_parent<'a>(state: &'a State, object: &Value) -> Option<(NamespacedName, &'a ObjectRecord)> {
-    let (namespace, rest) = manifest::annotation(object, PARENT_ANNOTATION)?.split_once('/')?;
-    let (name, uid) = rest.split_once('/')?;
-    let parent = NamespacedName::new(namespace, name);
+    let (parent, uid) = binding_of(object)?;
     let record = state.object(&ObjectKey::application(&parent)).filter(|record| record.uid == uid)?;
     Some((parent, &**record))
 }

@@ -9,8 +9,8 @@ use windlass_model::resource::Kind;
 use super::Transaction;
 use crate::{
     app_of_apps::{
-        self, BOUND_KINDS, HUB_OBJECTS, KEPT_SETTINGS, PARENT_ANNOTATION, annotation_patterns, binding, is_hub_setting,
-        is_revoked, is_trusted, patterns,
+        self, BOUND_KINDS, HUB_OBJECTS, KEPT_SETTINGS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION,
+        annotation_patterns, binding, is_hub_setting, is_revoked, is_trusted, patterns,
     },
     feature::Feature,
     state::ObjectKey,
@@ -34,6 +34,10 @@ impl Transaction {
                     &["metadata", "annotations", PARENT_ANNOTATION],
                     json!(binding(name, &parent.uid)),
                 );
+                if key.kind == Kind::ApplicationSet {
+                    let path = ["metadata", "annotations", PARENT_PROJECT_ANNOTATION];
+                    json::set(&mut value, &path, json!(parent.project()));
+                }
                 self.put(key, value, record.sealed.clone());
             } else if key.name.namespace == state.control_namespace() {
                 self.keep_setting(parent.project(), &key.name.name);

@@ -1,34 +1,36 @@
 //! The authorization of every write to an object of the hub's API, whoever makes it.
 //!
 //! Invariant: an indirect write needs the same [`Permission`] as a direct one. [`Authorizer::on_write`] computes it from the
-//! resulting object, and [`Rights::authorize`] decides for the principal: a user, a parent Application or the Secret mirror.
-//! An ApplicationSet has the rights of its author, which [`super::SetLimits`] checks again if the author is a parent.
+//! resulting object, and [`Rights::authorize`] decides for the principal: a user, a parent Application, an
+//! [ApplicationSet](super::authorize_run), a fleet token or the Secret mirror.
 
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_hub_core::{
-    app_of_apps::{CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, is_hub_setting},
+    app_of_apps::{CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, is_hub_setting, tracker},
     command::Part,
+    fleet_tokens::FleetEnrolment,
     state::{ObjectKey, ObjectRecord, State},
 };
-use windlass_model::{ids::NamespacedName, resource::Kind};
+use windlass_model::{application, ids::NamespacedName, resource::Kind};
 
 use super::{
-    grants::ProjectGrant,
+    grants::{Delegate, ProjectGrant},
     need::Permission,
     objects::{Authorizer, Verb},
+    revoked::regranted_project,
     rights::Rights,
 };
 use crate::{
     adoption::{self, ADMINISTRATOR_SPEC},
-    change_plan::ParentGate,
+    change_plan::{ParentGate, merge},
     settings,
 };
 
 /// The reason why a write is refused. For a parent, the message has the command that grants the right.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteDenied {
-    /// A user or the Secret mirror lacks this permission.
+    /// A principal that is not a parent lacks this permission.
     #[error("permission denied: {0}")]
     Permission(String),
     /// The parent's project does not list the object's project.
@@ -37,6 +39,18 @@ pub enum WriteDenied {
          {ours}`, or add the child's project to the annotation {CHILD_PROJECTS} of the parent's AppProject"
     )]
     Project { object: ObjectKey, theirs: String, ours: String },
+    /// Like [`Self::Project`], for an object whose project the parent must not learn.
+    #[error(
+        "{object} is outside the projects of its parent Application, which belongs to project '{ours}': run `windlass proj \
+         trust {ours}`, or add the object's project to the annotation {CHILD_PROJECTS} of the parent's AppProject"
+    )]
+    HiddenProject { object: ObjectKey, ours: String },
+    /// The manifest would give `project` access that an administrator has revoked.
+    #[error(
+        "{object} would restore access that `windlass proj untrust {project}` has removed: remove that grant from the \
+         manifest, or run `windlass proj trust {project}`"
+    )]
+    Revoked { object: ObjectKey, project: String },
     /// The write changes or uses the ConfigMap, Secret or RolloutPolicy `name`, which is not the project's own.
     #[error(
         "{object} {}: an administrator can allow it with `windlass proj trust {ours}`, or by listing '{name}' in the \
@@ -189,9 +203,58 @@ pub fn check_manifest(
     if key.kind == Kind::ApplicationSet && adoption::claims_administrator(live.as_ref(), manifest) {
         return Err(WriteDenied::Author(key.clone()));
     }
+    if let Some(project) = regranted_project(state, key, live.as_ref().unwrap_or(&Value::Null), manifest) {
+        return Err(WriteDenied::Revoked { object: key.clone(), project });
+    }
     let Some(live) = live else { return Ok(()) };
     let rights = Rights::of_parent(state, parent);
-    rights.authorize(key, &rights.authorizer(state).on(Verb::Update, key, &live))
+    let is_known = |project: &str| {
+        tracker(state.control_namespace(), &live).as_ref() == Some(parent)
+            || key.kind == Kind::AppProject
+            || (key.kind == Kind::Application && !manifest.is_null() && application::project(manifest) == project)
+    };
+    match rights.authorize(key, &rights.authorizer(state).on(Verb::Update, key, &live)) {
+        Err(WriteDenied::Project { object, theirs, ours }) if !is_known(&theirs) => {
+            Err(WriteDenied::HiddenProject { object, ours })
+        }
+        result => result,
+    }
+}
+
+/// Checks that a parent could apply all of its `manifests` and delete all of its `prunes`, whether or not it is synced. `live`
+/// returns a stored object, with its values if it is a Secret.
+///
+/// # Errors
+/// Returns the first write that would be denied.
+pub fn check_sync(
+    state: &State,
+    parent: &NamespacedName,
+    (manifests, prunes): (&[(ObjectKey, Value)], &[ObjectKey]),
+    live: impl Fn(&ObjectKey) -> Option<Value>,
+) -> Result<(), WriteDenied> {
+    let rights = Rights::of_parent(state, parent);
+    // Only a revocation stops a trusted parent, which can have thousands of children.
+    let is_relevant = |kind| !rights.are_unlimited() || matches!(kind, Kind::ConfigMap | Kind::AppProject);
+    for (key, manifest) in manifests.iter().filter(|(key, _)| is_relevant(key.kind)) {
+        check_manifest(state, parent, key, manifest)?;
+        let old = live(key);
+        let mut new = old.clone().unwrap_or_default();
+        merge(&mut new, None, manifest);
+        rights.set_author_fields(state, key, old.as_ref(), &mut new);
+        rights.authorize_change(state, key, old.as_ref(), Some(&new))?;
+    }
+    prunes.iter().try_for_each(|key| rights.authorize_change(state, key, live(key).as_ref(), None))
+}
+
+/// Authorizes the Cluster that an agent would create with a fleet token.
+///
+/// # Errors
+/// Same as [`Rights::authorize`]. An enrolment that creates nothing passes, because `State::apply` answers it.
+pub fn check_enrolment(state: &State, enrolment: &FleetEnrolment) -> Result<(), WriteDenied> {
+    let Some((request, grant)) = state.requested_cluster(enrolment) else { return Ok(()) };
+    let token = Delegate::FleetToken { project: grant.project.clone(), name_pattern: grant.name_pattern.clone() };
+    let (key, cluster) = request.object();
+    Rights::of_delegate(state, token, false).authorize_change(state, &key, None, Some(&cluster))
 }
 
 /// Checks that an Application may see an existing object of the hub's own API: the object must be one that it could take over.

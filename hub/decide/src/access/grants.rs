@@ -1,4 +1,4 @@
-//! The rights of the writers that are not users: app-of-apps parents and the Secret mirror.
+//! The rights of the writers that are not users: app-of-apps parents, ApplicationSets, fleet tokens and the Secret mirror.
 //!
 //! A parent has the RBAC permissions for the Applications, ApplicationSets and AppProjects that its project may contain.
 //! Everything else is a [`ProjectGrant`], which a rule offers as an alternative to the permission that a user needs.
@@ -6,22 +6,29 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize as _;
+use serde_json::Value;
 use windlass_formats::{
     glob::{self, Dialect},
     json,
 };
 use windlass_hub_core::{
-    app_of_apps::{CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns, binding, is_hub_setting},
+    app_of_apps::{
+        CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns, binding, binding_of, is_hub_setting,
+        limiting_project,
+    },
     state::{ObjectKey, State},
 };
 use windlass_model::{
     ids::NamespacedName,
     permitted::{KindPattern, Permitted},
-    resource::{AppProjectSpec, IN_CLUSTER_NAME, Kind},
+    resource::{AppProjectSpec, IN_CLUSTER_NAME, Kind, own_server},
     sops::{KEYS_ANNOTATION, SHARED_KEYS_ANNOTATION},
 };
 
-use super::need::{Need, Resource};
+use super::{
+    need::{Need, Resource},
+    objects::scoped,
+};
 use crate::projects::{self, ResolvedDestination};
 
 /// The AppProject annotations that grant access outside the project.
@@ -57,6 +64,17 @@ pub(super) enum Delegate {
     Parent(Box<ParentGrants>),
     /// The mirror of the repository and cluster Secrets in the namespace that an administrator has chosen.
     Mirror,
+    /// An ApplicationSet. Its author had the permission to generate Applications in these projects and this namespace.
+    Set {
+        projects: Vec<String>,
+        namespace: String,
+        may_adopt: bool,
+    },
+    /// An agent with a fleet token for Clusters of this project whose names match this glob.
+    FleetToken {
+        project: String,
+        name_pattern: String,
+    },
 }
 
 /// A parent with the grants of its project.
@@ -74,12 +92,23 @@ pub(super) struct ParentGrants {
 impl ParentGrants {
     pub(super) fn of(state: &State, name: &NamespacedName) -> Self {
         let record = state.object(&ObjectKey::application(name));
-        let project = record.map(|record| record.project());
+        let (project, bound) = record.map(|record| (record.project(), binding(name, &record.uid))).unzip();
+        Self { binding: bound, ..Self::of_project(state, name.clone(), project) }
+    }
+
+    /// Returns the grants that limit an ApplicationSet, if a parent wrote it.
+    pub(super) fn of_set(state: &State, set: &Value) -> Option<Self> {
+        let project = limiting_project(state, set)?;
+        let name = binding_of(set).map_or_else(|| NamespacedName::new(state.control_namespace(), ""), |(name, _)| name);
+        Some(Self::of_project(state, name, Some(project)))
+    }
+
+    fn of_project(state: &State, name: NamespacedName, project: Option<&str>) -> Self {
         let listed = |project| GRANT_ANNOTATIONS.map(|it| (it, annotation_patterns(state, project, it)));
         Self {
-            name: name.clone(),
+            name,
             project: project.map(str::to_owned),
-            binding: record.map(|record| binding(name, &record.uid)),
+            binding: None,
             annotations: project.into_iter().flat_map(listed).collect(),
             at_hub: project.and_then(|project| permitted_at_hub(state, project)),
         }
@@ -121,15 +150,32 @@ impl Delegate {
             (Self::Parent(parent), _) => parent.has(grant),
             (Self::Mirror, ProjectGrant::HubObject(name)) => !is_hub_setting(name),
             (Self::Mirror, _) => *grant == ProjectGrant::Always,
+            (Self::Set { namespace, .. }, _) => matches!(grant, ProjectGrant::Namespace(name) if name == namespace),
+            (Self::FleetToken { .. }, _) => false,
         }
     }
 
     pub(super) fn allows(&self, need: &Need) -> bool {
-        let is_own_namespace = |parent: &ParentGrants| {
-            need.resource == Resource::Namespaces && need.action == "get" && need.object == parent.name.namespace
-        };
-        matches!(self, Self::Parent(parent) if is_own_namespace(parent))
-            || grant_for(need).is_some_and(|grant| self.has(&grant))
+        let Need { resource, action, object } = need;
+        match self {
+            Self::Parent(parent) => {
+                (*resource == Resource::Namespaces && action == "get" && *object == parent.name.namespace)
+                    || grant_for(need).is_some_and(|grant| parent.has(&grant))
+            }
+            Self::Mirror => false,
+            Self::Set { projects, may_adopt, .. } => {
+                *resource == Resource::Applications
+                    && (action == "create" || (*may_adopt && (action == "update" || action == "delete")))
+                    && resource.project_of(object).is_some_and(|project| projects.iter().any(|own| own == project))
+            }
+            Self::FleetToken { project, name_pattern } => {
+                let name = object.rsplit('/').next().unwrap_or_default();
+                *resource == Resource::Clusters
+                    && action == "create"
+                    && *object == scoped(project, &own_server(name))
+                    && glob::matches(name_pattern, name, Dialect::Text)
+            }
+        }
     }
 }
 

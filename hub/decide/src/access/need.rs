@@ -186,6 +186,8 @@ pub enum Permission {
     NotDenied(Need),
     /// The action is allowed on at least one object, optionally within a namespace. List requests need this.
     Somewhere(Resource, &'static str, Option<String>),
+    /// The action is allowed on at least one object whose name starts with this prefix.
+    Prefixed(Resource, &'static str, String),
     /// The action is allowed on every object, including future ones.
     Everywhere(Resource, &'static str),
     /// The principal is a parent whose project has this grant.

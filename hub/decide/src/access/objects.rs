@@ -89,19 +89,33 @@ impl Authorizer<'_> {
             None if matches!(key.kind, Kind::AppProject | Kind::ConfigMap | Kind::Namespace) => {
                 self.on(verb, key, &Value::Null)
             }
-            None => self.on_missing(verb, key.kind, &key.name.namespace),
+            None => self.on_missing(verb, key),
         }
     }
 
     /// Returns the permission to learn that an object does not exist. As in Argo CD, a missing Application or Cluster
-    /// looks like a forbidden one, unless the caller can read all of them, or could find out by creating it.
-    fn on_missing(&self, verb: Verb, kind: Kind, namespace: &str) -> Permission {
-        let some = |verb| self.on_some(verb, kind, Some(namespace));
-        if matches!(kind, Kind::Application | Kind::Cluster) {
-            some(verb).and(some(Verb::Create).or(Self::on_all(kind)))
-        } else {
-            some(verb)
-        }
+    /// looks like a forbidden one, unless the caller can read all of them, or could create one with that name. Such a
+    /// creation would reveal it anyway, and `kubectl apply` starts with a read.
+    fn on_missing(&self, verb: Verb, key: &ObjectKey) -> Permission {
+        let some = self.on_some(verb, key.kind, Some(&key.name.namespace));
+        let create = |resource, object| Permission::to(resource, "create", object);
+        // The empty name represents projects that do not exist yet, and Clusters without a project.
+        let in_projects = |namespace: &str, each: &dyn Fn(&str) -> Permission| {
+            Permission::Any(self.policy.projects_in(namespace).chain([""]).map(each).collect())
+        };
+        let creation = match key.kind {
+            Kind::Application => in_projects(&key.name.namespace, &|project| {
+                create(Resource::Applications, self.qualified(project, &key.name))
+            }),
+            // The permission for a Cluster with a server URL does not depend on its name.
+            Kind::Cluster => in_projects(self.state.control_namespace(), &|project| {
+                let urls = if project.is_empty() { "http".to_owned() } else { format!("{project}/http") };
+                let by_name = create(Resource::Clusters, scoped(project, &own_server(&key.name.name)));
+                by_name.or(Permission::Prefixed(Resource::Clusters, "create", urls))
+            }),
+            _ => return some,
+        };
+        some.and(Self::on_all(key.kind).or(creation))
     }
 
     #[must_use]
@@ -162,7 +176,7 @@ impl Authorizer<'_> {
     pub fn on_application(&self, resource: Resource, action: &str, name: &NamespacedName) -> Permission {
         match self.state.object(&ObjectKey::application(name)) {
             Some(record) => Permission::to(resource, action, self.qualified(record.project(), name)),
-            None => self.on_missing(Verb::Get, Kind::Application, &name.namespace),
+            None => self.on_missing(Verb::Get, &ObjectKey::application(name)),
         }
     }
 
@@ -204,8 +218,9 @@ impl Authorizer<'_> {
 
     /// Returns the permission for `verb` on a Cluster that an agent has requested with a fleet token.
     #[must_use]
-    pub fn on_cluster_request(verb: Verb, request: &ClusterRequest) -> Permission {
-        Permission::to(Resource::Clusters, verb.action(), scoped(&request.project, &own_server(&request.cluster)))
+    pub fn on_cluster_request(&self, verb: Verb, request: &ClusterRequest) -> Permission {
+        let (key, cluster) = request.object();
+        if verb == Verb::Create { self.on_creation(&key, &cluster) } else { self.on(verb, &key, &cluster) }
     }
 
     /// Returns the permission to test a repository connection with its project's credentials. Extra options need write

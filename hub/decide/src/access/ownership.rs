@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_hub_core::{
-    app_of_apps::{BOUND_KINDS, PARENT_ANNOTATION, bound_parent, is_hub_setting, is_revoked, tracker},
+    app_of_apps::{
+        BOUND_KINDS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION, bound_parent, is_hub_setting, is_revoked, tracker,
+    },
     changes::{self, FieldChange},
     command::Part,
     feature::Feature,
@@ -19,6 +21,7 @@ use super::{
     grants::ProjectGrant,
     need::{Permission, Resource},
     objects::{Authorizer, Verb, items},
+    revoked::keep_revocations,
     rights::Rights,
     sets,
 };
@@ -61,6 +64,18 @@ impl Authorizer<'_> {
         Permission::All(std::iter::once(Permission::Granted(ProjectGrant::Always)).chain(each).collect())
     }
 
+    /// Returns the permission to mark an object as a resource of an Application, which changes that Application's status.
+    pub(super) fn on_tracking(&self, old: &Value, new: &Value) -> Permission {
+        let [before, after] = [old, new].map(|object| tracker(self.state.control_namespace(), object));
+        let Some(parent) = after.filter(|after| Some(after) != before.as_ref()) else { return Permission::NONE };
+        let why = format!(
+            "the annotation {TRACKING_ANNOTATION} makes the object a resource of Application {parent}, which you may not \
+             update: remove that annotation"
+        );
+        let by_role = self.on_name(Verb::Update, &ObjectKey::application(&parent)).concealed(why);
+        by_role.or(Permission::Granted(ProjectGrant::Tracker(Some(parent))))
+    }
+
     /// Returns the grant for a write that only removes a parent's own marks. A parent that is denied or deleted must still be
     /// able to leave its objects behind.
     pub(super) fn on_untracking(&self, part: Part, old: &Value, new: &Value) -> Option<Permission> {
@@ -101,9 +116,21 @@ impl Rights {
         let is_administrator = self.have(&Permission::administrators());
         if key.kind == Kind::ApplicationSet {
             if old.is_none_or(|old| old.get("spec") != new.get("spec") || sets::marks(old) != sets::marks(new)) {
+                let written = sets::marks(new);
                 self.restrict_set(new);
+                // A new mark could hide clusters, and so delete Applications. `SetLimits` stops a parent's ApplicationSet instead.
+                let stored = old.filter(|_| self.parent().is_some()).map_or([true; 2], sets::marks);
+                for (mark, (is_stored, is_written)) in sets::MARKS.iter().zip(stored.into_iter().zip(written)) {
+                    if !is_stored && !is_written {
+                        json::remove(new, mark);
+                    }
+                }
             }
             adoption::record_author(state, &key.name.namespace, old, new, is_administrator);
+            self.limit_adoption(key, old, new);
+        }
+        if let Some(old) = old.filter(|_| self.parent().is_some()) {
+            keep_revocations(state, key, old, new);
         }
         if !BOUND_KINDS.contains(&key.kind) || (is_administrator && self.parent().is_none()) {
             return;
@@ -114,11 +141,14 @@ impl Rights {
                 && (key.kind == Kind::ApplicationSet
                     || old.is_none_or(|old| creator(state, key, old) == parent.project))
         });
-        let stored = old.and_then(|old| manifest::annotation(old, PARENT_ANNOTATION));
-        let path = ["metadata", "annotations", PARENT_ANNOTATION];
-        match parent.and_then(|parent| parent.binding.as_deref()).or(stored) {
-            Some(binding) => json::set(new, &path, json!(binding)),
-            None => drop(json::remove(new, &path)),
+        let project = parent.filter(|_| key.kind == Kind::ApplicationSet).and_then(|parent| parent.project.as_deref());
+        let binding = parent.and_then(|parent| parent.binding.as_deref());
+        for (annotation, own) in [(PARENT_ANNOTATION, binding), (PARENT_PROJECT_ANNOTATION, project)] {
+            let path = ["metadata", "annotations", annotation];
+            match own.or_else(|| manifest::annotation(old?, annotation)) {
+                Some(value) => json::set(new, &path, json!(value)),
+                None => drop(json::remove(new, &path)),
+            }
         }
     }
 

@@ -9,6 +9,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use serde_json::Value;
 use windlass_hub_core::{State, app_of_apps::is_trusted};
 use windlass_model::ids::NamespacedName;
 
@@ -72,7 +73,16 @@ impl Rights {
     /// Returns the rights of an app-of-apps parent, which are those of an administrator if its project is trusted.
     #[must_use]
     pub fn of_parent(state: &State, parent: &NamespacedName) -> Self {
-        let grants = ParentGrants::of(state, parent);
+        Self::of_grants(state, ParentGrants::of(state, parent))
+    }
+
+    /// Returns the current rights of the parent that wrote an ApplicationSet, even if that parent no longer exists. Returns
+    /// `None` if they do not limit the ApplicationSet.
+    pub(super) fn of_set_parent(state: &State, set: &Value) -> Option<Self> {
+        Some(Self::of_grants(state, ParentGrants::of_set(state, set)?)).filter(|rights| !rights.are_unlimited())
+    }
+
+    fn of_grants(state: &State, grants: ParentGrants) -> Self {
         let is_admin = grants.project.as_deref().is_some_and(|project| is_trusted(state, project));
         Self::of_delegate(state, Delegate::Parent(Box::new(grants)), is_admin)
     }
@@ -83,7 +93,7 @@ impl Rights {
         Self::of_delegate(state, Delegate::Mirror, false)
     }
 
-    fn of_delegate(state: &State, delegate: Delegate, is_admin: bool) -> Self {
+    pub(super) fn of_delegate(state: &State, delegate: Delegate, is_admin: bool) -> Self {
         let given = IdentityGrants { is_admin, delegate: Some(delegate), ..IdentityGrants::default() };
         Self { policy: Arc::new(Policy::empty(state.control_namespace())), given, lists: OnceLock::new() }
     }
@@ -92,7 +102,7 @@ impl Rights {
     pub(super) fn parent(&self) -> Option<&ParentGrants> {
         match self.given.delegate.as_ref()? {
             Delegate::Parent(parent) => Some(parent),
-            Delegate::Mirror => None,
+            Delegate::Mirror | Delegate::Set { .. } | Delegate::FleetToken { .. } => None,
         }
     }
 
@@ -114,6 +124,7 @@ impl Rights {
             Permission::Granted(_)
             | Permission::NotDenied(_)
             | Permission::Somewhere(..)
+            | Permission::Prefixed(..)
             | Permission::Everywhere(..) => None,
         }
     }
@@ -182,6 +193,9 @@ impl Rights {
                 Permission::Somewhere(resource, action, namespace) => {
                     self.somewhere(*resource, action, namespace.as_deref())
                 }
+                Permission::Prefixed(resource, action, prefix) => {
+                    self.extent(resource.project_of(prefix), *resource, action, prefix) != MatchExtent::None
+                }
                 Permission::Everywhere(resource, action) => self.everywhere(*resource, action),
                 Permission::Granted(grant) => self.given.delegate.as_ref().is_some_and(|it| it.has(grant)),
                 Permission::All(all) => all.iter().all(|one| self.have(one)),
@@ -196,6 +210,12 @@ impl Rights {
             || self.extent(Some(project), Resource::Applications, action, &format!("{project}/")) == MatchExtent::All
     }
 
+    /// Returns whether an action is allowed on every Application that a project has in a namespace.
+    pub(super) fn allow_in_namespace(&self, action: &str, project: &str, namespace: &str) -> bool {
+        let prefix = qualified(&self.policy.control_namespace, project, &NamespacedName::new(namespace, ""));
+        self.given.is_admin || self.extent(Some(project), Resource::Applications, action, &prefix) == MatchExtent::All
+    }
+
     /// Describes the missing permission in policy syntax, or returns `None` if the permission is granted.
     #[must_use]
     pub fn missing_permission(&self, permission: &Permission) -> Option<String> {
@@ -205,7 +225,9 @@ impl Rights {
         Some(match permission {
             Permission::Need(need) if *need == Need::everything() => "administrator access is required".to_owned(),
             Permission::Need(need) | Permission::NotDenied(need) => need.to_string(),
-            Permission::Somewhere(resource, action, _) => format!("{}, {action}", resource.name()),
+            Permission::Somewhere(resource, action, _) | Permission::Prefixed(resource, action, _) => {
+                format!("{}, {action}", resource.name())
+            }
             Permission::Everywhere(resource, action) => format!("{}, {action}, *", resource.name()),
             Permission::All(parts) | Permission::Any(parts) => {
                 parts.iter().find_map(|one| self.missing_permission(one)).unwrap_or_default()

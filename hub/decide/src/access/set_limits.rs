@@ -1,4 +1,4 @@
-//! Keeps an ApplicationSet within the current rights of the parent that wrote it.
+//! Keeps an ApplicationSet within the current rights of the parent that wrote it, also after that parent is deleted.
 //!
 //! The parent may have lost its trust since, and earlier Windlass versions stored such an ApplicationSet without restrictions.
 //! A denied ApplicationSet fails like one with a broken generator, so none of its Applications is changed or deleted.
@@ -9,10 +9,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_generate::{ClusterView, GenerateCause, GenerateError, GeneratorRun};
-use windlass_hub_core::{
-    app_of_apps::bound_parent,
-    state::{ObjectKey, State},
-};
+use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{resource::LabelSelector, secrets::MASK};
 
 use super::{
@@ -41,8 +38,7 @@ impl SetLimits {
     /// Returns the limits of an ApplicationSet. `clusters` are all clusters of the hub.
     #[must_use]
     pub fn of(state: &State, key: &ObjectKey, set: &Value, clusters: &[ClusterView]) -> Self {
-        let rights = bound_parent(state, set).map(|(parent, _)| Rights::of_parent(state, &parent));
-        let Some(rights) = rights.filter(|rights| !rights.are_unlimited()) else {
+        let Some(rights) = Rights::of_set_parent(state, set) else {
             return Self { denial: masked_reference(state, set, clusters), ..Self::default() };
         };
         let mut restricted = set.clone();
@@ -83,6 +79,14 @@ impl SetLimits {
         }
     }
 
+    /// Returns a copy of an ApplicationSet as [`Self::restrict`] changes it.
+    #[must_use]
+    pub fn restricted(state: &State, set: &Value) -> Value {
+        let mut copy = set.clone();
+        Self { is_restricted: Rights::of_set_parent(state, set).is_some(), ..Self::default() }.restrict(&mut copy);
+        copy
+    }
+
     /// Returns the error of an ApplicationSet whose generators must not run.
     #[must_use]
     pub fn denial(&self) -> Option<GenerateError> {
@@ -99,7 +103,7 @@ impl SetLimits {
     }
 }
 
-const fn not_permitted(message: String) -> GenerateError {
+pub(super) const fn not_permitted(message: String) -> GenerateError {
     GenerateError { generator: None, kind: "", cause: GenerateCause::NotPermitted(message) }
 }
 

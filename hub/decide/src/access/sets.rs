@@ -3,9 +3,10 @@
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_hub_core::ObjectKey;
+use windlass_hub_core::{ObjectKey, app_of_apps::PARENT_PROJECT_ANNOTATION};
 use windlass_model::{
     ids::NamespacedName,
+    manifest,
     repository_url::RepositoryUrl,
     resource::{Kind, SECRET_TYPE_LABEL},
 };
@@ -68,6 +69,12 @@ impl Authorizer<'_> {
             ),
             "scmProvider" | "pullRequest" => self.on_references(&name.namespace, generator),
             _ => Permission::administrators().because(format!("the {kind} generator reads the hub's own settings")),
+        });
+        // The rights of a parent limit these generators on each run.
+        let is_limited = manifest::annotation(new, PARENT_PROJECT_ANNOTATION).is_some();
+        let each = each.zip(generators(new)).map(|(own, (kind, _))| match kind {
+            "clusters" | "git" if is_limited => own.or(Permission::Granted(ProjectGrant::Always)),
+            _ => own,
         });
         Permission::All(each.collect())
     }

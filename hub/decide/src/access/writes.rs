@@ -140,7 +140,7 @@ impl Authorizer<'_> {
 
     /// Requires administrator access if the object's project does not permit its namespace, even though it would never
     /// be deployed.
-    fn on_place(&self, key: &ObjectKey, new: &Value) -> Permission {
+    pub(super) fn on_place(&self, key: &ObjectKey, new: &Value) -> Permission {
         let projects = match key.kind {
             Kind::Application => vec![application::project(new).to_owned()],
             Kind::ApplicationSet => sets::projects(new),
@@ -171,7 +171,7 @@ impl Authorizer<'_> {
     }
 
     /// Returns the extra permissions for a write's new references, such as owners, generators and cluster URLs.
-    fn on_reach(&self, key: &ObjectKey, old: &Value, new: &Value) -> Permission {
+    pub(super) fn on_reach(&self, key: &ObjectKey, old: &Value, new: &Value) -> Permission {
         let owners =
             |object| items(json::at(object, &["metadata", "ownerReferences"])).map(|owner| json::text(owner, &["uid"]));
         let added: Vec<&str> = owners(new).filter(|uid| owners(old).all(|known| known != *uid)).collect();
@@ -194,7 +194,7 @@ impl Authorizer<'_> {
                          deleting the owner would delete this object",
             ));
         }
-        all.push(on_grants(old, new));
+        all.extend([on_grants(old, new), self.on_tracking(old, new)]);
         for annotation in [CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION] {
             if manifest::annotation(old, annotation) != manifest::annotation(new, annotation) {
                 all.push(

@@ -342,7 +342,7 @@ fn set_error(set: &Value) -> Option<&str> {
 }
 
 /// Merges `wanted` into `stored`, and removes the fields that only `previous` has. Fields of other managers are kept.
-pub(super) fn merge(stored: &mut Value, previous: Option<&Value>, wanted: &Value) {
+pub(crate) fn merge(stored: &mut Value, previous: Option<&Value>, wanted: &Value) {
     let (Value::Object(fields), Value::Object(new)) = (&mut *stored, wanted) else {
         return stored.clone_from(wanted);
     };

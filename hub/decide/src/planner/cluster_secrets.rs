@@ -82,6 +82,16 @@ impl<'a> Link<'a> {
             Some(_) if !has_same_origin(record, secret) => Self::Inactive(
                 "a Cluster with the name in this mirrored Secret already exists and was not created from a mirrored Secret",
             ),
+            // The Secret may have been authorized long ago, when the Cluster still belonged to its project.
+            Some(_)
+                if !secret.project.is_empty()
+                    && json::text(&record.value(), &["spec", "project"]) != secret.project =>
+            {
+                Self::Inactive(
+                    "a Cluster with the name in this Secret already exists outside the Secret's project. Change the \
+                     Cluster's spec.project first",
+                )
+            }
             // Authorization checks the URL and the explicit name of a Secret, so only those may claim an existing Cluster.
             Some((name, record)) if record.has_server(&secret.server) || is_named(record, name, secret) => {
                 Self::Lost(name, record)

@@ -31,9 +31,8 @@ use windlass_model::{
     resource::{ApplicationSetSpec, ApplicationsSync, Kind},
 };
 
-pub(super) use self::content::ApplicationBuilder;
 pub use self::moves::Moves;
-pub(crate) use self::moves::new_parent;
+pub(crate) use self::{content::ApplicationBuilder, moves::new_parent};
 use self::{report::SetReport, withdrawals::Withdrawals};
 use crate::{
     adoption, deletions,

@@ -1,5 +1,7 @@
 //! Tests that no indirect writer has more rights than a user with the grants of its project.
 
+mod delegates;
+
 use std::sync::Arc;
 
 use serde_json::{Value, json};
@@ -192,7 +194,10 @@ fn a_parent_writes_only_what_a_user_with_the_grants_of_its_project_could() {
             assert_ne!(derived.as_deref(), Some("in-cluster"), "{case}");
             match indirect {
                 Ok(written) => {
-                    assert_eq!(direct.as_ref().map(sets::marks), Ok(sets::marks(&written)), "{case}");
+                    assert!(direct.is_ok(), "{case}");
+                    let is_limited = app_of_apps::limiting_project(&hub.state, &written) == Some("shop");
+                    let is_marked = direct.as_ref().map(sets::marks) == Ok(sets::marks(&written));
+                    assert!(is_marked || (is_limited && hub.stored_version(&manifest).is_some()), "{case}");
                     hub.store_object(&written);
                 }
                 Err(denied) => {

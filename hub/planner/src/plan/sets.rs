@@ -143,7 +143,7 @@ impl Planner {
                 || seen.awaited_quota.as_ref().is_some_and(|growth| growth.check(&state).is_ok());
             let mut inputs = shared.of_set(record, &seen.taken, has_room);
             seen.limits = access::SetLimits::of(&state, key, &record.value(), &clusters);
-            inputs.include(&seen.limits);
+            inputs.include(&(&seen.limits, record.has_annotation(access::ADOPTION_ANNOTATION)));
             let clusters = inputs.own_clusters.take().map_or_else(|| Arc::clone(&clusters), Arc::new);
             wrote |= self.plan_set(&state, (key, record), (&clusters, &inputs, owned), &mut seen, repositories).await;
             if is_involved {
@@ -191,14 +191,17 @@ impl Planner {
         seen.period = windlass_generate::polling_seconds(&spec).map(Duration::from_secs);
         let mut settled = seen.generated.settled(&self.application_index, record);
         for _ in 0..ROUNDS_MAX {
-            let (name, shared, clusters) = (key.name.clone(), Arc::clone(&spec), Arc::clone(clusters));
+            let (set, shared, clusters) = ((key.clone(), Arc::clone(record)), Arc::clone(&spec), Arc::clone(clusters));
+            let current = Arc::clone(state);
             let (limits, of_parent, started) = (self.set_limits, seen.limits.clone(), Instant::now());
             let generating = tokio::task::spawn_blocking(move || {
-                let run = of_parent
-                    .run(|| windlass_generate::generate_again(&name, &shared, &clusters, &trees, &limits, &settled));
-                (run, trees, settled)
+                let name = &set.0.name;
+                let mut run = of_parent
+                    .run(|| windlass_generate::generate_again(name, &shared, &clusters, &trees, &limits, &settled));
+                let denied = access::authorize_run(&current, (&set.0, &set.1), &shared, &mut run);
+                (run, denied, trees, settled)
             });
-            let Ok((mut run, back, still)) = generating.await else {
+            let Ok((mut run, denied, back, still)) = generating.await else {
                 tracing::error!(applicationset = %key.name, "the ApplicationSet generator task ended abnormally");
                 return false;
             };
@@ -214,6 +217,7 @@ impl Planner {
                 seen.awaited_bytes = self.reserve_room(key, &mut run);
                 let result = SetRender::of(key, record, &run, self.note_revisions(record, seen, &reader));
                 let (taken, outcome) = self.propose_set((state, repositories), (key, record), &spec, run, seen).await;
+                seen.taken.extend(denied);
                 let result = result.dropping(seen.dropped.take()).claiming(std::mem::take(&mut seen.claimed));
                 let outcome = if reader.is_incomplete() { SetOutcome::Incomplete } else { outcome };
                 seen.last_run = Some((record.uid.clone(), record.generation, outcome));

@@ -170,6 +170,11 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         meaning: "The spec uses a field or option that Windlass ignores.",
         next_step: "Remove the field, or replace it with a [supported setting](argo-cd-compatibility.md).",
     },
+    CatalogueEntry {
+        name: conditions::WRITE_DENIED_WARNING,
+        meaning: "The parent may not write one of its objects on the hub, so a sync that changes that object fails.",
+        next_step: "Add [the grant](../how-to/app-of-apps.md#grant-permissions-to-the-parent) that the message names.",
+    },
 ];
 
 /// The keys of a Cluster's `status.facts` that report a problem with its agent.

@@ -59,3 +59,5 @@ pub const SYNC_ERROR: &str = "SyncError";
 pub const SYNC_PENDING: &str = "SyncPending";
 /// Windlass only: the spec uses a field or option that Windlass ignores.
 pub const UNSUPPORTED_WARNING: &str = "UnsupportedWarning";
+/// Windlass only: an app-of-apps parent lacks the right to write one of its objects on the hub.
+pub const WRITE_DENIED_WARNING: &str = "WriteDeniedWarning";

@@ -37,6 +37,12 @@ async fn a_forbidden_application_looks_like_a_missing_one() {
         assert_eq!(codes(method, &format!("{APPLICATIONS}/NAME{part}")).await, [403; 2]);
     }
     assert_eq!(codes("GET", &format!("{CLUSTERS}/NAME")).await, [403; 2]);
+    // A creation would reveal only the names that the caller may create.
+    hub.grant(&["applications, *, shop/web-*", "clusters, *, shop/windlass://web-*"]).await;
+    for kind in [APPLICATIONS, CLUSTERS] {
+        assert_eq!(codes("GET", &format!("{kind}/NAME")).await, [403; 2]);
+        assert_eq!(hub.guest("GET", &format!("{kind}/web-1"), &Value::Null).await.code, 404);
+    }
     hub.grant(&["applications, get, *"]).await;
     assert_eq!(hub.guest("GET", "/api/v1/applications/none", &Value::Null).await.code, 404);
 }

@@ -19,6 +19,7 @@ use windlass_model::{
     manifest::{self, Scope},
     older_peers::{ConditionCause, OperationFailure},
     resource::{AppProjectSpec, ApplicationSpec, CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Kind},
+    status::conditions,
 };
 
 use super::exposure;
@@ -174,18 +175,21 @@ fn denials(
     let spec: ApplicationSpec = spec_of(app)?;
     let key = NamespacedName::new(manifest::namespace(app), manifest::name(app));
     let resolved = clusters.and_then(|clusters| clusters.resolve(&spec.destination).ok());
-    let resolved =
-        resolved.or_else(|| Some(ResolvedDestination::in_cluster()).filter(|hub| hub.name == spec.destination.name));
+    let is_named =
+        |hub: &ResolvedDestination| hub.name == spec.destination.name || hub.server == spec.destination.server;
+    let resolved = resolved.or_else(|| Some(ResolvedDestination::in_cluster()).filter(is_named));
     let destination = resolved.unwrap_or_else(|| ResolvedDestination::as_written(&spec.destination));
     let mut denials = projects::check_application(name, Some(project), &key, control, &spec, &destination);
     let permitted = projects::permitted(name, project, &destination);
-    // Two violations show only in a sync's error message: a missing namespace with `CreateNamespace=true`, and a
-    // forbidden write to the hub.
+    // A missing namespace with `CreateNamespace=true` shows only in a sync's error message. So does a forbidden write to a
+    // hub of the previous release.
     let last = ApplicationStatus::of(app).operation_state();
     let namespace = permitted.check("", "Namespace", Scope::Cluster, "");
+    let denied = ApplicationStatus::of(app).conditions().find(|it| it.kind() == conditions::WRITE_DENIED_WARNING);
     let is_refused = namespace.is_err_and(|error| last.reports(OperationFailure::NotPermitted(&error)))
-        || last.reports(OperationFailure::HubWriteDenied);
-    let refused = is_refused.then(|| last.message().to_owned());
+        || (denied.is_none() && last.reports(OperationFailure::HubWriteDenied));
+    let refused =
+        is_refused.then(|| last.message().to_owned()).into_iter().chain(denied.map(|it| it.message().to_owned()));
     if clusters.is_none() {
         // Without the cluster list, rely on the hub's conditions for the rules that depend on the destination.
         denials.retain(|denial| denial.rule != projects::ProjectRule::Destination);

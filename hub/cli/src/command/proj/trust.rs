@@ -1,20 +1,26 @@
 //! `windlass proj trust` and `untrust`: edit the list of trusted projects in `argocd-cm`, and a project's grants for settings.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, ensure};
 use clap::Args;
 use serde_json::{Map, Value, json};
-use windlass_formats::glob::{self, Dialect};
+use windlass_decide::access::matches_setting;
+use windlass_formats::{
+    glob::{self, Dialect},
+    json,
+};
 use windlass_hub_core::app_of_apps::{
-    CHILD_PROJECTS, HUB_DATA_PREFIX, HUB_OBJECTS, HUB_SETTINGS, KEPT_SETTINGS, TRUSTED_PROJECTS, UNTRUSTED_PROJECTS,
-    patterns, trusted_in,
+    CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, patterns, tracker, trusted_in,
 };
 use windlass_model::{
+    application, manifest,
     repository_settings::config_map::ConfigData,
     resource::{Kind, SETTINGS_CONFIG_MAP},
 };
 
 use crate::{
-    client::Client,
+    client::{Client, Query, path},
     command::trusted,
     output::{Output, clean},
 };
@@ -51,21 +57,17 @@ impl TrustedProject {
         trusted::edit(client, SETTINGS_CONFIG_MAP, change).await?;
         // Until now, the project's Applications could add grants.
         let project = client.find(&address).await?.unwrap_or_default();
-        let annotations = without_settings(&project);
-        if !annotations.is_empty() {
-            client.patch(&address, &json!({"metadata": {"annotations": annotations}})).await?;
-        }
-        for annotation in annotations.keys() {
-            let removed = patterns(&project, annotation).into_iter().filter(|pattern| matches_setting(pattern));
-            let removed = removed.collect::<Vec<_>>().join(", ");
-            output.print_message(clean(&format!("removed {removed} from the project's annotation {annotation}")));
-        }
+        remove_settings(client, &project, output).await?;
+        remove_passed_on(client, name, output).await?;
         let children = patterns(&project, CHILD_PROJECTS).join(", ");
         if !children.is_empty() {
             output.print_message(clean(&format!(
                 "Note: the project's annotation {CHILD_PROJECTS} still lets its Applications act in these projects: {children}"
             )));
         }
+        output.print_message(
+            "If a parent syncs these grants from Git, remove them there too: its syncs fail until you do.",
+        );
         output.line(format!("project {name} is no longer trusted"))
     }
 
@@ -81,6 +83,59 @@ impl TrustedProject {
     }
 }
 
+async fn remove_settings(client: &Client, project: &Value, output: &mut Output) -> Result<()> {
+    let (name, annotations) = (manifest::name(project), without_settings(project));
+    if !annotations.is_empty() {
+        let address = client.control_path(Kind::AppProject, Some(name)).await?;
+        client.patch(&address, &json!({"metadata": {"annotations": annotations}})).await?;
+    }
+    for annotation in annotations.keys() {
+        let removed = patterns(project, annotation).into_iter().filter(|pattern| matches_setting(pattern));
+        let removed = removed.collect::<Vec<_>>().join(", ");
+        output.print_message(clean(&format!("removed {removed} from the annotation {annotation} of project {name}")));
+    }
+    Ok(())
+}
+
+/// Removes the grants for settings that a project has passed on to the projects in which it can still act. Warns about those
+/// that an administrator has given.
+async fn remove_passed_on(client: &Client, name: &str, output: &mut Output) -> Result<()> {
+    let control = client.control_namespace().await?;
+    let projects = client.list(Kind::AppProject, Some(control), &Query::default()).await?;
+    let settings = client.get(&client.control_path(Kind::ConfigMap, Some(SETTINGS_CONFIG_MAP)).await?).await?;
+    let trusted = trusted_in(json::text(&settings, &["data", TRUSTED_PROJECTS]));
+    let reached = reached_projects(name, &projects);
+    for project in projects.iter().filter(|it| reached.contains(manifest::name(it))) {
+        let (other, mut has_grants) = (manifest::name(project), !without_settings(project).is_empty());
+        if let Some(parent) = tracker(control, project).filter(|_| has_grants) {
+            let parent = client.find(&path(Kind::Application, Some(&parent.namespace), Some(&parent.name))).await?;
+            if parent.is_some_and(|parent| reached.contains(application::project(&parent))) {
+                remove_settings(client, project, output).await?;
+                has_grants = false;
+            }
+        }
+        if has_grants || trusted.contains(other) {
+            output.print_message(clean(&format!(
+                "warning: project {name} can still change settings of the hub through Applications in project {other}; to \
+                 end that, run `windlass proj untrust {other}`"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Returns a project with all projects in which it can create Applications, directly or through others.
+fn reached_projects<'a>(name: &'a str, projects: &'a [Value]) -> BTreeSet<&'a str> {
+    let (mut reached, mut open) = (BTreeSet::from([name]), vec![name]);
+    while let Some(parent) = open.pop() {
+        let own = projects.iter().filter(|it| manifest::name(it) == parent);
+        let children: Vec<String> = own.flat_map(|it| patterns(it, CHILD_PROJECTS)).collect();
+        let is_child = |name: &&str| children.iter().any(|pattern| glob::matches(pattern, name, Dialect::Text));
+        open.extend(projects.iter().map(manifest::name).filter(is_child).filter(|name| reached.insert(*name)));
+    }
+    reached
+}
+
 /// Returns the merge patch for a project's annotations that removes every grant for a setting of the hub.
 fn without_settings(project: &Value) -> Map<String, Value> {
     let changed = [HUB_OBJECTS, KEPT_SETTINGS].into_iter().filter_map(|annotation| {
@@ -92,17 +147,16 @@ fn without_settings(project: &Value) -> Map<String, Value> {
     changed.collect()
 }
 
-/// Returns whether a glob can match the name of a setting, or of an object with the hub's own data.
-fn matches_setting(pattern: &str) -> bool {
-    let start = pattern.split(['*', '?', '[', '{', '\\']).next().unwrap_or_default();
-    HUB_SETTINGS.iter().any(|name| glob::matches(pattern, name, Dialect::Text))
-        || start.starts_with(HUB_DATA_PREFIX)
-        || (start != pattern && HUB_DATA_PREFIX.starts_with(start))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_project_reaches_the_children_of_its_children() {
+        let projects = [("ops", "team-*"), ("team-x", "ops, deep"), ("deep", ""), ("bank", "*")]
+            .map(|(name, children)| json!({"metadata": {"name": name, "annotations": {CHILD_PROJECTS: children}}}));
+        assert_eq!(Vec::from_iter(reached_projects("ops", &projects)), ["deep", "ops", "team-x"]);
+    }
 
     #[test]
     fn only_the_grants_that_can_match_a_setting_are_removed() {

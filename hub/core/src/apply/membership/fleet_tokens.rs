@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
-use windlass_formats::{json, time::Millis};
-use windlass_model::{ids::Digest, resource::Kind};
+use serde_json::Value;
+use windlass_formats::time::Millis;
+use windlass_model::ids::Digest;
 
 use crate::{
     apply::Transaction,
     command::{Rejection, Reply, Write},
     feature::Feature,
     fleet_tokens::{
-        ClusterRequest, EnrolmentDecision, FLEET_TOKEN_ANNOTATION, FLEET_TOKENS_MAX, FleetCommand, FleetEnrolment,
-        FleetGrant, FleetToken, REMOVED_NAMES_MAX, destination_names,
+        ClusterRequest, EnrolmentDecision, FLEET_TOKENS_MAX, FleetCommand, FleetEnrolment, FleetGrant, FleetToken,
+        REMOVED_NAMES_MAX, destination_names,
     },
     names::{CLUSTER_NAME_RULE, is_cluster_name},
-    state::{ClusterRecord, ObjectKey},
+    state::ClusterRecord,
 };
 
 const TOKENS: &str = "fleettokens.windlass.io";
@@ -108,22 +108,11 @@ impl Transaction {
 
     /// Creates the requested Cluster and binds the agent's key to it.
     fn register_cluster(&mut self, request: &ClusterRequest, key: Digest) -> Result<(), Rejection> {
-        let ClusterRequest { cluster: name, uid, token, labels, project, .. } = request;
+        let ClusterRequest { cluster: name, uid, .. } = request;
         if self.state.cluster(uid).is_some() {
             return Err(Rejection::Precondition(format!("another Cluster has the UID {uid}")));
         }
-        let info = Kind::Cluster.info();
-        let mut body = json!({
-            "apiVersion": info.api_version(), "kind": info.name, "spec": {},
-            "metadata": {"name": name, "annotations": {FLEET_TOKEN_ANNOTATION: token}},
-        });
-        if !labels.is_empty() {
-            json::set(&mut body, &["metadata", "labels"], json!(labels));
-        }
-        if !project.is_empty() {
-            json::set(&mut body, &["spec", "project"], json!(project));
-        }
-        let object = ObjectKey::new(Kind::Cluster, "", name.as_str());
+        let (object, body) = request.object();
         self.write(&Write::Create { key: object, uid: uid.clone(), body: body.to_string(), sealed: None })?;
         self.put_cluster(uid, ClusterRecord { name: name.clone(), key: Some(key), ..ClusterRecord::default() });
         Ok(())

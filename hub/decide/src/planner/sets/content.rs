@@ -33,7 +33,7 @@ const KEPT_FINALIZERS: [&str; 2] =
 
 /// The settings of an ApplicationSet that are needed to build each of its Applications.
 #[derive(Debug)]
-pub(in crate::planner) struct ApplicationBuilder<'a> {
+pub(crate) struct ApplicationBuilder<'a> {
     spec: &'a ApplicationSetSpec,
     owner: Value,
     ignored: IgnoredFields,
@@ -43,12 +43,7 @@ pub(in crate::planner) struct ApplicationBuilder<'a> {
 }
 
 impl<'a> ApplicationBuilder<'a> {
-    pub(in crate::planner) fn new(
-        state: &State,
-        key: &ObjectKey,
-        set: &ObjectRecord,
-        spec: &'a ApplicationSetSpec,
-    ) -> Self {
+    pub(crate) fn new(state: &State, key: &ObjectKey, set: &ObjectRecord, spec: &'a ApplicationSetSpec) -> Self {
         let owner = by_set(key, &set.uid);
         // An ApplicationSet with invalid rules fails during generation, before this point.
         let ignored = IgnoredFields::new(&spec.ignore_application_differences).unwrap_or_default();
@@ -65,7 +60,7 @@ impl<'a> ApplicationBuilder<'a> {
     }
 
     /// Returns the desired Application object, with the preserved fields taken from `existing`.
-    pub(in crate::planner) fn application(&self, generated: &GeneratedApplication, existing: Option<&Value>) -> Value {
+    pub(crate) fn application(&self, generated: &GeneratedApplication, existing: Option<&Value>) -> Value {
         let mut value = existing.cloned().unwrap_or_else(|| json!({}));
         let preserved = self.spec.preserved_fields.as_ref();
         let own = KEPT_ANNOTATIONS.into_iter().chain(self.parameters.preserved_annotations.iter().map(String::as_str));

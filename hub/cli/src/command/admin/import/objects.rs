@@ -1,14 +1,17 @@
 //! Writes one imported object to the hub, with the sync history of an Application.
 
 use serde_json::{Value, json};
-use windlass_decide::adoption::ADMINISTRATOR_SPEC;
+use windlass_decide::{access::ADOPTION_ANNOTATION, adoption::ADMINISTRATOR_SPEC};
 use windlass_formats::json;
-use windlass_hub_core::app_of_apps::PARENT_ANNOTATION;
+use windlass_hub_core::app_of_apps::{PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION};
 use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
 
 use crate::{
     client::{ApiError, Client, path},
-    command::admin::{export::strip, tokens::keep_newer_passwords},
+    command::{
+        admin::{export::strip, tokens::keep_newer_passwords},
+        key_group::keep_membership,
+    },
     view,
 };
 
@@ -73,11 +76,15 @@ async fn put_once(
         json::remove(&mut object, &OWNERS);
     }
     let query = if is_dry { "?dryRun=All" } else { "" };
-    let Some(live) = client.find(address).await? else {
+    let live = client.find(address).await?;
+    keep_membership(kind, &mut object, live.as_ref());
+    let Some(live) = live else {
         client.create(&format!("{}{query}", path(kind, Some(manifest::namespace(&object)), None)), &object).await?;
         return Ok(Outcome::Created);
     };
-    for field in [&OWNERS[..], &BINDING[..], &["metadata", "annotations", ADMINISTRATOR_SPEC][..]] {
+    let limits = [ADMINISTRATOR_SPEC, ADOPTION_ANNOTATION, PARENT_PROJECT_ANNOTATION];
+    let limits = limits.map(|annotation| ["metadata", "annotations", annotation]);
+    for field in [&OWNERS[..], &BINDING[..]].into_iter().chain(limits.iter().map(|field| &field[..])) {
         if let (None, Some(value)) = (json::at(&object, field), json::at(&live, field)) {
             json::set(&mut object, field, value.clone());
         }

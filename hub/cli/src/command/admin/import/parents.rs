@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use windlass_decide::{access::GRANT_ANNOTATIONS, settings::kind_of};
 use windlass_formats::json;
 use windlass_hub_core::app_of_apps::{
-    BOUND_KINDS, PARENT_ANNOTATION, TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, binding, is_hub_setting, tracker, trusted_in,
+    BOUND_KINDS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION, TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, binding,
+    is_hub_setting, tracker, trusted_in,
 };
 use windlass_model::{
     application, manifest,
@@ -110,10 +111,11 @@ async fn bind_one(importer: &Importer<'_>, object: &Value) -> Result<()> {
     if is_revoked || manifest::annotation(&live, PARENT_ANNOTATION).is_some() {
         return Ok(());
     }
-    let value = binding(&name, json::text(&parent, &["metadata", "uid"]));
-    Ok(client
-        .patch_without_response(&address, &json!({"metadata": {"annotations": {PARENT_ANNOTATION: value}}}))
-        .await?)
+    let mut annotations = json!({PARENT_ANNOTATION: binding(&name, json::text(&parent, &["metadata", "uid"]))});
+    if kind == Kind::ApplicationSet {
+        json::set(&mut annotations, &[PARENT_PROJECT_ANNOTATION], json!(application::project(&parent)));
+    }
+    Ok(client.patch_without_response(&address, &json!({"metadata": {"annotations": annotations}})).await?)
 }
 
 #[cfg(test)]

@@ -1,0 +1,52 @@
+//! Keeps parents from undoing `windlass proj untrust`.
+//!
+//! A parent applies the same manifests again and again, so even a trusted parent's write is no new, explicit grant.
+
+use serde_json::{Value, json};
+use windlass_formats::{
+    glob::{self, Dialect},
+    json,
+};
+use windlass_hub_core::{
+    app_of_apps::{
+        HUB_DATA_PREFIX, HUB_OBJECTS, HUB_SETTINGS, KEPT_SETTINGS, TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, is_revoked,
+        is_trusted, patterns, trusted_in,
+    },
+    state::{ObjectKey, State},
+};
+use windlass_model::resource::{Kind, SETTINGS_CONFIG_MAP};
+
+/// Returns whether a glob can match the name of a setting, or of an object with the hub's own data.
+#[must_use]
+pub fn matches_setting(pattern: &str) -> bool {
+    let start = pattern.split(['*', '?', '[', '{', '\\']).next().unwrap_or_default();
+    HUB_SETTINGS.iter().any(|name| glob::matches(pattern, name, Dialect::Text))
+        || start.starts_with(HUB_DATA_PREFIX)
+        || (start != pattern && HUB_DATA_PREFIX.starts_with(start))
+}
+
+/// Returns a revoked project to which a manifest would give trust, or access to a setting. `live` is null for a new object.
+pub(super) fn regranted_project(state: &State, key: &ObjectKey, live: &Value, manifest: &Value) -> Option<String> {
+    let is_untrusted = |project: &str| is_revoked(state, project) && !is_trusted(state, project);
+    if *key == state.control_key(Kind::ConfigMap, SETTINGS_CONFIG_MAP) {
+        let listed = trusted_in(json::text(manifest, &["data", TRUSTED_PROJECTS]));
+        return listed.into_iter().find(|project| is_untrusted(project)).map(str::to_owned);
+    }
+    let adds_setting = |annotation: &str| {
+        let known = patterns(live, annotation);
+        patterns(manifest, annotation).iter().any(|pattern| matches_setting(pattern) && !known.contains(pattern))
+    };
+    let is_project = key.kind == Kind::AppProject && key.name.namespace == state.control_namespace();
+    (is_project && [HUB_OBJECTS, KEPT_SETTINGS].into_iter().any(adds_setting) && is_untrusted(&key.name.name))
+        .then(|| key.name.name.clone())
+}
+
+/// Keeps the stored list of revoked projects in the `argocd-cm` that a parent writes.
+pub(super) fn keep_revocations(state: &State, key: &ObjectKey, old: &Value, new: &mut Value) {
+    let path = ["data", UNTRUSTED_PROJECTS];
+    let (stored, written) = (trusted_in(json::text(old, &path)), trusted_in(json::text(new, &path)));
+    if *key == state.control_key(Kind::ConfigMap, SETTINGS_CONFIG_MAP) && !stored.is_subset(&written) {
+        let all = Vec::from_iter(&stored | &written).join(",");
+        json::set(new, &path, json!(all));
+    }
+}
