@@ -166,7 +166,7 @@ impl Notifier {
             outbox.finish(attempt, result, &exists);
             recorded += 1;
         }
-        outbox.expire(|destination| attempts.pacer.is_busy(destination), &exists);
+        outbox.expire(|destination, project| attempts.pacer.is_busy(destination, project), &exists);
         let mut evaluator = evaluator.unwrap_or_else(|| Evaluator::new(&state, self.counters.clone()));
         let inputs = Inputs {
             changes: self.replica.live().with_events(|ring| RecentChanges::read(ring, evaluator.cursor(), &state)),
@@ -218,7 +218,7 @@ impl Notifier {
         let Some(attempt) = attempts.running.remove(&id) else { return };
         let state = self.replica.state();
         let (to, is_sent) = (&attempt.destination, matches!(result, AttemptResult::Sent { .. }));
-        let headers = || state.notifications().queue(to).take(attempt.messages).map(|(_, message)| &message.header);
+        let headers = || attempt.queued(state.notifications()).map(|(_, message)| &message.header);
         headers().for_each(|header| self.counters.count_delivery(&header.trigger, &to.service, is_sent));
         if let (Some(header), AttemptResult::Unavailable { reason, .. } | AttemptResult::Rejected { reason }) =
             (headers().next(), &result)

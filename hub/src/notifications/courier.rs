@@ -44,8 +44,7 @@ impl Courier {
         let now = time_of_day(&state);
         // A slow service must not keep the old versions of all objects in memory.
         drop(state);
-        let contents =
-            records.queue(to).take(attempt.messages).map(|(_, message)| Arc::clone(&message.content)).collect();
+        let contents = attempt.queued(&records).map(|(_, message)| Arc::clone(&message.content)).collect();
         let prepared = match self.prepare(settings, contents, now).await {
             Ok(prepared) => prepared,
             Err(result) => return result,

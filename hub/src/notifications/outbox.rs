@@ -93,16 +93,24 @@ pub(super) enum NoRoom {
     Queue,
 }
 
-/// The oldest messages of one destination, which are sent as one request.
+/// The oldest messages of one project for one destination, which are sent as one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Attempt {
     pub(super) destination: Destination,
+    pub(super) project: String,
     /// The number of the oldest message.
     pub(super) first: u64,
     /// The number of messages. More than one are sent as a summary.
     pub(super) messages: usize,
     /// The number of earlier attempts for the oldest message.
     pub(super) earlier: u32,
+}
+
+impl Attempt {
+    /// Returns the messages of this attempt with their numbers, oldest first.
+    pub(super) fn queued<'a>(&'a self, records: &'a Notifications) -> impl Iterator<Item = (u64, &'a QueuedMessage)> {
+        records.queue(&self.destination).filter(|(_, it)| it.header.project == self.project).take(self.messages)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -244,7 +252,7 @@ impl Outbox {
     /// Application still exists with a UID.
     pub(super) fn finish(&mut self, attempt: &Attempt, result: &AttemptResult, exists: Exists<'_>) {
         let to = &attempt.destination;
-        let queue = self.records.queue(to).take(attempt.messages);
+        let queue = attempt.queued(&self.records);
         let mut messages: Vec<(u64, QueuedMessage)> = queue.map(|(number, it)| (number, it.clone())).collect();
         let Some((_, oldest)) = messages
             .first_mut()
@@ -271,11 +279,13 @@ impl Outbox {
         }
     }
 
-    /// Gives up the messages that have waited for too long, except at destinations with an attempt in progress.
-    pub(super) fn expire(&mut self, is_busy: impl Fn(&Destination) -> bool, exists: Exists<'_>) {
+    /// Gives up the messages that have waited for too long, except those whose project has an attempt in progress at their
+    /// destination.
+    pub(super) fn expire(&mut self, is_busy: impl Fn(&Destination, &str) -> bool, exists: Exists<'_>) {
         let (records, now) = (self.records.clone(), self.now);
-        for (to, _) in records.destinations().filter(|(to, _)| !is_busy(to)) {
-            for (number, message) in records.queue(to).take_while(|(_, it)| now.since(it.queued_at) > MESSAGE_AGE_MAX) {
+        for (to, _) in records.destinations() {
+            let expired = records.queue(to).take_while(|(_, it)| now.since(it.queued_at) > MESSAGE_AGE_MAX);
+            for (number, message) in expired.filter(|(_, it)| !is_busy(to, &it.header.project)) {
                 if self.is_full() {
                     return;
                 }

@@ -1,4 +1,5 @@
 //! Decides when the next message is sent to each destination: in order, with backoff, rate-limited and summarized.
+//! Each project has its own order and retries at a destination, and the projects take turns within its rate limit.
 //!
 //! This module does no I/O, and its time is the leader's monotonic clock. None of its state is replicated, so a new
 //! leader retries every destination at once.
@@ -12,7 +13,8 @@ use super::outbox::{Attempt, AttemptResult, Share};
 
 /// The delays after failed attempts. The maximum applies even if the service requests a longer delay.
 const RETRY: Backoff<Millis> = Backoff::doubling(Millis::from_secs(1), Millis::from_secs(300));
-/// The maximum number of concurrent attempts for one central service or one tenant.
+/// The maximum number of concurrent attempts for one central service or one tenant. As many more are reserved for the
+/// projects that have none.
 pub(super) const CONCURRENT_MAX: usize = 8;
 /// The number of waiting messages above which people get a summary instead.
 pub(super) const SUMMARY_ABOVE: usize = 20;
@@ -38,6 +40,7 @@ impl Audience {
     }
 }
 
+/// The messages of one project for one destination.
 #[derive(Clone, Copy, Debug, Default)]
 struct Lane {
     /// Whether an attempt is running, or its result is not stored yet.
@@ -46,81 +49,110 @@ struct Lane {
     is_throttled: bool,
     /// The message that waits for a retry, and the time of that retry.
     retry: Option<(u64, Millis)>,
+    /// The serial number of its last attempt.
+    served: u64,
+}
+
+#[derive(Debug, Default)]
+struct DestinationPace {
+    /// The lanes by project.
+    lanes: BTreeMap<String, Lane>,
     /// The time at which the whole burst is available again.
     rested_at: Millis,
+    /// The end of the pause that the service has requested.
+    resumes_at: Millis,
 }
 
 /// The send schedule of all destinations.
 #[derive(Debug, Default)]
 pub(super) struct Pacer {
-    lanes: BTreeMap<Destination, Lane>,
+    destinations: BTreeMap<Destination, DestinationPace>,
+    started: u64,
 }
 
 impl Pacer {
-    pub(super) fn is_busy(&self, destination: &Destination) -> bool {
-        self.lanes.get(destination).is_some_and(|lane| lane.is_busy)
+    fn lane(&self, destination: &Destination, project: &str) -> Lane {
+        self.destinations.get(destination).and_then(|pace| pace.lanes.get(project)).copied().unwrap_or_default()
     }
 
-    /// Returns the attempts to start now. Their destinations are busy until [`Self::release`].
+    pub(super) fn is_busy(&self, destination: &Destination, project: &str) -> bool {
+        self.lane(destination, project).is_busy
+    }
+
+    /// Returns the attempts to start now. Their lanes are busy until [`Self::release`].
     pub(super) fn start(
         &mut self,
         records: &Notifications,
         now: Millis,
         audience: impl Fn(&Destination) -> Audience,
     ) -> Vec<Attempt> {
-        self.lanes.retain(|to, lane| lane.is_busy || lane.rested_at > now || records.queue(to).next().is_some());
-        let mut running: BTreeMap<Share, usize> = BTreeMap::new();
-        for (to, _) in self.lanes.iter().filter(|(_, lane)| lane.is_busy) {
-            *running.entry(Share::of(to)).or_default() += 1;
-        }
-        let oldest = records.destinations().filter_map(|(to, size)| Some((records.queue(to).next()?, to, size)));
-        let mut oldest: Vec<_> = oldest.collect();
-        // Neither recipients that keep failing nor a project with many recipients may take the turns of the others.
-        oldest.sort_by_key(|((number, _), ..)| *number);
-        let mut turns = FairShare::new(0);
-        let mut oldest: Vec<_> = oldest
-            .into_iter()
-            .map(|entry| {
-                let header = &entry.0.1.header;
-                turns.take(&header.project, 1);
-                ((header.attempts, turns.used_by(&header.project), entry.0.0), entry)
-            })
-            .collect();
-        oldest.sort_by_key(|(order, _)| *order);
+        let mut running: BTreeMap<Share, FairShare> = BTreeMap::new();
+        let slots = || FairShare::new(CONCURRENT_MAX * 2);
+        self.destinations.retain(|to, pace| {
+            let busy: Vec<_> = pace.lanes.iter().filter(|(_, lane)| lane.is_busy).collect();
+            for (project, _) in &busy {
+                running.entry(Share::of(to)).or_insert_with(slots).take(project, 1);
+            }
+            !busy.is_empty() || pace.rested_at > now || records.queue(to).next().is_some()
+        });
+        // The lane that has waited longest goes first, so neither a flood nor a failing recipient takes the turns of others.
+        let mut waiting = waiting(records);
+        waiting.sort_by_cached_key(|it| (self.lane(&it.destination, &it.project).served, it.first));
         let mut attempts = Vec::new();
-        for (_, ((first, message), to, size)) in oldest {
-            let (lane, running) =
-                (self.lanes.entry(to.clone()).or_default(), running.entry(Share::of(to)).or_default());
-            let is_waiting = lane.retry.is_some_and(|(number, at)| number == first && at > now);
-            if lane.is_busy || is_waiting || *running >= CONCURRENT_MAX {
+        for attempt in waiting {
+            let running = running.entry(Share::of(&attempt.destination)).or_insert_with(slots);
+            let reserved = if running.used_by(&attempt.project) == 0 { 0 } else { CONCURRENT_MAX };
+            let pace = self.destinations.entry(attempt.destination.clone()).or_default();
+            let lane = pace.lanes.entry(attempt.project.clone()).or_default();
+            let is_waiting = lane.retry.is_some_and(|(number, at)| number == attempt.first && at > now);
+            if lane.is_busy || is_waiting || pace.resumes_at > now || running.free() <= reserved {
                 continue;
             }
-            let audience = audience(to);
+            let audience = audience(&attempt.destination);
             let (burst, interval) = audience.rate();
-            if lane.rested_at > now.plus(Millis(interval.0 * (burst - 1))) {
+            if pace.rested_at > now.plus(Millis(interval.0 * (burst - 1))) {
                 lane.is_throttled = true;
                 continue;
             }
-            let is_storm = audience == Audience::People && (lane.is_throttled || size.messages > SUMMARY_ABOVE);
-            let rested_at = lane.rested_at.max(now).plus(interval);
-            *lane = Lane { is_busy: true, is_throttled: false, retry: None, rested_at };
-            *running += 1;
-            let messages = if is_storm { size.messages.min(SUMMARY_MAX) } else { 1 };
-            attempts.push(Attempt { destination: to.clone(), first, messages, earlier: message.header.attempts });
+            let is_storm = audience == Audience::People && (lane.is_throttled || attempt.messages > SUMMARY_ABOVE);
+            self.started += 1;
+            *lane = Lane { is_busy: true, is_throttled: false, retry: None, served: self.started };
+            pace.rested_at = pace.rested_at.max(now).plus(interval);
+            running.take(&attempt.project, 1);
+            attempts
+                .push(Attempt { messages: if is_storm { attempt.messages.min(SUMMARY_MAX) } else { 1 }, ..attempt });
         }
         attempts
     }
 
-    /// Allows the next attempt at a destination, after the result of this one has been stored.
+    /// Allows the next attempt in a lane, after the result of this one has been stored.
     pub(super) fn release(&mut self, attempt: &Attempt, result: &AttemptResult, now: Millis) {
-        let Some(lane) = self.lanes.get_mut(&attempt.destination) else { return };
-        let backoff = RETRY.delay(attempt.earlier);
-        let delay = match result {
-            AttemptResult::Sent { .. } => None,
-            AttemptResult::Unavailable { retry_after, .. } => Some(backoff.max(retry_after.unwrap_or_default())),
-            AttemptResult::Rejected { .. } => Some(backoff),
-        };
+        let Some(pace) = self.destinations.get_mut(&attempt.destination) else { return };
+        let Some(lane) = pace.lanes.get_mut(&attempt.project) else { return };
+        let retry = Some((attempt.first, now.plus(RETRY.delay(attempt.earlier))));
         lane.is_busy = false;
-        lane.retry = delay.map(|delay| (attempt.first, now.plus(delay.min(RETRY.max))));
+        match result {
+            AttemptResult::Sent { .. } => lane.retry = None,
+            AttemptResult::Unavailable { retry_after, .. } => {
+                lane.retry = retry;
+                pace.resumes_at = pace.resumes_at.max(now.plus(retry_after.unwrap_or_default().min(RETRY.max)));
+            }
+            AttemptResult::Rejected { .. } => lane.retry = retry,
+        }
     }
+}
+
+/// Returns an attempt with all waiting messages of each lane.
+fn waiting(records: &Notifications) -> Vec<Attempt> {
+    let mut all = Vec::new();
+    for (to, _) in records.destinations() {
+        let mut lanes = BTreeMap::<&str, Attempt>::new();
+        for (first, message) in records.queue(to) {
+            let (project, earlier) = (&message.header.project, message.header.attempts);
+            let new = || Attempt { destination: to.clone(), project: project.clone(), first, messages: 0, earlier };
+            lanes.entry(project).or_insert_with(new).messages += 1;
+        }
+        all.extend(lanes.into_values());
+    }
+    all
 }

@@ -68,11 +68,7 @@ impl Model {
     }
 
     fn contents(&self, attempt: &Attempt) -> Vec<u64> {
-        self.records
-            .queue(&attempt.destination)
-            .take(attempt.messages)
-            .map(|(_, it)| it.content.parse().unwrap())
-            .collect()
+        attempt.queued(&self.records).map(|(_, it)| it.content.parse().unwrap()).collect()
     }
 
     fn finish(&mut self, attempt: &Attempt, result: &AttemptResult) {
@@ -242,9 +238,9 @@ fn an_old_message_is_given_up_unless_it_is_being_sent() {
     let mut model = Model::default();
     model.event(&to("hook", "")).unwrap();
     model.now = MESSAGE_AGE_MAX.plus(Millis(1));
-    model.batch(|outbox| outbox.expire(|_| true, &|_, _| true));
+    model.batch(|outbox| outbox.expire(|_, _| true, &|_, _| true));
     assert_eq!(model.records.pending(), 1);
-    model.batch(|outbox| outbox.expire(|_| false, &|_, _| true));
+    model.batch(|outbox| outbox.expire(|_, _| false, &|_, _| true));
     assert_eq!((model.records.pending(), model.warnings().len()), (0, 1));
 }
 
@@ -259,5 +255,28 @@ fn a_thread_is_stored_with_its_delivery_and_removed_on_request() {
         model.event(&to("chat", "a")).unwrap();
         model.drain(&AttemptResult::Sent { thread: Some(("key".to_owned(), change)) });
         assert_eq!(model.records.thread(&to("chat", "a"), "key").map(|it| it.value.as_str()), expected);
+    }
+}
+
+#[test]
+fn no_project_delays_another_at_a_shared_destination() {
+    // The flood's attempts succeed, fail or hang, at one recipient or at many.
+    for (result, recipients) in
+        [Some(SENT), Some(unavailable()), None].into_iter().flat_map(|it| [(it.clone(), 1), (it, 30)])
+    {
+        let (mut model, shared) = (Model::default(), to("hook", "0"));
+        (0..200).for_each(|number| model.event(&to("hook", &(number % recipients).to_string())).unwrap());
+        let answer = |model: &mut Model| {
+            let attempts = model.start();
+            attempts.iter().for_each(|attempt| result.iter().for_each(|result| model.finish(attempt, result)));
+            attempts
+        };
+        while model.records.pending() > 50 && !answer(&mut model).is_empty() {}
+        let bank = MessageHeader { project: "bank".to_owned(), ..header(shop()) };
+        model.batch(|outbox| outbox.enqueue(shared.clone(), bank, "0")).unwrap();
+        model.now = model.now.plus(Audience::Programs.rate().1);
+        let started = model.start();
+        let own = started.iter().find(|attempt| attempt.project == "bank").unwrap();
+        assert_eq!(model.contents(own), [0]);
     }
 }
