@@ -87,7 +87,7 @@ impl SyncRules {
     pub fn of(policy: &AssignmentPolicy, depends_on: &str) -> Self {
         let entries = depends_on.split([';', '\n']);
         // A selector is one entry, although it contains commas.
-        let entries = entries.flat_map(|it| it.split(move |char: char| char == ',' && !it.contains(['=', '('])));
+        let entries = entries.flat_map(|it| it.splitn(if it.contains(['=', '(']) { 1 } else { usize::MAX }, ','));
         Self {
             automated: policy.automated,
             options: parse_options(&policy.sync_options),
