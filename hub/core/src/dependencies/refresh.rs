@@ -29,6 +29,7 @@ use super::{
 use crate::{
     app_of_apps,
     applications::parameters,
+    feature::Feature,
     names::cluster_aliases,
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
 };
@@ -105,7 +106,17 @@ where
     let is_deployed = |name: &NamespacedName| deployed.contains(name);
     if objects.iter().any(|(name, object)| graph::may_refer_to_others(&describe(name, object), is_deployed)) {
         let (unassigned, names) = (unassigned(), cluster_aliases(state, cluster));
-        objects.extend(names.iter().filter_map(|name| unassigned.get(name)).flatten().copied());
+        let projects: BTreeSet<&str> = objects.values().map(|object| object.project()).collect();
+        let mut is_allowed = BTreeMap::new();
+        // Any project can name the cluster, and would then use up the share of those that deploy there.
+        let is_relevant = |(_, object): &(&NamespacedName, &'a ObjectRecord)| {
+            let project = object.project();
+            let allows_any = || projects.iter().any(|dependant| allows(state, project, dependant));
+            !state.has(Feature::LeaderDependencies)
+                || projects.contains(project)
+                || (!object.status_flags().has_invalid_spec && *is_allowed.entry(project).or_insert_with(allows_any))
+        };
+        objects.extend(names.iter().filter_map(|name| unassigned.get(name)).flatten().copied().filter(is_relevant));
     }
     let described: Vec<_> = objects.iter().map(|(name, object)| describe(name, object)).collect();
     let resolved = released::resolve(state, &described, |dependency, dependant| allows(state, dependency, dependant));
@@ -117,7 +128,12 @@ where
             old.get(&name).filter(|known| known.uid == object.uid).map(Arc::as_ref).cloned().unwrap_or_default();
         let has_new_dependency = resolved.requires.iter().any(|it| !known.requires.contains(it));
         let is_hidden = resolved.problems.iter().any(DependencyProblem::hides_dependencies);
-        let retained = known.requires.iter().chain(&known.retained).filter(|_| is_hidden).cloned().collect();
+        let is_revoked = |dependency: &NamespacedName| {
+            let theirs = objects.get(dependency).map(|it| it.project()).filter(|it| *it != object.project());
+            state.has(Feature::LeaderDependencies) && theirs.is_some_and(|it| !allows(state, it, object.project()))
+        };
+        let earlier = known.requires.iter().chain(&known.retained);
+        let retained = earlier.filter(|it| is_hidden && !is_revoked(it)).cloned().collect();
         let mut record = DependencyRecord {
             retained,
             uid: object.uid.clone(),

@@ -107,8 +107,8 @@ pub(crate) fn after_deletions(
 pub(crate) fn waiting_for(state: &State, cluster: &str, changed: &BTreeSet<&NamespacedName>) -> Vec<NamespacedName> {
     let records = state.dependencies.get(cluster).into_iter().flat_map(|records| records.iter());
     let waiting = records.filter(|(name, record)| {
-        Dependant::of(state, name).is_some_and(|dependant| dependant.has_unstarted_release())
-            && record.requires.iter().any(|it| changed.contains(it))
+        record.requires.iter().any(|it| changed.contains(it))
+            && Dependant::of(state, name).is_some_and(|dependant| dependant.has_unstarted_release())
     });
     waiting.take(WAITING_MAX).map(|(name, _)| name.clone()).collect()
 }

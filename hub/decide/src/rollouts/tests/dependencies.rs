@@ -331,6 +331,38 @@ fn the_condition_follows_annotations_and_projects() {
 }
 
 #[test]
+fn a_broken_annotation_keeps_no_dependency_that_its_project_has_lost() {
+    let mut site = ungated();
+    let allow = |site: &mut Site, projects: &str| {
+        site.edit(Kind::AppProject, "default", |it| {
+            it["metadata"]["annotations"] = json!({ALLOW_DEPENDANTS_ANNOTATION: projects})
+        });
+    };
+    let awaited = |site: &Site| site.rules_on("a", "a").map(|it| it.deleted_after).unwrap_or_default();
+    allow(&mut site, "team");
+    site.edit(Kind::Application, "a", |it| it["metadata"]["finalizers"] = json!([RESOURCES_FINALIZER]));
+    site.edit(Kind::Application, "0a", |it| it["spec"]["project"] = json!("team"));
+    site.edit(Kind::Application, "0a", |it| it["metadata"]["annotations"][DEPENDS_ON_ANNOTATION] = json!("a, tier=x"));
+    site.delete(Kind::Application, "a");
+    assert_eq!(awaited(&site), [app("0a")]);
+    allow(&mut site, "");
+    assert_eq!(awaited(&site), []);
+}
+
+#[test]
+fn a_project_that_only_names_a_cluster_has_no_part_in_its_dependencies() {
+    let mut site = ungated();
+    site.edit(Kind::Application, "0a", |it| {
+        it["metadata"]["annotations"][DEPENDS_ON_ANNOTATION] = json!("ring=canary")
+    });
+    let metadata = json!({"name": "stranger", "annotations": {DEPENDS_ON_ANNOTATION: "tier=x"}});
+    let body =
+        json!({"kind": "Application", "metadata": metadata, "spec": {"project": "team", "destination": {"name": "a"}}});
+    site.hub.create(Kind::Application, "argocd", "stranger", "stranger", body).unwrap();
+    assert!(!site.state().has_dependency_record("a", &app("stranger")));
+}
+
+#[test]
 fn a_selector_includes_a_match_that_is_not_rendered_yet() {
     let mut site = ungated();
     let metadata = json!({"name": "late", "labels": {"ring": "canary"}});
