@@ -168,6 +168,10 @@ fn application_list(applications: Vec<GeneratedApplication>) -> String {
 }
 
 impl Backend for NodeBackend {
+    fn stored_content(&self) -> &dyn windlass_decide::quotas::StoredContent {
+        &self.bundles
+    }
+
     fn detail(&self, digest: &Digest) -> Option<String> {
         self.bundles.detail_text(digest)
     }

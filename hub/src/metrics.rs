@@ -73,7 +73,7 @@ impl Exporter for HubExporter {
         let state = backend.replica.state();
         let usage = if role == StateRole::Leader {
             backups::write(out, &state, self.config.backup.is_some())?;
-            Some(write_fleet(out, &state, settings, history, backend.replica.time_of_day())?)
+            Some(write_fleet(out, &state, &backend.bundles, settings, history, backend.replica.time_of_day())?)
         } else {
             history.skip((role == StateRole::Current).then(|| state.sync_counters()));
             None

@@ -1,12 +1,16 @@
 //! Measures how much one project's load delays another project's commit and its notification.
 //!
 //! Run `cargo it fair_share -- --ignored --nocapture` on an idle machine. The budget is twice the usual time plus 2 s.
+//! `FAIR_SHARE_LOAD` selects the loads whose name contains it.
+
+mod background;
+mod quotas;
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use windlass_tests::{GitRepo, scenario, wait_until};
+use windlass_tests::{GitRepo, WAIT_DEADLINE, scenario, wait_until};
 
 use crate::{
     fleet::{Fleet, automated},
@@ -20,16 +24,32 @@ const ALLOWANCE: Duration = Duration::from_secs(2);
 /// A function that returns the objects with which the project `shop` loads the hub, and commits their files.
 type Load = fn(&Fleet, &GitRepo, &str) -> Result<Vec<Value>>;
 
-const LOADS: [(&str, Load); 4] =
-    [("long selectors", selectors), ("slow jq", slow_jq), ("costly triggers", triggers), ("slow charts", slow_charts)];
+const LOADS: [(&str, Load); 7] = [
+    ("long selectors", selectors),
+    ("slow jq", slow_jq),
+    ("costly triggers", triggers),
+    ("many notifications", notifications),
+    ("slow charts", slow_charts),
+    ("failing charts", failing_charts),
+    ("slow generators", slow_generators),
+];
 
 #[test]
 #[ignore = "a benchmark, which needs an idle machine"]
 fn the_delay_that_one_project_causes_another() -> Result<()> {
-    LOADS.into_iter().try_for_each(|(name, load)| scenario(measure(name, load)))
+    let (selected, mut exceeded) = (std::env::var("FAIR_SHARE_LOAD").unwrap_or_default(), Vec::new());
+    for (name, load) in LOADS.into_iter().filter(|(name, _)| name.contains(&selected)) {
+        scenario(async {
+            exceeded.extend((!measure(name, load).await?).then_some(name));
+            Ok(())
+        })?;
+    }
+    ensure!(exceeded.is_empty(), "these loads exceed the budget: {exceeded:?}");
+    Ok(())
 }
 
-async fn measure(name: &str, load: Load) -> Result<()> {
+/// Returns whether the delays are within the budget.
+async fn measure(name: &str, load: Load) -> Result<bool> {
     let (fleet, mock) = (Fleet::start(["east"]).await?, MockService::start().await?);
     let (bank, shop) = (fleet.repository("bank")?, fleet.repository("shop")?);
     bank.write("map.json", &config_map("bank", "map", &json!({})).to_string())?;
@@ -41,14 +61,15 @@ async fn measure(name: &str, load: Load) -> Result<()> {
     }
     let usual = slowest_commit(&fleet, &bank, &mock, "usual").await?;
     for object in load(&fleet, &shop, &mock.url)? {
-        fleet.hub.apply(&object).await?;
+        // The annotation of a client-side apply would exceed its limit.
+        fleet.hub.kubectl.run_with_input(&["create", "-f", "-"], &object.to_string()).await?;
     }
     let loaded = slowest_commit(&fleet, &bank, &mock, "loaded").await?;
     for ((what, usual), loaded) in ["deployed", "notified"].into_iter().zip(usual).zip(loaded) {
         let (ratio, budget) = (loaded.div_duration_f64(usual), loaded.div_duration_f64(usual * 2 + ALLOWANCE));
         println!("{name}: {what} in {loaded:.2?} instead of {usual:.2?}: {ratio:.1} times, {budget:.2} of the budget");
     }
-    Ok(())
+    Ok(usual.into_iter().zip(loaded).all(|(usual, loaded)| loaded <= usual * 2 + ALLOWANCE))
 }
 
 /// Returns the longest times from a push to the end of its sync, and to its notification.
@@ -79,6 +100,7 @@ fn settings(url: &str) -> [Value; 4] {
     let central = json!({
         "service.webhook.hook": format!("url: {url}"),
         "trigger.synced": "[{when: app.status.sync.status == 'Synced', oncePer: app.status.sync.revision, send: [plain]}]",
+        "trigger.always": "[{when: 'true', send: [plain]}]",
         "template.plain": "webhook: {hook: {method: POST, path: '/{{.app.status.sync.revision}}'}}",
     });
     let project = json!({
@@ -138,11 +160,71 @@ fn triggers(fleet: &Fleet, shop: &GitRepo, url: &str) -> Result<Vec<Value>> {
     Ok(vec![config_map("shop", "argocd-notifications-cm", &data), set(100, &json!({}), &spec(fleet, shop)?)])
 }
 
+/// Sends a message about each Application to the destination of the other project.
+fn notifications(fleet: &Fleet, shop: &GitRepo, _: &str) -> Result<Vec<Value>> {
+    Ok(vec![set(400, &json!({"notifications.argoproj.io/subscribe.always.hook": ""}), &spec(fleet, shop)?)])
+}
+
 fn slow_charts(fleet: &Fleet, shop: &GitRepo, _: &str) -> Result<Vec<Value>> {
+    charts(fleet, shop, "{{- $_ := .Release.Name }}")
+}
+
+fn failing_charts(fleet: &Fleet, shop: &GitRepo, _: &str) -> Result<Vec<Value>> {
+    charts(fleet, shop, "{{- fail .Release.Name }}")
+}
+
+/// Returns Applications with a slow chart. `end` reads the release name, so that they do not share one render.
+fn charts(fleet: &Fleet, shop: &GitRepo, end: &str) -> Result<Vec<Value>> {
+    let loops = "{{- range until 300 }}{{- range until 300 }}{{- $_ := sha256sum \"a\" }}{{- end }}{{- end }}";
     shop.write("Chart.yaml", "{apiVersion: v2, name: slow, version: 1.0.0}")?;
-    shop.write(
-        "templates/slow.yaml",
-        "{{- range until 300 }}{{- range until 300 }}{{- $_ := sha256sum \"a\" }}{{- end }}{{- end }}",
-    )?;
+    shop.write("templates/slow.yaml", &format!("{loops}{end}"))?;
     Ok(vec![set(200, &json!({}), &spec(fleet, shop)?)])
+}
+
+fn slow_generators(fleet: &Fleet, shop: &GitRepo, _: &str) -> Result<Vec<Value>> {
+    Ok(vec![slow_set(&spec(fleet, shop)?)])
+}
+
+/// Returns an ApplicationSet whose template takes a minute or more.
+fn slow_set(spec: &Value) -> Value {
+    let mut set = set(900, &json!({"slow": "{{ range until 20000 }}{{ $_ := sha256sum $.number }}{{ end }}"}), spec);
+    set["spec"]["goTemplate"] = json!(true);
+    set["spec"]["template"]["metadata"]["name"] = json!("a{{ .number }}");
+    set
+}
+
+/// Starts a hub with the projects `bank` and `shop`, which may deploy to the cluster `east`. That has no agent.
+async fn two_projects() -> Result<Fleet> {
+    let fleet = Fleet::start([]).await?;
+    fleet.hub.add_cluster("east", "https://east.example.com").await?;
+    fleet.hub.apply(&json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}})).await?;
+    for name in ["bank", "shop"] {
+        let destinations = json!([{"name": "east", "namespace": "web"}]);
+        let spec = json!({"sourceRepos": ["*"], "sourceNamespaces": [name], "destinations": destinations});
+        fleet.hub.apply(&argo("AppProject", "argocd", name, &spec)).await?;
+    }
+    Ok(fleet)
+}
+
+/// Returns an Application that deploys the directory of its name.
+fn application(project: &str, name: &str, repository: &GitRepo) -> Value {
+    let source = json!({"repoURL": repository.url(), "path": name, "targetRevision": "main"});
+    let spec = json!({"project": project, "source": source, "destination": {"name": "east", "namespace": "web"}});
+    argo("Application", "argocd", name, &spec)
+}
+
+/// Returns whether an Application's target contains a text.
+async fn has_in_target(fleet: &Fleet, name: &str, text: &str) -> Result<bool> {
+    Ok(fleet.hub.windlass(&["app", "manifests", name]).await?.1.contains(text))
+}
+
+async fn until_in_target(fleet: &Fleet, name: &str, text: &str) -> Result<()> {
+    let what = format!("{text} in the manifests of {name}");
+    wait_until(WAIT_DEADLINE, what, async || Ok(has_in_target(fleet, name, text).await?.then_some(()))).await
+}
+
+/// Returns the message of an object's condition.
+fn condition<'a>(object: &'a Value, kind: &str) -> Result<&'a str> {
+    let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.find(|it| it["type"] == kind).and_then(|it| it["message"].as_str()).with_context(|| format!("no {kind}"))
 }

@@ -117,6 +117,7 @@ fn check_all_metrics(all: &Scrape) -> Result<()> {
         "windlass_raft_peer_up",
         "windlass_raft_peer_lag_entries",
         "windlass_project_quota",
+        "windlass_project_throttled_total",
         "windlass_freeze_applications",
         "windlass_freeze_unconfirmed_agents",
         "argocd_notifications_deliveries_total",

@@ -142,7 +142,10 @@ pub fn tracker(control_namespace: &str, object: &Value) -> Option<NamespacedName
 pub fn is_planned(state: &State, set: &ObjectKey) -> bool {
     let is_new = |name: &NamespacedName| {
         let record = state.object(&ObjectKey::application(name)).filter(|record| !record.deleting);
-        let told = |record: &ObjectRecord| !ApplicationStatus::of(&record.value()).conditions_json().is_empty();
+        let told = |record: &ObjectRecord| {
+            let throttled = windlass_model::status::conditions::THROTTLED;
+            ApplicationStatus::of(&record.value()).conditions().any(|condition| condition.kind() != throttled)
+        };
         record.is_some_and(|record| state.assignment(name).is_none() && !told(record))
     };
     !state.members_of(&set.clone().into()).iter().any(is_new)

@@ -51,7 +51,7 @@ pub use self::{
         build_options, change_to_propose, initial_skipped_status, with_sources,
     },
     cluster_cache::ClusterCache,
-    generated::GeneratedApplications,
+    generated::{GeneratedApplications, WrittenApplication},
     lost_bundles::{LostBundle, LostBundles},
     operations::{
         PendingRequest, has_refresh_request, may_have_request, pending_requests, pending_requests_of, termination,

@@ -2,10 +2,12 @@
 //!
 //! Invariant: a quota refuses only the growth of what it limits. It never deletes or changes a stored object.
 
+mod admission;
 #[cfg(test)]
 mod tests;
+mod usage;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -14,11 +16,14 @@ use windlass_generate::{GenerateCause, GenerateError, GeneratorRun};
 use windlass_hub_core::{
     command::{Command, Part, Write},
     fleet_tokens::FleetCommand,
-    state::{Footprint, ObjectKey, State},
+    state::{ObjectKey, ObjectRecord, State},
 };
-use windlass_model::{
-    application::project_or_default,
-    resource::{Kind, SETTINGS_CONFIG_MAP},
+use windlass_model::resource::{Kind, SETTINGS_CONFIG_MAP};
+
+use self::usage::{COUNTED_KINDS, Meter};
+pub use self::{
+    admission::{Admission, Refusal, Room},
+    usage::{StoredContent, Unmeasured, usage},
 };
 
 /// The key of `argocd-cm` that contains the quotas.
@@ -27,7 +32,6 @@ pub const QUOTAS_SETTING: &str = "windlass.project-quotas";
 pub const QUOTA_NAMES: [&str; 3] = ["applications", "clusters", "storedBytes"];
 /// The entry for the projects that have none of their own.
 const OTHER_PROJECTS: &str = "*";
-const COUNTED_KINDS: [Kind; 3] = [Kind::Application, Kind::ApplicationSet, Kind::Cluster];
 
 /// One number for each of [`QUOTA_NAMES`].
 pub type Amounts = [usize; 3];
@@ -85,57 +89,52 @@ impl Quotas {
         let quota = self.0.get(project).or_else(|| self.0.get(OTHER_PROJECTS)).copied().unwrap_or_default();
         [quota.applications, quota.clusters, quota.stored_bytes]
     }
-}
 
-/// Returns the project that an object counts against, and its amounts.
-fn charge(kind: Kind, footprint: &Footprint) -> Option<(&str, Amounts)> {
-    let is_cluster = kind == Kind::Cluster;
-    let amounts = [usize::from(kind == Kind::Application), usize::from(is_cluster), footprint.bytes];
-    (COUNTED_KINDS.contains(&kind) && (!is_cluster || !footprint.project.is_empty()))
-        .then(|| (project_or_default(&footprint.project), amounts))
+    fn limits_bytes(&self, project: &str) -> bool {
+        matches!(self.limits(project), [_, _, Some(_)])
+    }
+
+    fn check(&self, project: &str, used: Amounts, requested: Amounts) -> Result<(), QuotaExceeded> {
+        let limits = QUOTA_NAMES.into_iter().zip(self.limits(project));
+        for ((name, limit), (requested, used)) in limits.zip(requested.into_iter().zip(used)) {
+            if let Some(limit) = limit.filter(|limit| requested > 0 && used + requested > *limit) {
+                return Err(QuotaExceeded { project: project.to_owned(), name, requested, used, limit });
+            }
+        }
+        Ok(())
+    }
 }
 
 fn add(sum: &mut Amounts, amounts: Amounts) {
     sum.iter_mut().zip(amounts).for_each(|(sum, amount)| *sum += amount);
 }
 
-/// Returns the amounts that each project uses.
-#[must_use]
-pub fn usage(state: &State) -> BTreeMap<&str, Amounts> {
-    let mut used = BTreeMap::new();
-    let objects = COUNTED_KINDS.into_iter().flat_map(|kind| state.objects(kind, None));
-    for (project, amounts) in objects.filter_map(|(key, record)| charge(key.kind, record.footprint())) {
-        add(used.entry(project).or_default(), amounts);
-    }
-    used
-}
-
 impl Growth {
     /// Returns the growth that a write, an agent's registration or its approval causes.
     #[must_use]
-    pub fn of_command(state: &State, command: &Command) -> Self {
+    pub fn of_command(state: &State, content: &dyn StoredContent, command: &Command) -> Self {
         let quotas = Quotas::of(state);
+        let meter = Meter::new(state, content, &quotas);
         match command {
             _ if quotas.0.is_empty() => Self::default(),
-            Command::Write { writes } => Self::of(state, &quotas, writes.iter().filter_map(written)),
-            Command::Fleet { command } => Self::of(state, &quotas, registered(state, command)),
+            Command::Write { writes } => Self::of(&meter, writes.iter().filter_map(|write| written(state, write))),
+            Command::Fleet { command } => Self::of(&meter, registered(state, command)),
             _ => Self::default(),
         }
     }
 
-    fn of(state: &State, quotas: &Quotas, changes: impl IntoIterator<Item = (ObjectKey, Value)>) -> Self {
+    fn of(meter: &Meter<'_>, changes: impl IntoIterator<Item = (ObjectKey, ObjectRecord)>) -> Self {
         let mut growth = Self::default();
-        for (key, object) in changes {
-            let (old, new) = (state.object(&key).map(|record| record.footprint()), Footprint::of(&object));
-            if let Some((project, amounts)) = charge(key.kind, &new) {
-                add(&mut growth.0.entry(project.to_owned()).or_default().0, amounts);
+        for (key, new) in changes {
+            for (project, amounts) in meter.charges(&key, &new) {
+                add(&mut growth.0.entry(project).or_default().0, amounts);
             }
-            if let Some((project, amounts)) = old.and_then(|old| charge(key.kind, old)) {
-                add(&mut growth.0.entry(project.to_owned()).or_default().1, amounts);
+            for (project, amounts) in meter.state.object(&key).into_iter().flat_map(|old| meter.charges(&key, old)) {
+                add(&mut growth.0.entry(project).or_default().1, amounts);
             }
         }
         growth.0.retain(|project, (added, removed)| {
-            let mut all = quotas.limits(project).into_iter().zip(added.iter().zip(removed.iter()));
+            let mut all = meter.quotas.limits(project).into_iter().zip(added.iter().zip(removed.iter()));
             all.any(|(limit, (added, removed))| limit.is_some() && added > removed)
         });
         growth
@@ -151,50 +150,93 @@ impl Growth {
     ///
     /// # Errors
     /// Returns the first quota that would be exceeded.
-    pub fn check(&self, state: &State) -> Result<(), QuotaExceeded> {
+    pub fn check(&self, state: &State, content: &dyn StoredContent) -> Result<(), QuotaExceeded> {
+        self.exceeded(state, content).into_iter().next().map_or(Ok(()), Err)
+    }
+
+    /// Returns whether at least one project has room for its growth.
+    #[must_use]
+    pub fn fits_in_part(&self, state: &State, content: &dyn StoredContent) -> bool {
+        self.exceeded(state, content).len() < self.0.len()
+    }
+
+    /// Returns the first quota that each project would exceed.
+    fn exceeded(&self, state: &State, content: &dyn StoredContent) -> Vec<QuotaExceeded> {
         if self.0.is_empty() {
-            return Ok(());
+            return Vec::new();
         }
-        let (quotas, usage) = (Quotas::of(state), usage(state));
-        for (project, (added, removed)) in &self.0 {
-            let used = usage.get(project.as_str()).copied().unwrap_or_default();
-            let requested = added.iter().zip(removed).map(|(added, removed)| added.saturating_sub(*removed));
-            let limits = QUOTA_NAMES.into_iter().zip(quotas.limits(project));
-            for ((name, limit), (requested, used)) in limits.zip(requested.zip(used)) {
-                if let Some(limit) = limit.filter(|limit| requested > 0 && used + requested > *limit) {
-                    return Err(QuotaExceeded { project: project.clone(), name, requested, used, limit });
-                }
-            }
-        }
-        Ok(())
+        let (quotas, usage) = (Quotas::of(state), usage(state, content));
+        let exceeded = self.0.iter().filter_map(|(project, (added, removed))| {
+            let mut requested = *added;
+            requested.iter_mut().zip(removed).for_each(|(added, removed)| *added = added.saturating_sub(*removed));
+            quotas.check(project, usage.get(project).copied().unwrap_or_default(), requested).err()
+        });
+        exceeded.collect()
     }
 }
 
-/// Fails a whole generator run if its Applications would exceed a quota, so that none is deleted while the one that
-/// replaces it is refused. Returns the refused growth.
-pub fn enforce_on_run(state: &State, namespace: &str, run: &mut GeneratorRun) -> Option<Growth> {
+/// Refuses the Applications of a generator run that would exceed a quota, and returns the refused growth.
+///
+/// An ApplicationSet of one project fails as a whole. One of several projects still updates the others. Neither deletes an
+/// Application while the one that replaces it may be refused.
+pub fn enforce_on_run(
+    state: &State,
+    content: &dyn StoredContent,
+    (key, set): (&ObjectKey, &ObjectRecord),
+    run: &mut GeneratorRun,
+) -> Option<Growth> {
     let quotas = Some(Quotas::of(state)).filter(|quotas| !quotas.0.is_empty())?;
-    let changes = run.result.as_ref().ok()?.iter().map(|it| {
-        let object = json!({"metadata": {"labels": it.labels, "annotations": it.annotations}, "spec": it.spec});
-        (ObjectKey::new(Kind::Application, namespace, it.name.as_str()), object)
+    let (namespace, generated) = (key.name.namespace.as_str(), run.result.as_mut().ok()?);
+    let key_of = |name: &str| ObjectKey::new(Kind::Application, namespace, name);
+    let changes = generated.iter().map(|it| (key_of(&it.name), ObjectRecord::unstored(&it.to_application())));
+    let mut growth = Growth::of(&Meter::new(state, content, &quotas), changes);
+    let exceeded = growth.exceeded(state, content);
+    let first = exceeded.first()?;
+    let exceeded_by = |project: &str| exceeded.iter().find(|it| it.project == project);
+    growth.0.retain(|project, _| exceeded_by(project).is_some());
+    let owned: Vec<_> = state.applications_owned_by(&set.uid, namespace).collect();
+    let mut projects = generated.iter().map(|it| it.project.as_str()).chain(owned.iter().map(|(_, it)| it.project()));
+    if projects.all(|project| project == first.project) {
+        run.result = Err(GenerateError { generator: None, kind: "", cause: GenerateCause::Quota(first.to_string()) });
+        return Some(growth);
+    }
+    let mut refused = Vec::new();
+    generated.retain(|it| {
+        let exceeded = exceeded_by(&it.project);
+        refused.extend(exceeded.map(|exceeded| (it.name.clone(), exceeded)));
+        exceeded.is_none()
     });
-    let growth = Growth::of(state, &quotas, changes);
-    let cause = GenerateCause::Quota(growth.check(state).err()?.to_string());
-    run.result = Err(GenerateError { generator: None, kind: "", cause });
+    let creation = refused.iter().find(|(name, _)| state.object(&key_of(name)).is_none()).map(|(_, it)| *it);
+    if let Some(exceeded) = creation {
+        let kept = generated.iter().map(|it| &it.name).chain(run.unchanged.values());
+        let named: BTreeSet<String> = kept.chain(refused.iter().map(|(name, _)| name)).cloned().collect();
+        let dropped = owned.iter().filter(|(key, it)| !it.deleting && !named.contains(&key.name.name));
+        refused.extend(dropped.map(|(key, _)| (key.name.name.clone(), exceeded)));
+    }
+    for (application, exceeded) in refused {
+        run.inputs.remove(&application);
+        let cause = GenerateCause::ProjectQuota { application, exceeded: exceeded.to_string() };
+        run.refused.push(GenerateError { generator: None, kind: "", cause });
+    }
     Some(growth)
 }
 
-fn written(write: &Write) -> Option<(ObjectKey, Value)> {
+/// Returns the object that a write stores, if a quota can count it.
+fn written(state: &State, write: &Write) -> Option<(ObjectKey, ObjectRecord)> {
     match write {
-        Write::Create { key, body, .. } | Write::Replace { key, part: Part::Main, body, .. } => {
-            COUNTED_KINDS.contains(&key.kind).then(|| (key.clone(), serde_json::from_str(body).unwrap_or_default()))
+        Write::Create { key, body, sealed, .. } | Write::Replace { key, part: Part::Main, body, sealed } => {
+            COUNTED_KINDS.contains(&key.kind).then(|| {
+                let sealed = sealed.clone().or_else(|| state.object(key)?.sealed.clone());
+                let object: Value = serde_json::from_str(body).unwrap_or_default();
+                (key.clone(), ObjectRecord { sealed, ..ObjectRecord::unstored(&object) })
+            })
         }
         Write::Replace { .. } | Write::Delete { .. } => None,
     }
 }
 
 /// Returns the new Cluster that a fleet token or an approval creates.
-fn registered(state: &State, command: &FleetCommand) -> Option<(ObjectKey, Value)> {
+fn registered(state: &State, command: &FleetCommand) -> Option<(ObjectKey, ObjectRecord)> {
     let (cluster, project) = match command {
         FleetCommand::Redeem(enrolment) => {
             let (_, token) = state.fleet_tokens().find(|(_, token)| token.hash == enrolment.hash)?;
@@ -206,5 +248,5 @@ fn registered(state: &State, command: &FleetCommand) -> Option<(ObjectKey, Value
         FleetCommand::Create { .. } | FleetCommand::Revoke { .. } | FleetCommand::Reject { .. } => return None,
     };
     let key = ObjectKey::new(Kind::Cluster, "", cluster.as_str());
-    state.object(&key).is_none().then(|| (key, json!({"spec": {"project": project}})))
+    state.object(&key).is_none().then(|| (key, ObjectRecord::unstored(&json!({"spec": {"project": project}}))))
 }

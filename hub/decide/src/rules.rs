@@ -16,12 +16,17 @@ mod orphans;
 pub mod redaction;
 pub mod reported_resources;
 mod same_repository;
+mod shares;
 pub(crate) mod sops;
 pub mod terminal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use windlass_formats::{json, time::Millis};
+use windlass_formats::{
+    fair::{Contention, FairShare},
+    json,
+    time::Millis,
+};
 use windlass_hub_core::{
     app_of_apps,
     cluster_modes::pause::PausedCluster,
@@ -165,7 +170,13 @@ impl CommonRules {
             if self.differs_by_cluster {
                 kinds::choose(&mut rules.settings, &names);
             }
-            rules.document()
+            rules.document().or_else(|error| {
+                if detail != WindowDetail::NoDefinitions {
+                    return Err(error);
+                }
+                shares::shrink(state, cluster, &mut rules);
+                rules.document()
+            })
         };
         of(WindowDetail::Full)
             .or_else(|_| of(WindowDetail::ShortTimetable))
@@ -348,7 +359,9 @@ fn applications(
     let tombstones = state.cluster(cluster).map(|record| record.tombstones.values());
     let ending = tombstones.into_iter().flatten().map(|tombstone| &tombstone.application);
     let (mut known, mut projects, mut checks) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-    let mut questions_bytes = 0_usize;
+    let objects = state.assignments_of(cluster).filter_map(|(name, _)| state.object(&ObjectKey::application(name)));
+    let contention = std::cell::LazyCell::new(|| Contention::among(objects.map(|record| record.project())));
+    let mut check_bytes = FairShare::new(CHECKS_BYTES_MAX);
     for name in assigned.chain(ending) {
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
         let mut said = sayer.rules_for(name, record);
@@ -368,9 +381,8 @@ fn applications(
         if let Some((asked, questions)) = requested_checks(state, name) {
             let is_known = checks.contains_key(&asked.questions);
             let bytes = questions.iter().map(|question| question.query.len() + question.path.len()).sum::<usize>();
-            questions_bytes = questions_bytes.saturating_add(if is_known { 0 } else { bytes });
             // A check that does not fit is not sent, so its soak does not progress.
-            if questions_bytes <= CHECKS_BYTES_MAX {
+            if is_known || check_bytes.try_take(record.project(), bytes, *contention) {
                 checks.insert(asked.questions.clone(), questions);
                 said.asked = Some(asked);
             }

@@ -32,7 +32,7 @@ use windlass_model::{
 };
 
 pub use self::cascade::{CASCADE_SETTING, cascades_by_default, enable_cascade_by_default};
-pub(crate) use self::secrets::decode;
+pub use self::secrets::decode;
 use self::sync_options::OptionScope;
 pub use self::{
     config_maps::newly_effective,

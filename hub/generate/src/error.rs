@@ -45,9 +45,9 @@ impl GenerateError {
     #[must_use]
     pub fn application(&self) -> Option<&str> {
         match &self.cause {
-            GenerateCause::DuplicateName { application, .. } | GenerateCause::Field { application, .. } => {
-                Some(application)
-            }
+            GenerateCause::DuplicateName { application, .. }
+            | GenerateCause::Field { application, .. }
+            | GenerateCause::ProjectQuota { application, .. } => Some(application),
             _ => None,
         }
     }
@@ -83,6 +83,14 @@ pub enum GenerateCause {
     /// The Applications would exceed a quota of their project.
     #[error("existing Applications are left unchanged: {0}")]
     Quota(String),
+    /// One project of an ApplicationSet with several would exceed a quota.
+    #[error("Application {application} is left unchanged: {exceeded}")]
+    ProjectQuota {
+        /// The name of the Application.
+        application: String,
+        /// The quota and its use.
+        exceeded: String,
+    },
     /// A matrix or merge generator is nested more than one level deep.
     #[error("matrix and merge generators can be nested only once")]
     TooDeep,

@@ -58,6 +58,7 @@ pub struct StateUsage {
 pub fn write_fleet(
     out: &mut Exposition<'_>,
     state: &State,
+    content: &dyn windlass_decide::quotas::StoredContent,
     settings: &FleetSettings,
     history: &mut SyncHistory,
     now: Millis,
@@ -72,7 +73,7 @@ pub fn write_fleet(
     let sizes = applications.write_aggregates(out)?;
     sets.write(out, &settings.applicationset_labels, &sizes.by_set)?;
     clusters.write(out)?;
-    projects::write(out, state)?;
+    projects::write(out, state, content)?;
     rollouts::write(out, state, settings.aggregates_only)?;
     freezes::write(out, state)?;
     let hubs = state.hubs().filter(|(_, hub)| !hub.removed).count();

@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-use windlass_decide::quotas::{self, QUOTA_NAMES, Quotas};
+use windlass_decide::quotas::{self, QUOTA_NAMES, Quotas, StoredContent};
 use windlass_hub_core::State;
 use windlass_metrics::Exposition;
 use windlass_model::resource::Kind;
 
-pub(crate) fn write(out: &mut Exposition<'_>, state: &State) -> fmt::Result {
-    let (quotas, usage) = (Quotas::of(state), quotas::usage(state));
+pub(crate) fn write(out: &mut Exposition<'_>, state: &State, content: &dyn StoredContent) -> fmt::Result {
+    let (quotas, usage) = (Quotas::of(state), quotas::usage(state, content));
     let projects = || state.objects(Kind::AppProject, Some(state.control_namespace())).map(|(key, _)| &*key.name.name);
     let mut samples = out.gauges("windlass_project_quota_used", "The use of each quota by a project.")?;
     for project in projects() {

@@ -12,6 +12,7 @@ use std::{
 
 use serde_json::Value;
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 use windlass_formats::time::Millis;
 use windlass_generate::{
     Interruption, ProviderError, Selection, SourceFile, SourceUnavailable, Sources as GeneratorSources,
@@ -43,6 +44,8 @@ pub struct Trees {
     preview: Option<(Handle, Arc<Reservation>)>,
     /// Set only for a plan: the keys of the provider queries that may be sent. Any other query stays pending.
     pub(crate) permitted_queries: Option<BTreeSet<String>>,
+    /// Stops the generators when it is cancelled.
+    pub(crate) cancellation: CancellationToken,
     asked: Mutex<RequestedInputs>,
 }
 
@@ -80,6 +83,7 @@ impl Trees {
             secret,
             preview: None,
             permitted_queries: None,
+            cancellation: CancellationToken::new(),
             asked: Mutex::default(),
         })
     }
@@ -168,6 +172,9 @@ impl GeneratorSources for Trees {
     }
 
     fn reserve(&self, memory: usize) -> Result<(), Interruption> {
+        if self.cancellation.is_cancelled() {
+            return Err(Interruption::Cancelled);
+        }
         self.preview.as_ref().map_or(Ok(()), |(_, reservation)| reservation.grow_to(memory))
     }
 

@@ -32,6 +32,8 @@
 //!   part. The next leader finishes an interrupted plan.
 //! - **Each planned change** names the Application's `metadata.generation` and the target that it was planned for. If
 //!   either has changed, `State::apply` skips the change, and the next pass plans it again.
+//! - **Each project has a turn** in a pass. Its generators and renders that take longer continue in the background at the
+//!   commits with which they began, and a later pass commits them. A removal waits for unfinished work that may receive it.
 //! - **Many owners** that change at once are planned in groups of about 1,000 Applications, so that the first group
 //!   does not wait for the last.
 //!

@@ -29,6 +29,8 @@ pub struct PlannerMetrics {
     pub(crate) generations: Histograms<2>,
     renders: Counters<1>,
     render_times: Histograms<0>,
+    /// By project.
+    pub(crate) throttled: Counters<1>,
     pub peaks: LimitPeaks,
 }
 
@@ -80,6 +82,7 @@ impl Default for PlannerMetrics {
             generations: Histograms::new(&DEFAULT_BOUNDS),
             renders,
             render_times: Histograms::new(&DEFAULT_BOUNDS),
+            throttled: Counters::default(),
             peaks: LimitPeaks::default(),
         }
     }
@@ -114,6 +117,8 @@ impl PlannerMetrics {
             state.object(&key).is_some().then_some([key.name.namespace, key.name.name])
         })?;
         self.renders.write(out, "windlass_renders_total", "The renderings of Applications.", ["result"])?;
+        let help = "The times that a project's generators or renders took longer than its turn.";
+        self.throttled.write(out, "windlass_project_throttled_total", help, ["project"])?;
         let metric = ("windlass_render_duration_seconds", "The time that a worker spent rendering manifests once.");
         self.render_times.write(out, metric, [], Some)
     }

@@ -5,9 +5,11 @@
 //! the background finds the changes that nothing signals.
 
 mod applications;
+mod batches;
 mod claims;
 mod cluster_secrets;
 mod data_moves;
+mod groups;
 mod joining;
 mod proposals;
 mod receivers;
@@ -20,7 +22,7 @@ mod watch;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -36,7 +38,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
-    planner::{ApplicationIndex, ClusterCache, Renders, RevisionSweep, tracker::Tracker, turns::RenderTurns},
+    planner::{ApplicationIndex, ClusterCache, Renders, RevisionSweep, tracker::Tracker},
+    quotas::{Admission, Room},
     rollouts::WantedRemovals,
 };
 use windlass_generate::GenerateLimits;
@@ -54,6 +57,7 @@ use self::{
     requests::WaitingRequests,
     review::Reviews,
     tracked_refs::{COMPARED_MIN, Polled},
+    turns::Background,
     watch::{RefKey, Watches},
 };
 use crate::{JoinRenderer, providers::Providers, rendering::Renderer};
@@ -99,9 +103,10 @@ pub struct Planner {
     cluster_secrets: BTreeMap<ObjectKey, StateRevision>,
     /// The cluster Secrets that a quota refused in the last pass.
     secrets_over_quota: BTreeSet<ObjectKey>,
-    turns: RenderTurns,
-    /// Whether the last pass ended early for another project, which must not wait for a pause too.
-    was_interrupted: bool,
+    background: Background,
+    /// The manifests and Applications that this pass has admitted.
+    admission: Arc<Mutex<Admission>>,
+    awaiting_room: BTreeMap<NamespacedName, Room>,
     /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
     /// retried until the next round of the review.
     unrendered: BTreeMap<NamespacedName, String>,
@@ -131,6 +136,7 @@ impl Planner {
         git_wait: Duration,
     ) -> Self {
         let watches = Watches::new(sources.clone());
+        let admission = Arc::new(Mutex::new(Admission::new(replica.state())));
         Self {
             replica,
             sources,
@@ -151,8 +157,9 @@ impl Planner {
             application_index: ApplicationIndex::default(),
             cluster_secrets: BTreeMap::new(),
             secrets_over_quota: BTreeSet::new(),
-            turns: RenderTurns::default(),
-            was_interrupted: false,
+            background: Background::default(),
+            admission,
+            awaiting_room: BTreeMap::new(),
             unrendered: BTreeMap::new(),
             pending_prunes: BTreeMap::new(),
             removals: WantedRemovals::default(),
@@ -247,7 +254,8 @@ impl Planner {
                 if shutdown.run_until_cancelled(Box::pin(self.pass(&news))).await.is_none() {
                     return;
                 }
-                took = if std::mem::take(&mut self.was_interrupted) { Duration::ZERO } else { began.elapsed() };
+                // The slow work of one project must not cost the others a pause too.
+                took = began.elapsed().saturating_sub(self.background.waited());
                 ended = Instant::now();
             }
             // A generator's `requeueAfterSeconds` can be shorter than the period.
@@ -269,6 +277,8 @@ impl Planner {
         self.cluster_secrets.clear();
         self.unrendered.clear();
         self.pending_prunes.clear();
+        self.background = Background::default();
+        self.awaiting_room.clear();
         self.reviews = Reviews::new();
         self.providers.retain(&BTreeSet::new());
         self.renderer.cancel_plugin_jobs();
@@ -297,6 +307,9 @@ impl Planner {
             None => self.application_index.refresh(&state),
         }
         self.watches.begin();
+        self.background.begin_pass();
+        self.collect_batches(&repositories).await;
+        self.background.backlog.begin_pass(|name| self.tracker.is_incomplete(name));
         if self.plan_sets(&state, &repositories).await {
             // Plan the generated Applications in this same pass.
             self.application_index.refresh(&self.replica.state());
@@ -305,7 +318,7 @@ impl Planner {
         self.plan_applications(&repositories).await;
         self.publish();
         let changed = changed.of(Kind::Application).map(|names| names.cloned().collect());
-        self.catch_up(changed, &repositories).await;
+        self.catch_up(changed.filter(|_| !self.background.has_other_revisions()), &repositories).await;
         self.handle_requests(&repositories).await;
         self.advance_revisions().await;
         self.review_pending_prunes(&repositories).await;

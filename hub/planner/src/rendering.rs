@@ -61,6 +61,8 @@ use crate::metrics::{PlannerMetrics, RenderResult};
 
 /// The memory of a string in a collection, in addition to its characters.
 const STRING_OVERHEAD: usize = 48;
+/// The workers that one project cannot use. A render cannot be interrupted, so another project would wait for a slow one.
+const SPARE_WORKERS: usize = 1;
 /// How long a render waits for a free worker. This is longer than the queue takes when a whole fleet is rendered.
 const WORKER_WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -72,8 +74,6 @@ pub struct Renderer {
     limits: Limits,
     timeouts: Arc<RenderTimeouts>,
     workers: FairPool,
-    /// The time of each project's uncached renders since the planner last reset it. Plans are not included.
-    spent: Arc<Mutex<BTreeMap<String, Duration>>>,
     remotes: Remotes,
     cache: Arc<RenderCache>,
     metrics: Arc<PlannerMetrics>,
@@ -174,7 +174,7 @@ impl AttemptError {
 }
 
 impl Renderer {
-    /// Creates a renderer that runs at most `workers` renders at a time, each limited to `timeout`.
+    /// Creates a renderer that runs at most `workers` renders of one project at a time, each limited to `timeout`.
     #[must_use]
     pub fn new(
         bundles: Bundles,
@@ -184,7 +184,7 @@ impl Renderer {
         timeout: Duration,
         workers: usize,
     ) -> Self {
-        let workers = FairPool::new(workers);
+        let workers = FairPool::limited(workers.saturating_add(SPARE_WORKERS), workers);
         let patience = Arc::new(RenderTimeouts::new(timeout));
         let surroundings = Arc::new(surroundings);
         Self {
@@ -198,7 +198,6 @@ impl Renderer {
             metrics: Arc::default(),
             plugins: None,
             reads: Arc::new(Mutex::new(Memo::new())),
-            spent: Arc::default(),
             unreported: Arc::default(),
             captured: None,
         }
@@ -209,18 +208,14 @@ impl Renderer {
         &self.metrics
     }
 
-    pub(crate) fn spent_time(&self) -> BTreeMap<String, Duration> {
-        plugin_jobs::lock(&self.spent).clone()
-    }
-
-    pub(crate) fn reset_spent_time(&self) {
-        plugin_jobs::lock(&self.spent).clear();
+    pub(crate) const fn stored_content(&self) -> &Bundles {
+        &self.bundles
     }
 
     /// Returns the number of workers that are not rendering.
     #[must_use]
     pub fn idle_workers(&self) -> usize {
-        self.workers.free()
+        self.workers.free().saturating_sub(SPARE_WORKERS)
     }
 
     /// Renders an Application from its sources and stores the bundle. `outputs` has the documents of each source that a

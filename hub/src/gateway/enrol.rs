@@ -103,7 +103,8 @@ async fn certify(
     };
     let command = command(Digest(key.digest()), serial);
     let state = gateway.replica.state();
-    if let Err(exceeded) = windlass_decide::quotas::Growth::of_command(&state, &command).check(&state) {
+    let growth = windlass_decide::quotas::Growth::of_command(&state, &gateway.bundles, &command);
+    if let Err(exceeded) = growth.check(&state, &gateway.bundles) {
         return refused(exceeded.to_string(), Retry::Later);
     }
     let enrolment = fleet_enrolment(&command);

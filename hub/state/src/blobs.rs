@@ -28,6 +28,7 @@ mod fetch;
 mod gate;
 mod hold;
 mod leases;
+mod measure;
 mod push;
 mod read;
 mod repair;
@@ -138,6 +139,8 @@ struct SharedBundleState {
     /// Referenced blobs that the last repair could not fetch, whether or not an unreachable hub has them.
     unfetched: Mutex<Vec<Digest>>,
     repair_needed: Notify,
+    /// The total size of the manifests of the bundles that a quota has counted.
+    sizes: Mutex<BTreeMap<Digest, usize>>,
 }
 
 /// Size limits for a bundle, the rendered manifests of one Application.
@@ -203,6 +206,7 @@ impl Bundles {
             lost: Mutex::default(),
             unfetched: Mutex::default(),
             repair_needed: Notify::new(),
+            sizes: Mutex::default(),
         };
         Self { blobs, sealer, indexes: Arc::default(), limits, shared: Arc::new(shared) }
     }

@@ -37,10 +37,19 @@ impl Contention {
     }
 }
 
+/// Returns the name under which an account shares resources. The roles of a project share one, because its owners can
+/// add roles.
+#[must_use]
+pub fn tenant_of(account: &str) -> &str {
+    account.rsplit_once(':').filter(|_| account.starts_with("proj:")).map_or(account, |(project, _)| project)
+}
+
 /// The use of one resource by each tenant.
 #[derive(Clone, Debug)]
 pub struct FairShare {
     capacity: usize,
+    /// The last part of the capacity, which goes to tenants that use little.
+    reserve: usize,
     /// The tenants that use something. The map therefore grows only with the resource's use.
     accounts: BTreeMap<String, usize>,
     total: usize,
@@ -49,7 +58,12 @@ pub struct FairShare {
 impl FairShare {
     #[must_use]
     pub const fn new(capacity: usize) -> Self {
-        Self { capacity, accounts: BTreeMap::new(), total: 0 }
+        Self::with_reserve(capacity, capacity.div_ceil(RESERVE_DIVISOR))
+    }
+
+    #[must_use]
+    pub const fn with_reserve(capacity: usize, reserve: usize) -> Self {
+        Self { capacity, reserve, accounts: BTreeMap::new(), total: 0 }
     }
 
     #[must_use]
@@ -63,10 +77,6 @@ impl FairShare {
         self.capacity.saturating_sub(self.total)
     }
 
-    const fn reserve(&self) -> usize {
-        self.capacity.div_ceil(RESERVE_DIVISOR)
-    }
-
     /// Returns the amount that a tenant may take now. It gets a part of the reserve only while it uses less than is free.
     #[must_use]
     pub fn available(&self, tenant: &str, contention: Contention) -> usize {
@@ -74,7 +84,7 @@ impl FairShare {
         match contention {
             Contention::Alone => free,
             Contention::Shared => {
-                free.saturating_sub(self.reserve()).max(free.saturating_sub(self.used_by(tenant)).div_ceil(2))
+                free.saturating_sub(self.reserve).max(free.saturating_sub(self.used_by(tenant)).div_ceil(2))
             }
         }
     }

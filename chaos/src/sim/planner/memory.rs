@@ -100,7 +100,7 @@ impl PlannerMemory {
                 Some((old, changed.cloned().collect()))
             };
             let changes = self.tracker.commits_to_compare(&key, &now).into_iter().filter_map(compare).collect();
-            wanted.extend(self.tracker.move_reference(key, now, &changes));
+            wanted.extend(self.tracker.move_reference(key, now, &changes, |_| false));
         }
         wanted
     }

@@ -141,12 +141,13 @@ impl ApiServer {
     /// Refuses a command that would exceed a project's quota. Keep the result until the command is applied, so that
     /// concurrent requests cannot all take the last place.
     pub(crate) async fn check_quotas(&self, command: &Command) -> Result<Option<FairPermit>, CommandError> {
-        let replica = &self.context.replica;
-        let growth = Growth::of_command(&replica.state(), command);
+        let (replica, content) = (&self.context.replica, self.context.backend.stored_content());
+        let growth = Growth::of_command(&replica.state(), content, command);
         let Some(project) = growth.limited_project() else { return Ok(None) };
         let turn = self.quota_checks.acquire(project).await;
         let state = replica.state();
-        Growth::of_command(&state, command).check(&state).map_err(|error| Rejection::Forbidden(error.to_string()))?;
+        let checked = Growth::of_command(&state, content, command).check(&state, content);
+        checked.map_err(|error| Rejection::Forbidden(error.to_string()))?;
         Ok(Some(turn))
     }
 

@@ -10,6 +10,7 @@ use serde_json::Value;
 use windlass_decide::{
     access::PlanAccess,
     change_plan::{ChangePlan, PlanRequest},
+    quotas::StoredContent,
     recovery::ObjectChange,
 };
 use windlass_engine::sync::ManagedObject;
@@ -28,6 +29,9 @@ use windlass_transport::identity::RootPin;
 /// The services that the API needs from the rest of the hub. Data in the replicated state is read directly, not through
 /// this trait.
 pub trait Backend: Send + Sync {
+    /// Returns the manifests and Secrets that quotas count.
+    fn stored_content(&self) -> &dyn StoredContent;
+
     /// Returns an Application's detailed status report as the JSON of a [`windlass_protocol::message::Detail`], or
     /// `None` if this hub does not have it yet. It may read a file, so call it on a blocking thread.
     fn detail(&self, digest: &Digest) -> Option<String>;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use windlass_formats::fair::{Contention, FairPermit, FairPool};
+use windlass_formats::fair::{Contention, FairPermit, FairPool, tenant_of};
 
 /// A limit on concurrent requests or watches, with a total and a per-account maximum.
 #[derive(Clone, Debug)]
@@ -60,12 +60,6 @@ impl ConcurrencyLimit {
     fn used(&self) -> usize {
         self.slots.saturating_sub(self.pool.free())
     }
-}
-
-/// Returns the name under which an account shares resources. The roles of a project share one, because its owners can
-/// add roles.
-pub(crate) fn tenant_of(account: &str) -> &str {
-    account.rsplit_once(':').filter(|_| account.starts_with("proj:")).map_or(account, |(project, _)| project)
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ impl ApiServer {
         }
         // An outdated state would show changes that have already been merged.
         let state = self.newest_state().await?;
-        let tenant = crate::server::concurrency::tenant_of(&request.account).to_owned();
+        let tenant = windlass_formats::fair::tenant_of(&request.account).to_owned();
         let plan = self.context.backend.plan(state, spec, PlanAccess(Arc::clone(&request.rights)), tenant).await?;
         off_thread(move || {
             let status = serde_json::to_string(&plan).map_err(|error| ApiError::internal(error.to_string()))?;

@@ -186,6 +186,10 @@ async fn initialize(replica: &Replica, sealer: &Sealer) {
 struct Stub;
 
 impl Backend for Stub {
+    fn stored_content(&self) -> &dyn windlass_decide::quotas::StoredContent {
+        &windlass_decide::quotas::Unmeasured
+    }
+
     fn plan(
         &self,
         _: Arc<windlass_hub_core::State>,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use windlass_formats::fair::tenant_of;
 use windlass_model::{
     ids::{Generation, NamespacedName, OperationId, Ordinal},
     resource::Kind,
@@ -74,12 +75,12 @@ impl Transaction {
         if self.state.freeze(id).is_some() {
             return Err(Rejection::AlreadyExists { kind: "freezes.windlass.io".to_owned(), name: id.to_owned() });
         }
-        let own = self.state.freezes().filter(|(_, other)| other.by == freeze.by).count();
+        let own = self.state.freezes().filter(|(_, other)| tenant_of(&other.by) == tenant_of(&freeze.by)).count();
         let is_full = self.state.freezes.by_id.size() >= FREEZES_MAX && !freeze.reach.is_everywhere;
         if own >= FREEZES_PER_USER_MAX || is_full {
             return Err(Rejection::Forbidden(format!(
-                "there can be at most {FREEZES_PER_USER_MAX} freezes of one user, and {FREEZES_MAX} in total: end some \
-                 with `windlass unfreeze`"
+                "there can be at most {FREEZES_PER_USER_MAX} freezes of one user or project, and {FREEZES_MAX} in total: \
+                 end some with `windlass unfreeze`"
             )));
         }
         Ok(())

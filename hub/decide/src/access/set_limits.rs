@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The limits on the generators of an ApplicationSet, from its parent's project and from masked annotations.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SetLimits {
     /// Whether the parent's project is not trusted.
     is_restricted: bool,

@@ -416,6 +416,12 @@ impl RenderableApplication {
         change
     }
 
+    /// Builds the change to propose for an Application that must not be assigned to its cluster.
+    #[must_use]
+    pub fn refuse(self, message: String) -> TargetChange {
+        TargetChange { cluster: None, conditions: vec![condition(conditions::SYNC_ERROR, message)], ..self.change }
+    }
+
     /// Builds the change to propose for a commit that is not signed as the project requires. The current target is
     /// kept.
     #[must_use]

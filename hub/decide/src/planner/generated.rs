@@ -23,6 +23,19 @@ pub struct GeneratedApplications {
     applications: BTreeMap<Digest, (NamespacedName, u64)>,
 }
 
+/// An Application that an ApplicationSet has written, with its fingerprint.
+#[derive(Debug)]
+pub struct WrittenApplication(NamespacedName, u64);
+
+impl WrittenApplication {
+    /// Reads the result of a write. `body` is the stored object.
+    #[must_use]
+    pub fn of(write: &Write, body: &str) -> Self {
+        let name = &write.key().name;
+        Self(name.clone(), application_index::fingerprint(name, body))
+    }
+}
+
 impl GeneratedApplications {
     /// Records the Applications that `plan` found to be up to date. Call this before the plan's writes are proposed.
     pub fn of(index: &ApplicationIndex, key: &ObjectKey, set: &ObjectRecord, plan: &mut SetPlan) -> Self {
@@ -51,14 +64,12 @@ impl GeneratedApplications {
         &mut self,
         index: &ApplicationIndex,
         written: &BTreeMap<String, Digest>,
-        write: &Write,
-        body: &str,
+        WrittenApplication(name, print): WrittenApplication,
     ) -> u64 {
-        let key = write.key();
-        let print = application_index::fingerprint(&key.name, body);
         // An adoption is not recorded, because another generation has to follow it.
-        let Some(made_of) = written.get(&key.name.name) else { return 0 };
-        self.applications.insert(*made_of, (key.name.clone(), print));
-        print.wrapping_sub(index.fingerprint(&key.name).unwrap_or_default())
+        let Some(made_of) = written.get(&name.name) else { return 0 };
+        let before = index.fingerprint(&name).unwrap_or_default();
+        self.applications.insert(*made_of, (name, print));
+        print.wrapping_sub(before)
     }
 }

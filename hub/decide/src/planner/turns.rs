@@ -1,157 +1,171 @@
-//! Decides when the slow renders of one project make way for the changes of another.
+//! Decides how long a planning pass waits for the work of each project, and reports the projects that it did not wait for.
 //!
-//! An interrupted project commits nothing of its current group, and is planned again after the other projects. It still
-//! finishes: either the render cache lets each attempt get further than the last, or its time doubles.
+//! Invariant: on a hub with several projects, a pass waits at most one [`TURN`] for each. Work that takes longer continues
+//! in the background, and a later pass commits its result.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
+mod backlog;
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use windlass_formats::{
+    fair::{Contention, FairShare},
+    json,
+    time::Millis,
 };
+use windlass_hub_core::{
+    command::{Part, PlannedChange, TargetChange, Write},
+    state::{ObjectKey, ObjectRecord, State},
+};
+use windlass_model::{
+    application::project_or_default,
+    application_status::ApplicationStatus,
+    ids::NamespacedName,
+    resource::Kind,
+    status::{Condition, conditions::THROTTLED},
+};
+use windlass_protocol::message::AssignmentPolicy;
 
-use windlass_hub_core::state::{ObjectKey, State};
-use windlass_model::ids::NamespacedName;
+pub use self::backlog::{Backlog, Removal};
 
-/// The time for which a project renders before it can be interrupted.
-pub const TURN: Duration = Duration::from_secs(1);
+/// The time for which one pass waits for the generators and renders of one project.
+pub const TURN: Duration = Duration::from_millis(500);
+/// The maximum number of Applications that get the condition at once. They fit into one log entry.
+const REPORTED_MAX: usize = 100;
+/// The size of an Application's conditions up to which it gets another.
+const CONDITIONS_BYTES_MAX: usize = 4_096;
 
-/// Projects that are planned together, because the same ApplicationSets own their Applications.
-pub type LinkedProjects = BTreeSet<String>;
-
-/// The projects that were interrupted and have not finished since, in the order of their next turns.
-#[derive(Debug, Default)]
-pub struct RenderTurns(Vec<Interrupted>);
-
+/// The time for which the current pass has waited for each project.
 #[derive(Debug)]
-struct Interrupted {
-    projects: LinkedProjects,
-    turn: Duration,
-    /// The number of Applications that its last attempt got through.
-    finished: usize,
+pub struct Turns {
+    millis: FairShare,
 }
 
-/// Returns `projects` with every project that shares an owner with one of them among these Applications.
-fn linked<'a>(
-    state: &State,
-    applications: impl IntoIterator<Item = &'a NamespacedName>,
-    mut projects: LinkedProjects,
-) -> LinkedProjects {
-    let mut owners = BTreeMap::<&str, BTreeSet<&str>>::new();
-    for record in applications.into_iter().filter_map(|name| state.object(&ObjectKey::application(name))) {
-        for owner in &record.owners {
-            owners.entry(owner.as_str()).or_default().insert(record.project());
-        }
+impl Default for Turns {
+    fn default() -> Self {
+        Self { millis: FairShare::new(usize::MAX) }
     }
-    let mut open: Vec<BTreeSet<&str>> = owners.into_values().filter(|owned| owned.len() > 1).collect();
-    while let Some(index) = open.iter().position(|owned| owned.iter().any(|project| projects.contains(*project))) {
-        projects.extend(open.swap_remove(index).into_iter().map(str::to_owned));
-    }
-    projects
 }
 
-fn project_of<'a>(state: &'a State, name: &NamespacedName) -> &'a str {
-    state.object(&ObjectKey::application(name)).map_or("", |record| record.project())
-}
-
-impl RenderTurns {
-    /// Splits the Applications to plan into those of uninterrupted projects, and then those of each interrupted one.
-    pub fn order(&mut self, state: &State, mut wanted: BTreeSet<NamespacedName>) -> Vec<BTreeSet<NamespacedName>> {
-        let mut parts = Vec::new();
-        self.0.retain(|interrupted| {
-            let projects = linked(state, &wanted, interrupted.projects.clone());
-            let own: BTreeSet<_> = wanted.extract_if(.., |name| projects.contains(project_of(state, name))).collect();
-            let is_unfinished = !own.is_empty();
-            parts.extend(is_unfinished.then_some(own));
-            is_unfinished
-        });
-        parts.insert(0, wanted);
-        parts
-    }
-
-    /// Returns the projects that have used up their turn and still have Applications in `remaining`. `spent` is the time
-    /// of each project's uncached renders in this pass, and `elapsed` is the duration of the pass.
+impl Turns {
+    /// Returns the rest of a project's turn.
     #[must_use]
-    pub fn overdue(
-        &self,
-        state: &State,
-        remaining: &BTreeSet<NamespacedName>,
-        spent: &BTreeMap<String, Duration>,
-        elapsed: Duration,
-    ) -> Option<LinkedProjects> {
-        let turn = |project: &str| self.0.iter().find(|it| it.projects.contains(project)).map_or(TURN, |it| it.turn);
-        let overdue = spent.iter().filter(|(project, spent)| elapsed.min(**spent) >= turn(project.as_str()));
-        let mut unfinished =
-            overdue.filter(|(project, _)| remaining.iter().any(|it| project_of(state, it) == **project));
-        unfinished.next().map(|(project, _)| linked(state, remaining, BTreeSet::from([project.clone()])))
+    pub fn left(&self, project: &str) -> Duration {
+        TURN.saturating_sub(Duration::from_millis(u64::try_from(self.millis.used_by(project)).unwrap_or(u64::MAX)))
     }
 
-    /// Records an interruption after `finished` Applications of the current group.
-    pub fn interrupt(&mut self, projects: LinkedProjects, finished: usize) {
-        let earlier = self.0.extract_if(.., |it| !it.projects.is_disjoint(&projects));
-        let turns = earlier.map(|it| if finished > it.finished { it.turn } else { it.turn.saturating_mul(2) });
-        let turn = turns.max().unwrap_or(TURN);
-        self.0.push(Interrupted { projects, turn, finished });
+    pub fn charge(&mut self, project: &str, waited: Duration) {
+        self.millis.take(project, usize::try_from(waited.as_millis()).unwrap_or(usize::MAX));
     }
+}
 
-    /// Forgets the interruptions, after a pass that has had none.
-    pub fn finish(&mut self) {
-        self.0.clear();
-    }
+/// Returns the project whose turn an ApplicationSet uses. A templated project counts as one of its own.
+#[must_use]
+pub fn project_of_set(set: &ObjectRecord) -> &str {
+    project_or_default(&set.footprint().project)
+}
+
+/// Returns whether the planner works for more than one project.
+#[must_use]
+pub fn is_shared(state: &State) -> bool {
+    let sets = state.objects(Kind::ApplicationSet, None).map(|(_, set)| project_of_set(set));
+    let applications = state.objects(Kind::Application, None).map(|(_, record)| record.project());
+    Contention::among(sets.chain(applications)) == Contention::Shared
+}
+
+/// The reason for the condition `Throttled`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Throttling {
+    #[error(
+        "The project's changes take long to render, and continue in the background so that other projects are served"
+    )]
+    Rendering,
+    #[error("The generators take long, and continue in the background so that other projects are served")]
+    Generating,
+    #[error("The change removes resources that may have moved to an Application that is still being rendered")]
+    Receiver,
+}
+
+/// Returns the changes that set or remove the condition `Throttled` of some Applications, and change nothing else.
+pub fn report_applications<'a>(
+    state: &State,
+    names: impl IntoIterator<Item = &'a NamespacedName>,
+    reason: Option<Throttling>,
+) -> Vec<PlannedChange> {
+    let change = |name: &NamespacedName| {
+        let record = state.object(&ObjectKey::application(name)).filter(|record| !record.deleting)?;
+        let status = record.brief_status();
+        let stored = ApplicationStatus::of(&status).conditions().map(|it| {
+            Condition::new(it.stored_reason().map_or_else(|| it.kind(), |reason| reason.code()), it.message())
+        });
+        let stored: Vec<Condition> = stored.collect();
+        let mut conditions: Vec<Condition> = stored.iter().filter(|it| it.kind != THROTTLED).cloned().collect();
+        let is_small =
+            conditions.iter().map(|it| it.kind.len() + it.message.len()).sum::<usize>() <= CONDITIONS_BYTES_MAX;
+        conditions.extend(reason.map(|reason| Condition::new(THROTTLED, reason.to_string())));
+        if conditions == stored || !is_small || state.restraint(name).is_some() {
+            return None;
+        }
+        let change = TargetChange {
+            application: name.clone(),
+            uid: record.uid.clone(),
+            cluster: None,
+            tracking_name: String::new(),
+            namespace: String::new(),
+            target: None,
+            policy: AssignmentPolicy::default(),
+            conditions,
+            source_type: String::new(),
+            images: Vec::new(),
+        };
+        let replaces = state.assignment(name).and_then(|known| Some(known.target.as_ref()?.digest));
+        Some(PlannedChange { generation: record.generation, replaces, change })
+    };
+    names.into_iter().take(REPORTED_MAX).filter_map(change).collect()
+}
+
+/// Returns the write that adds the condition `Throttled` to an ApplicationSet. The result of its run removes it.
+#[must_use]
+pub fn report_set(key: &ObjectKey, set: &ObjectRecord, wall: Millis) -> Write {
+    let mut value = set.value();
+    let stored = json::at(&value, &["status", "conditions"]).and_then(Value::as_array).into_iter().flatten();
+    let mut conditions: Vec<Value> = stored.filter(|it| json::text(it, &["type"]) != THROTTLED).cloned().collect();
+    conditions.push(json!({
+        "type": THROTTLED, "status": "True", "reason": THROTTLED, "message": Throttling::Generating.to_string(),
+        "lastTransitionTime": wall.rfc3339(),
+    }));
+    json::set(&mut value, &["status", "conditions"], conditions.into());
+    Write::Replace { key: key.clone(), part: Part::Status, body: value.to_string(), sealed: None }
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-    use serde_json::json;
-    use windlass_model::resource::Kind;
+    use windlass_hub_core::Command;
+    use windlass_model::resource::RolloutCause;
 
     use super::*;
-    use crate::tests::apply::Hub;
-
-    /// Returns a state with Applications that are named after their projects. `a` and `b` have the same owner.
-    fn fleet() -> (State, BTreeSet<NamespacedName>) {
-        let mut hub = Hub::at_version(windlass_hub_core::STATE_VERSION);
-        for (name, owner) in [("a", "one"), ("b", "one"), ("c", "two"), ("d", "three")] {
-            let owners = json!([{"kind": "ApplicationSet", "name": owner, "uid": owner}]);
-            let metadata = json!({"name": name, "ownerReferences": owners});
-            let body = json!({"kind": "Application", "metadata": metadata, "spec": {"project": name}});
-            hub.create(Kind::Application, "argocd", name, name, body).unwrap();
-        }
-        (hub.state, ["a", "b", "c", "d"].map(|name| NamespacedName::new("argocd", name)).into())
-    }
+    use crate::tests::apply::{Hub, change};
 
     #[test]
-    fn slow_projects_take_turns_after_the_others_and_keep_their_sets_whole() {
-        let ((state, all), mut turns) = (fleet(), RenderTurns::default());
-        let mut orders = Vec::new();
-        for slow in ["a", "c", "b"] {
-            let spent = BTreeMap::from([(slow.to_owned(), TURN), ("d".to_owned(), TURN / 2)]);
-            assert_eq!(turns.overdue(&state, &all, &spent, TURN / 2), None);
-            turns.interrupt(turns.overdue(&state, &all, &spent, TURN).unwrap(), orders.len() + 1);
-            let names = |part: BTreeSet<NamespacedName>| part.into_iter().map(|it| it.name).collect::<String>();
-            orders.push(turns.order(&state, all.clone()).into_iter().map(names).collect::<Vec<_>>().join(" "));
-        }
-        assert_eq!(orders, ["cd ab", "d ab c", "d c ab"]);
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(32))]
-
-        /// Another project is always waiting. Each render has a duration, and only some are cached.
-        #[test]
-        fn an_interrupted_project_finishes(mut renders in prop::collection::vec((0..3_000_u64, any::<bool>()), 1..20)) {
-            let ((state, all), mut turns) = (fleet(), RenderTurns::default());
-            let is_finished = (0..200).any(|_| {
-                let mut spent = Duration::ZERO;
-                for (finished, (millis, is_cached)) in renders.iter_mut().enumerate() {
-                    if let Some(projects) = turns.overdue(&state, &all, &BTreeMap::from([("c".to_owned(), spent)]), spent) {
-                        turns.interrupt(projects, finished);
-                        return false;
-                    }
-                    spent += Duration::from_millis(if *is_cached { std::mem::take(millis) } else { *millis });
-                }
-                true
-            });
-            prop_assert!(is_finished);
+    fn the_condition_comes_and_goes_without_any_other_change() {
+        let (mut hub, name) = (Hub::new(), NamespacedName::new("argocd", "web"));
+        hub.application("web", "web", &[]);
+        let pending =
+            TargetChange { conditions: vec![Condition::new("PrunePending", "")], ..change("web", "web", "v1", true) };
+        hub.activate(name.clone(), ObjectKey::application(&name), pending).unwrap();
+        let assignment = hub.state.assignment(&name).cloned();
+        for (reason, expected) in [(Some(Throttling::Rendering), "PrunePending Throttled"), (None, "PrunePending")] {
+            let (changes, owner) = (report_applications(&hub.state, [&name], reason), ObjectKey::application(&name));
+            let (rollout, rollout_uid, cause) =
+                (NamespacedName::new("argocd", "unused"), "unused".to_owned(), RolloutCause::Commit);
+            hub.apply(Command::Activate { rollout, rollout_uid, owner, cause, parts: 0, changes }).unwrap();
+            let object = hub.object("web").unwrap();
+            assert_eq!(
+                ApplicationStatus::of(&object).conditions().map(|it| it.kind()).collect::<Vec<_>>().join(" "),
+                expected
+            );
+            assert_eq!(hub.state.assignment(&name).cloned(), assignment);
+            assert_eq!(report_applications(&hub.state, [&name], reason), []);
         }
     }
 }

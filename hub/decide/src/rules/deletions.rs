@@ -1,9 +1,9 @@
 //! The rules that an agent needs while deleting an Application: what the project permits now, and which new
 //! Applications may adopt the resources.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use windlass_formats::json;
+use windlass_formats::{fair::FairShare, json};
 use windlass_hub_core::names::cluster_aliases;
 use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
@@ -18,6 +18,8 @@ use crate::projects::{self, ResolvedDestination};
 
 /// The maximum number of incoming Applications to list, which is as many as an agent can run.
 const INCOMING_MAX: usize = 1_000;
+/// The length at which a destination namespace is cut. No valid name is this long.
+const NAMESPACE_CHARS_MAX: usize = 64;
 
 /// Returns an Application's project and what it currently permits on a cluster, or `None` if the cluster is unknown.
 pub(super) fn permitted(state: &State, cluster: &str, application: &ObjectRecord) -> Option<(String, Permitted)> {
@@ -77,15 +79,22 @@ pub(super) fn incoming_applications(state: &State, cluster: &str) -> BTreeMap<St
     let coming = coming.filter_map(|(key, record)| {
         if let Some(assignment) = state.assignment(&key.name) {
             let is_coming = assignment.cluster == cluster && assignment.receipt.is_none();
-            return is_coming.then(|| (key.name.to_string(), assignment.namespace.clone()));
+            return is_coming.then(|| (record.project(), key.name.to_string(), assignment.namespace.clone()));
         }
         // An Application with an invalid spec cannot adopt resources.
         let value = (!record.status_flags().has_invalid_spec).then(|| record.value())?;
         let to = |field: &str| json::text(&value, &["spec", "destination", field]).to_owned();
         let is_its = names.iter().any(|name| *name == to("name") || *name == to("server"));
-        is_its.then(|| (key.name.to_string(), to("namespace")))
+        is_its.then(|| (record.project(), key.name.to_string(), to("namespace")))
     });
-    coming.take(INCOMING_MAX).collect()
+    // The projects take turns, so that none hides the Applications of another.
+    let mut listed = FairShare::new(INCOMING_MAX);
+    let coming = coming.map(|(project, name, namespace)| {
+        listed.take(project, 1);
+        (listed.used_by(project), name, namespace.chars().take(NAMESPACE_CHARS_MAX).collect::<String>())
+    });
+    let coming: BTreeSet<_> = coming.collect();
+    coming.into_iter().take(INCOMING_MAX).map(|(_, name, namespace)| (name, namespace)).collect()
 }
 
 /// Returns the project of each incoming Application that may not deploy every cluster-scoped kind, and adds its

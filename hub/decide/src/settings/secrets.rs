@@ -104,7 +104,8 @@ pub(super) fn check(secret: &Value) -> Vec<SettingWarning> {
 }
 
 /// Decodes a value of `data`. A value that is not base64 is returned as it is.
-pub(crate) fn decode(value: &Value) -> String {
+#[must_use]
+pub fn decode(value: &Value) -> String {
     let text = value.as_str().unwrap_or_default();
     STANDARD.decode(text).map_or_else(|_| text.to_owned(), |bytes| String::from_utf8_lossy(&bytes).into_owned())
 }

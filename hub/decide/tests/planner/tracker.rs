@@ -109,15 +109,15 @@ fn a_commit_affects_only_the_applications_that_read_a_changed_path() {
     let now = RefSnapshot::at(2);
     assert_eq!(leader.tracker.commits_to_compare(&"HEAD", &now), [1]);
     let changes = BTreeMap::from([(1, BTreeSet::from(["b".to_owned()]))]);
-    assert_eq!(leader.tracker.move_reference("HEAD", now, &changes), [name("b")]);
+    assert_eq!(leader.tracker.move_reference("HEAD", now, &changes, |_| false), [name("b")]);
     assert!(!leader.is_consistent());
     leader.plan("b", 2, RenderAttempt::Failed { problems: Vec::new(), is_transient: false });
     assert!(leader.is_consistent());
 
     // The paths that a failed render would read are unknown.
     let changes = BTreeMap::from([(2, BTreeSet::new())]);
-    assert_eq!(leader.tracker.move_reference("HEAD", RefSnapshot::at(3), &changes), [name("b")]);
-    assert_eq!(leader.tracker.move_reference("HEAD", RefSnapshot::at(4), &BTreeMap::new()).len(), 2);
+    assert_eq!(leader.tracker.move_reference("HEAD", RefSnapshot::at(3), &changes, |_| false), [name("b")]);
+    assert_eq!(leader.tracker.move_reference("HEAD", RefSnapshot::at(4), &BTreeMap::new(), |_| false).len(), 2);
 }
 
 #[test]

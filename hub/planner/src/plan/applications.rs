@@ -1,13 +1,19 @@
 //! Renders the Applications that may have changed, and proposes their new manifests.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::Instant;
-use windlass_decide::planner::{
-    self, Applications, OutdatedTarget, PreparedApplication, RenderableApplication, SourceResolution,
-    references::{RefSnapshot, ResolvedSources},
-    tracker::{PlanOutcome, PlannedSource, Planning, RenderAttempt},
+use windlass_decide::{
+    planner::{
+        self, Applications, OutdatedTarget, PreparedApplication, RenderableApplication, SourceResolution,
+        references::{RefSnapshot, ResolvedSources},
+        tracker::{PlanOutcome, PlannedSource, RenderAttempt},
+    },
+    quotas::{Admission, Room},
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::Rerendered};
 use windlass_hub_state::repositories::Repositories;
@@ -18,19 +24,13 @@ use windlass_store::blobs::BlobLease;
 
 use super::{
     Planner,
-    data_moves::{exposes_data, removes_data},
-    proposals::{self, Proposals},
+    data_moves::removes_data,
+    groups::GROUP,
+    proposals,
     tracked_refs::{Polled, snapshot},
-    turns::{CHECK_INTERVAL, PassProgress},
+    turns::lock,
 };
 use crate::rendering::{self, OpenedSource, Purpose, Renderer, SourceRef};
-
-/// The maximum number of Applications that are being rendered or stored at one time. It far exceeds the number of
-/// workers, so that many bundles share one fsync.
-const IN_FLIGHT: usize = 512;
-/// The approximate number of Applications that are planned as one group. Once it is reached, the Applications of other
-/// owners wait for the next group.
-const GROUP: usize = 1_000;
 
 /// The time within which all pollers of a repository are expected to have read a shared reference listing.
 const SHARED_WITHIN: Duration = Duration::from_millis(150);
@@ -40,13 +40,15 @@ pub(super) struct PlanResult {
     pub(super) lease: Option<BlobLease>,
     pub(super) rerendered: Option<Rerendered>,
     /// Whether the new target lacks a resource with data that the current one has.
-    removes_data: bool,
+    pub(super) removes_data: bool,
+    /// The room whose lack has made the Application fail.
+    pub(super) awaited_room: Option<Room>,
 }
 
 impl PlanResult {
     /// Returns the result for an outcome without new manifests.
     const fn unrendered(outcome: PlanOutcome<Polled>) -> Self {
-        Self { outcome, lease: None, rerendered: None, removes_data: false }
+        Self { outcome, lease: None, rerendered: None, removes_data: false, awaited_room: None }
     }
 }
 
@@ -56,28 +58,44 @@ impl Planner {
         let read = |state: &State| repositories.applications(state);
         let (applications, context) = self.cluster_cache.applications(&state, repositories.version, read);
         self.plan_finished_plugin_jobs(&state);
+        self.plan_admitted(&state);
         let mut wanted = self.tracker.applications_to_plan(&state, context, self.application_index.take_changed());
-        wanted.extend(self.applications_with_new_commits(repositories).await);
+        let moved = self.applications_with_new_commits(repositories).await;
+        self.want_moved(&state, &mut wanted, moved);
         let mut unplanned = self.defer_for_new_applications(&state, &applications, &mut wanted, repositories).await;
         unplanned.extend(self.defer_for_stale_references(&mut wanted, repositories).await);
+        unplanned.iter().for_each(|name| self.background.backlog.keep_waiting(ObjectKey::application(name)));
+        self.defer_for_background(&state, &mut wanted);
+        unplanned.extend(self.background.backlog.applications().cloned());
         if wanted.is_empty() {
             self.record_children(&unplanned).await;
             proposals::release(&self.replica, &self.renderer, &unplanned).await;
+            if !self.background.backlog.is_empty() {
+                // The waiting Applications must be found behind their references again.
+                self.follow(repositories).await;
+            }
             return;
         }
         unplanned.extend(wanted.iter().cloned());
-        self.renderer.reset_spent_time();
-        let mut pass = PassProgress::new(wanted.clone());
-        let parts = self.turns.order(&state, wanted).into_iter().filter(|part| !part.is_empty());
-        let groups: Vec<_> = parts.flat_map(|part| planner::groups(&state, part, GROUP)).collect();
-        for group in groups {
-            let is_committed = self.plan_group(&state, &applications, &group, &mut pass, repositories).await;
-            if pass.is_interrupted {
-                break;
-            }
+        for mut group in planner::groups(&state, wanted.clone(), GROUP) {
+            // Each round that fails moves at least one project to the background.
+            let is_committed = loop {
+                group.retain(|name| wanted.contains(name));
+                let overdue = match self.plan_group(&state, &applications, &group, repositories).await {
+                    Ok(is_committed) => break is_committed,
+                    Err(overdue) => overdue,
+                };
+                for project in overdue {
+                    let is_own = |name: &NamespacedName| {
+                        state.object(&ObjectKey::application(name)).is_some_and(|record| record.project() == project)
+                    };
+                    let own = wanted.extract_if(.., is_own).collect();
+                    self.start_batch((&state, &applications), project, own, repositories).await;
+                }
+            };
             for name in &group {
-                pass.remaining.remove(name);
-                if is_committed {
+                wanted.remove(name);
+                if is_committed && !self.background.backlog.is_held(name) {
                     unplanned.remove(name);
                 }
             }
@@ -85,14 +103,16 @@ impl Planner {
             self.publish();
             proposals::release(&self.replica, &self.renderer, &unplanned).await;
         }
-        self.was_interrupted = pass.is_interrupted;
-        if pass.is_interrupted {
-            self.tracker.retry(pass.remaining);
-            self.watches.schedule_pass();
-        } else {
-            self.turns.finish();
-        }
         self.follow(repositories).await;
+    }
+
+    /// Makes this pass plan the Applications that were refused for a lack of room, if there is room now.
+    fn plan_admitted(&mut self, state: &Arc<State>) {
+        let (mut admission, content) = (Admission::new(Arc::clone(state)), self.renderer.stored_content());
+        self.awaiting_room.retain(|name, _| state.object(&ObjectKey::application(name)).is_some_and(|it| !it.deleting));
+        let admitted = self.awaiting_room.extract_if(.., |_, room| admission.has_room(content, room));
+        self.tracker.retry(admitted.map(|(name, _)| name));
+        self.admission = Arc::new(Mutex::new(admission));
     }
 
     /// Makes this pass plan the Applications whose plugin has finished or must be retried.
@@ -168,73 +188,16 @@ impl Planner {
         source: &SourceRef,
         since: Option<Instant>,
     ) -> Option<RefState> {
+        let pinned = record.owners.iter().find_map(|set| self.background.pinned.get(set)?.get(&source.key()));
+        if let Some(pinned) = pinned.cloned() {
+            // The spec was generated at that commit, so a newer one would deploy half of a change.
+            self.watches.watch_ref(&source.repository, &source.reference).await;
+            return Some(pinned);
+        }
         match since.filter(|_| !self.tracker.is_generated_from(record, &source.key())) {
             Some(since) => self.read_fresh(&source.repository, &source.reference, since).await,
             None => Some(self.watches.watch_ref(&source.repository, &source.reference).await),
         }
-    }
-
-    /// Renders a group of Applications and proposes the changes. Returns whether all changes were committed.
-    async fn plan_group(
-        &mut self,
-        state: &Arc<State>,
-        applications: &Applications,
-        group: &[NamespacedName],
-        pass: &mut PassProgress,
-        repositories: &Arc<Repositories>,
-    ) -> bool {
-        let (mut rendering, mut names) = (FuturesUnordered::new(), group.iter());
-        let mut proposals = Proposals::new(&self.replica, &self.renderer, Arc::clone(state));
-        // Failures are committed first, so that no other Application prunes resources that a failed Application may now
-        // want.
-        let mut failures = Proposals::new(&self.replica, &self.renderer, Arc::clone(state));
-        let (mut outcomes, started_at) = (Vec::new(), Instant::now());
-        loop {
-            while rendering.len() < IN_FLIGHT
-                && let Some(name) = names.next()
-            {
-                // Yield regularly, so that thousands of Applications do not block a runtime thread.
-                tokio::task::consume_budget().await;
-                let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
-                let planning = self.tracker.planning(state, applications, name, record);
-                if planning != Planning::Stored
-                    && let Some(change) = planner::initial_skipped_status(state, name, record)
-                {
-                    proposals.add(record, change, &SourceResolution::Nothing, None).await;
-                }
-                if planning == Planning::Skipped {
-                    continue;
-                }
-                let job = self.job(applications, name, record, repositories).await;
-                rendering.push(job.run(self.renderer.clone()));
-            }
-            if !rendering.is_empty() && self.must_yield(state, pass, outcomes.len()) {
-                return false;
-            }
-            let Ok(next) = tokio::time::timeout(CHECK_INTERVAL, rendering.next()).await else { continue };
-            let Some(PlanResult { mut outcome, lease, rerendered, removes_data }) = next else { break };
-            proposals.add_rerendered(rerendered);
-            if self.tracker.is_paused(&outcome.name) {
-                proposals.keep(lease);
-            } else if let Some((mut change, found)) = outcome.change.take() {
-                let removes_data = removes_data || exposes_data(&self.renderer, state, &change).await;
-                self.postpone_data_pruning((state, &outcome.record), &mut change, removes_data, started_at);
-                let to = if change.target.is_some() { &mut proposals } else { &mut failures };
-                to.add(&outcome.record, change, &found, lease).await;
-            }
-            outcomes.push(outcome);
-        }
-        let others = match failures.finish().await {
-            Some(_) => proposals.finish().await,
-            None => None,
-        };
-        let Some(others) = others else {
-            self.tracker.retry(group.iter().cloned());
-            return false;
-        };
-        outcomes.into_iter().for_each(|outcome| self.tracker.commit(outcome));
-        self.tracker.retry(others);
-        true
     }
 
     pub(super) async fn job(
@@ -251,6 +214,12 @@ impl Planner {
             }
             PreparedApplication::Render(render) => render,
         };
+        let admit = |cluster: &str| lock(&self.admission).admit_to_cluster((name, &render.project), cluster).err();
+        if let Some(refusal) = render.cluster().and_then(admit) {
+            let (change, found) = (render.refuse(refusal.to_string()), SourceResolution::Nothing);
+            let result = PlanResult::unrendered(PlanOutcome::unrendered(Arc::clone(record), change, found, Vec::new()));
+            return Job::Known(Box::new(PlanResult { awaited_room: Some(refusal.room()), ..result }));
+        }
         let (named, record) = (SourceRef::followed(&render, repositories), Arc::clone(record));
         let since = self.tracker.fresh_since(name, &record, Instant::now());
         let mut states = Vec::new();
@@ -284,6 +253,7 @@ impl Planner {
             outdated,
             errors,
             places,
+            admission: Arc::clone(&self.admission),
         }))
     }
 }
@@ -291,7 +261,7 @@ impl Planner {
 /// The remaining planning work for one Application.
 pub(super) enum Job {
     /// The outcome is known without rendering.
-    Known(Box<PlanOutcome<Polled>>),
+    Known(Box<PlanResult>),
     /// The Application must be rendered.
     Render(Box<RenderJob>),
 }
@@ -310,16 +280,17 @@ pub(super) struct RenderJob {
     /// The errors of sources whose last poll failed and that use their last good commit.
     errors: Vec<String>,
     places: Vec<PlannedSource<Polled>>,
+    admission: Arc<Mutex<Admission>>,
 }
 
 impl Job {
     fn known(outcome: PlanOutcome<Polled>) -> Self {
-        Self::Known(Box::new(outcome))
+        Self::Known(Box::new(PlanResult::unrendered(outcome)))
     }
 
     pub(super) async fn run(self, renderer: Renderer) -> PlanResult {
         match self {
-            Self::Known(outcome) => PlanResult::unrendered(*outcome),
+            Self::Known(result) => *result,
             Self::Render(job) => job.run(&renderer).await,
         }
     }
@@ -350,6 +321,14 @@ impl RenderJob {
         if let Some(problem) = self.damaged(&rendering.unreadable).await {
             return self.finish(RenderAttempt::Failed { problems: vec![problem], is_transient: false });
         }
+        let (application, bundle) =
+            ((self.render.application(), &*self.render.project), rendering.observed.bundle.digest);
+        let admitted = lock(&self.admission).admit_bundle(renderer.stored_content(), application, bundle);
+        if let Err(refusal) = admitted {
+            let result =
+                self.finish(RenderAttempt::Failed { problems: vec![refusal.to_string()], is_transient: false });
+            return PlanResult { awaited_room: Some(refusal.room()), ..result };
+        }
         renderer.note_reads(&self.record, &rendering);
         let rerendered = self.compare_versions(&rendering.observed.bundle, &opened, renderer).await;
         let deployed = self.deployed.as_ref().map(|bundle| bundle.digest);
@@ -360,7 +339,7 @@ impl RenderJob {
         if !rendering.is_volatile {
             outcome.mark_stable();
         }
-        PlanResult { outcome, lease: rendering.lease, rerendered, removes_data }
+        PlanResult { outcome, lease: rendering.lease, rerendered, removes_data, awaited_room: None }
     }
 
     fn finish(self, attempt: RenderAttempt<'_>) -> PlanResult {

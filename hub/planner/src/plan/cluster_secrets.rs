@@ -31,7 +31,8 @@ impl Planner {
             };
             let (now, command) = (self.replica.state(), Command::Write { writes: writes.clone() });
             if !writes.is_empty()
-                && let Err(error) = Growth::of_command(&now, &command).check(&now)
+                && let Err(error) = Growth::of_command(&now, self.renderer.stored_content(), &command)
+                    .check(&now, self.renderer.stored_content())
             {
                 if !reported.contains(key) {
                     tracing::warn!(secret = %key, %error, "a cluster Secret waits for room in its project's quota");

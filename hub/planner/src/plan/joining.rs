@@ -39,7 +39,7 @@ impl Planner {
         while let Some((newcomer, rendered)) = rendering.next().await {
             let NewApplication { application, revision, .. } = newcomer;
             match rendered {
-                // A plugin is running. A later pass finds its result.
+                // A plugin or a slow render is running. A later pass finds its result.
                 Ok((_, None)) => {}
                 Ok((uid, Some(bundle))) => joined.push(InitialBundle { application: application.clone(), uid, bundle }),
                 Err(reason) => unrendered.push((application.clone(), revision.clone(), reason)),

@@ -14,13 +14,22 @@ use windlass_decide::{
     },
     rollouts,
 };
-use windlass_hub_core::{Command, ObjectKey, ObjectRecord, operations::operation};
+use windlass_hub_core::{Command, ObjectKey, ObjectRecord, changes::sync_request::is_rollback, operations::operation};
 use windlass_hub_state::{calendar, repositories::Repositories};
-use windlass_model::{ids::NamespacedName, resource::ApplicationOperation, sources};
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    resource::ApplicationOperation,
+    sources,
+};
 use windlass_protocol::message::{BundleRef, Operation};
 use windlass_source::{CommitId, RefState};
 
-use super::{Planner, proposals::note_tried, tracked_refs::snapshot};
+use super::{
+    Planner,
+    proposals::note_tried,
+    tracked_refs::snapshot,
+    turns::{OtherRevision, lock},
+};
 use crate::rendering::{self, OpenedSource, Purpose, SourceRef};
 
 /// The sync and refresh requests that are waiting for a Git poll, each with the time at which it started waiting.
@@ -99,6 +108,10 @@ impl Planner {
                 }
             };
             let key = (name, what);
+            if self.background.delays_requests(&key.0) {
+                self.waiting.since.extend(waiting.remove_entry(&key));
+                continue;
+            }
             let is_new = !waiting.contains_key(&key);
             let since = waiting.remove(&key).unwrap_or_else(Instant::now);
             let answer = match asked {
@@ -233,7 +246,10 @@ impl Planner {
                 }
                 let Some(commits) = self.commits(&named, since).await? else { return Ok(ResolvedOperation::Later) };
                 match self.bundle_at(render, &named, commits, repositories).await? {
-                    Some(bundle) => begin(Some(bundle), None),
+                    Some(bundle) => {
+                        self.admit_revision(render, record, asked, &bundle)?;
+                        begin(Some(bundle), None)
+                    }
                     None => Ok(ResolvedOperation::Later),
                 }
             }
@@ -324,22 +340,41 @@ impl Planner {
     }
 
     /// Renders an Application at the given commits, one per source, and stores the bundle on a majority of hubs.
-    /// Returns `None` while a plugin runs.
+    /// Returns `None` while a plugin runs, or the render continues in the background.
     pub(super) async fn bundle_at(
         &self,
         render: &RenderableApplication,
         named: &[SourceRef],
         commits: Vec<CommitId>,
         repositories: &Repositories,
-    ) -> Result<Option<BundleRef>, String> {
-        let opened = OpenedSource::all(&repositories.reader(&self.sources, &render.rules), named, commits)
-            .await
-            .map_err(|error| error.to_string())?;
-        let rendered = self.renderer.try_render(render, &opened, repositories, Purpose::OtherRevision).await;
-        let Some(rendering) = rendered.map_err(|refused| refused.problems.join("; "))? else { return Ok(None) };
-        // From here on, the bundle is protected from garbage collection for longer than the proposal takes.
-        self.renderer.replicate(&rendering.lease).await.map_err(|error| error.to_string())?;
-        Ok(Some(rendering.observed.bundle))
+    ) -> OtherRevision {
+        let turn = (render.project.as_str(), Digest::of(format!("{render:?} {commits:?}").as_bytes()));
+        let (renderer, reader) = (self.renderer.clone(), repositories.reader(&self.sources, &render.rules));
+        let (render, named, repositories) = (render.clone(), named.to_vec(), repositories.clone());
+        let rendering = async move {
+            let opened = OpenedSource::all(&reader, &named, commits).await.map_err(|error| error.to_string())?;
+            let rendered = renderer.try_render(&render, &opened, &repositories, Purpose::OtherRevision).await;
+            let Some(rendering) = rendered.map_err(|refused| refused.problems.join("; "))? else { return Ok(None) };
+            // From here on, the bundle is protected from garbage collection for longer than the proposal takes.
+            renderer.replicate(&rendering.lease).await.map_err(|error| error.to_string())?;
+            Ok(Some(rendering.observed.bundle))
+        };
+        self.render_in_turn(turn, Box::pin(rendering)).await
+    }
+
+    /// Rejects a sync to another revision whose manifests exceed the project's quota, unless it is a rollback.
+    fn admit_revision(
+        &self,
+        render: &RenderableApplication,
+        record: &ObjectRecord,
+        asked: &ApplicationOperation,
+        bundle: &BundleRef,
+    ) -> Result<(), String> {
+        let (content, application) = (self.renderer.stored_content(), (render.application(), &*render.project));
+        let admitted = lock(&self.admission).admit_bundle(content, application, bundle.digest);
+        let sync = || serde_json::to_value(&asked.sync).unwrap_or_default();
+        admitted
+            .or_else(|refusal| if is_rollback(&record.value(), &sync()) { Ok(()) } else { Err(refusal.to_string()) })
     }
 
     /// Handles a refresh request: polls the sources, and marks the refresh as done once the Application has been

@@ -115,6 +115,9 @@ impl Planner {
         for name in names {
             tokio::task::consume_budget().await;
             let Some(record) = state.object(&ObjectKey::application(&name)) else { continue };
+            if self.background.backlog.is_unfinished(&name) {
+                continue;
+            }
             if !self.tracker.is_paused(&name)
                 && (is_skipped(record) || applications.stays_paused(&state, &name, record))
             {

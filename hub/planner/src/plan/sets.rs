@@ -1,5 +1,6 @@
-//! Reconciles ApplicationSets: fetches their generators' inputs, runs the generators on a blocking thread, and proposes
-//! the changes to their Applications.
+//! Reconciles ApplicationSets: decides which must be generated again, and fetches their generators' inputs.
+
+mod runs;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,46 +12,50 @@ use tokio::time::Instant;
 use windlass_decide::{
     access,
     planner::{
-        GeneratedApplications, SetOutcome, SetRender,
+        GeneratedApplications, SetOutcome,
         receivers::{Awaited, Delay},
         references::SourceTypes as _,
-        regeneration::{self, SetInputs, SharedInputs},
-        sets::{self, Moves, capacity},
+        regeneration::{SetInputs, SharedInputs},
+        sets::{Moves, capacity},
+        turns::project_of_set,
     },
     quotas,
 };
 use windlass_formats::json;
 use windlass_generate::{ClusterView, GeneratorRun};
 use windlass_hub_core::{
-    Command, ObjectKey, ObjectRecord, Precondition, State,
-    command::{Part, Withdrawal, Write},
+    Command, ObjectKey, ObjectRecord, State,
+    command::{Part, Write},
 };
-use windlass_hub_state::{
-    clock::time_of_day,
-    repositories::{Reader, Repositories},
-};
+use windlass_hub_state::repositories::{Reader, Repositories};
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::{ApplicationSetSpec, Kind, parse},
 };
 use windlass_rollout::PinnedRevision;
+use windlass_source::RefState;
 
+use self::runs::{RunContext, SetRun};
 use super::{
     Planner,
     data_moves::{have_data, with_descendants},
     receivers::ReceiverSearch,
-    tracked_refs::Polled,
+    tracked_refs::{Polled, snapshot},
     watch::RefKey,
 };
-use crate::generator_trees::{self, ROUNDS_MAX, Reference, RequestedInputs, Trees};
+use crate::generator_trees::{self, Reference, RequestedInputs, Trees};
 
 /// The time for which a deletion that waits for a poll causes passes of its own. A healthy poll ends much sooner.
 const EAGER_WAIT_MAX: Duration = Duration::from_secs(5);
 const REFRESH_POINTER: &str = "/metadata/annotations/argocd.argoproj.io~1application-set-refresh";
 
 /// The planner's cached state for one ApplicationSet, kept between passes.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct SetCache {
+    /// The run that continues in the background.
+    run: Option<Box<SetRun>>,
+    /// Whether a run is due, and waits for other work of the project.
+    is_waiting: bool,
     /// The digest of all inputs of the last generator run whose result was committed.
     fingerprint: Option<Digest>,
     /// The inputs that the last generator run requested.
@@ -68,10 +73,6 @@ pub(super) struct SetCache {
     fresh: Option<Instant>,
     /// The Applications that the ApplicationSet cannot create because another owner has an Application of that name.
     taken: Vec<ObjectKey>,
-    /// The Applications that the last run no longer generated, until they are recorded with its result.
-    dropped: Option<Vec<Withdrawal>>,
-    /// The Applications that the last run claimed, until they are recorded with its result.
-    claimed: Vec<ObjectKey>,
     /// The moves of the current pass, if they involve this ApplicationSet.
     moves: Arc<Moves>,
     /// The Applications that the last run wanted to delete, and the time at which a run first found them.
@@ -90,10 +91,19 @@ pub(super) struct SetCache {
     limits: access::SetLimits,
 }
 
+/// The references that a run has read.
+#[derive(Debug, Default)]
+struct ReadCommits {
+    /// Their commits or errors, for the fingerprint.
+    text: String,
+    states: BTreeMap<RefKey, RefState>,
+}
+
 impl SetCache {
     /// Returns the reason why the stored Applications do not match the last run of the current spec.
     pub(super) fn delay(&self, set: &ObjectRecord) -> Option<Delay> {
         match self.last_run.as_ref().filter(|(uid, generation, _)| *uid == set.uid && *generation == set.generation) {
+            _ if self.run.is_some() || self.is_waiting => Some(Delay::Evaluating),
             Some((_, _, SetOutcome::Applied)) if !self.has_refused => None,
             Some((_, _, SetOutcome::Applied | SetOutcome::NotApplied)) => Some(Delay::Stopped),
             Some((_, _, SetOutcome::Incomplete)) | None => Some(Delay::Evaluating),
@@ -114,22 +124,27 @@ impl SetCache {
 impl Planner {
     /// Reconciles all ApplicationSets. Returns whether any Application may have been created, changed or deleted.
     pub(super) async fn plan_sets(&mut self, state: &Arc<State>, repositories: &Repositories) -> bool {
-        let sets: Vec<(ObjectKey, Arc<ObjectRecord>)> = state
+        let mut sets: Vec<(ObjectKey, Arc<ObjectRecord>)> = state
             .objects(Kind::ApplicationSet, None)
             .filter(|(_, record)| !record.deleting)
             .map(|(key, record)| (key.clone(), Arc::clone(record)))
             .collect();
         self.tracker.renders.remove_deleted_sets(state);
+        // Otherwise an ApplicationSet that always changes would take all the turns of its project.
+        sets.sort_by_cached_key(|(key, _)| self.sets.get(key).is_none_or(|seen| !seen.is_waiting));
+        let known: BTreeSet<&ObjectKey> = sets.iter().map(|(key, _)| key).collect();
+        for (key, _) in self.sets.extract_if(.., |key, _| !known.contains(key)) {
+            self.background.backlog.finish(&key, []);
+        }
         if sets.is_empty() {
-            self.sets.clear();
             self.providers.retain(&BTreeSet::new());
             return false;
         }
         let mut wrote = false;
         self.generated_bytes = self.application_index.generated_bytes();
         let (clusters, version) = self.cluster_cache.views();
-        let known: BTreeSet<&ObjectKey> = sets.iter().map(|(key, _)| key).collect();
-        self.sets.retain(|key, _| known.contains(key));
+        let running = self.sets.values().filter_map(|seen| Some(seen.run.as_ref()?.context.project.clone()));
+        let mut busy: BTreeSet<String> = running.chain(self.background.busy.iter().cloned()).collect();
         let shared = SharedInputs::new(state, (&clusters, version), repositories.version);
         let (moves, no_moves, mut state) = (self.moves(state), Arc::new(Moves::default()), Arc::clone(state));
         for (key, record) in &sets {
@@ -140,12 +155,26 @@ impl Planner {
             seen.moves = own_moves;
             let owned = self.application_index.owned(&record.uid);
             let has_room = seen.awaited_bytes.is_some_and(|bytes| self.has_room(bytes))
-                || seen.awaited_quota.as_ref().is_some_and(|growth| growth.check(&state).is_ok());
+                || seen
+                    .awaited_quota
+                    .as_ref()
+                    .is_some_and(|growth| growth.fits_in_part(&state, self.renderer.stored_content()));
             let mut inputs = shared.of_set(record, &seen.taken, has_room);
             seen.limits = access::SetLimits::of(&state, key, &record.value(), &clusters);
             inputs.include(&(&seen.limits, record.has_annotation(access::ADOPTION_ANNOTATION)));
             let clusters = inputs.own_clusters.take().map_or_else(|| Arc::clone(&clusters), Arc::new);
-            wrote |= self.plan_set(&state, (key, record), (&clusters, &inputs, owned), &mut seen, repositories).await;
+            let mut run = self.resume_run((key, record), &mut seen);
+            if run.is_none() {
+                let inputs = (clusters, inputs, owned, busy.contains(project_of_set(record)));
+                run = self.start_run(&state, (key, record), inputs, &mut seen, repositories).await;
+            }
+            if let Some(run) = run {
+                wrote |= self.continue_run((&state, repositories), (key, record), run, &mut seen).await;
+            }
+            busy.extend(seen.run.as_ref().map(|run| run.context.project.clone()));
+            if seen.run.is_some() || seen.is_waiting {
+                self.background.unfinished_sets.insert(record.uid.clone());
+            }
             if is_involved {
                 // The previous owner must not write an adopted Application as its own.
                 state = self.replica.state();
@@ -156,101 +185,74 @@ impl Planner {
         wrote
     }
 
-    /// Runs an ApplicationSet's generators if any of their inputs has changed. Returns whether Applications may have
-    /// changed.
-    async fn plan_set(
+    /// Starts an ApplicationSet's generators if any of their inputs has changed, unless its project `is_busy`.
+    async fn start_run(
         &mut self,
         state: &Arc<State>,
         (key, record): (&ObjectKey, &Arc<ObjectRecord>),
-        (clusters, inputs, owned): (&Arc<Vec<ClusterView>>, &SetInputs, u64),
+        (clusters, inputs, owned, is_busy): (Arc<Vec<ClusterView>>, SetInputs, u64, bool),
         seen: &mut SetCache,
         repositories: &Repositories,
-    ) -> bool {
-        let Ok(mut trees) = Trees::new(Arc::clone(state), self.providers.clone()) else { return false };
+    ) -> Option<Box<SetRun>> {
+        seen.is_waiting = false;
+        let mut trees = Trees::new(Arc::clone(state), self.providers.clone()).ok()?;
         let mut value = record.value();
         seen.limits.restrict(&mut value);
         let reader = repositories.reader_for_set(&self.sources, state, &value);
-        let mut commits = String::new();
+        let mut commits = ReadCommits::default();
         let references: Vec<Reference> = seen.requested.references.iter().cloned().collect();
         self.refresh_set_sources(key, record, seen, &reader).await;
         let is_new = seen.generation != Some(record.generation) && self.tracker.is_recent(record);
         let since = is_new.then(|| *seen.fresh.get_or_insert_with(Instant::now));
         if !self.add_trees(references, since, &mut trees, &mut commits, &reader).await {
-            return false;
+            self.background.backlog.keep_waiting(key.clone());
+            return None;
         }
         self.providers.update(&mut seen.requested.queries);
-        let fingerprint = |commits: &str, asked: &RequestedInputs, owned: u64| {
-            inputs.digest(state, owned, commits, &asked.kinds, &asked.queries.values().copied().collect::<Vec<_>>())
-        };
-        if seen.fingerprint == Some(fingerprint(&commits, &seen.requested, owned)) {
-            return false;
+        if seen.fingerprint == Some(runs::fingerprint((state, &inputs, owned), &commits, &seen.requested)) {
+            return None;
+        }
+        if is_busy {
+            seen.is_waiting = true;
+            self.background.backlog.wait(key.clone());
+            return None;
         }
         let spec = parse::<ApplicationSetSpec>("spec", value.get("spec").unwrap_or(&serde_json::Value::Null));
         // Specs are validated on write, so only an older Windlass version could have stored an invalid one.
-        let Ok(spec) = spec.map(|parsed| Arc::new(parsed.value)) else { return false };
+        let spec = Arc::new(spec.ok()?.value);
         seen.period = windlass_generate::polling_seconds(&spec).map(Duration::from_secs);
-        let mut settled = seen.generated.settled(&self.application_index, record);
-        for _ in 0..ROUNDS_MAX {
-            let (set, shared, clusters) = ((key.clone(), Arc::clone(record)), Arc::clone(&spec), Arc::clone(clusters));
-            let current = Arc::clone(state);
-            let (limits, of_parent, started) = (self.set_limits, seen.limits.clone(), Instant::now());
-            let generating = tokio::task::spawn_blocking(move || {
-                let name = &set.0.name;
-                let mut run = of_parent
-                    .run(|| windlass_generate::generate_again(name, &shared, &clusters, &trees, &limits, &settled));
-                let denied = access::authorize_run(&current, (&set.0, &set.1), &shared, &mut run);
-                (run, denied, trees, settled)
-            });
-            let Ok((mut run, denied, back, still)) = generating.await else {
-                tracing::error!(applicationset = %key.name, "the ApplicationSet generator task ended abnormally");
-                return false;
-            };
-            (trees, settled) = (back, still);
-            self.renderer.metrics().generations.observe([&key.name.namespace, &key.name.name], started.elapsed());
-            seen.requested = trees.take_requested();
-            let missing = trees.missing(&seen.requested);
-            if missing.is_empty() && seen.requested.is_pending {
-                return false;
-            }
-            if missing.is_empty() {
-                seen.awaited_quota = quotas::enforce_on_run(&self.replica.state(), &key.name.namespace, &mut run);
-                seen.awaited_bytes = self.reserve_room(key, &mut run);
-                let result = SetRender::of(key, record, &run, self.note_revisions(record, seen, &reader));
-                let (taken, outcome) = self.propose_set((state, repositories), (key, record), &spec, run, seen).await;
-                seen.taken.extend(denied);
-                let result = result.dropping(seen.dropped.take()).claiming(std::mem::take(&mut seen.claimed));
-                let outcome = if reader.is_incomplete() { SetOutcome::Incomplete } else { outcome };
-                seen.last_run = Some((record.uid.clone(), record.generation, outcome));
-                self.tracker.renders.record_set(&self.replica.state(), result, outcome);
-                seen.fingerprint =
-                    taken.as_ref().map(|(_, more)| fingerprint(&commits, &seen.requested, owned.wrapping_add(*more)));
-                seen.fingerprint.take_if(|_| reader.is_incomplete());
-                let wrote = !matches!(taken, Some((_, 0)));
-                if taken.is_some() {
-                    (seen.generation, seen.fresh) = (Some(record.generation), None);
-                }
-                seen.generated = taken.map(|(made, _)| made).unwrap_or_default();
-                return wrote;
-            }
-            if !self.add_trees(missing, since, &mut trees, &mut commits, &reader).await {
-                return false;
-            }
-        }
-        tracing::error!(applicationset = %key.name, "the ApplicationSet was not generated: its generators kept \
-            requesting further Git revisions, and the hub reached its limit of fetch attempts");
-        false
+        let settled = seen.generated.settled(&self.application_index, record);
+        let context = RunContext {
+            set: Arc::clone(record),
+            project: project_of_set(record).to_owned(),
+            limits: seen.limits.clone(),
+            state: Arc::clone(state),
+            spec,
+            clusters,
+            inputs,
+            owned,
+            commits,
+            reader,
+            since,
+            rounds: 0,
+            is_writing: false,
+            is_late: false,
+            is_reported: false,
+        };
+        let work = self.generate(key, &context, trees, settled);
+        Some(Box::new(SetRun { context, work }))
     }
 
     /// Returns the commits that a generator run has read, and records which of them are new since the previous run.
-    fn note_revisions(&mut self, set: &ObjectRecord, seen: &mut SetCache, reader: &Reader) -> Vec<PinnedRevision> {
+    fn note_revisions(&mut self, context: &RunContext, seen: &mut SetCache) -> Vec<PinnedRevision> {
         let read = seen.requested.references.iter().filter_map(|(url, revision)| {
-            let key = (reader.repository(url).origin(), generator_trees::reference(revision).to_owned());
-            let revision = self.watches.snapshot(&key).pinned(Polled::name(&key))?;
+            let key = (context.reader.repository(url).origin(), generator_trees::reference(revision).to_owned());
+            let revision = snapshot(context.commits.states.get(&key)?).pinned(Polled::name(&key))?;
             Some((key, revision))
         });
         let read: BTreeMap<RefKey, PinnedRevision> = read.collect();
         let moved = read.iter().filter(|(key, now)| seen.revisions.get(*key).is_some_and(|before| before != *now));
-        self.tracker.note_generated(set, moved.map(|(key, _)| key.clone()).collect());
+        self.tracker.note_generated(&context.set, moved.map(|(key, _)| key.clone()).collect());
         seen.revisions = read;
         seen.revisions.values().cloned().collect()
     }
@@ -271,62 +273,6 @@ impl Planner {
         }
         self.generated_bytes += growth;
         None
-    }
-
-    /// Proposes the changes from a generator run. If all were committed, returns the up-to-date Applications and the
-    /// wrapping difference that the writes make to [`ApplicationIndex::owned`].
-    ///
-    /// [`ApplicationIndex::owned`]: windlass_decide::planner::ApplicationIndex::owned
-    async fn propose_set(
-        &mut self,
-        (state, repositories): (&Arc<State>, &Repositories),
-        (key, record): (&ObjectKey, &Arc<ObjectRecord>),
-        spec: &Arc<ApplicationSetSpec>,
-        run: GeneratorRun,
-        cache: &mut SetCache,
-    ) -> (Option<(GeneratedApplications, u64)>, SetOutcome) {
-        let wall = time_of_day(state);
-        let (state, spec, set) = (Arc::clone(state), Arc::clone(spec), Arc::clone(record));
-        let (name, replica, moves) = (key.clone(), self.replica.clone(), Arc::clone(&cache.moves));
-        // Comparing thousands of Applications is slow, so keep it off the threads that serve the API.
-        let planning = tokio::task::spawn_blocking(move || {
-            let new_uid = || replica.new_uid().unwrap_or_default();
-            (sets::plan(&state, (&name, &set), &moves, &spec, &run, wall, new_uid), run)
-        });
-        let Ok((mut plan, run)) = planning.await else { return (None, SetOutcome::Incomplete) };
-        (cache.taken, cache.dropped) = (std::mem::take(&mut plan.taken), plan.dropped.take());
-        cache.has_refused = !run.refused.is_empty();
-        cache.claimed = std::mem::take(&mut plan.claimed);
-        let mut made = GeneratedApplications::of(&self.application_index, key, record, &mut plan);
-        // The precondition prevents deletions that are based on an outdated spec. A changed ApplicationSet is generated
-        // again.
-        let (uid, revision) = (record.uid.clone(), Some(record.revision));
-        let seen = Precondition::Object { key: key.clone(), uid, revision };
-        // Create before deleting, because a renamed Application or its resources may have moved to a new Application.
-        let is_new = |write: &Write| matches!(write, Write::Create { .. });
-        let (new, changed): (Vec<Write>, Vec<Write>) = std::mem::take(&mut plan.writes).into_iter().partition(is_new);
-        let (mut taken, mut more) = (true, 0_u64);
-        self.write_applications(key, new, &plan.written, &mut made, (&mut taken, &mut more)).await;
-        let awaited = self.awaited_by_withdrawals(repositories, key, &plan.first, !changed.is_empty(), cache).await;
-        if let Some(awaited) = &awaited {
-            plan.first.retain(|command| !matches!(command, Command::Withdraw { .. }));
-            plan.report = sets::report_awaited_receiver((key, record), &run, wall, awaited);
-        }
-        for command in std::mem::take(&mut plan.first) {
-            if !self.propose_for(&seen, command).await {
-                return (None, SetOutcome::Incomplete);
-            }
-        }
-        self.write_applications(key, changed, &plan.written, &mut made, (&mut taken, &mut more)).await;
-        if !plan.report.is_empty() {
-            taken &= self.propose_for(&seen, Command::Write { writes: plan.report }).await;
-        }
-        let outcome = match (taken, plan.is_applied) {
-            (_, false) => SetOutcome::NotApplied,
-            (true, true) => SetOutcome::Applied,
-            (false, true) => SetOutcome::Incomplete,
-        };
-        ((taken && awaited.is_none()).then_some((made, more)), outcome)
     }
 
     /// Returns the event that the deletions among `commands` wait for. `changes_others` is whether the same run has yet to
@@ -365,42 +311,6 @@ impl Planner {
         Some(awaited)
     }
 
-    /// Proposes Application writes in batches, each of which can fail separately. Clears `taken` on a failure, and adds
-    /// the change in [`ApplicationIndex::owned`] to `more`.
-    ///
-    /// [`ApplicationIndex::owned`]: windlass_decide::planner::ApplicationIndex::owned
-    async fn write_applications(
-        &self,
-        set: &ObjectKey,
-        writes: Vec<Write>,
-        written: &BTreeMap<String, Digest>,
-        made: &mut GeneratedApplications,
-        (taken, more): (&mut bool, &mut u64),
-    ) {
-        for writes in regeneration::batches(writes) {
-            let command = Command::Write { writes: writes.clone() };
-            match self.replica.propose("hub", "applicationset", Vec::new(), command).await {
-                Ok(reply) => {
-                    for (write, body) in writes.iter().zip(&reply.bodies) {
-                        *more = more.wrapping_add(made.record_write(&self.application_index, written, write, body));
-                    }
-                }
-                Err(error) => {
-                    tracing::warn!(applicationset = %set.name, %error, "failed to write generated Applications; will retry");
-                    *taken = false;
-                }
-            }
-        }
-    }
-
-    async fn propose_for(&self, seen: &Precondition, command: Command) -> bool {
-        let proposed = self.replica.propose("hub", "applicationset", vec![seen.clone()], command).await;
-        if let Err(error) = &proposed {
-            tracing::info!(%error, "failed to store the result of an ApplicationSet's generators; they will run again");
-        }
-        proposed.is_ok()
-    }
-
     /// Adds the trees of `references` to `trees`, and appends their commits or errors to `commits`. Returns `false` if
     /// a poll is still pending.
     async fn add_trees(
@@ -408,7 +318,7 @@ impl Planner {
         references: Vec<Reference>,
         since: Option<Instant>,
         trees: &mut Trees,
-        commits: &mut String,
+        commits: &mut ReadCommits,
         reader: &Reader,
     ) -> bool {
         let mut complete = true;
@@ -422,7 +332,7 @@ impl Planner {
             };
             let tree = match (&state.commit, &state.error) {
                 (Some(commit), _) => {
-                    commits.push_str(commit.as_str());
+                    commits.text.push_str(commit.as_str());
                     reader.tree(&repository, named, commit).await.map_err(|error| error.to_string())
                 }
                 (None, Some(error)) => Err(error.to_string()),
@@ -432,8 +342,9 @@ impl Planner {
                 }
             };
             if let Err(error) = &tree {
-                commits.push_str(error);
+                commits.text.push_str(error);
             }
+            commits.states.insert((repository.origin(), named.to_owned()), state);
             trees.insert(reference, tree);
         }
         complete

@@ -64,7 +64,9 @@ impl Planner {
                 }
             }
             self.open_trees.insert(key.clone(), tree);
-            affected.extend(self.tracker.move_reference(key, now, &changes));
+            let state = self.replica.state();
+            let must_stay = |name: &NamespacedName| self.background.keeps_commit(&state, name);
+            affected.extend(self.tracker.move_reference(key, now, &changes, must_stay));
         }
         affected
     }

@@ -1,68 +1,236 @@
-//! Interrupts the slow renders of one project while another project is waiting for the planner.
-//!
-//! The interrupted Applications stay unplanned, as after a failed proposal, so data that may move to them waits.
+//! Waits for a project's work until its turn is over, and lets the work continue in the background after that.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
-use tokio::time::Instant;
-use windlass_decide::planner::turns::{LinkedProjects, TURN};
-use windlass_hub_core::State;
-use windlass_model::{application::project_or_default, ids::NamespacedName, resource::Kind};
+use tokio::{
+    sync::{Notify, oneshot},
+    task::AbortHandle,
+    time::{Instant, timeout},
+};
+use windlass_decide::planner::turns::{self, Backlog, TURN, Throttling, Turns};
+use windlass_hub_core::{Command, ObjectKey, State};
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    resource::RolloutCause,
+};
+use windlass_protocol::message::BundleRef;
+use windlass_source::RefState;
 
-use super::Planner;
+use super::{Planner, batches::Batch, watch::RefKey};
 
-/// The interval at which a slow pass looks for waiting projects. Each look reads every Application.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The time after which work in the background is reported. Most ends sooner, and each condition costs two writes.
+const REPORTED_AFTER: Duration = Duration::from_secs(2);
+/// The time after which the render of another revision is dropped, if no pass has asked for it.
+const UNWANTED_AFTER: Duration = Duration::from_secs(60);
 
-/// The progress of one pass through its Applications.
-#[derive(Debug)]
-pub(super) struct PassProgress {
-    /// The Applications of the current group and of later ones.
-    pub(super) remaining: BTreeSet<NamespacedName>,
-    pub(super) is_interrupted: bool,
-    began: Instant,
-    check_at: Instant,
+/// The result of rendering an Application at another revision than its target's.
+pub(super) type OtherRevision = Result<Option<BundleRef>, String>;
+
+/// The state of the work that passes do not wait for. Dropping it cancels the work.
+#[derive(Default)]
+pub(super) struct Background {
+    pub(super) backlog: Backlog,
+    /// The Applications that are being rendered, by project.
+    pub(super) batches: BTreeMap<String, Batch>,
+    /// The projects that start nothing in this pass, because they have a batch or have just had one.
+    pub(super) busy: BTreeSet<String>,
+    /// The Applications whose batch this pass has committed.
+    pub(super) committed: BTreeSet<NamespacedName>,
+    /// The UIDs of the ApplicationSets that this pass has left unfinished.
+    pub(super) unfinished_sets: BTreeSet<String>,
+    /// The references as the ApplicationSets have read them whose run has ended in this pass, by the set's UID.
+    pub(super) pinned: BTreeMap<String, BTreeMap<RefKey, RefState>>,
+    /// By the digest of their inputs, each with the time at which a pass last asked for it.
+    other_revisions: Mutex<BTreeMap<Digest, (Work<OtherRevision>, Instant)>>,
+    turns: Mutex<Turns>,
+    /// The time for which this pass has waited for renders and generators.
+    waited: Mutex<Duration>,
 }
 
-impl PassProgress {
-    pub(super) fn new(remaining: BTreeSet<NamespacedName>) -> Self {
-        let began = Instant::now();
-        Self { remaining, is_interrupted: false, began, check_at: began + TURN }
+/// A task that does work for one project. Dropping it cancels the task.
+#[derive(Debug)]
+pub(super) struct Work<T> {
+    result: oneshot::Receiver<T>,
+    task: AbortHandle,
+    /// Whether no pass is waiting, so that the task must start one.
+    is_detached: Arc<AtomicBool>,
+    began: Instant,
+}
+
+pub(super) enum Progress<T> {
+    Running,
+    Done(T),
+    /// The task has ended abnormally.
+    Lost,
+}
+
+impl<T> Drop for Work<T> {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl<T: Send + 'static> Work<T> {
+    pub(super) fn spawn(signal: Arc<Notify>, work: impl Future<Output = T> + Send + 'static) -> Self {
+        let ((sender, result), is_detached) = (oneshot::channel(), Arc::new(AtomicBool::new(false)));
+        let (began, must_signal) = (Instant::now(), Arc::clone(&is_detached));
+        let wake = move || must_signal.load(Ordering::SeqCst).then(|| signal.notify_one());
+        let mut work = Box::pin(work);
+        let task = tokio::spawn(async move {
+            let result = if let Ok(result) = timeout(REPORTED_AFTER, &mut work).await {
+                result
+            } else {
+                wake();
+                work.await
+            };
+            if sender.send(result).is_ok() {
+                wake();
+            }
+        });
+        Self { result, task: task.abort_handle(), is_detached, began }
+    }
+
+    /// Returns the result if it is ready. Otherwise, the task will start a pass when it is.
+    pub(super) fn check(&mut self) -> Progress<T> {
+        self.is_detached.store(true, Ordering::SeqCst);
+        match self.result.try_recv() {
+            Ok(result) => Progress::Done(result),
+            Err(oneshot::error::TryRecvError::Empty) => Progress::Running,
+            Err(oneshot::error::TryRecvError::Closed) => Progress::Lost,
+        }
+    }
+
+    pub(super) async fn finish(&mut self) -> Progress<T> {
+        (&mut self.result).await.map_or(Progress::Lost, Progress::Done)
+    }
+
+    pub(super) fn is_slow(&self) -> bool {
+        self.began.elapsed() >= REPORTED_AFTER
+    }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Background {
+    /// Gives every project a new turn.
+    pub(super) fn begin_pass(&mut self) {
+        self.busy = self.batches.keys().cloned().collect();
+        self.committed.clear();
+        self.unfinished_sets.clear();
+        self.pinned.clear();
+        lock(&self.other_revisions).retain(|_, (_, wanted_at)| wanted_at.elapsed() < UNWANTED_AFTER);
+        (self.turns, self.waited) = Default::default();
+    }
+
+    pub(super) fn turn_left(&self, project: &str) -> Duration {
+        lock(&self.turns).left(project)
+    }
+
+    pub(super) fn charge(&self, project: &str, waited: Duration) {
+        lock(&self.turns).charge(project, waited);
+    }
+
+    pub(super) fn note_wait(&self, waited: Duration) {
+        *lock(&self.waited) += waited;
+    }
+
+    pub(super) fn waited(&self) -> Duration {
+        *lock(&self.waited)
+    }
+
+    pub(super) fn has_other_revisions(&self) -> bool {
+        !lock(&self.other_revisions).is_empty()
+    }
+
+    /// Returns whether an Application must wait for the unfinished work of its project or ApplicationSet.
+    pub(super) fn defers(&self, state: &State, name: &NamespacedName) -> bool {
+        if self.busy.is_empty() && self.unfinished_sets.is_empty() {
+            return false;
+        }
+        let key = ObjectKey::application(name);
+        self.backlog.is_running(&key)
+            || state.object(&key).is_some_and(|record| {
+                self.busy.contains(record.project())
+                    || record.owners.iter().any(|set| self.unfinished_sets.contains(set))
+            })
+    }
+
+    /// Returns whether an Application must not follow a commit that does not affect it. A rollout starts only when its
+    /// members are at one commit, and the unfinished ones are at an earlier one.
+    pub(super) fn keeps_commit(&self, state: &State, name: &NamespacedName) -> bool {
+        let is_pinned = || {
+            let record = state.object(&ObjectKey::application(name));
+            record.is_some_and(|record| record.owners.iter().any(|set| self.pinned.contains_key(set)))
+        };
+        (self.defers(state, name) || (!self.pinned.is_empty() && is_pinned())) && state.is_tracked(name)
+    }
+
+    /// Returns whether a sync or refresh must wait, because the Application's target is about to be replaced.
+    pub(super) fn delays_requests(&self, name: &NamespacedName) -> bool {
+        self.backlog.is_held(name) || (self.backlog.is_unfinished(name) && !self.committed.contains(name))
     }
 }
 
 impl Planner {
-    /// Returns whether the pass must end now. `finished` is the number of results in the current group.
-    pub(super) fn must_yield(&mut self, state: &State, pass: &mut PassProgress, finished: usize) -> bool {
-        if Instant::now() < pass.check_at {
-            return false;
+    /// Waits for work until the project's turn is over. A project that is alone has no turns.
+    pub(super) async fn await_turn<T: Send + 'static>(&self, project: &str, work: &mut Work<T>) -> Progress<T> {
+        if work.is_detached.load(Ordering::SeqCst) {
+            return work.check();
         }
-        let slow = self.turns.overdue(state, &pass.remaining, &self.renderer.spent_time(), pass.began.elapsed());
-        if let Some(slow) = slow.filter(|slow| self.is_another_waiting(state, &pass.remaining, slow)) {
-            tracing::info!(projects = ?slow, "rendering is slow, and continues after the changes of other projects");
-            self.turns.interrupt(slow, finished);
-            pass.is_interrupted = true;
-        }
-        pass.check_at = Instant::now() + CHECK_INTERVAL;
-        pass.is_interrupted
+        let (began, mut limit) = (Instant::now(), self.background.turn_left(project));
+        let progress = loop {
+            match timeout(limit, work.finish()).await {
+                Ok(progress) => break progress,
+                Err(_) if turns::is_shared(&self.replica.state()) => {
+                    self.count_throttling(project);
+                    break work.check();
+                }
+                Err(_) => limit = TURN,
+            }
+        };
+        self.background.charge(project, began.elapsed());
+        self.background.note_wait(began.elapsed());
+        progress
     }
 
-    /// Returns whether a project other than `slow` has work for the planner. `before` is the state of this pass.
-    fn is_another_waiting(&self, before: &State, remaining: &BTreeSet<NamespacedName>, slow: &LinkedProjects) -> bool {
-        let (now, asking) = (self.replica.state(), BTreeSet::from_iter(self.application_index.asking()));
-        let mut applications = now.objects(Kind::Application, None).filter(|(_, it)| !slow.contains(it.project()));
-        let has_application = applications.any(|(key, record)| {
-            let mut sources = self.tracker.planned_sources(&key.name, record).into_iter().flatten();
-            remaining.contains(&key.name)
-                || asking.contains(&key.name)
-                || self.tracker.is_incomplete(&key.name)
-                || before.object(key).is_none_or(|known| known.head_id() != record.head_id())
-                || sources.any(|(reference, _)| self.watches.has_changed(reference))
-        });
-        has_application
-            || now.objects(Kind::ApplicationSet, None).any(|(key, set)| {
-                before.object(key).is_none_or(|known| known.generation != set.generation)
-                    && !slow.contains(project_or_default(&set.footprint().project))
-            })
+    pub(super) fn count_throttling(&self, project: &str) {
+        tracing::info!(project, "the project's turn is over; its generators and renders continue in the background");
+        self.renderer.metrics().throttled.increment([project]);
+    }
+
+    /// Returns the result of the render with the digest `inputs`, or `Ok(None)` while it continues in the background.
+    pub(super) async fn render_in_turn(
+        &self,
+        (project, inputs): (&str, Digest),
+        render: impl Future<Output = OtherRevision> + Send + 'static,
+    ) -> OtherRevision {
+        let known = lock(&self.background.other_revisions).remove(&inputs);
+        let mut work = known.map_or_else(|| Work::spawn(self.watches.signal(), render), |(work, _)| work);
+        match self.await_turn(project, &mut work).await {
+            Progress::Done(result) => result,
+            Progress::Lost => Err("the render task ended abnormally".to_owned()),
+            Progress::Running => {
+                lock(&self.background.other_revisions).insert(inputs, (work, Instant::now()));
+                Ok(None)
+            }
+        }
+    }
+
+    /// Sets the condition `Throttled` of some Applications, or removes it.
+    pub(super) async fn report_throttling(&self, names: &[NamespacedName], reason: Option<Throttling>) {
+        let changes = turns::report_applications(&self.replica.state(), names, reason);
+        let Some(rollout) = changes.first().map(|first| first.change.application.clone()) else { return };
+        // Changes without a target create no Rollout.
+        let (owner, rollout_uid, cause) = (ObjectKey::application(&rollout), String::new(), RolloutCause::Commit);
+        self.propose("plan", Command::Activate { rollout, rollout_uid, owner, cause, parts: 0, changes }).await;
     }
 }

@@ -93,9 +93,14 @@ impl Watches {
         self.refs.get(key).map_or(RefSnapshot::PENDING, |watched| snapshot(&watched.current))
     }
 
-    /// Returns whether a reference has another commit than the one that this pass uses.
-    pub(super) fn has_changed(&self, key: &RefKey) -> bool {
-        self.refs.get(key).is_some_and(|watched| watched.state.borrow().commit != watched.current.commit)
+    /// Returns the references that this pass has used so far.
+    pub(super) fn used(&self) -> BTreeSet<RefKey> {
+        self.used.clone()
+    }
+
+    /// Returns the signal that starts another pass.
+    pub(super) fn signal(&self) -> Arc<Notify> {
+        Arc::clone(&self.changed)
     }
 
     pub(super) async fn watch_ref(&mut self, repository: &Repository, reference: &str) -> RefState {

@@ -3,7 +3,7 @@
 
 use std::{
     sync::{Arc, atomic::AtomicBool},
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use serde_json::Value;
@@ -22,7 +22,6 @@ use super::{
     AttemptError, OpenedSource, ReadPaths, RenderReads, Renderer, Rendering,
     cache::{CacheKey, CachedRender},
     inputs::{self, ReadSource},
-    plugin_jobs::lock,
     sops,
     timeouts::CancellableTree,
 };
@@ -101,7 +100,6 @@ impl Work {
         let (metrics, started) = (&self.renderer.metrics, Instant::now());
         let sources = self.render();
         metrics.observe_worker(started.elapsed());
-        self.charge(started.elapsed());
         for (index, rendered) in sources?.into_iter().enumerate() {
             let found = rendered.map(|mut rendered| {
                 metrics.peaks.observe_reads(rendered.usage);
@@ -150,13 +148,6 @@ impl Work {
         });
         let rendering = self.rendering(&shared, own);
         Ok(Attempt::New(Box::new(UnstoredBundle { bundle, shared, rendering })))
-    }
-
-    /// Adds a render to its project's time, unless it is for a plan.
-    fn charge(&self, time: Duration) {
-        if let Some(part) = self.parts.first().filter(|_| self.renderer.captured.is_none()) {
-            *lock(&self.renderer.spent).entry(part.environment.project_name.clone()).or_default() += time;
-        }
     }
 
     /// Returns for each source whether its commit ID can appear in the manifests. An override file can name it too.

@@ -119,3 +119,8 @@ fn a_limited_tenant_waits_although_a_slot_is_free() {
     collect(&mut waiters, &mut served);
     assert!(waiters.is_empty());
 }
+
+#[test]
+fn the_roles_of_a_project_are_one_tenant() {
+    assert_eq!(["proj:shop:a", "proj:shop:b", "ann:x"].map(tenant_of), ["proj:shop", "proj:shop", "ann:x"]);
+}

@@ -166,6 +166,12 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "Wait, or resolve the cause that the message names.",
     },
     CatalogueEntry {
+        name: conditions::THROTTLED,
+        meaning: "The project's changes take longer to render than its [turn](limits.md#shares-of-projects), and continue \
+                  in the background. An ApplicationSet with slow generators has this condition too.",
+        next_step: "Wait, or make the project's charts and generators faster.",
+    },
+    CatalogueEntry {
         name: conditions::UNSUPPORTED_WARNING,
         meaning: "The spec uses a field or option that Windlass ignores.",
         next_step: "Remove the field, or replace it with a [supported setting](argo-cd-compatibility.md).",

@@ -57,6 +57,8 @@ pub const STATUS_OUTDATED: &str = "StatusOutdated";
 pub const SYNC_ERROR: &str = "SyncError";
 /// Windlass only: a sync is waiting, for example for a sync window or another Application.
 pub const SYNC_PENDING: &str = "SyncPending";
+/// Windlass only: the hub renders the project's changes in the background, because they take longer than its turn.
+pub const THROTTLED: &str = "Throttled";
 /// Windlass only: the spec uses a field or option that Windlass ignores.
 pub const UNSUPPORTED_WARNING: &str = "UnsupportedWarning";
 /// Windlass only: an app-of-apps parent lacks the right to write one of its objects on the hub.

@@ -50,12 +50,14 @@ impl<S: SourceTypes> Tracker<S> {
     }
 
     /// Returns the Applications that must be planned again because a reference changed to `now`, and marks the others
-    /// as up to date. `changes` has the paths that differ from each earlier commit that could be compared.
+    /// as up to date. `changes` has the paths that differ from each earlier commit that could be compared. An
+    /// Application for which `must_stay` is true keeps its commit, and is returned too.
     pub fn move_reference(
         &mut self,
         key: S::Key,
         now: RefSnapshot<S::Commit>,
         changes: &BTreeMap<S::Commit, BTreeSet<String>>,
+        must_stay: impl Fn(&NamespacedName) -> bool,
     ) -> Vec<NamespacedName> {
         let PlannedSource { key, state: now } = self.source(key, now);
         let changes: BTreeMap<&S::Commit, BTreeSet<u64>> =
@@ -64,7 +66,9 @@ impl<S: SourceTypes> Tracker<S> {
         for (name, seen) in &mut self.planned {
             for source in seen.sources.iter_mut().filter(|source| source.has_key(&key) && source.state != now) {
                 match (source.state.polled_commit().and_then(|old| changes.get(old)), &seen.read, &revision) {
-                    (Some(changed), Some(read), Some(revision)) if !read.iter().any(|path| changed.contains(path)) => {
+                    (Some(changed), Some(read), Some(revision))
+                        if !read.iter().any(|path| changed.contains(path)) && !must_stay(name) =>
+                    {
                         source.state = Arc::clone(&now);
                         self.renders.advance(name, revision);
                     }

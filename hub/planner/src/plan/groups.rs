@@ -1,0 +1,236 @@
+//! Renders a group of Applications within the turns of their projects, and commits the results together.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use tokio::time::Instant;
+use windlass_decide::{
+    planner::{
+        self, Applications, SourceResolution,
+        tracker::{PlanOutcome, Planning},
+        turns::{self, Removal, TURN, Throttling},
+    },
+    quotas::Room,
+};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
+use windlass_hub_state::repositories::Repositories;
+use windlass_model::{ids::NamespacedName, manifest::ResourceKey};
+
+use super::{Planner, applications::PlanResult, data_moves::exposes_data, proposals::Proposals, tracked_refs::Polled};
+
+/// The maximum number of Applications that are being rendered or stored at one time. It far exceeds the number of
+/// workers, so that many bundles share one fsync.
+const IN_FLIGHT: usize = 512;
+/// The approximate number of Applications that are planned as one group. Once it is reached, the Applications of other
+/// owners wait for the next group.
+pub(super) const GROUP: usize = 1_000;
+/// The interval at which a group checks whether a turn is over.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The results of one group that are not committed yet.
+pub(super) struct GroupCommit {
+    state: Arc<State>,
+    proposals: Proposals,
+    /// Failures are committed first, so that no other Application prunes resources that a failed Application may now want.
+    failures: Proposals,
+    outcomes: Vec<(PlanOutcome<Polled>, Option<Room>)>,
+    /// The results that may have to wait for work in the background.
+    removing: Vec<(PlanResult, Removal)>,
+    started_at: Instant,
+    /// The number of the pass that has read the commits.
+    pass: u64,
+}
+
+impl GroupCommit {
+    pub(super) fn new(planner: &Planner, state: &Arc<State>, pass: u64) -> Self {
+        let proposals = || Proposals::new(&planner.replica, &planner.renderer, Arc::clone(state));
+        let (state, outcomes, removing, started_at) = (Arc::clone(state), Vec::new(), Vec::new(), Instant::now());
+        Self { state, proposals: proposals(), failures: proposals(), outcomes, removing, started_at, pass }
+    }
+}
+
+/// The projects that a group is still waiting for.
+struct OpenProjects<'a> {
+    /// The number of Applications without a result.
+    counts: BTreeMap<&'a str, usize>,
+    began: Instant,
+    check_at: Instant,
+}
+
+impl<'a> OpenProjects<'a> {
+    fn of(state: &'a State, group: &[NamespacedName]) -> Self {
+        let (mut counts, began) = (BTreeMap::new(), Instant::now());
+        for record in group.iter().filter_map(|name| state.object(&ObjectKey::application(name))) {
+            *counts.entry(record.project()).or_default() += 1;
+        }
+        Self { counts, began, check_at: began + CHECK_INTERVAL }
+    }
+
+    fn finish_one(&mut self, planner: &Planner, project: &str) {
+        let Some(count) = self.counts.get_mut(project) else { return };
+        *count -= 1;
+        if *count == 0 {
+            self.counts.remove(project);
+            planner.background.charge(project, self.began.elapsed());
+        }
+    }
+
+    /// Fails with the projects whose turn is over.
+    fn check(&mut self, planner: &Planner) -> Result<(), Vec<String>> {
+        if Instant::now() < self.check_at {
+            return Ok(());
+        }
+        let is_over = |project: &&&str| planner.background.turn_left(project) <= self.began.elapsed();
+        let overdue: Vec<String> = self.counts.keys().filter(is_over).map(|project| (*project).to_owned()).collect();
+        if !overdue.is_empty() && turns::is_shared(&planner.replica.state()) {
+            planner.background.note_wait(self.began.elapsed());
+            return Err(overdue);
+        }
+        self.check_at = Instant::now() + if overdue.is_empty() { CHECK_INTERVAL } else { TURN };
+        Ok(())
+    }
+}
+
+impl Planner {
+    /// Renders a group of Applications and proposes the changes. Returns whether all changes were committed.
+    ///
+    /// # Errors
+    /// Returns the projects whose turn is over. Nothing has been committed then.
+    pub(super) async fn plan_group(
+        &mut self,
+        state: &Arc<State>,
+        applications: &Applications,
+        group: &[NamespacedName],
+        repositories: &Arc<Repositories>,
+    ) -> Result<bool, Vec<String>> {
+        let (mut rendering, mut names) = (FuturesUnordered::new(), group.iter());
+        let mut commit = GroupCommit::new(self, state, self.background.backlog.pass());
+        let mut open = OpenProjects::of(state, group);
+        loop {
+            while rendering.len() < IN_FLIGHT
+                && let Some(name) = names.next()
+            {
+                // Yield regularly, so that thousands of Applications do not block a runtime thread.
+                tokio::task::consume_budget().await;
+                open.check(self)?;
+                let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
+                if self.begin_application(applications, (name, record), &mut commit).await == Planning::Skipped {
+                    open.finish_one(self, record.project());
+                    continue;
+                }
+                let job = self.job(applications, name, record, repositories).await;
+                rendering.push(job.run(self.renderer.clone()));
+            }
+            open.check(self)?;
+            let Ok(next) = tokio::time::timeout(CHECK_INTERVAL, rendering.next()).await else { continue };
+            let Some(result) = next else { break };
+            open.finish_one(self, result.outcome.record.project());
+            self.add_result(&mut commit, result).await;
+        }
+        Ok(self.commit_group(applications, group, commit).await)
+    }
+
+    /// Returns how an Application is planned. A paused one gets its initial status.
+    pub(super) async fn begin_application(
+        &mut self,
+        applications: &Applications,
+        (name, record): (&NamespacedName, &ObjectRecord),
+        commit: &mut GroupCommit,
+    ) -> Planning {
+        let planning = self.tracker.planning(&commit.state, applications, name, record);
+        if planning != Planning::Stored
+            && let Some(change) = planner::initial_skipped_status(&commit.state, name, record)
+        {
+            commit.proposals.add(record, change, &SourceResolution::Nothing, None).await;
+        }
+        planning
+    }
+
+    pub(super) async fn add_result(&mut self, commit: &mut GroupCommit, result: PlanResult) {
+        let may_wait = !self.background.backlog.is_empty() && !self.tracker.is_paused(&result.outcome.name);
+        let removal = match result.outcome.change.as_ref().filter(|_| may_wait) {
+            Some((change, _)) => self.removal(&commit.state, change, commit.pass).await,
+            None => None,
+        };
+        if let Some(removal) = removal {
+            commit.removing.push((result, removal));
+            return;
+        }
+        if result.outcome.change.is_some() {
+            self.background.backlog.release(&result.outcome.name);
+        }
+        self.stage_result(commit, result).await;
+    }
+
+    /// Returns the resources that a change removes from the target, if there are any.
+    async fn removal(&self, state: &State, change: &TargetChange, pass: u64) -> Option<Removal> {
+        let known = state.assignment(&change.application)?;
+        let (old, bundle) = (known.target.as_ref()?.digest, change.target.as_ref()?.digest);
+        let keeps_namespace = known.namespace == change.namespace;
+        if old == bundle && keeps_namespace {
+            return None;
+        }
+        let indexes = self.renderer.indexes(vec![old, bundle]).await?;
+        let [old, new] = indexes.as_slice() else { return None };
+        let kept: BTreeSet<&ResourceKey> =
+            new.iter().map(|it| &it.key).filter(|key| keeps_namespace || !key.namespace.is_empty()).collect();
+        let resources: Vec<_> = old.iter().map(|it| &it.key).filter(|key| !kept.contains(key)).cloned().collect();
+        (!resources.is_empty()).then_some(Removal { bundle, resources, pass })
+    }
+
+    async fn stage_result(&mut self, commit: &mut GroupCommit, result: PlanResult) {
+        let PlanResult { mut outcome, lease, rerendered, removes_data, awaited_room } = result;
+        commit.proposals.add_rerendered(rerendered);
+        if self.tracker.is_paused(&outcome.name) {
+            commit.proposals.keep(lease);
+        } else if let Some((mut change, found)) = outcome.change.take() {
+            let removes_data = removes_data || exposes_data(&self.renderer, &commit.state, &change).await;
+            self.postpone_data_pruning((&commit.state, &outcome.record), &mut change, removes_data, commit.started_at);
+            let to = if change.target.is_some() { &mut commit.proposals } else { &mut commit.failures };
+            to.add(&outcome.record, change, &found, lease).await;
+        }
+        commit.outcomes.push((outcome, awaited_room));
+    }
+
+    /// Proposes the changes of a group. Returns whether all were committed.
+    pub(super) async fn commit_group(
+        &mut self,
+        applications: &Applications,
+        group: &[NamespacedName],
+        mut commit: GroupCommit,
+    ) -> bool {
+        let removing = std::mem::take(&mut commit.removing);
+        let removals = removing.iter().map(|(it, removal)| (it.outcome.name.clone(), removal.clone())).collect();
+        let held = self.background.backlog.hold(&commit.state, applications, removals);
+        for (result, _) in removing {
+            if !held.contains(&result.outcome.name) {
+                self.stage_result(&mut commit, result).await;
+            }
+        }
+        let others = match commit.failures.finish().await {
+            Some(_) => commit.proposals.finish().await,
+            None => None,
+        };
+        let Some(others) = others else {
+            self.tracker.retry(group.iter().cloned());
+            return false;
+        };
+        for (outcome, room) in commit.outcomes {
+            match room {
+                Some(room) => self.awaiting_room.insert(outcome.name.clone(), room),
+                None => self.awaiting_room.remove(&outcome.name),
+            };
+            self.tracker.commit(outcome);
+        }
+        let held = Vec::from_iter(held);
+        if !held.is_empty() {
+            self.report_throttling(&held, Some(Throttling::Receiver)).await;
+        }
+        self.tracker.retry(others.into_iter().chain(held));
+        true
+    }
+}
