@@ -2,10 +2,18 @@
 
 use windlass_hub_core::state::{AssignmentRecord, State};
 use windlass_model::ids::{Epoch, Generation, NamespacedName};
-use windlass_protocol::message::{Assignment, Delta};
+use windlass_protocol::{
+    codec,
+    message::{Assignment, Delta},
+};
 
 /// The maximum number of assignments in one delta message. With typical field sizes, this is far below the frame limit.
 const PART_ASSIGNMENTS_MAX: usize = 50;
+/// The size of the assignments in one delta message, unless it has only one. The rest is left for tombstones and names.
+const PART_BYTES_MAX: usize = 128 * 1024;
+/// The size of the largest assignment that fits into a message. Sending a larger one would end every session, and with it
+/// the deployments of all projects.
+const ASSIGNMENT_BYTES_MAX: usize = 1_000 * 1024;
 
 /// Returns the messages that bring an agent from `epoch` and `generation` to the current desired state. The last
 /// message is marked as complete. The list is empty if the cluster is unknown.
@@ -41,11 +49,21 @@ fn parts(state: &State, cluster: &str, (epoch, generation): (Epoch, Generation),
     let assigned = changed.iter().map(|(name, assignment)| assignment.assignment(name));
     let assignments: Vec<Assignment> = assigned.chain(ended.map(|(name, record)| as_applied(name, record))).collect();
     let part = || Delta { epoch: state.meta().epoch, from, to: record.generation, ..Delta::default() };
-    let mut parts = Vec::new();
-    for chunk in assignments.chunks(PART_ASSIGNMENTS_MAX) {
-        parts.push(Delta { assignments: chunk.to_vec(), ..part() });
+    let (mut parts, mut last, mut bytes) = (Vec::new(), part(), 0);
+    for assignment in assignments {
+        let Ok(size) = codec::to_bytes(&assignment, ASSIGNMENT_BYTES_MAX).map(|encoded| encoded.len()) else {
+            continue;
+        };
+        if last.assignments.len() >= PART_ASSIGNMENTS_MAX || (bytes > 0 && bytes + size > PART_BYTES_MAX) {
+            parts.push(std::mem::replace(&mut last, part()));
+            bytes = 0;
+        }
+        last.assignments.push(assignment);
+        bytes += size;
     }
-    let mut last = parts.pop().unwrap_or_else(part);
+    if bytes > PART_BYTES_MAX {
+        parts.push(std::mem::replace(&mut last, part()));
+    }
     // Resending a tombstone is safe, because deletion is idempotent.
     let tombstones = record.tombstones.iter().filter(|(ended_at, _)| whole || **ended_at > from);
     last.tombstones = tombstones.map(|(_, it)| it).filter(|it| !state.is_tombstone_withheld(it)).cloned().collect();
@@ -69,4 +87,25 @@ fn as_applied(name: &NamespacedName, record: &AssignmentRecord) -> Assignment {
     let applied = record.receipt.as_ref().and_then(|receipt| receipt.applied);
     let released = record.bundles().find(|bundle| Some(bundle.digest) == applied).cloned();
     Assignment { target: None, released, last_good: None, operation: None, ..record.assignment(name) }
+}
+
+#[cfg(test)]
+mod tests {
+    use windlass_hub_core::{ObjectKey, command::TargetChange};
+
+    use super::*;
+    use crate::tests::apply::{CLUSTER, Hub, change};
+
+    #[test]
+    fn large_assignments_are_sent_in_messages_that_fit_into_a_frame() {
+        let mut hub = Hub::new();
+        for (name, bytes) in [("a", 600_000), ("b", 600_000), ("c", 1), ("d", 2_000_000)] {
+            hub.application(name, name, &[]);
+            let change = TargetChange { namespace: "x".repeat(bytes), ..change(name, name, "v1", true) };
+            hub.activate(change.application.clone(), ObjectKey::application(&change.application), change).unwrap();
+        }
+        let parts = delta(&hub.state, CLUSTER, hub.state.meta().epoch, Generation::ZERO);
+        assert!(parts.iter().all(|part| codec::to_bytes(part, 1 << 20).is_ok()));
+        assert_eq!(parts.iter().map(|part| part.assignments.len()).sum::<usize>(), 3);
+    }
 }

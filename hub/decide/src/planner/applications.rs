@@ -44,6 +44,12 @@ const CONDITION_CHARS_MAX: usize = 4_000;
 /// The maximum size of the selectors in `ignoreDifferences`, counted once for each field, as a version copies them.
 const IGNORE_SELECTOR_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// The length from which a destination namespace is refused. No valid name comes close.
+const NAMESPACE_BYTES_MAX: usize = 253;
+/// The maximum size of one Application's change. A larger one fits neither into a log entry nor into a message to an agent,
+/// and would fail together with the changes of other projects.
+const CHANGE_BYTES_MAX: usize = 900 * 1024;
+
 /// The projects and clusters that are needed to plan Applications, read once per planning pass.
 #[derive(Debug)]
 pub struct Applications {
@@ -191,6 +197,10 @@ impl Applications {
     pub fn prepare(&self, name: &NamespacedName, record: &ObjectRecord) -> PreparedApplication {
         let value = record.value_without_status();
         let mut change = unplanned(&self.control_namespace, name, record, &value);
+        if change.namespace.len() > NAMESPACE_BYTES_MAX {
+            let message = "spec.destination.namespace: the name is too long for a namespace".to_owned();
+            return blocked(TargetChange { namespace: String::new(), ..change }, vec![invalid(message)]);
+        }
         let spec = value.get("spec").cloned().unwrap_or_default();
         let mut spec = match parse::<ApplicationSpec>("spec", &spec) {
             Ok(parsed) => parsed.value,
@@ -499,6 +509,14 @@ pub fn with_sources(record: &ObjectRecord, sync: &SyncOperation) -> Option<Objec
 pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: TargetChange) -> Option<PlannedChange> {
     if let Some(message) = crate::rollouts::oversized_rules_message(state, &change) {
         change = TargetChange { cluster: None, target: None, conditions: vec![invalid(message)], ..change };
+    }
+    if windlass_protocol::codec::to_bytes(&change, CHANGE_BYTES_MAX).is_err() {
+        let message = format!(
+            "the sync policy, project permissions, images and messages of the Application exceed {CHANGE_BYTES_MAX} bytes: \
+             shorten them"
+        );
+        let (conditions, policy, images) = (vec![invalid(message)], AssignmentPolicy::default(), Vec::new());
+        change = TargetChange { cluster: None, target: None, conditions, policy, images, ..change };
     }
     encode_comparison_errors(state, &mut change.conditions);
     if state.is_tracked(&change.application) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use windlass_hub_core::{
     apply::{PLAN_PARTS_MAX, ROLLOUT_MEMBERS_MAX},
-    command::{Command, PlannedChange, TargetChange},
+    command::{Command, ENVELOPE_BYTES_MAX, PlannedChange, TargetChange},
     feature::Feature,
     gating::PolicyIndex,
     state::{ObjectKey, ObjectRecord, Owner, State},
@@ -190,14 +190,6 @@ pub fn proceed(state: &State, calendar: &dyn Calendar) -> Option<Command> {
 
 /// Estimates the encoded size of a change in bytes.
 fn size(change: &TargetChange) -> usize {
-    let conditions: usize = change.conditions.iter().map(|condition| condition.message.len() + 64).sum();
-    let images: usize = change.images.iter().map(|image| image.len() + 8).sum();
-    let ignored: usize = change.policy.ignore_differences.iter().map(|json| json.to_string().len()).sum();
-    let permitted = &change.policy.permitted;
-    let patterns = permitted.cluster_allow.len()
-        + permitted.cluster_deny.len()
-        + permitted.namespace_allow.as_ref().map_or(0, Vec::len)
-        + permitted.namespace_deny.len()
-        + permitted.namespaces.len();
-    1024 + conditions + images + ignored + patterns * 64
+    windlass_protocol::codec::to_bytes(change, ENVELOPE_BYTES_MAX).map_or(ENVELOPE_BYTES_MAX, |bytes| bytes.len())
+        + 1024
 }
