@@ -45,7 +45,10 @@ use windlass_model::{
     ids::{NamespacedName, StateRevision},
     manifest,
     permitted::Permitted,
-    resource::{DELETION_APPROVED_ANNOTATION, HELD_FINALIZER, Kind, SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION},
+    resource::{
+        AppProjectSpec, DELETION_APPROVED_ANNOTATION, HELD_FINALIZER, Kind, SETTINGS_CONFIG_MAP,
+        SKIP_RECONCILE_ANNOTATION,
+    },
     status::ComparisonReason,
     windows::{CHANGES_MAX, HORIZON, Moment, SyncWindowSchedule, Windows},
 };
@@ -293,13 +296,15 @@ struct RulesBuilder<'a> {
     /// The cluster's URLs and name, if impersonation is enabled.
     accounts: Option<&'a [String]>,
     tables: BTreeMap<Windows, SyncWindowSchedule>,
+    /// The projects by name. A large one must not be parsed again for each of its Applications.
+    projects: BTreeMap<String, Option<AppProjectSpec>>,
 }
 
 impl<'a> RulesBuilder<'a> {
     fn new(state: &'a State, moment: Moment<'a>, detail: WindowDetail, names: &'a [String]) -> Self {
         let accounts = accounts::is_on(state).then_some(names);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
-        Self { state, moment, detail, has_windows, accounts, tables: BTreeMap::new() }
+        Self { state, moment, detail, has_windows, accounts, tables: BTreeMap::new(), projects: BTreeMap::new() }
     }
 
     fn rules_for(&mut self, name: &NamespacedName, record: &ObjectRecord) -> ApplicationRules {
@@ -313,7 +318,9 @@ impl<'a> RulesBuilder<'a> {
         rules.has_pending_prune = record.status_flags().has_pending_prune;
         origins::add(self.state, name, record, &mut rules);
         if self.has_windows {
-            let windows = windows::of_application(self.state, record, &name.name);
+            let read = || windows::project_spec(self.state, record.project());
+            let project = self.projects.entry(record.project().to_owned()).or_insert_with(read);
+            let windows = project.as_ref().map(|it| windows::in_project(it, record, &name.name)).unwrap_or_default();
             rules.windows = (!windows.is_empty()).then(|| self.table(windows));
         }
         rules.acts_as = self.accounts.map(|names| accounts::of(self.state, &record.value(), names));
@@ -358,7 +365,7 @@ fn applications(
     let assigned = state.assignments_of(cluster).map(|(name, _)| name);
     let tombstones = state.cluster(cluster).map(|record| record.tombstones.values());
     let ending = tombstones.into_iter().flatten().map(|tombstone| &tombstone.application);
-    let (mut known, mut projects, mut checks) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+    let (mut known, mut projects, mut checks) = (Vec::new(), BTreeMap::<String, Permitted>::new(), BTreeMap::new());
     let objects = state.assignments_of(cluster).filter_map(|(name, _)| state.object(&ObjectKey::application(name)));
     let contention = std::cell::LazyCell::new(|| Contention::among(objects.map(|record| record.project())));
     let mut check_bytes = FairShare::new(CHECKS_BYTES_MAX);
@@ -372,7 +379,9 @@ fn applications(
         }
         said.dependencies = dependencies::agent_rules(state, cluster, name);
         said.site = is_air_gapped.then(|| rollouts::site_rules(state, name));
-        if record.deleting
+        if record.deleting && projects.contains_key(record.project()) {
+            record.project().clone_into(&mut said.project);
+        } else if record.deleting
             && let Some((project, permitted)) = deletions::permitted(state, cluster, record)
         {
             said.project.clone_from(&project);

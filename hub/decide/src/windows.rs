@@ -7,7 +7,6 @@ use windlass_hub_core::{
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
-    application,
     ids::NamespacedName,
     resource::{AppProjectSpec, Kind},
     windows::{CHANGES_MAX, Moment, Windows},
@@ -20,17 +19,21 @@ use crate::projects::GlobalProjects;
 /// Returns the sync windows that apply to an Application, based on its project and destination.
 #[must_use]
 pub fn of_application(state: &State, application: &ObjectRecord, name: &str) -> Windows {
-    let value = application.value();
-    let project = application::project(&value);
+    project_spec(state, application.project()).map(|spec| in_project(&spec, application, name)).unwrap_or_default()
+}
+
+/// Returns the spec of a project with that of its global projects, unless it can have no sync windows.
+pub(crate) fn project_spec(state: &State, project: &str) -> Option<AppProjectSpec> {
     let globals = GlobalProjects::of(state);
     let project = state.object(&state.control_key(Kind::AppProject, project));
-    let Some(project) = project.filter(|project| has_any(project) || !globals.is_empty()) else {
-        return Windows::default();
-    };
-    let spec = globals.stored_spec(state, project);
-    let Ok(spec) = serde_json::from_value::<AppProjectSpec>(spec) else { return Windows::default() };
-    let destination = json::at(&value, &["spec", "destination"]).cloned().unwrap_or_default();
-    Windows::of(&spec, name, &serde_json::from_value(destination).unwrap_or_default())
+    let project = project.filter(|project| has_any(project) || !globals.is_empty())?;
+    serde_json::from_value(globals.stored_spec(state, project)).ok()
+}
+
+/// Returns the sync windows in the spec of an Application's project that apply to it.
+pub(crate) fn in_project(project: &AppProjectSpec, application: &ObjectRecord, name: &str) -> Windows {
+    let destination = json::remove(&mut application.spec().unwrap_or_default(), &["destination"]).unwrap_or_default();
+    Windows::of(project, name, &serde_json::from_value(destination).unwrap_or_default())
 }
 
 /// Returns whether sync windows keep an Application's agent from applying its rollback now. A user's rollback counts as

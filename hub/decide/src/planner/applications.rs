@@ -197,14 +197,9 @@ impl Applications {
     pub fn prepare(&self, name: &NamespacedName, record: &ObjectRecord) -> PreparedApplication {
         let value = record.value_without_status();
         let mut change = unplanned(&self.control_namespace, name, record, &value);
-        if change.namespace.len() > NAMESPACE_BYTES_MAX {
-            let message = "spec.destination.namespace: the name is too long for a namespace".to_owned();
-            return blocked(TargetChange { namespace: String::new(), ..change }, vec![invalid(message)]);
-        }
-        let spec = value.get("spec").cloned().unwrap_or_default();
-        let mut spec = match parse::<ApplicationSpec>("spec", &spec) {
-            Ok(parsed) => parsed.value,
-            Err(error) => return blocked(change, vec![invalid(error.to_string())]),
+        let mut spec = match parse_spec(&value, &mut change) {
+            Ok(spec) => spec,
+            Err(message) => return blocked(change, vec![invalid(message)]),
         };
         if record.owners.iter().any(|owner| self.rolling.contains(owner)) {
             enable_automation_for_steps(&mut spec);
@@ -608,6 +603,16 @@ fn enable_automation_for_steps(spec: &mut ApplicationSpec) {
     }
 }
 
+/// Parses an Application's spec. A destination namespace that is too long is removed from `change`.
+fn parse_spec(application: &Value, change: &mut TargetChange) -> Result<ApplicationSpec, String> {
+    if change.namespace.len() > NAMESPACE_BYTES_MAX {
+        change.namespace.clear();
+        return Err("spec.destination.namespace: the name is too long for a namespace".to_owned());
+    }
+    let parsed = parse::<ApplicationSpec>("spec", application.get("spec").unwrap_or(&Value::Null));
+    parsed.map(|parsed| parsed.value).map_err(|error| error.to_string())
+}
+
 fn ignore_rules_problem(spec: &ApplicationSpec) -> Option<Condition> {
     let selectors = spec.ignore_differences.iter().map(|it| {
         let fields = it.json_pointers.len() + it.jq_path_expressions.len() + it.managed_fields_managers.len();
@@ -657,7 +662,7 @@ fn denied_kinds(policy: &AssignmentPolicy, destination: &str, kinds: &[(String, 
     denied
 }
 
-fn assignment_policy(spec: &ApplicationSpec, permitted: windlass_model::permitted::Permitted) -> AssignmentPolicy {
+fn assignment_policy(spec: &ApplicationSpec, permitted: Permitted) -> AssignmentPolicy {
     let sync = spec.sync_policy.clone().unwrap_or_default();
     let automated = spec.automated().map(|automated| Automated {
         prune: automated.prune,

@@ -7,7 +7,7 @@ use windlass_hub_core::state::{ObjectKey, State};
 use windlass_protocol::rules::{ApplicationRules, ClusterRules, RULES_BYTES_MAX, SyncIdentity};
 
 /// The size below which a project's settings are not the reason why a document is too large.
-const BLAMED_BYTES_MIN: usize = 16 * 1024;
+const BLAMED_BYTES_MIN: usize = 1_024;
 
 fn size(value: &impl Serialize) -> usize {
     serde_json::to_vec(value).map_or(0, |bytes| bytes.len())
