@@ -16,6 +16,7 @@ mod dependencies;
 mod freezes;
 mod holds;
 mod idempotency;
+mod key_group_bindings;
 pub mod membership;
 mod notifications;
 mod objects;
@@ -408,6 +409,7 @@ impl Transaction {
         self.set_notification_baseline(previous);
         self.refresh_sites(previous);
         self.bind_to_parents(previous);
+        self.bind_key_groups(previous);
         Ok(())
     }
 }

@@ -123,6 +123,8 @@ pub enum Feature {
     OutvotedClocks,
     /// A parent owns a hub object through a binding to its UID, and a setting only through a grant of its project.
     BoundParents,
+    /// The ConfigMap of a key group identifies each member by its UID and age key.
+    BoundKeyGroups,
     /// The problems of hubs are subjects of notifications.
     HubProblems,
     /// Applications are held after a restore, and the generations of clusters have tags.
@@ -200,6 +202,7 @@ impl Feature {
             | Self::ExactLookups
             | Self::OutvotedClocks
             | Self::BoundParents
+            | Self::BoundKeyGroups
             | Self::HubProblems
             | Self::Holds
             | Self::LeaderDependencies

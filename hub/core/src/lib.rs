@@ -61,6 +61,7 @@ pub mod effect;
 pub mod feature;
 pub mod fleet_tokens;
 pub mod gating;
+pub mod key_groups;
 pub mod legacy;
 pub mod names;
 pub mod notifications;

@@ -124,7 +124,7 @@ pub(crate) struct Status {
 }
 
 /// The API path of the hub's status.
-const STATUS: &str = "/apis/windlass.io/v1alpha1/hubstatus";
+pub(super) const STATUS: &str = "/apis/windlass.io/v1alpha1/hubstatus";
 /// The API path that creates join tokens for hubs.
 const TOKENS: &str = "/apis/windlass.io/v1alpha1/hubtokens";
 /// The API path for rotating the root certificate.
@@ -132,7 +132,7 @@ const TRUST: &str = "/apis/windlass.io/v1alpha1/hubtrust";
 /// The API path for the status and rotation of operator keys.
 const KEYS: &str = "/apis/windlass.io/v1alpha1/hubkeys";
 /// The API path for operations on one hub, such as removal and leadership transfer.
-pub(super) const HUBS: &str = "/apis/windlass.io/v1alpha1/hubs";
+const HUBS: &str = "/apis/windlass.io/v1alpha1/hubs";
 
 pub(crate) async fn run(client: &Client, command: Hub, output: &mut Output) -> Result<()> {
     match command {

@@ -17,7 +17,12 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_encryption::{Keyring, Recipient, encrypt_armored};
 use windlass_formats::json;
+use windlass_hub_core::{
+    feature::Feature,
+    key_groups::{HOLDER_PREFIX, ROTATION_DUE},
+};
 use windlass_model::{
+    ids::Epoch,
     manifest,
     resource::Kind,
     sops::{GROUP_ANNOTATION_PREFIX, GroupMembership, KeySource},
@@ -28,7 +33,7 @@ use windlass_sops::fingerprint;
 
 pub(super) use self::entitlement::{is_key_group, keep_membership};
 use self::{
-    entitlement::{HOLDER_PREFIX, generation, holder, holder_key, is_entitled, is_unconfirmed, roster},
+    entitlement::{HubEpoch, generation, holder, holder_key, is_entitled, is_unconfirmed, roster},
     key_file::GroupKeys,
 };
 use super::cluster::recipients::{ClusterSelection, print_rule, recipient_of};
@@ -41,8 +46,6 @@ use crate::{
 const GROUP_LABEL: &str = "windlass.io/key-group";
 /// The maximum length of a group's name, which is a label value and part of an annotation's name.
 const NAME_CHARS_MAX: usize = 63;
-/// The key in a group's ConfigMap that is set from the removal of a member until the next rotation.
-const ROTATION_DUE: &str = "rotationDue";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyGroupCommand {
@@ -171,9 +174,12 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
 }
 
 /// Returns the hub's epoch, which each restore increases.
-async fn epoch(client: &Client) -> Result<u64> {
-    let status = client.get(super::hub::HUBS).await?;
-    json::at(&status, &["status", "epoch"]).and_then(Value::as_u64).context("the hub's status has no epoch")
+async fn epoch(client: &Client) -> Result<HubEpoch> {
+    let status = client.get(super::hub::STATUS).await?;
+    let number = |field: &str| json::at(&status, &["status", field]).and_then(Value::as_u64);
+    let version = number("stateVersion").and_then(|it| u32::try_from(it).ok()).unwrap_or_default();
+    let epoch = Epoch(number("epoch").context("the hub's status has no epoch")?);
+    Ok(HubEpoch { epoch, has_empty_entries: !Feature::BoundKeyGroups.is_in(version) })
 }
 
 async fn rotate(client: &Client, options: &GroupWithKeys, output: &mut Output) -> Result<()> {
@@ -184,7 +190,7 @@ async fn rotate(client: &Client, options: &GroupWithKeys, output: &mut Output) -
     let unconfirmed: Vec<&str> = unconfirmed.map(manifest::name).collect();
     ensure!(
         unconfirmed.is_empty(),
-        "the key was not rotated, because these members predate a restore, an import or an upgrade of the hub, so they may \
+        "the key was not rotated, because these members predate a restore or an import of the group, so they may \
          have been removed since: {}. Confirm each with `windlass key-group add {name}`, or run `windlass key-group remove \
          {name}`",
         unconfirmed.join(", ")
@@ -416,7 +422,9 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
     let records = client.list(Kind::ConfigMap, Some(client.control_namespace().await?), &query).await?;
     let clusters = client.list(Kind::Cluster, None, &Query { selector: None }).await?;
     let memberships: Vec<_> = clusters.iter().map(|cluster| (cluster, GroupMembership::of_cluster(cluster))).collect();
-    let epoch = epoch(client).await?;
+    // Reading the groups does not imply the permission to read the hub's status.
+    let epoch = epoch(client).await.ok();
+    let is_unconfirmed = |record: &Value, cluster: &Value| epoch.is_some_and(|it| is_unconfirmed(record, cluster, it));
     let mut table = Table::new(&["NAME", "KEYS", "STATUS", "MEMBERS"]);
     for record in &records {
         let name = manifest::label(record, GROUP_LABEL).unwrap_or_default();
@@ -424,7 +432,7 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
             let is_current = membership.generation >= generation(record)
                 && membership.cluster_key == fingerprint(ClusterRef::new(cluster).status().recipient());
             let note = if is_current { "" } else { " (outdated)" };
-            let note = if is_unconfirmed(record, cluster, epoch) { " (unconfirmed)" } else { note };
+            let note = if is_unconfirmed(record, cluster) { " (unconfirmed)" } else { note };
             format!("{}{note}", manifest::name(cluster))
         };
         let members = memberships.iter().filter_map(|(cluster, groups)| Some(describe(cluster, groups.get(name)?)));
@@ -436,7 +444,7 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
         let data = record.get("data").and_then(Value::as_object);
         let status = if data.is_some_and(|data| data.keys().any(is_due)) {
             "RotationDue"
-        } else if clusters.iter().any(|cluster| is_unconfirmed(record, cluster, epoch)) {
+        } else if clusters.iter().any(|cluster| is_unconfirmed(record, cluster)) {
             "Unconfirmed"
         } else {
             "Ready"

@@ -5,11 +5,13 @@
 //! must be in the key file too.
 //!
 //! An entry of the ConfigMap is valid only in the hub's epoch in which an administrator added it. A restored or imported
-//! ConfigMap can lack a removal, and so can that of an earlier release.
+//! ConfigMap can lack a removal.
 
 use serde_json::Value;
 use windlass_formats::json;
+use windlass_hub_core::key_groups::{HOLDER_PREFIX, holder_entry};
 use windlass_model::{
+    ids::Epoch,
     manifest,
     resource::Kind,
     sops::{GROUP_ANNOTATION_PREFIX, GROUP_RECORD_PREFIX, GroupMembership},
@@ -19,8 +21,13 @@ use windlass_sops::fingerprint;
 
 use super::key_file::{GroupKeys, Roster};
 
-/// The start of the keys in a group's ConfigMap that name its members. They outlive a deleted Cluster.
-pub(super) const HOLDER_PREFIX: &str = "holder.";
+/// The state of the hub that decides which entries are valid.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HubEpoch {
+    pub(super) epoch: Epoch,
+    /// Whether the hubs have yet to complete the empty entries of an earlier release.
+    pub(super) has_empty_entries: bool,
+}
 
 /// Returns the number of keys according to a group's ConfigMap.
 pub(super) fn generation(record: &Value) -> usize {
@@ -36,8 +43,8 @@ pub(super) fn roster(clusters: &[Value]) -> Roster {
 }
 
 /// Returns the entry of a member in the group's ConfigMap. It does not match a later Cluster with the same name.
-pub(super) fn holder(cluster: &Value, epoch: u64) -> (String, Value) {
-    let identity = format!("{} {} {epoch}", json::text(cluster, &["metadata", "uid"]), cluster_key(cluster));
+pub(super) fn holder(cluster: &Value, hub: HubEpoch) -> (String, Value) {
+    let identity = holder_entry(json::text(cluster, &["metadata", "uid"]), &cluster_key(cluster), hub.epoch);
     (holder_key(cluster), identity.into())
 }
 
@@ -46,23 +53,26 @@ pub(super) fn holder_key(cluster: &Value) -> String {
 }
 
 /// Returns whether a group's ConfigMap has an entry for a cluster that was not made in this epoch.
-pub(super) fn is_unconfirmed(record: &Value, cluster: &Value, epoch: u64) -> bool {
+pub(super) fn is_unconfirmed(record: &Value, cluster: &Value, hub: HubEpoch) -> bool {
     let entry = json::at(record, &["data", holder_key(cluster).as_str()]).and_then(Value::as_str);
-    entry.is_some_and(|entry| !entry.ends_with(&format!(" {epoch}")))
+    let is_current =
+        |entry: &str| entry.ends_with(&format!(" {}", hub.epoch.0)) || (hub.has_empty_entries && entry.is_empty());
+    entry.is_some_and(|entry| !is_current(entry))
 }
 
 /// Returns whether a cluster may receive the newest of `keys`. `record` is the group's ConfigMap, if the hub has one.
 pub(super) fn is_entitled(
     keys: &GroupKeys,
-    (record, epoch): (Option<&Value>, u64),
+    (record, hub): (Option<&Value>, HubEpoch),
     cluster: &Value,
     membership: &GroupMembership,
 ) -> bool {
-    let (name, (entry, identity)) = (manifest::name(cluster), holder(cluster, epoch));
+    let (name, (entry, identity)) = (manifest::name(cluster), holder(cluster, hub));
     let Some(record) = record else { return false };
     keys.has_admitted(membership, name, ClusterRef::new(cluster).status().recipient())
         && !keys.removed.contains(name)
-        && json::at(record, &["data", entry.as_str()]) == Some(&identity)
+        && json::at(record, &["data", entry.as_str()])
+            .is_some_and(|it| *it == identity || (hub.has_empty_entries && it == ""))
         && (generation(record) == keys.generation() || keys.roster.get(name) == Some(&cluster_key(cluster)))
 }
 
@@ -90,7 +100,7 @@ pub(crate) fn keep_membership(kind: Kind, imported: &mut Value, live: Option<&Va
         }
         None if is_key_group(imported) => {
             let data = imported.get_mut("data").and_then(Value::as_object_mut).into_iter().flatten();
-            data.filter(|(key, _)| key.starts_with(HOLDER_PREFIX)).for_each(|(_, entry)| *entry = "".into());
+            data.filter(|(key, _)| key.starts_with(HOLDER_PREFIX)).for_each(|(_, entry)| *entry = "imported".into());
         }
         Some(_) | None => {}
     }
@@ -103,8 +113,12 @@ mod tests {
 
     use super::*;
 
+    const fn at(epoch: u64) -> HubEpoch {
+        HubEpoch { epoch: Epoch(epoch), has_empty_entries: false }
+    }
+
     fn record(generation: usize, holders: &[Value]) -> Value {
-        let mut data: serde_json::Map<String, Value> = holders.iter().map(|it| holder(it, 1)).collect();
+        let mut data: serde_json::Map<String, Value> = holders.iter().map(|it| holder(it, at(1))).collect();
         data.insert("generation".to_owned(), generation.to_string().into());
         json!({"kind": "ConfigMap", "metadata": {"name": "windlass-key-group-a"}, "data": data})
     }
@@ -121,7 +135,7 @@ mod tests {
         // Both Clusters keep their first annotation, as after an edit or a restore of the hub.
         let entitled = |keys: &GroupKeys, record: Option<&Value>| {
             let keys = GroupKeys::parse(&keys.text()).unwrap();
-            [0, 1].map(|index| is_entitled(&keys, (record, 1), &both[index], &annotations[index]))
+            [0, 1].map(|index| is_entitled(&keys, (record, at(1)), &both[index], &annotations[index]))
         };
         let (first, mut reused) = (record(1, &both), both.clone());
         reused[1]["metadata"]["uid"] = json!("earlier");
@@ -129,8 +143,8 @@ mod tests {
         assert_eq!(entitled(&keys, Some(&record(1, &both[..1]))), [true, false], "removed on the hub");
         assert_eq!(entitled(&keys, Some(&record(1, &reused))), [true, false], "a reused name");
         assert_eq!(entitled(&keys, None), [false; 2], "the hub has lost the group");
-        assert!(!is_entitled(&keys, (Some(&first), 2), &both[1], &annotations[1]), "a restored hub");
-        assert_eq!([1, 2].map(|epoch| is_unconfirmed(&first, &both[1], epoch)), [false, true]);
+        assert!(!is_entitled(&keys, (Some(&first), at(2)), &both[1], &annotations[1]), "a restored hub");
+        assert_eq!([1, 2].map(|epoch| is_unconfirmed(&first, &both[1], at(epoch))), [false, true]);
         for (live, expected) in [(Some(record(1, &both[..1])), [true, false]), (None, [false; 2])] {
             let mut imported = first.clone();
             keep_membership(Kind::ConfigMap, &mut imported, live.as_ref());

@@ -2,7 +2,7 @@
 
 use windlass_generate::{GeneratedApplication, GeneratorRun};
 use windlass_hub_core::app_of_apps::{PARENT_PROJECT_ANNOTATION, TRUSTED_PROJECTS, UNTRUSTED_PROJECTS};
-use windlass_model::{ids::Digest, resource::ApplicationSetSpec};
+use windlass_model::{ids::Digest, resource::ApplicationSetSpec, sops::GroupMembership};
 
 use super::*;
 use crate::access::{ADOPTION_ANNOTATION, authorize_run, check_manifest, check_sync};
@@ -132,4 +132,21 @@ fn a_spare_secret_does_not_move_a_cluster_to_its_project() {
         let warning = crate::planner::cluster_secrets::secret_warning(&hub.state, &key_of(&spare), &spare);
         assert_eq!(warning.is_none(), is_linked, "{project}: {warning:?}");
     }
+}
+
+#[test]
+fn the_upgrade_records_which_members_a_key_group_still_has() {
+    let group = config_map("windlass-key-group-prod", &json!({"holder.kept": "", "holder.removed": ""}));
+    let mut hub = Hub::with_root(7, std::slice::from_ref(&group));
+    let membership = GroupMembership { cluster_key: "key".to_owned(), ..GroupMembership::default() };
+    let member = json!({"key-group.windlass.io/prod": serde_json::to_string(&membership).unwrap()});
+    for (name, annotations) in [("kept", member), ("removed", json!({}))] {
+        let metadata = json!({"name": name, "annotations": annotations});
+        let cluster =
+            json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata, "spec": {}});
+        hub.create(Kind::Cluster, "", name, name, cluster).unwrap();
+    }
+    hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+    let data = json!({"holder.kept": "kept key 1", "rotationDue": "true"});
+    assert_eq!(hub.stored_version(&group).unwrap()["data"], data);
 }
