@@ -33,6 +33,8 @@ pub(crate) enum Correction {
     NullLists,
     /// The encrypted values of SOPS files become references, which the agent resolves.
     Sops,
+    /// Manifests and Helm values in SOPS files may have merge keys, and documents with only comments.
+    SopsYamlSyntax,
 }
 
 impl Correction {
@@ -50,6 +52,7 @@ impl Correction {
             | Self::LiteralComponents
             | Self::NullLists
             | Self::Sops => 7,
+            Self::SopsYamlSyntax => 8,
         }
     }
 }

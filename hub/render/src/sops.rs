@@ -52,6 +52,8 @@ pub(crate) struct SopsFiles {
     files: BTreeMap<String, SopsFile>,
     /// The decrypted Helm values, which no message may quote.
     decrypted: Vec<String>,
+    /// Whether [`Correction::SopsYamlSyntax`] applies.
+    has_yaml_syntax: bool,
 }
 
 fn refusal(error: impl ToString) -> Problem {
@@ -78,7 +80,13 @@ fn has_encrypted_value(value: &Value) -> bool {
 impl SopsFiles {
     pub(crate) fn new(environment: &RecordedEnvironment<'_>) -> Self {
         let is_enabled = environment.corrections.has(Correction::Sops) && !environment.allows_unresolved_secrets;
-        Self { options: is_enabled.then(|| environment.sops.clone()), ..Self::default() }
+        let has_yaml_syntax = environment.corrections.has(Correction::SopsYamlSyntax);
+        Self { options: is_enabled.then(|| environment.sops.clone()), has_yaml_syntax, ..Self::default() }
+    }
+
+    /// Parses a file of manifests or Helm values.
+    fn parse_input(&self, path: &str, text: &str) -> Result<SopsFile, SopsError> {
+        SopsFile::parse(path, text).map(|file| if self.has_yaml_syntax { file.into_yaml_input() } else { file })
     }
 
     pub(crate) const fn is_enabled(&self) -> bool {
@@ -124,7 +132,7 @@ impl SopsFiles {
                 return Err(refusal(ResourceError::Field(field.to_owned())).in_file(path));
             }
         }
-        let file = SopsFile::parse(path, text).map_err(|error| refusal(error).in_file(path))?;
+        let file = self.parse_input(path, text).map_err(|error| refusal(error).in_file(path))?;
         let replaced = file.with_references();
         self.add(&file);
         Ok(Some(replaced))
@@ -162,7 +170,7 @@ impl SopsFiles {
     ) -> Result<Arc<[u8]>, Problem> {
         let (Some(options), Some(text)) = (&self.options, encrypted_text(&content)) else { return Ok(content) };
         let here = |error: SopsError| refusal(error).in_file(path);
-        let file = SopsFile::parse(path, text).map_err(here)?;
+        let file = self.parse_input(path, text).map_err(here)?;
         match &options.helm {
             HelmSecrets::Refuse => Ok(content),
             HelmSecrets::Placeholders => Ok(file.with_placeholders().into()),

@@ -147,7 +147,7 @@ impl DecryptedFile {
     /// Returns the decrypted file in its own format, without comments.
     #[must_use]
     pub fn content(&self) -> Vec<u8> {
-        emit::file(self.file.format, &self.file.documents, &self.values)
+        emit::file(&self.file, &self.values)
     }
 
     /// Returns the values that were encrypted, for removing them from messages.

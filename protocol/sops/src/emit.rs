@@ -1,14 +1,19 @@
 //! Writes documents in the format of their file. Values and the order of keys are kept; comments are not.
 
 use crate::{
-    file::Format,
+    file::{Format, SopsFile},
     tree::{Item, Scalar, ValueType},
 };
 
-pub(crate) fn file(format: Format, documents: &[Item], values: &[Scalar]) -> Vec<u8> {
-    let mut writer = Writer { text: String::new(), values };
-    for (index, document) in documents.iter().enumerate() {
-        match format {
+const MERGE_KEY: &str = "<<";
+
+pub(crate) fn file(file: &SopsFile, values: &[Scalar]) -> Vec<u8> {
+    let merges = file.is_yaml_input;
+    let mut writer = Writer { text: String::new(), values, merges };
+    // A document of comments has only the metadata as its content.
+    let is_written = |document: &&Item| !merges || !matches!(document, Item::Map(entries) if entries.is_empty());
+    for (index, document) in file.documents.iter().filter(is_written).enumerate() {
+        match file.format {
             Format::Binary => return values.first().map(|value| value.bytes.clone()).unwrap_or_default(),
             Format::Json => {
                 writer.json(document, 0);
@@ -93,6 +98,8 @@ fn yaml_value(value: &Scalar) -> String {
 struct Writer<'v> {
     text: String,
     values: &'v [Scalar],
+    /// Whether `<<` is written as a merge key. SOPS encrypts it as an ordinary key.
+    merges: bool,
 }
 
 /// The children of a list or mapping, each with its key if it has one.
@@ -133,7 +140,13 @@ impl Writer<'_> {
         };
         self.text.push_str(if is_nested { "\n" } else { "" });
         for (key, child) in children {
-            let start = key.map_or_else(|| "-".to_owned(), |key| format!("{}:", yaml_string(key)));
+            let start = match key {
+                None => "-".to_owned(),
+                Some(MERGE_KEY) if self.merges && matches!(child, Item::Map(_) | Item::List(_)) => {
+                    format!("{MERGE_KEY}:")
+                }
+                Some(key) => format!("{}:", yaml_string(key)),
+            };
             self.text.extend(["    ".repeat(depth), start]);
             self.yaml(child, depth + 1);
         }

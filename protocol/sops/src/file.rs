@@ -42,6 +42,8 @@ pub struct SopsFile {
     pub(crate) documents: Vec<Item>,
     pub(crate) leaves: Vec<Leaf>,
     pub(crate) metadata: Metadata,
+    /// See [`Self::into_yaml_input`].
+    pub(crate) is_yaml_input: bool,
 }
 
 impl fmt::Debug for SopsFile {
@@ -72,7 +74,23 @@ impl SopsFile {
         let mut identity = format!("{format:?} {} {documents:?}", metadata.mac).into_bytes();
         identity.extend(leaves.iter().flat_map(|leaf| Digest::of(&leaf.stored.bytes).0));
         let id = hex::encode(Digest::of(&identity).0.get(..ID_BYTES).unwrap_or_default());
-        Ok(Self { path: path.to_owned(), text: text.to_owned(), id, format, documents, leaves, metadata })
+        Ok(Self {
+            path: path.to_owned(),
+            text: text.to_owned(),
+            id,
+            format,
+            documents,
+            leaves,
+            metadata,
+            is_yaml_input: false,
+        })
+    }
+
+    /// Returns the file for use as manifests or Helm values. Its YAML is then written with merge keys, and without the
+    /// documents that have only comments. The identifier and the positions of the values stay the same.
+    #[must_use]
+    pub fn into_yaml_input(self) -> Self {
+        Self { is_yaml_input: self.format == Format::Yaml, ..self }
     }
 
     #[must_use]
@@ -131,7 +149,7 @@ impl SopsFile {
             true => replace(index, leaf),
             false => leaf.stored.clone(),
         };
-        emit::file(self.format, &self.documents, &self.leaves.iter().enumerate().map(value).collect::<Vec<_>>())
+        emit::file(self, &self.leaves.iter().enumerate().map(value).collect::<Vec<_>>())
     }
 
     /// Returns the top-level keys with the position of their values, which are the variables of a dotenv file.

@@ -17,6 +17,9 @@ const DEPTH_MAX: usize = 64;
 /// The maximum total length of the paths of all values. Long keys above many values would otherwise multiply the memory.
 const PATH_BYTES_MAX: usize = 16 * 1024 * 1024;
 const METADATA_KEY: &str = "sops";
+const LONG_QUOTE: &str = "\"\"\"";
+/// The quotes of keys and values in INI files.
+const INI_QUOTES: [&str; 3] = [LONG_QUOTE, "`", "\""];
 
 /// The parts of a file.
 #[derive(Default)]
@@ -26,6 +29,8 @@ pub(crate) struct ParsedFile {
     /// The metadata under the flat names that dotenv files use, such as `age__list_0__map_enc`.
     pub(crate) metadata: BTreeMap<String, String>,
     path_bytes: usize,
+    /// Whether keys may be quoted as in INI files. The quotes are not part of a value's path.
+    has_ini_keys: bool,
 }
 
 /// A document before its values are separated from its structure.
@@ -43,7 +48,7 @@ pub(crate) fn parse(format: Format, text: &str) -> Result<ParsedFile, SopsError>
         Format::Dotenv => vec![from_dotenv(text)?],
         Format::Ini => vec![from_ini(text)?],
     };
-    let mut file = ParsedFile::default();
+    let mut file = ParsedFile { has_ini_keys: format == Format::Ini, ..ParsedFile::default() };
     for document in documents {
         let Source::Map(mut entries) = document else { return Err(malformed("a document is not a mapping")) };
         let metadata = entries.extract_if(.., |(key, _)| key == METADATA_KEY).last();
@@ -81,7 +86,9 @@ impl ParsedFile {
             Source::Map(entries) => {
                 let mut items = Vec::with_capacity(entries.len());
                 for (key, value) in entries {
-                    let item = self.add(value, &format!("{path}{key}:"))?;
+                    let is_ini_key = self.has_ini_keys && matches!(value, Source::Value(_));
+                    let name = INI_QUOTES.iter().filter(|_| is_ini_key).find_map(|quote| enclosed(&key, quote, quote));
+                    let item = self.add(value, &format!("{path}{}:", name.unwrap_or(&key)))?;
                     items.push((key, item));
                 }
                 Item::Map(items)
@@ -214,7 +221,10 @@ fn from_json(text: &str, depth: usize) -> Result<Source, SopsError> {
 
 fn from_dotenv(text: &str) -> Result<Source, SopsError> {
     let (mut entries, mut metadata) = (Vec::new(), Vec::new());
-    for (line, number) in text.split('\n').zip(1_u64..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#')) {
+    // A value may end in a carriage return, but SOPS writes none in its metadata. The line endings were then converted.
+    let has_crlf = text.split('\n').any(|line| line.starts_with("sops_") && line.ends_with('\r'));
+    let lines = text.split('\n').map(|line| line.strip_suffix('\r').filter(|_| has_crlf).unwrap_or(line));
+    for (line, number) in lines.zip(1_u64..).filter(|(line, _)| !line.is_empty() && !line.starts_with('#')) {
         let (key, value) = line.split_once('=').ok_or_else(|| malformed(format!("line {number} is not KEY=VALUE")))?;
         let value = text_value(value.replace("\\n", "\n"));
         match key.strip_prefix("sops_") {
@@ -227,7 +237,6 @@ fn from_dotenv(text: &str) -> Result<Source, SopsError> {
 }
 
 fn from_ini(text: &str) -> Result<Source, SopsError> {
-    const LONG_QUOTE: &str = "\"\"\"";
     let mut sections: Vec<(String, Vec<(String, Source)>)> = vec![("DEFAULT".to_owned(), Vec::new())];
     let mut lines = text.lines().zip(1_u64..);
     while let Some((whole, number)) = lines.next() {
@@ -240,19 +249,27 @@ fn from_ini(text: &str) -> Result<Source, SopsError> {
             continue;
         }
         let invalid = || malformed(format!("line {number} is not KEY = VALUE"));
-        let (key, value) = whole.split_once('=').ok_or_else(invalid)?;
+        let (key, value) = split_ini_line(whole.trim_start()).ok_or_else(invalid)?;
         let mut value = value.trim_start().to_owned();
         while value.starts_with(LONG_QUOTE) && enclosed(&value, LONG_QUOTE, LONG_QUOTE).is_none() {
             value.extend(["\n", lines.next().ok_or_else(invalid)?.0]);
         }
         let value = value.trim_end();
-        let value = [LONG_QUOTE, "`", "\""].iter().find_map(|quote| enclosed(value, quote, quote)).unwrap_or(value);
+        let value = INI_QUOTES.iter().find_map(|quote| enclosed(value, quote, quote)).unwrap_or(value);
         if let Some((section, entries)) = sections.last_mut() {
             let value = if section == METADATA_KEY { value.replace("\\n", "\n") } else { value.to_owned() };
             entries.push((key.trim().to_owned(), text_value(value)));
         }
     }
     Ok(Source::Map(sections.into_iter().map(|(name, entries)| (name, Source::Map(entries))).collect()))
+}
+
+/// Returns the key, with its quotes, and the rest of the line. A quoted key may contain `=`.
+fn split_ini_line(line: &str) -> Option<(&str, &str)> {
+    let quoted = INI_QUOTES.iter().find_map(|quote| Some(line.strip_prefix(*quote)?.find(*quote)? + 2 * quote.len()));
+    let start = quoted.unwrap_or_default();
+    let (key, rest) = line.split_at_checked(start + line.get(start..)?.find('=')?)?;
+    Some((key, rest.strip_prefix('=')?))
 }
 
 pub(crate) fn enclosed<'t>(text: &'t str, start: &str, end: &str) -> Option<&'t str> {

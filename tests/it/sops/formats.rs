@@ -175,6 +175,27 @@ fn each_kind_of_damage_has_its_cause() -> Result<()> {
 }
 
 #[test]
+fn merge_keys_comments_quoted_keys_and_crlf_keep_their_meaning() -> Result<()> {
+    let Some(sops) = Sops::locate()? else { return Ok(()) };
+    let (keys, config) = (ALICE.keyring()?, format!("creation_rules: [{{age: {}}}]", ALICE.1));
+    for (extension, plain) in [
+        ("yaml", "base: &base {a: one, b: two}\nown:\n  <<: *base\n  b: three\nlist:\n  <<: [*base, {c: 1}]\n"),
+        ("yaml", "# first\n---\n# second\n---\na: b\n---\n# last\n"),
+        ("ini", "[s]\n`a=b` = 1\n`c:d` = 2\n\"\"\"e`f\"\"\" = 3\n"),
+        ("env", "# comment\nA=b\nC_unencrypted=d\n"),
+    ] {
+        let name = format!("file.{extension}");
+        let encrypted = sops.encrypt_with(&config, &name, plain)?;
+        for text in [encrypted.replace('\n', "\r\n"), encrypted] {
+            let content = SopsFile::parse(&name, &text)?.into_yaml_input().decrypt(&[&keys])?.content();
+            let (found, expected) = (meaning(extension, &content)?, meaning(extension, plain.as_bytes())?);
+            ensure!(found == expected, "{found} instead of {expected} from:\n{text}");
+        }
+    }
+    Ok(())
+}
+
+#[test]
 fn post_quantum_pgp_and_split_keys_decrypt() -> Result<()> {
     let Some(mut sops) = Sops::locate()? else { return Ok(()) };
     let hybrid = AgeKey::generate();
