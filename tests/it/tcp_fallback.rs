@@ -106,11 +106,14 @@ fn an_agent_enrols_through_a_proxy_that_requires_a_password() -> Result<()> {
         let address = format!("127.1:{tcp_port}");
 
         let mut anonymous = start_agent("anonymous", &folder, &join, &address, &format!("127.0.0.1:{proxy_port}"))?;
+        let wrong = format!("http://site:hunter3@127.0.0.1:{proxy_port}");
+        let mut mistyped = start_agent("mistyped", &folder, &join, &address, &wrong)?;
         let url = format!("http://site:hunter2@127.0.0.1:{proxy_port}");
         let agent = start_agent("agent", &folder, &join, &address, &url)?;
         hub.look.until("clusters", "", "east", |cluster| same(cluster, "/status/facts/transport", "TCP")).await?;
         proxy.wait_for_line(&format!("CONNECT {address}"), WAIT_DEADLINE).await?;
         anonymous.wait_for_line("set its user name and password in HTTPS_PROXY", WAIT_DEADLINE).await?;
+        mistyped.wait_for_line("rejected the user name or password in HTTPS_PROXY", WAIT_DEADLINE).await?;
         ensure!(!agent.log()?.contains("hunter2"), "the agent logged the proxy's password");
         Ok(())
     })

@@ -67,6 +67,8 @@ struct DialHistory {
     /// on which QUIC works only sometimes is not interrupted again and again.
     return_attempts: u32,
     outages: BTreeMap<String, Outage>,
+    /// The proxy and its status, if it rejected the password in the last attempt to open a tunnel.
+    rejected_password: Option<(String, u16)>,
 }
 
 impl Fallback {
@@ -99,7 +101,21 @@ impl Fallback {
             let anonymous = ClientTls { identity: None, ..tls.clone() };
             tokio::spawn(Arc::clone(self).return_to_quic(dialer.clone(), address, anonymous, shared));
         }
-        result
+        result.map_err(|error| self.explain(target, error))
+    }
+
+    /// Returns a rejected proxy password in place of QUIC's timeout, which is expected behind a proxy. During an outage,
+    /// most attempts do not use TCP.
+    fn explain(&self, target: &Target<'_>, error: DialError) -> DialError {
+        let is_timeout = matches!(error, DialError::Unreachable { .. } | DialError::NoResponse { .. });
+        let rejected = self.history().rejected_password.clone();
+        match rejected.filter(|_| is_timeout && matches!(self.proxy(target), Ok(Some(_)))) {
+            Some((proxy, status)) => DialError::Tunnel {
+                address: target.address.to_owned(),
+                source: TunnelError::Password { proxy, status },
+            },
+            None => error,
+        }
     }
 
     fn record(&self, address: &str, result: &Result<Connection, DialError>) {
@@ -191,7 +207,14 @@ impl Fallback {
         let address = || target.address.to_owned();
         let no_tunnel = |source| DialError::Tunnel { address: address(), source };
         let route = match proxy.map_err(no_tunnel)? {
-            Some(Proxy { url, server }) => connect::tunnel(&url, &server).await.map_err(no_tunnel)?,
+            Some(Proxy { url, server }) => {
+                let tunnel = connect::tunnel(&url, &server).await;
+                self.history().rejected_password = match &tunnel {
+                    Err(TunnelError::Password { proxy, status }) => Some((proxy.clone(), *status)),
+                    _ => None,
+                };
+                tunnel.map_err(no_tunnel)?
+            }
             None => connect::direct(remotes).await.map_err(|source| DialError::Tcp { address: address(), source })?,
         };
         let (link, identity) = route.secure(target, tls, dialer.tuning(), &self.connections).await?;

@@ -49,6 +49,9 @@ pub enum TunnelError {
     /// The proxy requires other credentials.
     #[error("the proxy {proxy} responded with status 407; set its user name and password in HTTPS_PROXY")]
     Credentials { proxy: String },
+    /// The proxy refused the credentials in its URL.
+    #[error("the proxy {proxy} rejected the user name or password in HTTPS_PROXY (status {status}); correct them")]
+    Password { proxy: String, status: u16 },
     /// The proxy did not open the tunnel.
     #[error(
         "the proxy {proxy} responded with status {status}; check the credentials in HTTPS_PROXY, and that it allows CONNECT to this host and port"
@@ -100,6 +103,10 @@ pub(crate) async fn tunnel(proxy: &Uri, server: &Uri) -> Result<Route, TunnelErr
     match exchanged.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Err(source) => Err(TunnelError::Io { proxy, source }),
         Ok((route, Some(200..=299))) => Ok(route),
+        // Tinyproxy responds to a wrong password with 401.
+        Ok((_, Some(status @ (401 | 407)))) if parsed.basic_auth().is_some() => {
+            Err(TunnelError::Password { proxy, status })
+        }
         Ok((_, Some(407))) => Err(TunnelError::Credentials { proxy }),
         Ok((_, Some(status))) => Err(TunnelError::Status { proxy, status }),
         Ok((_, None)) => Err(TunnelError::Response { proxy }),
