@@ -137,6 +137,8 @@ pub enum Feature {
     HarmlessDryRuns,
     /// An air-gapped site needs an export when its description changes, and its key and statuses belong to one agent.
     SiteDeliveries,
+    /// The interval of a connection schedule may be given in days.
+    IntervalsInDays,
 }
 
 impl Feature {
@@ -209,6 +211,7 @@ impl Feature {
             | Self::Freezes
             | Self::HarmlessDryRuns
             | Self::SiteDeliveries
+            | Self::IntervalsInDays
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::StepRollbacks => 8,

@@ -74,9 +74,10 @@ impl ConnectionSchedule {
     /// Fails if a duration is invalid, or if the annotations are incomplete or contradict each other.
     pub fn of_cluster(cluster: &Value) -> Result<Option<Self>, FieldError> {
         let get = |name| manifest::annotation(cluster, name);
-        let duration = |name, text: &str| {
-            let parsed = Millis::parse_duration(text).filter(|duration| duration.as_secs() > 0);
-            parsed.ok_or_else(|| problem(name, "Invalid value: must be a duration of at least 1s, such as 1h or 30m"))
+        let duration = |name: &str, text: &str| {
+            let parsed =
+                if name == CONNECT_EVERY_ANNOTATION { parse_interval(text) } else { Millis::parse_duration(text) };
+            parsed.filter(|duration| duration.as_secs() > 0).ok_or_else(|| invalid_duration(name))
         };
         let window = [CONNECT_SCHEDULE_ANNOTATION, CONNECT_DURATION_ANNOTATION, CONNECT_TIME_ZONE_ANNOTATION];
         let of_window = window.into_iter().find(|name| get(name).is_some());
@@ -101,6 +102,23 @@ impl ConnectionSchedule {
             }
         }
     }
+}
+
+/// Parses a duration that may start with a number of days, such as `7d` or `1d12h`.
+fn parse_interval(text: &str) -> Option<Millis> {
+    const DAY: Millis = Millis::from_secs(86_400);
+    let Some((days, rest)) = text.trim().split_once('d') else { return Millis::parse_duration(text) };
+    let rest = match rest {
+        "" => Millis(0),
+        _ => Millis::parse_duration(rest).filter(|_| rest.ends_with(['h', 'm', 's']))?,
+    };
+    Some(Millis(u64::from(days.parse::<u16>().ok()?) * DAY.0).plus(rest))
+}
+
+/// Returns the error for an annotation of the schedule that is not a duration.
+#[must_use]
+pub fn invalid_duration(annotation: &str) -> FieldError {
+    problem(annotation, "Invalid value: must be a duration of at least 1s, such as 1h or 30m")
 }
 
 /// Returns an error about one of the schedule's annotations.
@@ -150,6 +168,8 @@ mod tests {
     fn a_schedule_is_an_interval_or_a_window() {
         assert_eq!(read(&[]), "");
         assert_eq!(read(&[("every", "60m")]), "every 1h");
+        assert_eq!(read(&[("every", "7d")]), "every 168h");
+        assert_eq!(read(&[("every", "1d12h")]), "every 36h");
         assert_eq!(read(&[("schedule", "0 2 * * *"), ("duration", "1h30m")]), "within 90m of \"0 2 * * *\" UTC");
         let zoned = [("schedule", "0 2 * * *"), ("duration", "2h"), ("time-zone", "Europe/Oslo")];
         assert_eq!(read(&zoned), "within 2h of \"0 2 * * *\" Europe/Oslo");

@@ -7,7 +7,10 @@
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
     resource::{FieldError, Kind},
-    site::{CONNECT_SCHEDULE_ANNOTATION, ConnectionSchedule, LOCAL_HOLD, LocalHold, problem},
+    site::{
+        CONNECT_EVERY_ANNOTATION, CONNECT_SCHEDULE_ANNOTATION, ConnectionSchedule, LOCAL_HOLD, LocalHold,
+        invalid_duration, problem,
+    },
     windows::Calendar,
 };
 
@@ -23,6 +26,8 @@ const LATENESS_DIVISOR: u64 = 4;
 #[derive(Debug)]
 pub(crate) struct SiteFields {
     schedule: Result<Option<ConnectionSchedule>, FieldError>,
+    /// The error for an interval in days, which applies without [`Feature::IntervalsInDays`].
+    days_error: Option<FieldError>,
     hold: Option<LocalHold>,
     /// `status.lastTransitionTime`, which is the end of the last session while the agent has none.
     last_transition: Option<Millis>,
@@ -35,8 +40,12 @@ impl SiteFields {
             .iter()
             .any(|text| cluster.body.serialized().contains(text))
             .then(|| cluster.value())?;
+        let schedule = ConnectionSchedule::of_cluster(&value);
+        let has_days = schedule.is_ok()
+            && json::text(&value, &["metadata", "annotations", CONNECT_EVERY_ANNOTATION]).contains('d');
         Some(Box::new(Self {
-            schedule: ConnectionSchedule::of_cluster(&value),
+            schedule,
+            days_error: has_days.then(|| invalid_duration(CONNECT_EVERY_ANNOTATION)),
             hold: LocalHold::of_cluster(&value),
             last_transition: Millis::parse_rfc3339(json::text(&value, &["status", "lastTransitionTime"])),
         }))
@@ -65,6 +74,9 @@ impl State {
     /// Returns the connection schedule of the cluster with this UID, or the reason why its annotations have no effect.
     pub(crate) fn connection_schedule(&self, cluster: &str) -> Option<Result<&ConnectionSchedule, &FieldError>> {
         let site = self.site(cluster).filter(|_| self.has(Feature::ScheduledSites))?;
+        if let Some(error) = site.days_error.as_ref().filter(|_| !self.has(Feature::IntervalsInDays)) {
+            return Some(Err(error));
+        }
         site.schedule.as_ref().map(Option::as_ref).transpose()
     }
 
