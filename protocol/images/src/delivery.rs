@@ -69,7 +69,7 @@ impl Delivery {
     ) -> Result<Self, ImageError> {
         inventory.note_registry(site, &options);
         let mut delivery = Self {
-            layout: Layout::new(directory.join(LAYOUT_DIRECTORY)),
+            layout: Layout::carried(directory, LAYOUT_DIRECTORY),
             registry: site.connect(options)?,
             inventory,
             images: Vec::new(),

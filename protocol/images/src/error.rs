@@ -14,6 +14,8 @@ pub enum ImageError {
     File { path: PathBuf, cause: io::Error },
     #[error("{} is damaged: its content does not match its digest. Copy the export again", path.display())]
     Damaged { path: PathBuf },
+    #[error("the line endings of {} were changed to CRLF. Change them back to LF, or copy the export in binary mode", path.display())]
+    LineEndings { path: PathBuf },
     #[error("{} is missing. Copy the export again, including its directory of images", path.display())]
     Incomplete { path: PathBuf },
     #[error(

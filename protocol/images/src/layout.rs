@@ -28,19 +28,44 @@ pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 pub(crate) struct Layout {
     root: PathBuf,
     part_bytes: u64,
+    /// Whether a name that is missing is also looked up in upper case. Such a layout is only read.
+    accepts_upper_case: bool,
+}
+
+/// Returns the error for a file that does not match its digest.
+fn damage(path: PathBuf, digest: &Digest) -> ImageError {
+    let mut text = String::new();
+    let read = File::open(&path).and_then(|file| file.take(MANIFEST_BYTES_MAX as u64).read_to_string(&mut text));
+    if read.is_ok() && text.contains("\r\n") && Digest::of(text.replace("\r\n", "\n").as_bytes()) == *digest {
+        ImageError::LineEndings { path }
+    } else {
+        ImageError::Damaged { path }
+    }
 }
 
 impl Layout {
     pub(crate) fn new(root: PathBuf) -> Self {
-        Self { root, part_bytes: PART_BYTES_MAX }
+        Self { root, part_bytes: PART_BYTES_MAX, accepts_upper_case: false }
+    }
+
+    /// Returns the layout with this name in an export that a drive has carried, which may have changed the names.
+    pub(crate) fn carried(export: &Path, name: &str) -> Self {
+        let parent = Self { accepts_upper_case: true, ..Self::new(export.to_owned()) };
+        Self { root: parent.child(export, name), ..parent }
+    }
+
+    fn child(&self, directory: &Path, name: &str) -> PathBuf {
+        let (written, upper) = (directory.join(name), directory.join(name.to_ascii_uppercase()));
+        if self.accepts_upper_case && !written.exists() && upper.exists() { upper } else { written }
     }
 
     fn blobs(&self) -> PathBuf {
-        self.root.join("blobs").join("sha256")
+        self.child(&self.child(&self.root, "blobs"), "sha256")
     }
 
     fn part(&self, digest: &Digest, number: u64) -> PathBuf {
-        self.blobs().join(if number == 0 { digest.hex().to_owned() } else { format!("{}.{number}", digest.hex()) })
+        let name = if number == 0 { digest.hex().to_owned() } else { format!("{}.{number}", digest.hex()) };
+        self.child(&self.blobs(), &name)
     }
 
     /// Returns a reader of the blob's parts. It does not check the digest.
@@ -62,7 +87,7 @@ impl Layout {
             hasher.update(chunk);
         }
         let is_intact = hasher.length() == blob.size && hasher.digest() == blob.digest;
-        if is_intact { Ok(true) } else { Err(ImageError::Damaged { path }) }
+        if is_intact { Ok(true) } else { Err(damage(path, &blob.digest)) }
     }
 
     pub(crate) fn read_manifest(&self, digest: &Digest) -> Result<Manifest, ImageError> {
@@ -71,7 +96,7 @@ impl Layout {
         match read {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(ImageError::Incomplete { path }),
             Err(cause) => Err(ImageError::File { path, cause }),
-            Ok(_) if Digest::of(&bytes) != *digest => Err(ImageError::Damaged { path }),
+            Ok(_) if Digest::of(&bytes) != *digest => Err(damage(path, digest)),
             Ok(_) => Manifest::parse(bytes.into()),
         }
     }
@@ -230,7 +255,7 @@ mod tests {
             victim: prop::sample::Index,
         ) {
             let directory = tempfile::tempdir().unwrap();
-            let layout = Layout { root: directory.path().to_owned(), part_bytes };
+            let layout = Layout { part_bytes, ..Layout::new(directory.path().to_owned()) };
             let blob = descriptor(&content);
             let mut writer = layout.writer(&blob.digest).unwrap();
             content.chunks(chunk).for_each(|bytes| writer.write(bytes).unwrap());
@@ -251,7 +276,7 @@ mod tests {
     #[test]
     fn wrong_content_leaves_no_file() {
         let directory = tempfile::tempdir().unwrap();
-        let layout = Layout { root: directory.path().to_owned(), part_bytes: 2 };
+        let layout = Layout { part_bytes: 2, ..Layout::new(directory.path().to_owned()) };
         let mut writer = layout.writer(&Digest::of(b"right")).unwrap();
         writer.write(b"wrong").unwrap();
         assert!(!writer.commit().unwrap());

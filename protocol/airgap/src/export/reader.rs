@@ -46,7 +46,7 @@ impl Export {
         let contents = Contents::decode(&text)?;
         let (mut locations, mut incomplete) = (HashMap::new(), None);
         for (part, size) in contents.parts.iter().enumerate() {
-            let path = directory.join(part_file(part));
+            let path = locate(directory, &part_file(part));
             match locate_blobs(&path, part, *size, &mut locations) {
                 Ok(true) => {}
                 Ok(false) => incomplete = incomplete.or(Some(part)),
@@ -86,7 +86,7 @@ impl Export {
             });
         };
         let file = part_file(location.part);
-        let (path, mut stored) = (self.directory.join(&file), vec![0; location.length]);
+        let (path, mut stored) = (locate(&self.directory, &file), vec![0; location.length]);
         let read = File::open(&path).and_then(|part| part.read_exact_at(&mut stored, location.offset));
         read.map_err(|cause| Refusal::Unreadable { path, cause })?;
         if Digest::of(&stored) != entry.stored {
@@ -96,14 +96,26 @@ impl Export {
     }
 }
 
+/// Returns the path of a file of the export. Some file systems and transfer stations change names to upper case.
+fn locate(directory: &Path, file: &str) -> PathBuf {
+    file.split('/').fold(directory.to_owned(), |parent, name| {
+        let (written, upper) = (parent.join(name), parent.join(name.to_ascii_uppercase()));
+        if !written.exists() && upper.exists() { upper } else { written }
+    })
+}
+
 /// Returns the text of a file, or `None` if it does not exist.
 fn read_text(directory: &Path, file: &str) -> Result<Option<String>, Refusal> {
-    let (path, mut bytes) = (directory.join(file), Vec::new());
+    let (path, mut bytes) = (locate(directory, file), Vec::new());
     match File::open(&path).and_then(|opened| opened.take(INDEX_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)) {
         Ok(length) if length > INDEX_BYTES_MAX => {
             Err(Refusal::damaged(file, format!("it exceeds the limit of {INDEX_BYTES_MAX} bytes")))
         }
-        Ok(_) => String::from_utf8(bytes).map(Some).map_err(|_| Refusal::damaged(file, "it is not text")),
+        Ok(_) => {
+            let text = String::from_utf8(bytes).map_err(|_| Refusal::damaged(file, "it is not text"))?;
+            // Transfers in text mode add carriage returns. An export is written without any.
+            Ok(Some(text.replace("\r\n", "\n")))
+        }
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
         Err(cause) => Err(Refusal::Unreadable { path, cause }),
     }

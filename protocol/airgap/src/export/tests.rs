@@ -117,6 +117,27 @@ fn import(directory: &Path, site: &Site<'_>) -> Result<BTreeSet<Vec<u8>>, Refusa
     index.blobs.values().map(|entry| entry.open(&export.stored(entry)?, &AGE_KEY)).collect()
 }
 
+/// Changes the names below a directory to upper case, and the line endings of text files to CRLF.
+fn convert(directory: &Path) {
+    let paths: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
+    for path in paths {
+        if path.is_dir() {
+            convert(&path);
+        } else if path.extension().is_some_and(|extension| extension != "part") {
+            fs::write(&path, fs::read_to_string(&path).unwrap().replace('\n', "\r\n")).unwrap();
+        }
+        fs::rename(&path, directory.join(path.file_name().unwrap().to_ascii_uppercase())).unwrap();
+    }
+}
+
+#[test]
+fn an_export_is_read_with_upper_case_names_and_crlf() {
+    let (hub, directory, blobs) = (Hub::new(), tempfile::tempdir().unwrap(), [b"one\n".to_vec()]);
+    hub.export(directory.path(), 900, &[("a", blobs.as_slice())]);
+    convert(directory.path());
+    assert_eq!(import(directory.path(), &hub.site("a")).unwrap(), BTreeSet::from(blobs));
+}
+
 fn config(cases: u32) -> Config {
     Config { cases, rng_seed: RngSeed::Fixed(39), failure_persistence: None, ..Config::default() }
 }
