@@ -23,18 +23,21 @@ use windlass_protocol::{
 use self::endpoint::Endpoint;
 pub use crate::config::EndpointConfig;
 use crate::executor::{
-    ExecutorShared,
+    Command, ExecutorShared,
     requested_checks::{CheckSubject, RequestedChecks},
+    site_commands::SiteCommand,
 };
 
 /// The maximum number of concurrent check requests. It is low so that checks do not overload the services that they
 /// monitor.
 const CONCURRENT_CHECKS: usize = 4;
 
-/// Runs the requested checks periodically and queues their results for the hub, until `shutdown` is cancelled.
+/// Runs the requested checks periodically and queues their results for the hub, until `shutdown` is cancelled. An
+/// air-gapped agent also sends them to its `executor`, which rolls back a release whose check fails.
 pub(crate) async fn run(
     endpoints: BTreeMap<String, EndpointConfig>,
     shared: Arc<ExecutorShared>,
+    executor: Option<tokio::sync::mpsc::Sender<Command>>,
     shutdown: CancellationToken,
 ) {
     let mut asker = CheckRunner { endpoints, due: BTreeMap::new() };
@@ -47,8 +50,13 @@ pub(crate) async fn run(
             changed = news.changed() => if changed.is_err() { return },
             () = sleep_until(next.unwrap_or_else(Instant::now)), if next.is_some() => {
                 let receipts = asker.round(&wanted).await;
+                let local = executor.as_ref().map(|executor| (executor, receipts.clone()));
                 shared.reporter().checked(receipts);
                 shared.reports.notify_one();
+                if let Some((executor, results)) = local {
+                    // Sending fails only if the term has ended.
+                    let _ = executor.send(Command::Site(SiteCommand::Checked(results))).await;
+                }
             }
         }
     }

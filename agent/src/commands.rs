@@ -5,6 +5,8 @@ mod images;
 mod import;
 mod report;
 mod rollback;
+mod status;
+mod sync;
 
 use crate::{
     config::Config,
@@ -36,6 +38,13 @@ pub enum Subcommand {
     Report(report::ReportArgs),
     /// Roll back Applications at an air-gapped site to the last version that was healthy there.
     Rollback(rollback::RollbackArgs),
+    /// Show the revisions, health, holds and waiting deletions of this site's Applications.
+    #[command(after_help = status::EXAMPLES)]
+    Status,
+    /// Sync an Application at an air-gapped site to the revision that the hub has released.
+    Sync(sync::SyncArgs),
+    /// Confirm the prunes that a sync at an air-gapped site waits for because of `Prune=confirm`.
+    ConfirmPrune(sync::ConfirmArgs),
     /// Serve the subcommand of another host on standard input and output; --via runs this.
     #[command(hide = true)]
     Relay,
@@ -58,6 +67,9 @@ pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyh
         Subcommand::Recipient => control().await?.call(Request::Recipient).await,
         Subcommand::Report(args) => report::run(args, config.root_pin.clone(), &mut control().await?).await,
         Subcommand::Rollback(args) => rollback::run(args, &mut control().await?).await,
+        Subcommand::Status => status::run(&mut control().await?).await,
+        Subcommand::Sync(args) => sync::sync(args, &mut control().await?).await,
+        Subcommand::ConfirmPrune(args) => sync::confirm(args, &mut control().await?).await,
         Subcommand::Relay => control::relay(config.clone()).await.map(|()| String::new()),
     }
 }

@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_airgap::export::ExportOrder;
+use windlass_engine::sync::SiteRequest;
 use windlass_images::Inventory;
 use windlass_model::ids::{Digest, NamespacedName};
 
@@ -26,9 +27,9 @@ pub(crate) use self::{
     server::{relay, serve},
 };
 use crate::site::{
-    Site,
+    Site, actions,
     import::{self, OfferedIndex},
-    rollback,
+    rollback, status,
 };
 
 /// A request of a subcommand. It is sent as JSON, so an agent of another version refuses an unknown request by name.
@@ -66,6 +67,10 @@ pub(crate) enum Request {
     },
     /// Starts or cancels rollbacks at the site, and returns the state of all Applications.
     Rollback { applications: BTreeSet<NamespacedName>, cancels: bool },
+    /// Returns the state of the site and of its Applications.
+    Status,
+    /// Starts a sync or confirms its prunes, and returns the revision.
+    Act { application: NamespacedName, request: SiteRequest },
     /// Returns the record of the image layers in the site's registry.
     ImageInventory,
     /// Replaces the record of the image layers in the site's registry.
@@ -77,7 +82,11 @@ type Response = Result<Value, String>;
 
 async fn dispatch(site: &Site, request: Request) -> Response {
     match request {
-        Request::Rollback { applications, cancels } => reply(rollback::handle(site, applications, cancels).await),
+        Request::Rollback { applications, cancels } => {
+            reply(Box::pin(rollback::handle(site, applications, cancels)).await)
+        }
+        Request::Status => reply(Box::pin(status::read(site)).await),
+        Request::Act { application, request } => reply(Box::pin(actions::handle(site, application, request)).await),
         Request::ImageInventory => reply(Inventory::load(&site.config.data).map_err(Into::into)),
         Request::SaveImageInventory(inventory) => reply(inventory.save(&site.config.data).map_err(Into::into)),
         Request::AgentKey => reply(import::agent_key(site).await),

@@ -20,6 +20,7 @@ mod probe;
 pub(crate) mod requested_checks;
 mod scripts;
 mod search;
+pub(crate) mod site_commands;
 pub(crate) mod site_rollback;
 mod slot;
 mod time_of_day;
@@ -114,6 +115,8 @@ pub(crate) enum Command {
     Orphans { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<Vec<TreeNode>>> },
     /// List, start or cancel rollbacks at an air-gapped site.
     SiteRollback(site_rollback::RollbackCommand),
+    /// Return the status for a user at the site, carry out that user's request, or evaluate check results.
+    Site(site_commands::SiteCommand),
 }
 
 /// The state that the executor shares with the hub connection.
@@ -408,6 +411,7 @@ impl Executor {
         match command {
             Command::Rules(rules) => self.handle_rules(*rules),
             Command::SiteRollback(command) => self.handle_site_rollback(command),
+            Command::Site(command) => self.handle_site_command(command),
             Command::Orphans { application, uid, reply } => {
                 drop(reply.send(Some(self.orphans.nodes(&(application, uid)))))
             }

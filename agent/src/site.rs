@@ -1,15 +1,20 @@
 //! The data of one agent, as the handlers of the [control channel](crate::control) use it.
 
+pub(crate) mod actions;
 mod hold;
 pub(crate) mod import;
 pub(crate) mod report;
 pub(crate) mod rollback;
+pub(crate) mod status;
 mod storage;
 
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, bail};
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::{oneshot, watch},
+    time::timeout,
+};
 use windlass_encryption::AgeKey;
 use windlass_transport::identity::KeyMaterial;
 
@@ -18,6 +23,7 @@ use crate::{
     checkpoint::Checkpoint,
     cluster::{self, ClusterPort, SecretStore},
     config::{Config, IdentityStore},
+    executor::Command,
     hold::HoldKeeper,
     identity::{IdentityRecord, IdentityStorage},
     term::Term,
@@ -98,6 +104,14 @@ impl Site {
             "this process is not the active agent: it is a standby, has not enrolled, was revoked, or cannot reach \
              its Lease; see its log",
         )
+    }
+
+    /// Sends a command to the executor, and returns its reply.
+    async fn ask_executor<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> anyhow::Result<T> {
+        const STOPPED: &str = "the agent stopped being the active agent; run the command again";
+        let (term, (reply, response)) = (self.active_term().await?, oneshot::channel());
+        term.commands.send(command(reply)).await.ok().context(STOPPED)?;
+        response.await.context(STOPPED)
     }
 
     /// Returns the stored identity. The agent's key is created on first use.

@@ -145,7 +145,8 @@ impl TermRunner {
         // The tasks end with this call, also when the caller drops it.
         let stop = CancellationToken::new();
         let mut executor = AbortOnDropHandle::new(tokio::spawn(executor.run(received, changes, stop.clone())));
-        let checks = checks::run(self.config.endpoints.clone(), Arc::clone(&shared), stop.clone());
+        let evaluator = self.config.air_gapped.then(|| commands.clone());
+        let checks = checks::run(self.config.endpoints.clone(), Arc::clone(&shared), evaluator, stop.clone());
         let _checks = AbortOnDropHandle::new(tokio::spawn(checks));
         let recorder = journal_recorder::run(self.config.air_gapped, Arc::clone(&shared), self.checkpoint.clone());
         let _recorder = AbortOnDropHandle::new(tokio::spawn(recorder));

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
-use windlass_model::ids::{Digest, Ordinal};
+use windlass_model::ids::{Digest, NamespacedName, Ordinal};
 
 use crate::{checks::CheckResult, message::Receipt};
 
@@ -21,6 +21,8 @@ pub const INVENTORY_LAYERS_MAX: usize = 4_096;
 pub const PAST_SYNCS_MAX: usize = 10;
 /// The maximum number of results that a report lists for one check.
 pub const SITE_RESULTS_MAX: usize = 12;
+/// The maximum number of actions that a report lists. They are the newest ones.
+pub const SITE_ACTIONS_MAX: usize = 1_000;
 
 const LAYER_PREFIX: &str = "sha256:";
 
@@ -71,6 +73,67 @@ pub struct PastSync {
     /// The revision of the synced bundle, which the hub may no longer know. Empty if the site does not know it.
     pub revision: String,
     pub status: Receipt,
+}
+
+/// A request that a user made at the site, and that the agent accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SiteAction {
+    /// The identifier by which the hub recognizes an action of an earlier report. It is not a counter, because a site
+    /// can lose its data directory.
+    pub id: u64,
+    /// The time on the site's clock, for display only.
+    pub at: Millis,
+    pub kind: SiteActionKind,
+    pub application: NamespacedName,
+    /// The revision that the action deploys.
+    pub revision: String,
+}
+
+/// The type of a [`SiteAction`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum SiteActionKind {
+    Sync {
+        prune: bool,
+        approve_prune: bool,
+    },
+    /// The confirmation for the resources with `Prune=confirm` in the running sync.
+    ConfirmPrune,
+    Rollback,
+    CancelRollback,
+}
+
+impl SiteActionKind {
+    /// Returns the verb for the audit log.
+    #[must_use]
+    pub const fn verb(self) -> &'static str {
+        match self {
+            Self::Sync { .. } => "sync",
+            Self::ConfirmPrune => "confirm-prune",
+            Self::Rollback => "rollback",
+            Self::CancelRollback => "cancel-rollback",
+        }
+    }
+}
+
+impl SiteAction {
+    /// Returns the revision, the options and the time of the action. The audit log stores this text.
+    #[must_use]
+    pub fn detail(&self) -> String {
+        let options = match self.kind {
+            SiteActionKind::Sync { prune: true, approve_prune: true } => " with --prune --approve-prune",
+            SiteActionKind::Sync { prune: true, .. } => " with --prune",
+            SiteActionKind::Sync { approve_prune: true, .. } => " with --approve-prune",
+            _ => "",
+        };
+        format!(
+            "{}, revision {}{options}, at {} by the site's clock",
+            self.application,
+            self.revision,
+            self.at.rfc3339()
+        )
+    }
 }
 
 /// The content that a site has, and that an export can therefore omit.

@@ -272,6 +272,9 @@ pub struct RunningPoint {
     /// operation.
     #[serde(default)]
     pub consent_before: Option<Millis>,
+    /// The time of day at which a user at the site confirmed this operation's prunes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub confirmed_at_site: Option<Millis>,
     /// The resources that any attempt of this operation changes. Only their health can fail the operation.
     #[serde(default)]
     pub changes: BTreeSet<ResourceKey>,

@@ -61,6 +61,9 @@ pub struct SiteRollback {
     pub operation: OperationId,
     /// The agent's count of operations at that time. Later operations carry out the rollback.
     pub sequence: u64,
+    /// Whether a user has requested the rollback, so that it ignores sync windows.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_requested: bool,
 }
 
 impl SiteVersion {

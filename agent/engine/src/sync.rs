@@ -30,7 +30,7 @@
 //! | `pruning` | `PruneGuard` | the resources that an automatic sync may prune |
 //! | `operation` | `Operations` | the running operation with its tasks, and the results of finished ones |
 //! | `deletion` | `Deletion` | the deletion of the Application |
-//! | `site_rollback` | `SiteRollbacks` | rollbacks that the agent of an air-gapped cluster decides |
+//! | `site_rollback`, `site_checks` | `SiteRollbacks` | rollbacks that the agent of an air-gapped cluster decides |
 //!
 //! These modules have no state in memory:
 //!
@@ -45,6 +45,7 @@
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
 //! | `deletion_cause` | the commit or user, and the approvals, behind each deletion |
 //! | `freeze` | the syncs, prunes and deletions that a freeze blocks |
+//! | `site_request` | the syncs and confirmations that a user requests at an air-gapped site |
 //! | `dependencies` | waiting for other Applications |
 //! | `report` | the Application's status |
 //! | `managed`, `diff_view` | desired and live objects for diffs |
@@ -92,6 +93,8 @@ mod report;
 mod restarts;
 mod rollback;
 mod schedule;
+mod site_checks;
+mod site_request;
 mod site_rollback;
 mod time_of_day;
 mod view;
@@ -101,6 +104,7 @@ pub use self::{
     dependencies::{DependencyStatus, DependencyStatuses},
     managed::{DesiredManifest, ManagedObject},
     reconciler::{Reconciler, dependency_statuses},
+    site_request::{SiteRefusal, SiteRequest},
     site_rollback::{SiteRollbackProgress, SiteRollbackView},
     time_of_day::TimeOfDay,
 };

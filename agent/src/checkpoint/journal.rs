@@ -3,11 +3,15 @@
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use windlass_formats::json::Json;
 use windlass_model::ids::NamespacedName;
-use windlass_protocol::message::{Assignment, BundleRef};
+use windlass_protocol::{
+    message::{Assignment, BundleRef},
+    site_status::SiteAction,
+};
 
 use super::{Checkpoint, CheckpointError, StoredAssignment, StoredResume, assignment_key, encode, resume_key};
 
 const JOURNAL: &str = "report/journal-1";
+const ACTIONS: &str = "report/actions-1";
 const LAST_REPORT: &str = "report/last-1";
 
 /// The parts of the newest report that the next one builds on.
@@ -45,6 +49,15 @@ impl Checkpoint {
 
     pub(crate) fn save_last_report(&self, report: &LastReport) -> Result<(), CheckpointError> {
         self.commit(&[(LAST_REPORT.to_owned(), Some(encode(report)?))])
+    }
+
+    /// Returns the newest actions of users at the site, oldest first.
+    pub(crate) fn site_actions(&self) -> Result<Vec<SiteAction>, CheckpointError> {
+        self.read_or_default(ACTIONS)
+    }
+
+    pub(crate) fn save_site_actions(&self, actions: &[SiteAction]) -> Result<(), CheckpointError> {
+        self.commit(&[(ACTIONS.to_owned(), Some(encode(&actions)?))])
     }
 
     pub(crate) fn stored_assignment(&self, name: &NamespacedName) -> Result<Option<Assignment>, CheckpointError> {

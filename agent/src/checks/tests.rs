@@ -78,7 +78,7 @@ async fn each_check_result_is_reported_once_per_application() {
     ]);
     let shared = Arc::new(ExecutorShared::new(&Limits::default()));
     let shutdown = CancellationToken::new();
-    let running = tokio::spawn(run(endpoints, Arc::clone(&shared), shutdown.clone()));
+    let running = tokio::spawn(run(endpoints, Arc::clone(&shared), None, shutdown.clone()));
     let questions =
         vec![question("prometheus", "rate(a[5m])", ""), question("shop", "", "/ok"), question("mimir", "a", "")];
     shared.wanted.send_replace(requested_checks(&rules(&["a", "b"], questions)));

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, ensure};
 use tokio::time::{Instant, sleep};
 use windlass_engine::sync::{SiteRollbackProgress, SiteRollbackView};
 use windlass_formats::time::Millis;
@@ -45,7 +45,7 @@ pub struct RollbackArgs {
     timeout: Duration,
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
     Millis::parse_duration(text)
         .map(|time| Duration::from_millis(time.0))
         .ok_or("expected a duration such as 90s or 5m")
@@ -90,18 +90,10 @@ fn select(args: &RollbackArgs, views: &Views) -> anyhow::Result<(BTreeSet<Namesp
     );
     let mut selected = BTreeSet::new();
     for text in &args.applications {
-        // The agent does not know the hub's control namespace, so a unique name is enough.
-        let namesakes: Vec<_> = views.keys().filter(|known| known.name == *text).collect();
-        let default = if let [only] = namesakes.as_slice() { only.namespace.as_str() } else { CONTROL_NAMESPACE };
-        let (namespace, name) = text.split_once('/').unwrap_or((default, text.as_str()));
-        let name = NamespacedName::new(namespace, name);
-        let Some(view) = views.get(&name) else {
-            let known: Vec<String> = views.keys().map(ToString::to_string).collect();
-            bail!("this agent has no Application {name}; it has {}", known.join(", "));
-        };
+        let (name, view) = find(views.iter(), text)?;
         ensure!(!args.cancel || view.progress.is_some(), "{name} is not rolled back");
         ensure!(view.previous.is_some(), "cannot roll back {name}: {NO_EARLIER_VERSION}");
-        selected.insert(name);
+        selected.insert(name.clone());
     }
     let mut skipped = Vec::new();
     if args.applications.is_empty() && args.cancel {
@@ -119,6 +111,24 @@ fn select(args: &RollbackArgs, views: &Views) -> anyhow::Result<(BTreeSet<Namesp
         ensure!(!selected.is_empty(), "cannot roll back the last import: {NO_EARLIER_VERSION}");
     }
     Ok((selected, skipped))
+}
+
+/// Returns the Application that a user has named as NAME or NAMESPACE/NAME.
+pub(super) fn find<'a, T>(
+    mut known: impl Iterator<Item = (&'a NamespacedName, T)> + Clone,
+    text: &str,
+) -> anyhow::Result<(&'a NamespacedName, T)> {
+    let names: BTreeSet<&NamespacedName> = known.clone().map(|(name, _)| name).collect();
+    // The agent does not know the hub's control namespace, so a unique name is enough.
+    let namesakes: Vec<_> = names.iter().filter(|known| known.name == text).collect();
+    let default = if let [only] = namesakes.as_slice() { only.namespace.as_str() } else { CONTROL_NAMESPACE };
+    let (namespace, name) = text.split_once('/').unwrap_or((default, text));
+    let name = NamespacedName::new(namespace, name);
+    known.find(|(known, _)| **known == name).with_context(|| {
+        let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        format!("this agent has no Application {name}; it has {names}")
+    })
 }
 
 const NO_EARLIER_VERSION: &str = "this site has no earlier healthy version to restore";

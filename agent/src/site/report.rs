@@ -74,6 +74,7 @@ pub(crate) async fn write(
         inventory: SiteInventory::new(blobs, present_layers.unwrap_or(layers)),
         export: Some(imported.map(|import| import.order).unwrap_or_default()),
         recipient,
+        actions: site.checkpoint.run(Checkpoint::site_actions).await?,
         ..SiteReport::default()
     };
     if let Some(Term { shared, .. }) = &term {

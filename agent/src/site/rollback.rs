@@ -2,23 +2,41 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Context as _;
-use tokio::sync::oneshot;
-use windlass_engine::sync::SiteRollbackView;
+use windlass_engine::sync::{SiteRollbackProgress, SiteRollbackView};
 use windlass_model::ids::NamespacedName;
+use windlass_protocol::site_status::SiteActionKind;
 
-use super::Site;
+use super::{Site, actions};
 use crate::executor::{Command, site_rollback::RollbackCommand};
 
-/// Passes a request to the executor, and returns the state of all Applications.
+type Views = Vec<(NamespacedName, SiteRollbackView)>;
+
+/// Records a request and passes it to the executor. Returns the state of all Applications.
 pub(crate) async fn handle(
     site: &Site,
     applications: BTreeSet<NamespacedName>,
     cancels: bool,
-) -> anyhow::Result<Vec<(NamespacedName, SiteRollbackView)>> {
-    const STOPPED: &str = "the agent stopped being the active agent; run the command again";
-    let (term, (reply, views)) = (site.active_term().await?, oneshot::channel());
-    let command = Command::SiteRollback(RollbackCommand { applications, cancels, reply });
-    term.commands.send(command).await.ok().context(STOPPED)?;
-    Ok(views.await.context(STOPPED)?.into_iter().collect())
+) -> anyhow::Result<Views> {
+    let views = send(site, BTreeSet::new(), false).await?;
+    if applications.is_empty() {
+        return Ok(views);
+    }
+    let changed = views.into_iter().filter(|(name, _)| applications.contains(name)).filter_map(|(name, view)| {
+        let revision = match (cancels, view.progress) {
+            (true, Some(_)) => view.released,
+            (false, None | Some(SiteRollbackProgress::Pending(_))) => view.previous?,
+            (true, None) | (false, Some(SiteRollbackProgress::Applied | SiteRollbackProgress::Failed(_))) => {
+                return None;
+            }
+        };
+        Some((name, revision))
+    });
+    let changed: Vec<_> = changed.collect();
+    let kind = if cancels { SiteActionKind::CancelRollback } else { SiteActionKind::Rollback };
+    actions::record(site, kind, changed, Box::pin(send(site, applications, cancels))).await
+}
+
+async fn send(site: &Site, applications: BTreeSet<NamespacedName>, cancels: bool) -> anyhow::Result<Views> {
+    let command = |reply| Command::SiteRollback(RollbackCommand { applications, cancels, reply });
+    Ok(site.ask_executor(command).await?.into_iter().collect())
 }

@@ -3,6 +3,7 @@
 //! Invariant: a report takes effect at most once, and never after a newer one. Reports are cumulative, so the state
 //! after the newest report does not depend on which earlier reports were lost.
 
+mod actions;
 mod description;
 mod progress;
 

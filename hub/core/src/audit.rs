@@ -138,7 +138,9 @@ pub(crate) fn audit_events(state: &State, envelope: &Envelope) -> Vec<AuditEvent
             plain("join", &format!("Cluster {}", state.cluster(cluster).map_or(cluster, |record| &record.name)))
         }
         Command::Fleet { command } => command.describe(state),
-        Command::AirGap { command } => return command.describe(state).map(deed).into_iter().collect(),
+        Command::AirGap { command } => {
+            return command.describe(state).map(deed).into_iter().chain(command.action_events(state)).collect();
+        }
         Command::Hold { command } => {
             return command
                 .describe(state)

@@ -24,7 +24,7 @@ use windlass_model::ids::{Digest, Epoch, Generation};
 use windlass_protocol::{
     history::{HistoryClaim, RunningApplication},
     message::{Detail, FACTS_BYTES_MAX, RECEIPT_BYTES_MAX},
-    site_status::{PAST_SYNCS_MAX, SITE_RESULTS_MAX, SiteInventory, SiteStatus},
+    site_status::{PAST_SYNCS_MAX, SITE_ACTIONS_MAX, SITE_RESULTS_MAX, SiteAction, SiteInventory, SiteStatus},
 };
 use windlass_transport::identity::{IdentityError, KeyMaterial, SubjectKey};
 
@@ -78,6 +78,9 @@ pub struct SiteReport {
     /// The last export that the site imported, or the default if there is none. Older agents omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub export: Option<ExportOrder>,
+    /// The newest actions of users at the site, oldest first, including those that earlier reports listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub actions: Vec<SiteAction>,
 }
 
 /// The JSON of a report file.
@@ -157,7 +160,9 @@ impl SiteReport {
     }
 
     fn validate(&self) -> Result<(), ReportError> {
+        let is_short = |it: &SiteAction| it.application.to_string().len().max(it.revision.len()) <= NAME_BYTES_MAX;
         let fields = [
+            ("actions", self.actions.len() <= SITE_ACTIONS_MAX && self.actions.iter().all(is_short)),
             ("cluster", !self.cluster.is_empty() && self.cluster.len() <= NAME_BYTES_MAX),
             ("number", self.number > 0),
             ("facts", self.facts.to_string().len() <= FACTS_BYTES_MAX),

@@ -65,6 +65,13 @@ async fn a_site_rolls_back_on_request_and_after_a_failure() -> Result<()> {
     centre.carry_report(&plant, &[]).await?;
     plant.run(&["rollback", "plant-7", "--cancel"]).await?;
     centre.await_synced(&plant, &second).await?;
+    let printed = plant.run(&["sync", "plant-7"]).await?;
+    ensure!(printed.contains(&format!("synced to {second}")), "{printed}");
+    let status = plant.run(&["status"]).await?;
+    ensure!(status.contains("argocd/plant-7") && status.contains("Healthy"), "{status}");
+    centre.carry_report(&plant, &[]).await?;
+    let audit = centre.run(&["audit", "list"]).await?;
+    ensure!(audit.lines().filter(|line| line.contains("site:plant-7")).count() == 3, "{audit}");
 
     let policy = json!({
         "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy",

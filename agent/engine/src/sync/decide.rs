@@ -129,7 +129,8 @@ impl Decider<'_> {
     /// deploys the released bundle, as opposed to correcting drift.
     fn is_blocked_by_window(&mut self, is_release: bool, now: Millis) -> bool {
         let is_manual = is_release && self.inputs.is_user_rollback();
-        self.inputs.blocked_period(self.schedule, now).is_some_and(|closed| !(is_manual && closed.by_hand))
+        !super::site_rollback::is_requested_and_due(self.record)
+            && self.inputs.blocked_period(self.schedule, now).is_some_and(|closed| !(is_manual && closed.by_hand))
     }
 
     /// Returns whether an automatic operation would deploy something new from the hub, as opposed to correcting drift or
@@ -270,7 +271,7 @@ impl Decider<'_> {
     }
 
     /// Starts an operation, unless observe mode forbids it.
-    fn begin(&mut self, cause: Cause, bundle: BundleRef, now: Millis) {
+    pub(super) fn begin(&mut self, cause: Cause, bundle: BundleRef, now: Millis) {
         if self.inputs.rules.observes && !matches!(cause, Cause::Requested(_)) {
             self.decisions.blocked_reason = Some(WOULD_SYNC.to_owned());
             return;

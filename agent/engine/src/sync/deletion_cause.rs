@@ -5,7 +5,7 @@ use windlass_model::{
     resource::DELETION_APPROVED_ANNOTATION,
 };
 
-use super::{inputs::Inputs, record::Record, rollback};
+use super::{inputs::Inputs, record::Record, rollback, site_request};
 use crate::{metadata::Metadata as _, packed::Packed, resume::Cause};
 
 /// Returns the cause of a deletion by the running operation, or by the deletion of the Application.
@@ -18,7 +18,8 @@ pub(super) fn of_prune(inputs: &Inputs, record: &Record, live: &Packed) -> Box<D
     let is_rollback =
         record.is_rolled_back_at_site() || (record.undo.is_some() && rollback::is_running(inputs, record));
     let mut cause = new(inputs, record, if is_rollback { DeletionReason::Rollback } else { DeletionReason::Prune });
-    cause.prune_approved = record.running.as_ref().is_some_and(|running| inputs.is_prune_approved(&running.bundle));
+    cause.prune_approved = record.running.as_ref().is_some_and(|running| inputs.is_prune_approved(&running.bundle))
+        || site_request::is_prune_approved(record);
     cause.confirmed_at = confirmation(inputs, record, live, "Prune");
     cause
 }
@@ -52,5 +53,8 @@ fn confirmation(inputs: &Inputs, record: &Record, live: &Packed, option: &str) -
         return String::new();
     }
     let own = live.control_annotation(DELETION_APPROVED_ANNOTATION).filter(|time| !time.is_empty());
-    own.map(str::to_owned).or_else(|| inputs.rules.deletion_approved.map(|time| time.rfc3339())).unwrap_or_default()
+    let at_site = record.running.as_ref().and_then(|running| running.confirmed_at_site);
+    own.map(str::to_owned)
+        .or_else(|| at_site.or(inputs.rules.deletion_approved).map(|time| time.rfc3339()))
+        .unwrap_or_default()
 }

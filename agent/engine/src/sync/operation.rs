@@ -53,6 +53,7 @@ use super::{
     pruning::PruneGuard,
     record::Record,
     schedule::Schedule,
+    site_request::is_of_site,
 };
 use crate::{
     action::Action,
@@ -74,6 +75,8 @@ pub(super) struct Operations {
     began_at: Option<Millis>,
     /// The requested operations that have finished since the last acknowledged report.
     unreported: Vec<OperationReport>,
+    /// The result of the last sync that a user at the site requested.
+    site_sync: Option<OperationReport>,
     /// The per-resource results of the last finished operation.
     results: Vec<SyncResultResource>,
     /// The attempt count and next retry time for each hook whose finalizer could not be removed.
@@ -140,6 +143,7 @@ impl Operations {
             current,
             began_at: None,
             unreported: Vec::new(),
+            site_sync: None,
             results,
             finalizer_retries: BTreeMap::new(),
             postponed_baselines: BTreeMap::new(),
@@ -148,8 +152,8 @@ impl Operations {
 
     /// Starts an operation. It is saved to disk before it makes its first change.
     pub(super) fn begin(&mut self, inputs: &Inputs, record: &mut Record, cause: Cause, bundle: BundleRef, now: Millis) {
-        if let Cause::Requested(requested) = &cause {
-            record.edit_lazily().last_requested = requested.id;
+        if let Some(id) = requested_id(&cause) {
+            record.edit_lazily().last_requested = id;
         }
         record_start(inputs, record.edit_lazily(), cause, bundle, inputs.time.offset.apply(now), 0);
         record.save_before_change();
@@ -221,6 +225,15 @@ impl Operations {
             finished_at: None,
             retries: running.retries,
         })
+    }
+
+    /// Returns the report of the last sync that a user at the site requested, which may still be running.
+    pub(super) fn site_sync(&self, inputs: &Inputs, record: &Record, schedule: &Schedule) -> Option<OperationReport> {
+        if record.running.as_ref().is_some_and(|running| is_of_site(&running.cause)) {
+            self.report(inputs, record, schedule)
+        } else {
+            self.site_sync.clone()
+        }
     }
 
     /// Returns the per-resource results of the reported operation, or else of the last finished one.
@@ -310,6 +323,7 @@ fn record_start(
     // The sequence number restarts if the disk is lost, so it cannot identify hooks. These names never match an older
     // operation's hooks, and use only values from the status report, so they can be recovered.
     let run = match &cause {
+        Cause::Requested(_) if is_of_site(&cause) => format!("site-{}", started_at.0),
         Cause::Requested(requested) => format!("asked-{}", requested.id.0),
         Cause::End(phase) => phase.as_str().to_owned(),
         Cause::Automatic | Cause::Heal(_) => format!("{}-{}", started_at.0, bundle.digest.short()),
@@ -326,6 +340,7 @@ fn record_start(
         failed: BTreeMap::new(),
         failure: None,
         consent_before: inputs.rules.deletion_approved,
+        confirmed_at_site: None,
         changes: BTreeSet::new(),
         tried: false,
         prunes_last: false,
@@ -339,10 +354,10 @@ pub(super) fn reported_operation(record: &Record) -> Option<&RunningPoint> {
     record.running.as_ref().filter(|running| !record.is_quiet(&running.cause))
 }
 
-/// Returns the ID of a requested operation.
+/// Returns the ID of an operation that the hub has requested.
 fn requested_id(cause: &Cause) -> Option<OperationId> {
     match cause {
-        Cause::Requested(requested) => Some(requested.id),
+        Cause::Requested(requested) => (!is_of_site(cause)).then_some(requested.id),
         Cause::Automatic | Cause::Heal(_) | Cause::End(_) => None,
     }
 }

@@ -2,6 +2,7 @@
 
 mod events;
 mod queries;
+mod site;
 
 use std::{fmt, mem, sync::Arc};
 
@@ -330,7 +331,7 @@ impl Reconciler {
         let trial =
             self.site.evaluate(view_of!(self), &mut self.record, &self.history, progress, &mut self.schedule, now);
         let reason = trial.failure.map(|failure| failure.into_reason(self.status()));
-        reason.is_some_and(|reason| self.roll_back_at_site(&reason, now)) || trial.is_changed
+        reason.is_some_and(|reason| self.start_site_rollback(&reason, now)) || trial.is_changed
     }
 
     const fn decider(&mut self) -> Decider<'_> {

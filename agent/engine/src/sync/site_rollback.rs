@@ -7,16 +7,20 @@
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::{
-    ids::{Digest, Epoch, Generation},
+    ids::{Digest, Epoch, Generation, Ordinal},
     older_peers::OperationWait,
     status::{Condition, HealthStatus, OperationPhase, conditions},
 };
 use windlass_protocol::{
+    checks::CheckResult,
     message::{Assignment, OperationReport},
     rules::{ApplicationRules, SiteRules},
 };
 
-use super::{health_history::HealthHistory, inputs::Inputs, placement, record::Record, schedule::Schedule, view::View};
+use super::{
+    health_history::HealthHistory, inputs::Inputs, placement, record::Record, schedule::Schedule,
+    site_checks::SiteChecks, view::View,
+};
 use crate::{
     resume::StopReason,
     site::{ReleaseTrial, SiteReleases, SiteRollback, SiteVersion},
@@ -42,6 +46,7 @@ struct TrialTimers {
     healthy_since: Option<Millis>,
     unhealthy_since: Option<Millis>,
     degraded_since: Option<Millis>,
+    checks: SiteChecks,
 }
 
 /// The revisions between which an Application can be, or has been, rolled back at the site.
@@ -90,6 +95,8 @@ pub(super) enum ReleaseFailure {
     /// The sync has failed with this message.
     Sync(String),
     Degraded,
+    /// A check of the rollout has failed, with this description.
+    Check(String),
     /// The release was not healthy within this time.
     Deadline(Millis),
 }
@@ -99,6 +106,7 @@ impl ReleaseFailure {
     pub(super) fn into_reason(self, status: StatusView) -> String {
         let reason = match self {
             Self::Sync(message) => return format!("the sync failed: {message}"),
+            Self::Check(description) => return description,
             Self::Degraded => "Degraded".to_owned(),
             Self::Deadline(deadline) => format!("not healthy within {} s", deadline.as_secs()),
         };
@@ -179,6 +187,22 @@ impl SiteRollbacks {
         }
     }
 
+    /// Records the result of a check of the release `ordinal`. As at a hub, only a healthy release is checked.
+    pub(super) fn note_check(
+        &mut self,
+        inputs: &Inputs,
+        record: &Record,
+        ordinal: Ordinal,
+        check: &str,
+        result: &CheckResult,
+    ) {
+        let is_current = record.site.as_ref().is_some_and(|site| site.ordinal == ordinal);
+        let is_checked = is_current && is_on_trial(inputs, record) && self.timers.healthy_since.is_some();
+        if let Some(limits) = inputs.rules.check_limits.get(check).filter(|_| is_checked) {
+            self.timers.checks.record(check, limits, result);
+        }
+    }
+
     /// Advances the trial of the current release, which must be [on trial](is_on_trial).
     pub(super) fn evaluate(
         &mut self,
@@ -220,12 +244,18 @@ impl SiteRollbacks {
         ] {
             *since = applies.then(|| since.unwrap_or(now));
         }
+        if !is_healthy {
+            timers.checks = SiteChecks::default();
+        }
+        // A check without a conclusive result extends the soak by at most the deadline.
+        let passes = timers.checks.pass(&view.inputs.rules.check_limits);
+        let soak = if passes { rules.soak } else { rules.soak.plus(rules.deadline) };
         let has_failed = |it: &OperationReport| matches!(it.phase, OperationPhase::Failed | OperationPhase::Error);
         let can_roll_back = rules.rolls_back && site.previous.is_some();
         let failed = operation.filter(|it| !is_applied && has_failed(it));
         let failure = if can_roll_back { self.release_failure(rules, failed, schedule, now) } else { None };
-        let trial = match is_healthy {
-            true if !rules.rolls_back || has_lasted(schedule, self.timers.healthy_since, rules.soak, now) => {
+        let trial = match is_healthy && failure.is_none() {
+            true if !rules.rolls_back || has_lasted(schedule, self.timers.healthy_since, soak, now) => {
                 ReleaseTrial::Verified
             }
             true => ReleaseTrial::Soaking,
@@ -250,6 +280,8 @@ impl SiteRollbacks {
     ) -> Option<ReleaseFailure> {
         if let Some(operation) = failed {
             Some(ReleaseFailure::Sync(operation.message))
+        } else if let Some(description) = self.timers.checks.failure() {
+            Some(ReleaseFailure::Check(description.to_owned()))
         } else if has_lasted(schedule, self.timers.degraded_since, DEGRADED_MAX, now) {
             Some(ReleaseFailure::Degraded)
         } else if has_lasted(schedule, self.timers.unhealthy_since, rules.deadline, now) {
@@ -290,6 +322,7 @@ pub(super) fn start(inputs: &Inputs, record: &mut Record, reason: &str, now: Mil
         at: inputs.time.offset.apply(now),
         operation: requested.max(record.last_requested),
         sequence: record.sequence,
+        is_requested: false,
     };
     let is_possible = |site: &SiteReleases| site.previous.is_some() && site.rollback.is_none();
     if record.is_deleting() || !record.site.as_ref().is_some_and(is_possible) {
@@ -297,6 +330,20 @@ pub(super) fn start(inputs: &Inputs, record: &mut Record, reason: &str, now: Mil
     }
     switch_release(record, |site| site.rollback = Some(rollback));
     true
+}
+
+/// Records that a user has requested the current rollback, if there is one. An automatic one may be waiting for a window.
+pub(super) fn mark_requested(record: &mut Record) {
+    record.update(|point| {
+        let rollback = point.site.as_mut().and_then(|site| site.rollback.as_mut());
+        rollback.is_some_and(|rollback| !std::mem::replace(&mut rollback.is_requested, true))
+    });
+}
+
+/// Returns whether a user's rollback has yet to be synced. Sync windows do not block that sync.
+pub(super) fn is_requested_and_due(record: &Record) -> bool {
+    let rollback = record.site.as_ref().and_then(|site| site.rollback.as_ref());
+    record.attempt.is_none() && rollback.is_some_and(|rollback| rollback.is_requested)
 }
 
 /// Records the end of a rollback, after which the hub's release stays. Returns false if there is no rollback.

@@ -1,5 +1,7 @@
 //! Tests of rollbacks that the agent of an air-gapped cluster decides without a hub.
 
+mod requests;
+
 use proptest::prelude::*;
 use serde_json::Value;
 use windlass_engine::sync::SiteRollbackProgress;

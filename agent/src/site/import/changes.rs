@@ -302,7 +302,7 @@ mod tests {
             import: Default::default(),
             trial: ReleaseTrial::Unhealthy,
             previous: SiteVersion::of(&release("v1")),
-            rollback: Some(SiteRollback { reason: String::new(), at, operation, sequence: 0 }),
+            rollback: Some(SiteRollback { reason: String::new(), at, operation, sequence: 0, is_requested: false }),
         };
         let point = ResumePoint { site: Some(site), ..ResumePoint::default() };
         let freeze = FreezeChange { old: None, new: None, progress: Some(&point) };

@@ -129,7 +129,7 @@ impl ApiServer {
         self.compare_site_history(request, &header, &mut report).await?;
         let details = prepare_statuses(&mut report, self.context.replica.time_of_day());
         let _leases = self.context.backend.store_details(details).await?;
-        let SiteReport { applications, created_at, recipient, facts, inventory, export, .. } = report;
+        let SiteReport { applications, created_at, recipient, facts, inventory, export, actions, .. } = report;
         let mut parts = 0_u32;
         for statuses in split_statuses(applications) {
             let command = AirGapCommand::Statuses { report: header.clone(), part: parts, statuses };
@@ -139,8 +139,11 @@ impl ApiServer {
         let replica = &self.context.replica;
         if replica.state().has(Feature::SiteDeliveries) {
             let export = export.map(|order| (order.epoch, order.sequence));
-            let command = DeliveryChange::Imported { report: header.clone(), export }.command(&header.cluster);
-            replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
+            let mut commands = replica.state().site_action_commands(&header, &actions);
+            commands.push(DeliveryChange::Imported { report: header.clone(), export }.command(&header.cluster));
+            for command in commands {
+                replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
+            }
         }
         let facts = Json(facts);
         let command = AirGapCommand::Reported { report: header, parts, created_at, recipient, facts, inventory };

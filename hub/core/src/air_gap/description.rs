@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
-use windlass_protocol::message::BundleRef;
+use windlass_protocol::{message::BundleRef, site_status::SiteAction};
 use windlass_rollout::Named;
 
 use super::{AirGapCommand, ReportHeader};
@@ -49,6 +49,8 @@ pub struct SiteDelivery {
     pub(crate) in_transit: Vec<ReleaseInTransit>,
     /// The keys of the site's earlier agents, newest first.
     pub(crate) replaced_keys: Vec<Digest>,
+    /// The identifiers of the site's actions that the audit log has, oldest first.
+    pub(crate) audited_actions: Vec<u64>,
 }
 
 /// A release that the site may still import.
@@ -80,6 +82,8 @@ pub enum DeliveryChange {
     },
     /// Records the last export that a site has imported. The agents of the previous Windlass version name none.
     Imported { report: ReportHeader, export: Option<ExportNumber> },
+    /// Audits the actions of the site's users that the audit log lacks.
+    Acted { report: ReportHeader, actions: Vec<SiteAction> },
 }
 
 impl DeliveryChange {
@@ -151,7 +155,11 @@ impl SiteDelivery {
     /// Returns the record for a site whose state is unknown, because its agent or its mode has changed.
     pub(crate) fn restarted(&self, replaced_key: Option<Digest>) -> Self {
         let keys = replaced_key.iter().chain(&self.replaced_keys).copied();
-        Self { replaced_keys: keys.take(REPLACED_KEYS_MAX).collect(), ..Self::default() }
+        Self {
+            replaced_keys: keys.take(REPLACED_KEYS_MAX).collect(),
+            audited_actions: self.audited_actions.clone(),
+            ..Self::default()
+        }
     }
 
     /// Returns the record with the current quarantines, or `None` if none has changed.

@@ -6,6 +6,9 @@ use windlass_protocol::{message::Receipt, site_status::SiteStatus};
 
 use super::SiteReport;
 
+/// The number of the newest actions that the summary shows.
+const SHOWN_ACTIONS_MAX: usize = 5;
+
 impl SiteReport {
     /// Returns a few lines that describe the report. `key` is the fingerprint of the agent's key.
     #[must_use]
@@ -32,6 +35,8 @@ impl SiteReport {
             lines.push("Updates are on hold at the site.".to_owned());
         }
         lines.extend(self.applications.iter().filter_map(describe));
+        let latest = self.actions.iter().skip(self.actions.len().saturating_sub(SHOWN_ACTIONS_MAX));
+        lines.extend(latest.map(|action| format!("Action at the site: {} {}", action.kind.verb(), action.detail())));
         // Messages come from the cluster, and must not start a line of their own or control a terminal.
         lines.iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
     }

@@ -134,7 +134,9 @@ impl Runner<'_> {
             only: Some(&only).filter(|only| !only.is_empty()),
             requested: requested.filter(|_| !operation.resumed),
             changes: &running.changes,
-            approved: self.inputs.is_prune_approved(&running.bundle) || requested.is_some_and(previews_approval),
+            approved: self.inputs.is_prune_approved(&running.bundle)
+                || crate::sync::site_request::is_prune_approved(self.record)
+                || requested.is_some_and(previews_approval),
             prunes_last: running.prunes_last,
             hooks: self.hooks_of(running),
             run: &run,

@@ -76,7 +76,11 @@ impl Operations {
         };
         // Queue the report, because another operation may start before the hub receives it.
         let is_site_rollback = succeeded && running.cause == Cause::Automatic && record.is_rolled_back_at_site();
-        self.unreported.extend((id.is_some() || is_site_rollback).then(|| report.clone()));
+        let is_site_sync = super::is_of_site(&running.cause);
+        self.unreported.extend((id.is_some() || is_site_rollback || is_site_sync).then(|| report.clone()));
+        if is_site_sync {
+            self.site_sync = Some(report.clone());
+        }
         record.edit().report = Some(report);
         if operation.tasks.is_some() {
             self.note_results(operation);

@@ -198,6 +198,7 @@ impl Runner<'_> {
         let before = self.record.running.as_ref().and_then(|running| running.consent_before);
         let agreed = self.inputs.rules.deletion_approved.is_some_and(|approved| Some(approved) != before);
         agreed
+            || self.record.running.as_ref().is_some_and(|running| running.confirmed_at_site.is_some())
             || prune::prune_permission(live, &self.inputs.sync_options(self.record))
                 != DeletionPermission::NeedsConfirmation
     }

@@ -285,7 +285,10 @@ impl Runner<'_> {
         let is_user_rollback = matches!(cause, Some(Cause::Automatic)) && bundle == self.inputs.rules.user_rollback;
         let is_manual = is_user_rollback || matches!(cause, Some(Cause::Requested(_)));
         let ends = matches!(cause, Some(Cause::End(_)));
+        let is_site_rollback = (matches!(cause, Some(Cause::Automatic)) || self.record.is_stopping())
+            && crate::sync::site_rollback::is_requested_and_due(self.record);
         !ends
+            && !is_site_rollback
             && self
                 .inputs
                 .blocked_period(self.schedule, now)

@@ -222,8 +222,15 @@ impl Reconciler {
         self.history.restart(view_of!(self), &self.record);
     }
 
-    /// Starts a rollback at the site. Returns false if there is no version to restore, or it is already restored.
+    /// Starts a user's rollback at the site, which ignores sync windows. Returns false if there is no version to
+    /// restore, or a rollback has already started.
     pub fn roll_back_at_site(&mut self, reason: &str, now: Millis) -> bool {
+        let is_started = self.start_site_rollback(reason, now);
+        site_rollback::mark_requested(&mut self.record);
+        is_started
+    }
+
+    pub(super) fn start_site_rollback(&mut self, reason: &str, now: Millis) -> bool {
         let is_started = site_rollback::start(&self.inputs, &mut self.record, reason, now);
         if is_started {
             self.switch_site_release();

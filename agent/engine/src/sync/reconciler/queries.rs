@@ -151,6 +151,7 @@ impl Reconciler {
     #[must_use]
     pub fn has_prune_approval(&self) -> bool {
         self.inputs.assignment.released.as_ref().is_some_and(|released| self.inputs.is_prune_approved(released))
+            || crate::sync::site_request::is_prune_approved(&self.record)
     }
 
     /// Returns the digests of the bundles whose manifests are required and have not been supplied yet.

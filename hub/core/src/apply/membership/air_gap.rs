@@ -133,6 +133,11 @@ impl Transaction {
                 self.record_export(uid, *generation);
                 self.edit_delivery(uid, |record| record.note_export((*number, *generation), description, releases));
             }
+            DeliveryChange::Acted { report, actions } => {
+                within_limit(actions.len())?;
+                self.stored_parts(report)?;
+                self.edit_delivery(uid, |record| record.note_actions(actions));
+            }
             DeliveryChange::Imported { report, export } => {
                 self.stored_parts(report)?;
                 let last = self.state.air_gap(uid).and_then(|site| site.export);

@@ -1,5 +1,6 @@
 //! Tests of an air-gapped cluster: its reports, and the rollouts that wait for them. The canary `a` is the site.
 
+mod actions;
 mod description;
 mod progress;
 

@@ -1,0 +1,148 @@
+//! Passes the requests and check results of a site to its Applications, and summarizes their state.
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use windlass_engine::{
+    DeletionProgress, StatusView, outage,
+    sync::{SiteRefusal, SiteRequest},
+};
+use windlass_model::{
+    ids::NamespacedName,
+    status::{HealthStatus, OperationPhase, SyncStatus},
+};
+use windlass_protocol::{
+    message::{OperationReport, Receipt},
+    rules::ApplicationRules,
+};
+
+use super::{Executor, Key, slot::Slot};
+
+/// The maximum number of resources that a summary names as waiting to be pruned.
+const NAMED_PRUNES_MAX: usize = 20;
+
+/// A command that comes from the site and not from a hub.
+#[derive(Debug)]
+pub(crate) enum SiteCommand {
+    Status(oneshot::Sender<Vec<ApplicationSummary>>),
+    /// Checks or carries out a request. The reply is the revision, or `None` if the Application is unknown.
+    Request {
+        application: NamespacedName,
+        request: SiteRequest,
+        only_checks: bool,
+        reply: oneshot::Sender<Option<Result<String, SiteRefusal>>>,
+    },
+    /// The results of one round of rollout checks.
+    Checked(Vec<Receipt>),
+}
+
+/// The state of one Application, for a user at the site.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ApplicationSummary {
+    pub(crate) name: NamespacedName,
+    pub(crate) sync: SyncStatus,
+    pub(crate) health: HealthStatus,
+    /// The revision of the last successful full sync.
+    pub(crate) applied: Option<String>,
+    /// The revision that the hub has released.
+    pub(crate) released: Option<String>,
+    /// One line for each hold, condition, unfinished sync and waiting deletion.
+    pub(crate) notes: Vec<String>,
+    /// The last sync that a user at the site requested.
+    pub(crate) site_sync: Option<OperationReport>,
+}
+
+impl Executor {
+    pub(super) fn handle_site_command(&mut self, command: SiteCommand) {
+        // Sending a reply fails only if the request was cancelled.
+        match command {
+            SiteCommand::Status(reply) => {
+                drop(reply.send(self.slots.iter().map(|(key, slot)| self.summarize(key, slot)).collect()));
+            }
+            SiteCommand::Request { application, request, only_checks, reply } => {
+                drop(reply.send(self.handle_site_request(&application, request, only_checks)));
+            }
+            SiteCommand::Checked(results) => {
+                for result in results {
+                    let Receipt::Checked { application, uid, ordinal, check, answer } = result else { continue };
+                    let key = (application, uid);
+                    if let Some(slot) = self.slots.get_mut(&key) {
+                        slot.reconciler.handle_check_result(ordinal, &check, &answer);
+                        self.dirty.insert(key);
+                    }
+                }
+            }
+        }
+    }
+
+    fn handle_site_request(
+        &mut self,
+        application: &NamespacedName,
+        request: SiteRequest,
+        only_checks: bool,
+    ) -> Option<Result<String, SiteRefusal>> {
+        self.follow_local_hold();
+        let now = self.clock.now();
+        // An earlier Application with the same name may still be being deleted.
+        let namesakes = self.slots.iter_mut().filter(|(key, _)| key.0 == *application);
+        let (key, slot) = namesakes.min_by_key(|(_, slot)| slot.ending)?;
+        if only_checks {
+            return Some(slot.reconciler.check_site_request(request, now));
+        }
+        let result = slot.reconciler.handle_site_request(request, now);
+        if result.is_ok() {
+            tracing::info!(%application, ?request, "accepted the request of a user at the site");
+            self.dirty.insert(key.clone());
+        }
+        Some(result)
+    }
+
+    fn summarize(&self, key: &Key, slot: &Slot) -> ApplicationSummary {
+        let reconciler = &slot.reconciler;
+        let mut view = reconciler.status();
+        if let (None, Some(error)) = (&self.discovery, &self.cluster_error) {
+            view.message = error.to_string();
+        }
+        if let Some(error) = &self.outage_error {
+            outage::mark_unobservable(&mut view, error);
+        }
+        // During a rollback, the reconciler's assignment releases the earlier revision.
+        let released = reconciler.site_rollback().filter(|it| it.progress.is_some()).map(|it| it.released);
+        let released = released.or_else(|| reconciler.assignment().released.as_ref().map(|it| it.revision.clone()));
+        ApplicationSummary {
+            name: key.0.clone(),
+            sync: view.sync,
+            health: view.health,
+            applied: reconciler.applied_revision().map(str::to_owned),
+            released,
+            notes: notes(&view, &self.rules.of(&key.0, &key.1)),
+            site_sync: reconciler.site_sync(),
+        }
+    }
+}
+
+fn notes(view: &StatusView, rules: &ApplicationRules) -> Vec<String> {
+    let holds = [
+        (rules.freeze.is_some(), "frozen by the hub"),
+        (rules.skip_reconcile, "paused by the hub"),
+        (rules.is_withheld, "held by the hub, or unknown to it"),
+        (rules.observes, "in observe mode"),
+        (rules.held, "its deletion waits at the hub, so automated sync is suspended"),
+    ];
+    let mut notes: Vec<String> = holds.into_iter().filter(|(applies, _)| *applies).map(|it| it.1.to_owned()).collect();
+    notes.extend(view.conditions.iter().map(|condition| format!("{}: {}", condition.kind, condition.message)));
+    match &view.end {
+        Some(DeletionProgress::Pending(message) | DeletionProgress::Failing(message)) => {
+            notes.push(format!("being deleted: {message}"));
+        }
+        Some(DeletionProgress::Done) => notes.push("deleted".to_owned()),
+        None if view.message.is_empty() || view.conditions.iter().any(|it| it.message == view.message) => {}
+        None => notes.push(view.message.clone()),
+    }
+    let unfinished = view.operation.iter().filter(|operation| operation.phase != OperationPhase::Succeeded);
+    notes.extend(unfinished.map(|operation| format!("sync {}: {}", operation.phase.as_str(), operation.message)));
+    let mut prunes = view.resources.iter().filter(|resource| resource.requires_pruning);
+    let named = prunes.by_ref().take(NAMED_PRUNES_MAX);
+    notes.extend(named.map(|it| format!("requires pruning: {} {}", it.key(), it.message).trim_end().to_owned()));
+    notes.extend(Some(prunes.count()).filter(|more| *more > 0).map(|more| format!("requires pruning: {more} more")));
+    notes
+}

@@ -1,0 +1,74 @@
+//! Records the actions of a site's users in the audit log.
+//!
+//! Invariant: an action is audited once. Every report repeats the site's newest actions, and the log entry that audits
+//! an action also stores its identifier, so lost, late, repeated and half-imported reports need no rule of their own.
+
+use std::collections::BTreeSet;
+
+use windlass_protocol::site_status::{SITE_ACTIONS_MAX, SiteAction};
+
+use super::{AirGapCommand, DeliveryChange, ReportHeader, SiteDelivery};
+use crate::{
+    Command, ObjectKey, State,
+    audit::{AuditEvent, AuditOutcome},
+};
+
+/// The number of identifiers that are remembered for a site. It exceeds the number that a report can repeat.
+const AUDITED_MAX: usize = 2 * SITE_ACTIONS_MAX;
+/// The maximum number of actions in one log entry.
+const ENTRY_ACTIONS_MAX: usize = 100;
+
+impl SiteDelivery {
+    pub(crate) fn note_actions(&mut self, actions: &[SiteAction]) {
+        let mut known: BTreeSet<u64> = self.audited_actions.iter().copied().collect();
+        self.audited_actions.extend(actions.iter().map(|action| action.id).filter(|id| known.insert(*id)));
+        let excess = self.audited_actions.len().saturating_sub(AUDITED_MAX);
+        self.audited_actions.drain(..excess);
+    }
+}
+
+impl State {
+    fn unaudited<'a>(&self, cluster: &str, actions: &'a [SiteAction]) -> Vec<&'a SiteAction> {
+        let audited = self.site_delivery(cluster).into_iter().flat_map(|record| &record.audited_actions);
+        let mut known: BTreeSet<u64> = audited.copied().collect();
+        actions.iter().filter(|action| known.insert(action.id)).collect()
+    }
+
+    /// Returns the commands that audit the new actions in a report.
+    #[must_use]
+    pub fn site_action_commands(&self, report: &ReportHeader, actions: &[SiteAction]) -> Vec<Command> {
+        let command = |part: &[&SiteAction]| {
+            let actions = part.iter().copied().cloned().collect();
+            DeliveryChange::Acted { report: report.clone(), actions }.command(&report.cluster)
+        };
+        self.unaudited(&report.cluster, actions).chunks(ENTRY_ACTIONS_MAX).map(command).collect()
+    }
+}
+
+impl AirGapCommand {
+    /// Returns the audit events for the site's actions in this command.
+    pub(crate) fn action_events(&self, state: &State) -> Vec<AuditEvent> {
+        let Self::Delivery { cluster, change } = self else { return Vec::new() };
+        let (DeliveryChange::Acted { actions, .. }, Some(site)) = (&change.0, state.cluster(cluster)) else {
+            return Vec::new();
+        };
+        let event = |action: &SiteAction| {
+            // A site must not write records about the Applications of other clusters.
+            let is_own = state.assignment(&action.application).is_some_and(|record| record.cluster == *cluster);
+            let object = if is_own {
+                ObjectKey::application(&action.application).to_string()
+            } else {
+                format!("Cluster {}", site.name)
+            };
+            AuditEvent {
+                subject: format!("site:{}", site.name),
+                address: String::new(),
+                verb: action.kind.verb().to_owned(),
+                object,
+                verdict: AuditOutcome::Allowed,
+                detail: action.detail(),
+            }
+        };
+        state.unaudited(cluster, actions).into_iter().map(event).collect()
+    }
+}

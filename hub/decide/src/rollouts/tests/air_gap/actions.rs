@@ -1,0 +1,32 @@
+//! Tests that the actions of a site's users are audited once.
+
+use windlass_hub_core::audit;
+use windlass_protocol::site_status::{SiteAction, SiteActionKind};
+
+use super::*;
+
+/// Returns the actions in the report with this number. The site performs one before each report.
+fn actions(number: u64) -> Vec<SiteAction> {
+    let kind = SiteActionKind::Rollback;
+    (1..=number)
+        .map(|id| SiteAction { id, at: Millis(0), kind, application: app("a"), revision: format!("v{id}") })
+        .collect()
+}
+
+#[test]
+fn late_lost_repeated_and_interrupted_reports_audit_each_action_once() {
+    for order in [[1, 2, 3], [3, 1, 2], [2, 2, 3], [1, 3, 3]] {
+        let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+        for number in order {
+            // Two hubs can build the commands before either is applied.
+            let commands = site.state().site_action_commands(&header(&site, number), &actions(number));
+            for command in commands.iter().chain(&commands) {
+                site.hub.apply(command.clone()).unwrap();
+            }
+            site.restart_from_snapshot();
+        }
+        let records = site.state().decisions_after(0).map(|link| &link.decision).filter(|it| it.by == "site:a");
+        let audited: Vec<&str> = records.map(|record| audit::input(record, "changed")).collect();
+        assert_eq!(audited, actions(3).iter().map(SiteAction::detail).collect::<Vec<_>>(), "{order:?}");
+    }
+}
