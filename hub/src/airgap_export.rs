@@ -103,6 +103,7 @@ impl Exporter {
             for bundle in applicable_bundles(assignment) {
                 let manifests = self.bundles.manifests(&bundle).await.map_err(unavailable)?;
                 forecast.check_keys(&site.state, assignment, &manifests);
+                forecast.note_image_fields(&manifests);
                 let needed = images_of(&manifests);
                 if applied != Some(bundle) {
                     // The hub may no longer have the bundle that the site runs.
@@ -121,6 +122,7 @@ impl Exporter {
         let preview = ExportPreview {
             root_pin: self.trust.pin().to_string(),
             generation: site.desired.to,
+            unlisted_images: forecast.unlisted_images(&found),
             images: found,
             new_images,
             warnings: forecast.warnings,

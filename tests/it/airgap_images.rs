@@ -114,6 +114,8 @@ fn platforms_are_removed_only_from_images_that_are_named_by_tag() -> Result<()> 
     scenario(async {
         let Some(both) = Registries::start().await? else { return Ok(()) };
         let whole = both.central.push_index("web", "1", &[("amd64", FIRST), ("arm64", SECOND)]).await?;
+        let signature_tag = format!("{}.sig", whole.replace(':', "-"));
+        let signature = both.central.push_image("web", &signature_tag, &[BASE]).await?;
         let (pins, _) = both.pack("tag", &["web:1"], &BTreeSet::new()).await?;
         ensure!(!both.layer_file("tag", FIRST).exists() && both.layer_file("tag", SECOND).exists());
         let inventory = both.plan("tag", &pins, &Inventory::default()).await?.push().await?;
@@ -123,6 +125,7 @@ fn platforms_are_removed_only_from_images_that_are_named_by_tag() -> Result<()> 
         let (pins, _) = both.pack("digest", &[&format!("web:1@{whole}")], &inventory.layers()).await?;
         both.plan("digest", &pins, &inventory).await?.push().await?;
         ensure!(both.site.pull(&both.mirrored("web"), &whole).await? == whole);
+        ensure!(both.site.pull(&both.mirrored("web"), &signature_tag).await? == signature);
         ensure!(both.site.pull(&both.mirrored("web"), "1").await? == reduced);
         Ok(())
     })

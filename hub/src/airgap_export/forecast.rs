@@ -6,7 +6,7 @@ use serde_json::Value;
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
-    images,
+    images, manifest,
     resource::Kind,
     site::LocalHold,
     sops::{FILES_FIELD, GroupMembership, KeySource, SopsPolicy},
@@ -14,11 +14,16 @@ use windlass_model::{
 };
 use windlass_protocol::message::Assignment;
 
+/// The maximum number of fields that a preview names as possible images.
+const UNLISTED_MAX: usize = 50;
+
 /// The keys and the hold that a site last reported, and the problems found so far.
 pub(super) struct Forecast {
     cluster: String,
     recipient: String,
     groups: BTreeMap<String, GroupMembership>,
+    /// A field of a custom resource for each value that looks like an image.
+    image_fields: BTreeMap<String, String>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -41,7 +46,34 @@ impl Forecast {
         if let Some(hold) = LocalHold::of_cluster(&cluster) {
             warnings.push(format!("{}; run `windlass-agent resume` there before the import", hold.message()));
         }
-        Self { cluster: name.to_owned(), recipient, groups, warnings }
+        Self { cluster: name.to_owned(), recipient, groups, image_fields: BTreeMap::new(), warnings }
+    }
+
+    /// Remembers the fields of custom resources that look like images.
+    pub(super) fn note_image_fields(&mut self, manifests: &[Value]) {
+        for resource in manifests {
+            let group = json::text(resource, &["apiVersion"]).split('/').next().unwrap_or_default();
+            let is_custom = group.contains('.') && !group.ends_with(".k8s.io");
+            let mut pending = Vec::from_iter(resource.get("spec").filter(|_| is_custom).map(|spec| ("spec", spec)));
+            while let Some((key, value)) = pending.pop() {
+                match value {
+                    Value::Object(fields) => pending.extend(fields.iter().map(|(key, value)| (key.as_str(), value))),
+                    Value::Array(items) => pending.extend(items.iter().map(|item| (key, item))),
+                    Value::String(text) if is_image_field(key, text) => {
+                        let field =
+                            format!("the field {key} of {} {}", manifest::kind(resource), manifest::name(resource));
+                        self.image_fields.insert(text.clone(), field);
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    /// Returns the remembered fields whose values are not in `exported`.
+    pub(super) fn unlisted_images(&self, exported: &BTreeSet<String>) -> Vec<String> {
+        let unlisted = self.image_fields.iter().filter(|(image, _)| !exported.contains(*image));
+        unlisted.take(UNLISTED_MAX).map(|(image, field)| format!("{image} in {field}")).collect()
     }
 
     /// Checks that the site may have a key for the SOPS files in the manifests of an Application.
@@ -75,4 +107,31 @@ impl Forecast {
 /// Returns the images in these manifests.
 pub(super) fn images_of(manifests: &[Value]) -> BTreeSet<String> {
     manifests.iter().flat_map(images::find).collect()
+}
+
+/// Returns whether a field has a name such as `image` or `imageName`, and a value with a tag, a digest or a path.
+fn is_image_field(key: &str, value: &str) -> bool {
+    let key = key.to_ascii_lowercase();
+    ["image", "images", "imagename"].iter().any(|ending| key.ends_with(ending))
+        && value.contains(['/', ':'])
+        && !value.contains("://")
+        && value.chars().all(|c| c.is_ascii_alphanumeric() || "._-/:@".contains(c))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_image_in_a_custom_resource_is_named_until_it_is_exported() {
+        let spec = json!({"imageName": "pg:17", "image": "https://logo", "pods": [{"sidecarImage": "proxy:1"}]});
+        let resource =
+            json!({"apiVersion": "db.example/v1", "kind": "Database", "metadata": {"name": "a"}, "spec": spec});
+        let mut forecast = Forecast::new(&State::default(), "plant");
+        forecast.note_image_fields(&[resource]);
+        let named = forecast.unlisted_images(&BTreeSet::from(["proxy:1".to_owned()]));
+        assert_eq!(named, ["pg:17 in the field imageName of Database a"]);
+    }
 }

@@ -19,6 +19,10 @@ use crate::{
     registry::Registry,
 };
 
+/// The endings of the tags in which Cosign stores signatures, attestations and SBOMs. The tag without an ending lists the
+/// referrers in a registry that lacks the referrers API.
+const ATTACHMENT_SUFFIXES: [&str; 4] = ["", ".sig", ".att", ".sbom"];
+
 /// A writer of the images of one export. It blocks its thread while it uses the disk.
 #[derive(Debug)]
 pub struct Packer {
@@ -33,6 +37,9 @@ pub struct Packer {
     blobs: BTreeMap<Digest, Vec<Descriptor>>,
     packed: BTreeSet<Digest>,
     foreign_layers: BTreeSet<Digest>,
+    /// The tags with the signatures and other referrers of each full name.
+    attachments: BTreeMap<String, Vec<ImageName>>,
+    warnings: Vec<String>,
 }
 
 /// The contents of a layout. The configuration of an image is counted as a layer.
@@ -63,10 +70,12 @@ impl Packer {
             blobs: BTreeMap::new(),
             packed: BTreeSet::new(),
             foreign_layers: BTreeSet::new(),
+            attachments: BTreeMap::new(),
+            warnings: Vec::new(),
         })
     }
 
-    /// Packs an image for a site, except for the layers in `confirmed`, and adds it to the site's `pins`.
+    /// Packs an image and its referrers for a site, except for the layers in `confirmed`, and adds them to the site's `pins`.
     ///
     /// # Errors
     /// Fails if the name is invalid, or if the image cannot be pulled or written.
@@ -74,24 +83,51 @@ impl Packer {
         let image: ImageName = name.parse()?;
         let digest = Box::pin(self.pack_image(&image, confirmed)).await.map_err(|error| error.in_image(name))?;
         pins.insert(image.to_string(), digest.to_string());
+        for attachment in self.attachments.get(&image.to_string()).cloned().unwrap_or_default() {
+            let name = attachment.to_string();
+            let digest =
+                Box::pin(self.pack_image(&attachment, confirmed)).await.map_err(|error| error.in_image(&name))?;
+            pins.insert(name, digest.to_string());
+        }
         Ok(())
     }
 
+    /// Returns the warnings since the last call.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
+
+    /// Resolves a name to its manifest, and finds its referrers, unless that has been done.
+    async fn resolve(&mut self, image: &ImageName) -> Result<Manifest, ImageError> {
+        if let Some(root) = self.roots.get(&image.to_string()) {
+            return Ok(root.clone());
+        }
+        let registry = connect(&mut self.registries, &self.client, &self.options, image)?;
+        let whole = Box::pin(load_manifest(registry, &self.layout, &image.repository, &image.reference())).await?;
+        Box::pin(check_platform(registry, &image.repository, &whole, &self.platforms)).await?;
+        let mut found =
+            Box::pin(find_attachments(registry, &self.layout, image, &whole.digest)).await.unwrap_or_else(|error| {
+                self.warnings.push(format!("the signatures and attestations of {image} are not exported: {error}"));
+                Vec::new()
+            });
+        let original = whole.digest.clone();
+        // An index that a workload names by digest cannot be changed.
+        let root = if image.digest.is_some() { whole } else { whole.select(&self.platforms)? };
+        if root.digest != original && !std::mem::take(&mut found).is_empty() {
+            self.warnings.push(format!(
+                "--platform changes the digest of {image}, so its signatures and attestations are dropped; omit \
+                 --platform, or name the image by digest"
+            ));
+        }
+        self.attachments.insert(image.to_string(), found.iter().map(|(name, _)| name.clone()).collect());
+        self.roots.extend(found.into_iter().map(|(name, manifest)| (name.to_string(), manifest)));
+        self.roots.insert(image.to_string(), root.clone());
+        Ok(root)
+    }
+
     async fn pack_image(&mut self, image: &ImageName, confirmed: &BTreeSet<String>) -> Result<Digest, ImageError> {
-        let registry = match self.registries.entry(image.registry.clone()) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => entry.insert(Registry::new(self.client.clone(), &image.registry, &self.options)?),
-        };
-        let root = match self.roots.entry(image.to_string()) {
-            Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                let root =
-                    Box::pin(load_manifest(registry, &self.layout, &image.repository, &image.reference())).await?;
-                Box::pin(check_platform(registry, &image.repository, &root, &self.platforms)).await?;
-                // An index that a workload names by digest cannot be changed.
-                entry.insert(if image.digest.is_some() { root } else { root.select(&self.platforms)? })
-            }
-        };
+        let root = Box::pin(self.resolve(image)).await?;
+        let registry = connect(&mut self.registries, &self.client, &self.options, image)?;
         let blobs = match self.blobs.entry(root.digest.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
@@ -115,14 +151,16 @@ impl Packer {
             }
             self.packed.insert(blob.digest.clone());
         }
-        Ok(root.digest.clone())
+        Ok(root.digest)
     }
 
     /// Writes the index of the layout.
     ///
     /// # Errors
     /// Fails if the index cannot be written.
-    pub fn finish(self) -> Result<PackSummary, ImageError> {
+    pub fn finish(mut self) -> Result<PackSummary, ImageError> {
+        // An image whose manifests could not be pulled is in no site's export.
+        self.roots.retain(|_, root| self.blobs.contains_key(&root.digest));
         self.layout.write_index(&self.roots)?;
         let sizes: BTreeMap<&Digest, u64> =
             self.blobs.values().flatten().map(|blob| (&blob.digest, blob.size)).collect();
@@ -134,6 +172,40 @@ impl Packer {
             omitted_layers: sizes.len().saturating_sub(self.packed.len()),
         })
     }
+}
+
+fn connect<'a>(
+    registries: &'a mut BTreeMap<String, Registry>,
+    client: &Client,
+    options: &RegistryOptions,
+    image: &ImageName,
+) -> Result<&'a mut Registry, ImageError> {
+    Ok(match registries.entry(image.registry.clone()) {
+        Entry::Occupied(entry) => entry.into_mut(),
+        Entry::Vacant(entry) => entry.insert(Registry::new(client.clone(), &image.registry, options)?),
+    })
+}
+
+/// Returns the signatures, attestations and other referrers of a manifest, each with the tag that it gets at the site.
+async fn find_attachments(
+    registry: &mut Registry,
+    layout: &Layout,
+    image: &ImageName,
+    subject: &Digest,
+) -> Result<Vec<(ImageName, Manifest)>, ImageError> {
+    let (mut listed, mut found) = (registry.referrers(&image.repository, subject).await?, Vec::new());
+    for suffix in ATTACHMENT_SUFFIXES {
+        let tag = format!("sha256-{}{suffix}", subject.hex());
+        let manifest = match listed.take() {
+            Some(index) => index,
+            None => match registry.find_manifest(&image.repository, &tag).await? {
+                Some(_) => Box::pin(load_manifest(registry, layout, &image.repository, &tag)).await?,
+                None => continue,
+            },
+        };
+        found.push((ImageName { tag: Some(tag), digest: None, ..image.clone() }, manifest));
+    }
+    Ok(found)
 }
 
 /// Returns a manifest from the layout, or else pulls it and stores it there, so that a repeated export pulls it no more.

@@ -121,6 +121,20 @@ impl Registry {
         Ok(Some(digest.and_then(|digest| digest.parse().ok())))
     }
 
+    /// Returns the index of the manifests that refer to this one, or `None` if the registry lacks that API or lists none.
+    pub(crate) async fn referrers(
+        &mut self,
+        repository: &str,
+        digest: &Digest,
+    ) -> Result<Option<Manifest>, ImageError> {
+        let request = self.request(Method::GET, repository, &format!("referrers/{digest}"));
+        let response = self.send(repository, request).await?;
+        if !response.status().is_success() {
+            return Ok(None);
+        }
+        Ok(Manifest::parse(self.read(response).await?).ok().filter(|index| !index.children.is_empty()))
+    }
+
     /// Fetches a blob that is at most as large as a manifest.
     pub(crate) async fn small_blob(&mut self, repository: &str, digest: &Digest) -> Result<Bytes, ImageError> {
         let request = self.request(Method::GET, repository, &format!("blobs/{digest}"));

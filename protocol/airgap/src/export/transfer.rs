@@ -26,6 +26,8 @@ pub struct ExportPreview {
     pub images: BTreeSet<String>,
     /// Those of `images` that are not in the releases which the site last reported as applied.
     pub new_images: BTreeSet<String>,
+    /// The fields of custom resources that look like images and are not in `images`, each with its value.
+    pub unlisted_images: Vec<String>,
     /// The problems that the import will have, according to the site's last report.
     pub warnings: Vec<String>,
     /// The image layers that the site's latest report confirmed.

@@ -9,6 +9,7 @@ use windlass_airgap::export::{
     ExportPreview, ExportRequest, ExportWriter, Frame, FrameDecoder, PART_BYTES_MAX, SiteIndex,
 };
 use windlass_model::{
+    images::IMAGES_ANNOTATION,
     resource::{ClusterPhase, Kind},
     views::ClusterRef,
 };
@@ -55,7 +56,7 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
     let mut images = ImageExport::new(options.images, &options.output)?;
     let mut writer = ExportWriter::create(&options.output, part_bytes)?;
     let mut table = Table::new(&["CLUSTER", "EXPORT", "APPS", "INCLUDED", "OMITTED"]);
-    let (mut deletions, mut warnings) = (Vec::new(), Vec::new());
+    let (mut deletions, mut warnings, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for cluster in &clusters {
         let mut request = ExportRequest { full: options.full, ..ExportRequest::default() };
         let site = preview(client, cluster).await.with_context(|| format!("cannot export cluster '{cluster}'"))?;
@@ -65,8 +66,24 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
             warnings.push(missing_images_message(cluster, &site.new_images));
         }
         if let Some(images) = &mut images {
+            let fields = site.unlisted_images.iter().map(|field| clean(field));
+            warnings.extend(fields.map(|field| {
+                format!(
+                    "warning: cluster '{cluster}': {field} is not exported; if it is an image, list it in the \
+                     annotation {IMAGES_ANNOTATION}"
+                )
+            }));
             let packed = images.pack(site, &mut request, output);
-            Box::pin(packed).await.with_context(|| format!("cannot export the images of cluster '{cluster}'"))?;
+            match Box::pin(packed).await.with_context(|| format!("cannot export the images of cluster '{cluster}'")) {
+                Ok(()) => {}
+                // Without any site, the directory stays unfinished, and the command can be repeated with it.
+                Err(error) if failed.len() + 1 == clusters.len() => return Err(error),
+                Err(error) => {
+                    output.print_message(clean(&format!("{error:#}")));
+                    failed.push(cluster.as_str());
+                    continue;
+                }
+            }
         }
         let index = download(client, cluster, &request, &mut writer).await;
         let index = index.with_context(|| format!("cannot export cluster '{cluster}'"))?;
@@ -90,6 +107,11 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
          `windlass-agent import DIR --data DATA` there",
         options.output.display()
     ));
+    if !failed.is_empty() {
+        let message =
+            format!("the export omits these clusters, whose images could not be pulled: {}", failed.join(", "));
+        return Err(Failure::new(message).into());
+    }
     Ok(())
 }
 

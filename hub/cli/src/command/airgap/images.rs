@@ -69,6 +69,9 @@ impl ImageExport {
             }
             output.print_message(format!("packing image {}", clean(name)));
             self.packer.pack(name, &site.image_layers, &mut request.images).await?;
+            for warning in self.packer.take_warnings() {
+                output.print_message(format!("warning: {}", clean(&warning)));
+            }
         }
         Ok(())
     }
