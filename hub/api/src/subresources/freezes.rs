@@ -7,7 +7,7 @@ use http::{Method, Response, StatusCode};
 use serde::Deserialize;
 use serde_json::json;
 use windlass_decide::{
-    access::{Authorizer, Permission, Verb},
+    access::{Authorizer, Permission, Rights, Verb},
     freezes::{self, FreezeView},
 };
 use windlass_formats::{hex, time::Millis};
@@ -48,6 +48,11 @@ pub(crate) fn permission(method: &Method, objects: &Authorizer<'_>) -> Permissio
     } else {
         Authorizer::on_some_freeze()
     }
+}
+
+/// Returns the rights of a request's user, and the name under which a freeze records that user.
+fn caller(request: &ApiRequest) -> (&Rights, &str) {
+    (&request.rights, request.subject.strip_prefix("user:").unwrap_or(&request.subject))
 }
 
 impl ApiServer {
@@ -100,7 +105,7 @@ impl ApiServer {
         let state = self.newest_state().await?;
         let views = self.visible_freezes(request, Arc::clone(&state)).await?;
         let view = views.into_iter().find(|view| view.id == id).ok_or_else(|| not_found(id))?;
-        if !self.view_of(request, state).guarded(|objects| objects.may_end_freeze(&request.rights, id)) {
+        if !self.view_of(request, state).guarded(|objects| objects.may_end_freeze(caller(request), id)) {
             let lack = "applications, override, for every Application that the freeze covers or may cover";
             return Err(denied(request, &format!("end freeze {id}"), lack));
         }
@@ -123,7 +128,7 @@ impl ApiServer {
         .await?;
         let view = self.view_of(request, state);
         views.retain(|it| {
-            it.application_count > 0 || view.guarded(|objects| objects.may_end_freeze(&request.rights, &it.id))
+            it.application_count > 0 || view.guarded(|objects| objects.may_end_freeze(caller(request), &it.id))
         });
         Ok(views)
     }

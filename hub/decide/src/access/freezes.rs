@@ -66,17 +66,18 @@ impl Authorizer<'_> {
     }
 
     /// Returns whether a caller may end a freeze. That needs `override` for all Applications that it covers or may cover.
+    /// `user` is the name of the caller, as a freeze records it.
     #[must_use]
-    pub fn may_end_freeze(&self, rights: &Rights, id: &str) -> bool {
-        let Some(Freeze { reach, .. }) = self.state.freeze(id) else { return false };
+    pub fn may_end_freeze(&self, (rights, user): (&Rights, &str), id: &str) -> bool {
+        let Some(Freeze { reach, by, .. }) = self.state.freeze(id) else { return false };
         if reach.is_everywhere {
             return rights.have(&Permission::Everywhere(Resource::Applications, OVERRIDE));
         }
         let frozen = self.state.frozen_applications().filter_map(|(name, it)| Some((name, it.freezes.get(id)?)));
         let mut others = frozen.filter(|(_, project)| !reach.projects.contains(*project)).peekable();
-        // A freeze that covers nothing, and never will, is no use to anybody.
+        // A freeze that covers nothing, and never will, belongs to no project any more. Other tenants must not read its reason.
         if reach.projects.is_empty() && others.peek().is_none() {
-            return rights.have(&Self::on_some_freeze());
+            return by == user || rights.have(&Permission::Everywhere(Resource::Applications, OVERRIDE));
         }
         reach.projects.iter().all(|project| rights.allow_in_project(OVERRIDE, project))
             && others.all(|(name, project)| rights.have(&self.on_override(project, name)))

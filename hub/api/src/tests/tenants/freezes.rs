@@ -1,5 +1,7 @@
 //! Tests of who may begin, end and override a freeze.
 
+use windlass_hub_core::freeze::{Freeze, FreezeCommand, FreezeReach};
+
 use super::*;
 
 const FREEZES: &str = "/apis/windlass.io/v1alpha1/freezes";
@@ -71,4 +73,16 @@ async fn a_sync_or_deletion_needs_override_in_the_project_that_was_frozen() {
     hub.grant(&["applications, *, */*"]).await;
     hub.allows("PATCH", &path, &sync(json!({}))).await;
     hub.allows("DELETE", &path, &Value::Null).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_freeze_that_has_lost_its_applications_stays_hidden_from_other_tenants() {
+    let hub = Hub::shared(OWNER).await;
+    for (author, visible) in [("user:bob", 0), ("user:guest", 1)] {
+        let reach = FreezeReach { applications: ["deleted".to_owned()].into(), ..FreezeReach::default() };
+        let freeze = Freeze { reason: "breach".to_owned(), reach, ..Freeze::default() };
+        let command = FreezeCommand::begin(format!("id{visible}"), freeze);
+        hub.replica.propose(author, "", Vec::new(), command.into()).await.unwrap();
+        assert_eq!(hub.sees(FREEZES).await.len(), visible, "{author}");
+    }
 }
