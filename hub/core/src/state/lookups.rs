@@ -105,11 +105,19 @@ impl OwnerFlags {
     }
 }
 
+/// The size of annotations up to which a search is cheap. The names of larger ones are cached.
+const SEARCHED_BYTES_MAX: usize = 8 * 1024;
+
 impl ObjectRecord {
     /// Returns whether the object has this annotation, whatever its value.
     #[must_use]
     pub fn has_annotation(&self, name: &str) -> bool {
-        self.annotations_text().is_some_and(|all| may_contain(all, name) && members(all).contains_key(name))
+        self.annotations_text().is_some_and(|all| {
+            if all.len() > SEARCHED_BYTES_MAX {
+                return self.annotation_names(|| members(all).into_keys().collect()).contains(name);
+            }
+            may_contain(all, name) && members(all).contains_key(name)
+        })
     }
 
     /// Returns whether the name of any annotation starts with `prefix`.

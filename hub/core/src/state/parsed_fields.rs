@@ -45,6 +45,7 @@ struct HeadFields {
     spec: OnceLock<SpecFlags>,
     owners: OnceLock<OwnerFlags>,
     footprint: OnceLock<Footprint>,
+    annotation_names: OnceLock<BTreeSet<String>>,
 }
 
 /// The identity of an object's metadata and spec within this process. If two revisions have equal IDs, they differ only
@@ -88,6 +89,10 @@ impl ObjectRecord {
         if let Some(basis) = basis {
             self.known.basis.get_or_init(|| Box::new(basis));
         }
+    }
+
+    pub(super) fn annotation_names(&self, parse: impl FnOnce() -> BTreeSet<String>) -> &BTreeSet<String> {
+        self.known.head().annotation_names.get_or_init(parse)
     }
 
     /// Returns `spec.project`, or `default` if it is not set.

@@ -195,7 +195,7 @@ impl Applications {
     /// Checks an Application's spec, project and destination before its sources are fetched.
     #[must_use]
     pub fn prepare(&self, name: &NamespacedName, record: &ObjectRecord) -> PreparedApplication {
-        let value = record.value_without_status();
+        let value: Value = record.spec().map(|spec| ("spec", spec)).into_iter().collect();
         let mut change = unplanned(&self.control_namespace, name, record, &value);
         let mut spec = match parse_spec(&value, &mut change) {
             Ok(spec) => spec,
@@ -253,7 +253,7 @@ impl Applications {
             rules,
             state_version: self.version,
             has_listed_sources: !spec.sources.is_empty(),
-            allows_unresolved_secrets: resource::allows_unresolved_secrets(&value),
+            allows_unresolved_secrets: allows_unresolved_secrets(record),
             is_preview: false,
             change,
             in_cluster,
