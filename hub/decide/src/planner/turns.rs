@@ -25,8 +25,10 @@ use windlass_model::{
     status::{Condition, conditions::THROTTLED},
 };
 use windlass_protocol::message::AssignmentPolicy;
+use windlass_rollout::SyncRules;
 
 pub use self::backlog::{Backlog, Removal};
+use super::{Applications, PreparedApplication};
 
 /// The time for which one pass waits for the generators and renders of one project.
 pub const TURN: Duration = Duration::from_millis(500);
@@ -93,35 +95,61 @@ pub fn report_applications<'a>(
     reason: Option<Throttling>,
 ) -> Vec<PlannedChange> {
     let change = |name: &NamespacedName| {
-        let record = state.object(&ObjectKey::application(name)).filter(|record| !record.deleting)?;
-        let status = record.brief_status();
-        let stored = ApplicationStatus::of(&status).conditions().map(|it| {
-            Condition::new(it.stored_reason().map_or_else(|| it.kind(), |reason| reason.code()), it.message())
-        });
-        let stored: Vec<Condition> = stored.collect();
-        let mut conditions: Vec<Condition> = stored.iter().filter(|it| it.kind != THROTTLED).cloned().collect();
-        let is_small =
-            conditions.iter().map(|it| it.kind.len() + it.message.len()).sum::<usize>() <= CONDITIONS_BYTES_MAX;
+        let mut planned = unchanged(state, name)?;
+        let stored = std::mem::take(&mut planned.change.conditions);
+        let conditions = &mut planned.change.conditions;
+        conditions.extend(stored.iter().filter(|it| it.kind != THROTTLED).cloned());
+        let bytes = conditions.iter().map(|it| it.kind.len() + it.message.len()).sum::<usize>();
         conditions.extend(reason.map(|reason| Condition::new(THROTTLED, reason.to_string())));
-        if conditions == stored || !is_small || state.restraint(name).is_some() {
-            return None;
-        }
-        let change = TargetChange {
-            application: name.clone(),
-            uid: record.uid.clone(),
-            cluster: None,
-            tracking_name: String::new(),
-            namespace: String::new(),
-            target: None,
-            policy: AssignmentPolicy::default(),
-            conditions,
-            source_type: String::new(),
-            images: Vec::new(),
-        };
-        let replaces = state.assignment(name).and_then(|known| Some(known.target.as_ref()?.digest));
-        Some(PlannedChange { generation: record.generation, replaces, change })
+        (*conditions != stored && bytes <= CONDITIONS_BYTES_MAX).then_some(planned)
     };
     names.into_iter().take(REPORTED_MAX).filter_map(change).collect()
+}
+
+/// Returns the change that applies the part of an edit that permits less, such as the end of automated sync. That part
+/// must not wait until the Application is rendered.
+#[must_use]
+pub fn restrict_early(state: &State, applications: &Applications, name: &NamespacedName) -> Option<PlannedChange> {
+    let record = state.object(&ObjectKey::application(name))?;
+    let known = state.assignment(name).filter(|known| known.uid == record.uid)?;
+    let PreparedApplication::Render(render) = applications.prepare(name, record) else { return None };
+    let (stored, mut edited) = (state.requested_policy(name, known), render.change().policy.clone());
+    let rules = SyncRules::of(&stored, "");
+    rules.restrict(&mut edited);
+    if SyncRules::of(&edited, "") == rules {
+        return None;
+    }
+    let AssignmentPolicy { automated, sync_options, ignore_differences, .. } = edited;
+    let mut planned = unchanged(state, name)?;
+    let change = &mut planned.change;
+    change.policy = AssignmentPolicy { automated, sync_options, ignore_differences, prune_approval: None, ..stored };
+    (change.cluster, change.namespace) = (Some(known.cluster.clone()), known.namespace.clone());
+    change.tracking_name.clone_from(&known.tracking_name);
+    Some(planned)
+}
+
+/// Returns a change that has no effect, or `None` if the Application is being deleted, frozen or held.
+fn unchanged(state: &State, name: &NamespacedName) -> Option<PlannedChange> {
+    let record = state.object(&ObjectKey::application(name));
+    let record = record.filter(|record| !record.deleting && state.restraint(name).is_none())?;
+    let status = record.brief_status();
+    let conditions = ApplicationStatus::of(&status)
+        .conditions()
+        .map(|it| Condition::new(it.stored_reason().map_or_else(|| it.kind(), |reason| reason.code()), it.message()));
+    let change = TargetChange {
+        application: name.clone(),
+        uid: record.uid.clone(),
+        cluster: None,
+        tracking_name: String::new(),
+        namespace: String::new(),
+        target: None,
+        policy: AssignmentPolicy::default(),
+        conditions: conditions.collect(),
+        source_type: String::new(),
+        images: Vec::new(),
+    };
+    let replaces = state.assignment(name).and_then(|known| Some(known.target.as_ref()?.digest));
+    Some(PlannedChange { generation: record.generation, replaces, change })
 }
 
 /// Returns the write that adds the condition `Throttled` to an ApplicationSet. The result of its run removes it.
@@ -145,6 +173,24 @@ mod tests {
 
     use super::*;
     use crate::tests::apply::{Hub, change};
+
+    #[test]
+    fn only_an_edit_that_permits_less_applies_before_its_render() {
+        for (was_automated, policy, expected) in
+            [(true, json!({}), Some(None)), (false, json!({"automated": {}}), None)]
+        {
+            let (mut hub, name) = (Hub::new(), NamespacedName::new("argocd", "web"));
+            let source = json!({"repoURL": "https://git.example.com/web", "path": "."});
+            let destination = json!({"name": "east", "namespace": "web"});
+            let spec =
+                json!({"project": "default", "source": source, "destination": destination, "syncPolicy": policy});
+            hub.create(Kind::Application, "argocd", "web", "web", json!({"metadata": {"name": "web"}, "spec": spec}))
+                .unwrap();
+            hub.target("web", "web", "v1", was_automated).unwrap();
+            let planned = restrict_early(&hub.state, &Applications::new(&hub.state), &name);
+            assert_eq!(planned.map(|it| it.change.policy.automated), expected);
+        }
+    }
 
     #[test]
     fn the_condition_comes_and_goes_without_any_other_change() {

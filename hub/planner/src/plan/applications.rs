@@ -74,6 +74,7 @@ impl Planner {
                 // The waiting Applications must be found behind their references again.
                 self.follow(repositories).await;
             }
+            self.restrict_unfinished(&applications).await;
             return;
         }
         unplanned.extend(wanted.iter().cloned());
@@ -103,6 +104,7 @@ impl Planner {
             self.publish();
             proposals::release(&self.replica, &self.renderer, &unplanned).await;
         }
+        self.restrict_unfinished(&applications).await;
         self.follow(repositories).await;
     }
 

@@ -33,6 +33,8 @@ pub(super) struct Batch {
     members: BTreeMap<NamespacedName, (Arc<ObjectRecord>, Planning)>,
     /// The AppProject at the start. A permission that has been revoked since must not be used.
     settings: Option<HeadId>,
+    /// The generation of each ApplicationSet at the start, by its UID. An edit may have disabled a member's sync.
+    sets: BTreeMap<String, u64>,
     references: BTreeSet<RefKey>,
     pass: u64,
     work: Work<Vec<PlanResult>>,
@@ -41,6 +43,10 @@ pub(super) struct Batch {
 
 fn settings_of(state: &State, project: &str) -> Option<HeadId> {
     state.object(&state.control_key(Kind::AppProject, project)).map(|record| record.head_id())
+}
+
+fn set_generations(state: &State) -> BTreeMap<String, u64> {
+    state.objects(Kind::ApplicationSet, None).map(|(_, set)| (set.uid.clone(), set.generation)).collect()
 }
 
 /// Returns the stored Application, unless it has been edited or deleted since `read`.
@@ -87,8 +93,15 @@ impl Planner {
         self.count_throttling(&project);
         let work = Work::spawn(self.watches.signal(), render(jobs, self.renderer.clone()));
         let (settings, references) = (settings_of(state, &project), self.watches.used());
-        let batch =
-            Batch { members, settings, references, pass: self.background.backlog.pass(), work, is_reported: false };
+        let batch = Batch {
+            members,
+            settings,
+            sets: set_generations(state),
+            references,
+            pass: self.background.backlog.pass(),
+            work,
+            is_reported: false,
+        };
         self.background.busy.insert(project.clone());
         self.background.batches.insert(project, batch);
         // The next pass looks at the batch, which signals its end from then on.
@@ -129,10 +142,11 @@ impl Planner {
         let read = |state: &State| repositories.applications(state);
         let (applications, _) = self.cluster_cache.applications(&state, repositories.version, read);
         let mut results: BTreeMap<_, _> = results.into_iter().map(|it| (it.outcome.name.clone(), it)).collect();
-        let mut current = Vec::new();
+        let (mut current, sets) = (Vec::new(), set_generations(&state));
         for (name, (read, planning)) in &batch.members {
             let key = ObjectKey::application(name);
-            let record = unchanged(&state, name, read);
+            let has_same_set = read.owners.iter().all(|uid| sets.get(uid) == batch.sets.get(uid));
+            let record = unchanged(&state, name, read).filter(|_| has_same_set);
             if record.is_some_and(|record| self.tracker.planning(&state, &applications, name, record) == *planning) {
                 self.background.backlog.finish(&key, []);
                 current.push(name.clone());

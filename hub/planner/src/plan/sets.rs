@@ -144,7 +144,7 @@ impl Planner {
         self.generated_bytes = self.application_index.generated_bytes();
         let (clusters, version) = self.cluster_cache.views();
         let running = self.sets.values().filter_map(|seen| Some(seen.run.as_ref()?.context.project.clone()));
-        let mut busy: BTreeSet<String> = running.chain(self.background.busy.iter().cloned()).collect();
+        let mut busy: BTreeSet<String> = running.collect();
         let shared = SharedInputs::new(state, (&clusters, version), repositories.version);
         let (moves, no_moves, mut state) = (self.moves(state), Arc::new(Moves::default()), Arc::clone(state));
         for (key, record) in &sets {
@@ -165,7 +165,10 @@ impl Planner {
             let clusters = inputs.own_clusters.take().map_or_else(|| Arc::clone(&clusters), Arc::new);
             let mut run = self.resume_run((key, record), &mut seen);
             if run.is_none() {
-                let inputs = (clusters, inputs, owned, busy.contains(project_of_set(record)));
+                // An edit does not wait for the project's renders, because it may disable their sync.
+                let (project, is_edited) = (project_of_set(record), seen.generation != Some(record.generation));
+                let is_busy = busy.contains(project) || (!is_edited && self.background.busy.contains(project));
+                let inputs = (clusters, inputs, owned, is_busy);
                 run = self.start_run(&state, (key, record), inputs, &mut seen, repositories).await;
             }
             if let Some(run) = run {

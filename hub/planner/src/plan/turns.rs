@@ -14,13 +14,16 @@ use tokio::{
     task::AbortHandle,
     time::{Instant, timeout},
 };
-use windlass_decide::planner::turns::{self, Backlog, TURN, Throttling, Turns};
-use windlass_hub_core::{Command, ObjectKey, State};
+use windlass_decide::planner::{
+    Applications, PlanLimits,
+    turns::{self, Backlog, TURN, Throttling, Turns},
+};
+use windlass_hub_core::{Command, ObjectKey, State, command::PlannedChange};
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::RolloutCause,
 };
-use windlass_protocol::message::BundleRef;
+use windlass_protocol::{codec, message::BundleRef};
 use windlass_source::RefState;
 
 use super::{Planner, batches::Batch, watch::RefKey};
@@ -47,6 +50,8 @@ pub(super) struct Background {
     pub(super) unfinished_sets: BTreeSet<String>,
     /// The references as the ApplicationSets have read them whose run has ended in this pass, by the set's UID.
     pub(super) pinned: BTreeMap<String, BTreeMap<RefKey, RefState>>,
+    /// The generation of each unfinished Application whose restricting edits have been applied.
+    restricted: BTreeMap<NamespacedName, u64>,
     /// By the digest of their inputs, each with the time at which a pass last asked for it.
     other_revisions: Mutex<BTreeMap<Digest, (Work<OtherRevision>, Instant)>>,
     turns: Mutex<Turns>,
@@ -227,10 +232,47 @@ impl Planner {
 
     /// Sets the condition `Throttled` of some Applications, or removes it.
     pub(super) async fn report_throttling(&self, names: &[NamespacedName], reason: Option<Throttling>) {
-        let changes = turns::report_applications(&self.replica.state(), names, reason);
-        let Some(rollout) = changes.first().map(|first| first.change.application.clone()) else { return };
-        // Changes without a target create no Rollout.
-        let (owner, rollout_uid, cause) = (ObjectKey::application(&rollout), String::new(), RolloutCause::Commit);
-        self.propose("plan", Command::Activate { rollout, rollout_uid, owner, cause, parts: 0, changes }).await;
+        self.propose_without_targets(turns::report_applications(&self.replica.state(), names, reason)).await;
+    }
+
+    /// Applies the edits that permit less to the Applications that this pass has left unfinished.
+    pub(super) async fn restrict_unfinished(&mut self, applications: &Applications) {
+        let (state, mut changes, mut seen) = (self.replica.state(), Vec::new(), BTreeMap::new());
+        for name in self.background.backlog.applications() {
+            let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
+            if self.tracker.planned_sources(name, record).is_some() || self.tracker.is_paused(name) {
+                continue;
+            }
+            let is_first = seen.insert(name.clone(), record.generation).is_none();
+            if is_first && self.background.restricted.get(name) != Some(&record.generation) {
+                changes.extend(turns::restrict_early(&state, applications, name));
+            }
+        }
+        if self.propose_without_targets(changes).await {
+            self.background.restricted = seen;
+        }
+    }
+
+    /// Proposes changes that have no target, and therefore create no Rollout. Returns whether all were committed.
+    async fn propose_without_targets(&self, changes: Vec<PlannedChange>) -> bool {
+        let (limits, mut parts) = (PlanLimits::default(), Vec::<(usize, Vec<PlannedChange>)>::new());
+        for change in changes {
+            let size = codec::to_bytes(&change, limits.bytes).map_or(limits.bytes, |bytes| bytes.len());
+            match parts.last_mut() {
+                Some((bytes, part)) if *bytes + size <= limits.bytes && part.len() < limits.changes => {
+                    *bytes += size;
+                    part.push(change);
+                }
+                _ => parts.push((size, vec![change])),
+            }
+        }
+        let mut is_committed = true;
+        for (_, changes) in parts {
+            let Some(rollout) = changes.first().map(|first| first.change.application.clone()) else { continue };
+            let (owner, rollout_uid, cause) = (ObjectKey::application(&rollout), String::new(), RolloutCause::Commit);
+            let command = Command::Activate { rollout, rollout_uid, owner, cause, parts: 0, changes };
+            is_committed &= self.propose("plan", command).await;
+        }
+        is_committed
     }
 }
