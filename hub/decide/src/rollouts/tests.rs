@@ -9,6 +9,7 @@ mod dependencies;
 mod evidence;
 mod freezes;
 mod holds;
+mod idleness;
 mod order;
 mod placement;
 mod removals;
