@@ -212,6 +212,10 @@ impl Outbox {
     /// Appends a message to the queue of its destination.
     pub(super) fn enqueue(&mut self, to: Destination, header: MessageHeader, content: &str) -> Result<(), NoRoom> {
         let is_about_application = matches!(&header.subject, Subject::Object(key) if key.kind == Kind::Application);
+        // Tenants cause these events too, but they have no project.
+        let is_about_owner =
+            matches!(&header.subject, Subject::Object(key) if matches!(key.kind, Kind::ApplicationSet | Kind::Rollout));
+        let is_shared = is_about_application || (is_about_owner && self.contention == Contention::Shared);
         let factor = if is_about_application { 1 } else { FLEET_HEADROOM };
         let share_max = if to.tenant.is_some() { TENANT_QUEUE_MAX } else { SERVICE_QUEUE_MAX };
         let limits = [(None, QUEUE_MAX), (Some(Share::of(&to)), share_max)];
@@ -223,12 +227,14 @@ impl Outbox {
         };
         let is_crowded = |(share, most): &&(Option<Share>, QueueSize)| {
             let size = sizes.get(share).copied().unwrap_or_default();
-            is_about_application && (size.messages > most.messages / 2 || size.bytes > most.bytes / 2)
+            is_shared && (size.messages > most.messages / 2 || size.bytes > most.bytes / 2)
         };
         let is_within_share = |(share, most): &(Option<Share>, QueueSize)| {
             let read = || ProjectUse::of(&self.records, share.as_ref(), *most);
             let used = self.projects.entry(share.clone()).or_insert_with(read);
-            used.has_room(&header.project, content.len(), self.contention)
+            let (messages, bytes) = (used.messages.used_by(&header.project), used.bytes.used_by(&header.project));
+            let is_small = messages < most.messages / 2 && bytes < most.bytes / 2;
+            (is_about_owner && is_small) || used.has_room(&header.project, content.len(), self.contention)
         };
         // A namespace has its own services to itself.
         let mut common = limits.iter().filter(|(share, _)| !matches!(share, Some(Share::Tenant(_)))).filter(is_crowded);

@@ -33,7 +33,9 @@ impl Rules<'_> {
     pub fn evaluate_in_turn(&self, input: &ApplicationInput<'_>, previous: &Keys, turn: TenantTurn) -> Evaluation {
         let application = input.application;
         let mut evaluation = Evaluation::default();
-        let settings = self.settings_for(Some(json::text(application, &["metadata", "namespace"])));
+        let mut settings = self.settings_for(Some(json::text(application, &["metadata", "namespace"])));
+        // Even finding the routes of many triggers is slow.
+        let postponed = settings.pop_if(|it| turn == TenantTurn::Later && it.tenant().is_some());
         let annotations: Vec<StringMap> =
             std::iter::once(application).chain(input.project).map(|object| metadata(object, "annotations")).collect();
         let select = |settings: &Settings, name: Option<&str>| match name.and_then(|name| settings.trigger(name)) {
@@ -46,14 +48,12 @@ impl Rules<'_> {
         evaluation.is_incomplete = ledger.is_frozen();
         let is_status_usable = !is_stale(application) && (keys::has_sync_status(application) || !ledger.is_frozen());
         if is_status_usable || input.mode == Mode::Baseline {
-            for route in routes.iter().filter(|route| turn == TenantTurn::Now || route.settings.tenant().is_none()) {
+            for route in &routes {
                 if !route.is_exhausted(evaluation.tenant_steps, &mut evaluation.problems) {
                     evaluate_route(input, route, &routes, &mut ledger, &mut evaluation);
                 }
             }
-            if let Some(tenant) =
-                routes.iter().find_map(|it| it.settings.tenant()).filter(|_| turn == TenantTurn::Later)
-            {
+            if let Some(tenant) = postponed.and_then(Settings::tenant) {
                 ledger.keep_tenant(tenant);
                 evaluation.is_incomplete = true;
             }
