@@ -314,9 +314,11 @@ impl Planner {
             // Plan the generated Applications in this same pass.
             self.application_index.refresh(&self.replica.state());
         }
+        self.tracker.renders.note_unfinished_sets(!self.background.unfinished_sets.is_empty());
         self.collect_reviews();
         self.plan_applications(&repositories).await;
         self.publish();
+        self.report_backlog().await;
         let changed = changed.of(Kind::Application).map(|names| names.cloned().collect());
         self.catch_up(changed.filter(|_| !self.background.has_other_revisions()), &repositories).await;
         self.handle_requests(&repositories).await;

@@ -288,6 +288,14 @@ impl Applications {
         (destination, Some(error), None)
     }
 
+    /// Returns whether an Application still has the permissions with which an earlier change was computed.
+    #[must_use]
+    pub fn still_permits(&self, record: &ObjectRecord, change: &TargetChange) -> bool {
+        let has_same = |render: &RenderableApplication| render.change.policy.permitted == change.policy.permitted;
+        change.cluster.is_none()
+            || matches!(self.prepare(&change.application, record), PreparedApplication::Render(it) if has_same(&it))
+    }
+
     /// Returns the UID of an Application's destination Cluster.
     #[must_use]
     pub fn cluster_of(&self, application: &ObjectRecord) -> Option<String> {

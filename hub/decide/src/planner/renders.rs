@@ -36,6 +36,8 @@ pub struct Renders {
     denied: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
     /// Whether `children` covers the newest commit of every parent.
     knows_children: bool,
+    /// Whether an ApplicationSet is being generated in the background, or waits for that.
+    has_unfinished_sets: bool,
     /// The revisions that were recorded last. Consecutive Applications usually have the same, and share this copy.
     last_revisions: Arc<[PinnedRevision]>,
     changes: u64,

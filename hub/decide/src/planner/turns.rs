@@ -32,8 +32,6 @@ use super::{Applications, PreparedApplication};
 
 /// The time for which one pass waits for the generators and renders of one project.
 pub const TURN: Duration = Duration::from_millis(500);
-/// The maximum number of Applications that get the condition at once. They fit into one log entry.
-const REPORTED_MAX: usize = 100;
 /// The size of an Application's conditions up to which it gets another.
 const CONDITIONS_BYTES_MAX: usize = 4_096;
 
@@ -103,7 +101,7 @@ pub fn report_applications<'a>(
         conditions.extend(reason.map(|reason| Condition::new(THROTTLED, reason.to_string())));
         (*conditions != stored && bytes <= CONDITIONS_BYTES_MAX).then_some(planned)
     };
-    names.into_iter().take(REPORTED_MAX).filter_map(change).collect()
+    names.into_iter().filter_map(change).collect()
 }
 
 /// Returns the change that applies the part of an edit that permits less, such as the end of automated sync. That part
@@ -152,18 +150,22 @@ fn unchanged(state: &State, name: &NamespacedName) -> Option<PlannedChange> {
     Some(PlannedChange { generation: record.generation, replaces, change })
 }
 
-/// Returns the write that adds the condition `Throttled` to an ApplicationSet. The result of its run removes it.
+/// Returns the write that adds the condition `Throttled` to an ApplicationSet, unless it has it. The
+/// result of its run removes it.
 #[must_use]
-pub fn report_set(key: &ObjectKey, set: &ObjectRecord, wall: Millis) -> Write {
+pub fn report_set(key: &ObjectKey, set: &ObjectRecord, reason: Throttling, wall: Millis) -> Option<Write> {
     let mut value = set.value();
     let stored = json::at(&value, &["status", "conditions"]).and_then(Value::as_array).into_iter().flatten();
-    let mut conditions: Vec<Value> = stored.filter(|it| json::text(it, &["type"]) != THROTTLED).cloned().collect();
+    let mut conditions: Vec<Value> = stored.cloned().collect();
+    if conditions.iter().any(|it| json::text(it, &["type"]) == THROTTLED) {
+        return None;
+    }
     conditions.push(json!({
-        "type": THROTTLED, "status": "True", "reason": THROTTLED, "message": Throttling::Generating.to_string(),
+        "type": THROTTLED, "status": "True", "reason": THROTTLED, "message": reason.to_string(),
         "lastTransitionTime": wall.rfc3339(),
     }));
     json::set(&mut value, &["status", "conditions"], conditions.into());
-    Write::Replace { key: key.clone(), part: Part::Status, body: value.to_string(), sealed: None }
+    Some(Write::Replace { key: key.clone(), part: Part::Status, body: value.to_string(), sealed: None })
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use windlass_decide::planner::{self, Applications, tracker::Planning, turns::Throttling};
+use windlass_decide::planner::{self, Applications, tracker::Planning};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, state::HeadId};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{ids::NamespacedName, resource::Kind};
@@ -38,7 +38,6 @@ pub(super) struct Batch {
     references: BTreeSet<RefKey>,
     pass: u64,
     work: Work<Vec<PlanResult>>,
-    is_reported: bool,
 }
 
 fn settings_of(state: &State, project: &str) -> Option<HeadId> {
@@ -100,7 +99,6 @@ impl Planner {
             references,
             pass: self.background.backlog.pass(),
             work,
-            is_reported: false,
         };
         self.background.busy.insert(project.clone());
         self.background.batches.insert(project, batch);
@@ -108,7 +106,7 @@ impl Planner {
         self.watches.schedule_pass();
     }
 
-    /// Commits the batches that have finished, cancels the outdated ones, and reports the slow ones.
+    /// Commits the batches that have finished, and cancels the outdated ones.
     pub(super) async fn collect_batches(&mut self, repositories: &Arc<Repositories>) {
         for (project, mut batch) in std::mem::take(&mut self.background.batches) {
             let state = self.replica.state();
@@ -117,11 +115,13 @@ impl Planner {
                 && batch.members.iter().any(|(name, (read, _))| unchanged(&state, name, read).is_some());
             let progress = if is_wanted { batch.work.check() } else { Progress::Lost };
             let is_running = matches!(progress, Progress::Running);
-            let is_reported = is_running && batch.work.is_slow();
-            if std::mem::replace(&mut batch.is_reported, is_reported) != is_reported {
-                let stored = batch.members.iter().filter(|(_, (_, planning))| *planning == Planning::Stored);
-                let names: Vec<NamespacedName> = stored.map(|(name, _)| name.clone()).collect();
-                self.report_throttling(&names, is_reported.then_some(Throttling::Rendering)).await;
+            if !is_running {
+                // One entry removes the conditions, where the results would need one for each owner.
+                let reported: Vec<_> =
+                    self.background.reported.extract_if(.., |it| batch.members.contains_key(it)).collect();
+                self.report_throttling(&reported, None).await;
+            } else if batch.work.is_slow() {
+                self.background.slow.insert(project.clone());
             }
             match progress {
                 Progress::Running => drop(self.background.batches.insert(project, batch)),
@@ -146,9 +146,14 @@ impl Planner {
         for (name, (read, planning)) in &batch.members {
             let key = ObjectKey::application(name);
             let has_same_set = read.owners.iter().all(|uid| sets.get(uid) == batch.sets.get(uid));
-            let record = unchanged(&state, name, read).filter(|_| has_same_set);
+            // A result without a change has only waited for a poll or a plugin.
+            let is_valid = |record: &&Arc<ObjectRecord>| {
+                let change = results.get(name).map(|it| it.outcome.change.as_ref());
+                change.is_none_or(|it| it.is_some_and(|(change, _)| applications.still_permits(record, change)))
+            };
+            let record = unchanged(&state, name, read).filter(|_| has_same_set).filter(is_valid);
             if record.is_some_and(|record| self.tracker.planning(&state, &applications, name, record) == *planning) {
-                self.background.backlog.finish(&key, []);
+                self.background.backlog.finish_batched(key, batch.pass);
                 current.push(name.clone());
             } else {
                 self.background.backlog.cancel(key);

@@ -17,7 +17,7 @@ use windlass_decide::{
     quotas::Room,
 };
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
-use windlass_hub_state::repositories::Repositories;
+use windlass_hub_state::{clock::time_of_day, repositories::Repositories};
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey};
 
 use super::{Planner, applications::PlanResult, data_moves::exposes_data, proposals::Proposals, tracked_refs::Polled};
@@ -162,6 +162,8 @@ impl Planner {
         }
         if result.outcome.change.is_some() {
             self.background.backlog.release(&result.outcome.name);
+        } else {
+            self.background.backlog.keep_waiting(ObjectKey::application(&result.outcome.name));
         }
         self.stage_result(commit, result).await;
     }
@@ -179,7 +181,7 @@ impl Planner {
         let kept: BTreeSet<&ResourceKey> =
             new.iter().map(|it| &it.key).filter(|key| keeps_namespace || !key.namespace.is_empty()).collect();
         let resources: Vec<_> = old.iter().map(|it| &it.key).filter(|key| !kept.contains(key)).cloned().collect();
-        (!resources.is_empty()).then_some(Removal { bundle, resources, pass })
+        (!resources.is_empty()).then_some(Removal { bundle, resources, pass, found_at: time_of_day(state) })
     }
 
     async fn stage_result(&mut self, commit: &mut GroupCommit, result: PlanResult) {

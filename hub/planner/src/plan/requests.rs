@@ -84,6 +84,13 @@ impl WaitingRequests {
     }
 }
 
+/// Returns whether a request is a rollback, which does not depend on the newest commit.
+fn requests_rollback(asked: &PendingRequest) -> bool {
+    let PendingRequest::Operation { record, .. } = asked else { return false };
+    let application = record.value();
+    application.pointer("/operation/sync").is_some_and(|sync| is_rollback(&application, sync))
+}
+
 impl Planner {
     pub(super) async fn handle_requests(&mut self, repositories: &Repositories) {
         let state = self.replica.state();
@@ -108,7 +115,7 @@ impl Planner {
                 }
             };
             let key = (name, what);
-            if self.background.delays_requests(&key.0) {
+            if self.background.delays_requests(&key.0) && !requests_rollback(&asked) {
                 self.waiting.since.extend(waiting.remove_entry(&key));
                 continue;
             }

@@ -17,7 +17,7 @@ use windlass_decide::{
         references::SourceTypes as _,
         regeneration::{SetInputs, SharedInputs},
         sets::{Moves, capacity},
-        turns::project_of_set,
+        turns::{Throttling, project_of_set},
     },
     quotas,
 };
@@ -143,6 +143,8 @@ impl Planner {
         let mut wrote = false;
         self.generated_bytes = self.application_index.generated_bytes();
         let (clusters, version) = self.cluster_cache.views();
+        let slow = self.sets.values().filter_map(|seen| seen.run.as_ref()).filter(|run| run.work.is_slow());
+        self.background.slow.extend(slow.map(|run| run.context.project.clone()));
         let running = self.sets.values().filter_map(|seen| Some(seen.run.as_ref()?.context.project.clone()));
         let mut busy: BTreeSet<String> = running.collect();
         let shared = SharedInputs::new(state, (&clusters, version), repositories.version);
@@ -218,6 +220,10 @@ impl Planner {
         if is_busy {
             seen.is_waiting = true;
             self.background.backlog.wait(key.clone());
+            if self.background.slow.contains(project_of_set(record)) {
+                seen.fingerprint = None;
+                self.report_set(state, (key, record), Throttling::Rendering).await;
+            }
             return None;
         }
         let spec = parse::<ApplicationSetSpec>("spec", value.get("spec").unwrap_or(&serde_json::Value::Null));
@@ -240,7 +246,6 @@ impl Planner {
             rounds: 0,
             is_writing: false,
             is_late: false,
-            is_reported: false,
         };
         let work = self.generate(key, &context, trees, settled);
         Some(Box::new(SetRun { context, work }))

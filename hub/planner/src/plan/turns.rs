@@ -18,7 +18,7 @@ use windlass_decide::planner::{
     Applications, PlanLimits,
     turns::{self, Backlog, TURN, Throttling, Turns},
 };
-use windlass_hub_core::{Command, ObjectKey, State, command::PlannedChange};
+use windlass_hub_core::{Command, ObjectKey, ObjectRecord, State, command::PlannedChange};
 use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::RolloutCause,
@@ -30,6 +30,8 @@ use super::{Planner, batches::Batch, watch::RefKey};
 
 /// The time after which work in the background is reported. Most ends sooner, and each condition costs two writes.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
+/// The maximum number of Applications that get the condition in one pass.
+const REPORTED_PER_PASS: usize = 100;
 /// The time after which the render of another revision is dropped, if no pass has asked for it.
 const UNWANTED_AFTER: Duration = Duration::from_secs(60);
 
@@ -50,6 +52,10 @@ pub(super) struct Background {
     pub(super) unfinished_sets: BTreeSet<String>,
     /// The references as the ApplicationSets have read them whose run has ended in this pass, by the set's UID.
     pub(super) pinned: BTreeMap<String, BTreeMap<RefKey, RefState>>,
+    /// The projects whose batch or generators have been running for long.
+    pub(super) slow: BTreeSet<String>,
+    /// The Applications that have got the condition `Throttled` for the work of their project or ApplicationSet.
+    pub(super) reported: BTreeSet<NamespacedName>,
     /// The generation of each unfinished Application whose restricting edits have been applied.
     restricted: BTreeMap<NamespacedName, u64>,
     /// By the digest of their inputs, each with the time at which a pass last asked for it.
@@ -130,6 +136,7 @@ impl Background {
     pub(super) fn begin_pass(&mut self) {
         self.busy = self.batches.keys().cloned().collect();
         self.committed.clear();
+        self.slow.clear();
         self.unfinished_sets.clear();
         self.pinned.clear();
         lock(&self.other_revisions).retain(|_, (_, wanted_at)| wanted_at.elapsed() < UNWANTED_AFTER);
@@ -233,6 +240,30 @@ impl Planner {
     /// Sets the condition `Throttled` of some Applications, or removes it.
     pub(super) async fn report_throttling(&self, names: &[NamespacedName], reason: Option<Throttling>) {
         self.propose_without_targets(turns::report_applications(&self.replica.state(), names, reason)).await;
+    }
+
+    /// Gives the condition `Throttled` to the Applications that wait for slow work, and removes it from the others.
+    pub(super) async fn report_backlog(&mut self) {
+        let (state, background) = (self.replica.state(), &self.background);
+        if background.slow.is_empty() && background.reported.is_empty() {
+            return;
+        }
+        let is_due = |name: &&NamespacedName| {
+            let is_slow = |record: &Arc<ObjectRecord>| {
+                background.slow.contains(record.project())
+                    || record.owners.iter().any(|set| background.unfinished_sets.contains(set))
+            };
+            !background.backlog.is_held(name)
+                && !self.tracker.is_paused(name)
+                && state.object(&ObjectKey::application(name)).is_some_and(is_slow)
+        };
+        let due: BTreeSet<NamespacedName> = background.backlog.applications().filter(is_due).cloned().collect();
+        let added: Vec<_> = due.difference(&background.reported).take(REPORTED_PER_PASS).cloned().collect();
+        let mut ended: Vec<_> = self.background.reported.extract_if(.., |name| !due.contains(name)).collect();
+        ended.retain(|name| !self.background.backlog.is_held(name));
+        self.report_throttling(&ended, None).await;
+        self.report_throttling(&added, Some(Throttling::Rendering)).await;
+        self.background.reported.extend(added);
     }
 
     /// Applies the edits that permit less to the Applications that this pass has left unfinished.

@@ -112,10 +112,16 @@ impl Renders {
         self.denied = denied;
     }
 
+    /// Records whether an ApplicationSet has a run that has not ended, and that may claim more Applications.
+    pub fn note_unfinished_sets(&mut self, has_any: bool) {
+        self.changes += u64::from(std::mem::replace(&mut self.has_unfinished_sets, has_any) != has_any);
+    }
+
     /// Returns whether [`Self::claims`] covers all ApplicationSets and parents.
     pub(crate) fn knows_claims(&self, state: &State) -> bool {
         let mut sets = state.objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting);
         (self.knows_children || state.assignments_of(app_of_apps::CLUSTER).next().is_none())
+            && !self.has_unfinished_sets
             && sets.all(|(_, set)| self.sets.get(&set.uid).is_some_and(|known| known.generation == set.generation))
     }
 

@@ -1,12 +1,13 @@
 //! Tracks the work that passes have left for later, and the removals of resources that must wait for it.
 //!
 //! Invariant: a target that removes a resource is not committed before the work of the same or an earlier pass that may
-//! add that resource. Later work does not delay it, so a project that is always busy cannot stop another.
+//! add that resource. Later work does not delay it, so a project that is always busy cannot stop another. No removal
+//! waits longer than [`HELD_MAX`]; data is protected separately, without a limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{
     ids::{Digest, NamespacedName},
@@ -20,6 +21,9 @@ use windlass_model::{
 use super::project_of_set;
 use crate::planner::{Applications, receivers::Reach};
 
+/// The longest wait of one target. A receiver that is edited again and again would otherwise stop another project.
+const HELD_MAX: Millis = Millis::from_secs(600);
+
 /// The resources that a new target lacks.
 #[derive(Clone, Debug)]
 pub struct Removal {
@@ -27,6 +31,8 @@ pub struct Removal {
     pub resources: Vec<ResourceKey>,
     /// The number of the pass that read the target's commit.
     pub pass: u64,
+    /// The time at which the target was found.
+    pub found_at: Millis,
 }
 
 /// The Applications and ApplicationSets with unfinished work, each with the number of the first pass that wanted it.
@@ -97,6 +103,13 @@ impl Backlog {
         }
     }
 
+    /// Records the end of an Application's work that began in the pass `began`. If it is still wanted, it may have missed
+    /// the commits of every later pass.
+    pub fn finish_batched(&mut self, key: ObjectKey, began: u64) {
+        self.running.remove(&key);
+        self.waiting.insert(key, began + 1);
+    }
+
     /// Records that an object's work was cancelled, and is still wanted.
     pub fn cancel(&mut self, key: ObjectKey) {
         let since = self.running.remove(&key).unwrap_or(self.pass);
@@ -144,8 +157,13 @@ impl Backlog {
         }
         let mut names = BTreeSet::new();
         for (name, mut removal) in removals {
-            let known = self.held.get(&name).filter(|known| known.bundle == removal.bundle);
-            removal.pass = known.map_or(removal.pass, |known| known.pass.min(removal.pass));
+            if let Some(known) = self.held.get(&name).filter(|known| known.bundle == removal.bundle) {
+                if removal.found_at.since(known.found_at) > HELD_MAX {
+                    self.held.remove(&name);
+                    continue;
+                }
+                (removal.pass, removal.found_at) = (known.pass.min(removal.pass), known.found_at);
+            }
             names.insert(name.clone());
             self.held.insert(name, removal);
         }
@@ -272,7 +290,15 @@ mod tests {
                 namespace: (*namespace).to_owned(),
                 ..ResourceKey::default()
             };
-            (key(name).name, Removal { bundle: bundle("v2").digest, resources: vec![resource], pass: backlog.pass() })
+            (
+                key(name).name,
+                Removal {
+                    bundle: bundle("v2").digest,
+                    resources: vec![resource],
+                    pass: backlog.pass(),
+                    found_at: Millis::from_secs(backlog.pass()),
+                },
+            )
         });
         let removals = removals.collect();
         let held = backlog.hold(state, &Applications::new(state), removals);
@@ -298,6 +324,21 @@ mod tests {
         backlog.finish(&key("slow"), []);
         assert_eq!(held(&mut backlog, &state, &chain), "");
         assert!(backlog.is_empty());
+    }
+
+    #[test]
+    fn a_receiver_that_has_missed_the_commit_keeps_its_place_until_the_limit() {
+        let (state, mut backlog) = (fleet(), Backlog::default());
+        backlog.start(key("slow"));
+        backlog.begin_pass(|_| true);
+        assert_eq!(held(&mut backlog, &state, &[("giver", "web")]), "giver");
+        backlog.finish_batched(key("slow"), 0);
+        let is_held = |_: &u64| {
+            backlog.begin_pass(|_| true);
+            backlog.keep_waiting(key("slow"));
+            !held(&mut backlog, &state, &[("giver", "web")]).is_empty()
+        };
+        assert_eq!((1..1_000).take_while(is_held).last(), Some(HELD_MAX.as_secs()));
     }
 
     #[test]

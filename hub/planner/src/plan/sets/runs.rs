@@ -12,7 +12,7 @@ use windlass_decide::{
         GeneratedApplications, SetOutcome, SetRender, WrittenApplication,
         regeneration::{self, SetInputs},
         sets::{self, SetPlan},
-        turns,
+        turns::{self, Throttling},
     },
     quotas,
 };
@@ -68,8 +68,6 @@ pub(super) struct RunContext {
     pub(super) is_writing: bool,
     /// Whether the pass that began the run has ended.
     pub(super) is_late: bool,
-    /// Whether the condition `Throttled` has been written.
-    pub(super) is_reported: bool,
 }
 
 /// The result of one step.
@@ -193,9 +191,8 @@ impl Planner {
             let next = match progress {
                 Progress::Running => {
                     // The writes assume that the ApplicationSet is unchanged.
-                    if work.is_slow() && !context.is_writing && !std::mem::replace(&mut context.is_reported, true) {
-                        let writes = vec![turns::report_set(key, record, time_of_day(state))];
-                        propose_for(&self.replica, (key, record), Command::Write { writes }).await;
+                    if work.is_slow() && !context.is_writing {
+                        self.report_set(state, (key, record), Throttling::Generating).await;
                     }
                     (context.is_late, seen.fingerprint) = (true, None);
                     self.background.backlog.start(key.clone());
@@ -225,6 +222,12 @@ impl Planner {
             };
             *work = next;
         }
+    }
+
+    /// Gives an ApplicationSet the condition `Throttled`. Clear its fingerprint too, since only a run removes it.
+    pub(super) async fn report_set(&self, state: &State, (key, record): SetRef<'_>, reason: Throttling) {
+        let Some(write) = turns::report_set(key, record, reason, time_of_day(state)) else { return };
+        propose_for(&self.replica, (key, record), Command::Write { writes: vec![write] }).await;
     }
 
     pub(super) fn generate(
