@@ -29,6 +29,8 @@ struct StatusDifference {
     before: Box<str>,
     shared: Range<usize>,
     after: Box<str>,
+    /// The total size of `after` in the revisions since the base. It grows quickly once the base lacks the long field.
+    drift: usize,
 }
 
 impl From<Arc<ObjectRecord>> for KeptRevision {
@@ -38,7 +40,8 @@ impl From<Arc<ObjectRecord>> for KeptRevision {
 }
 
 impl KeptRevision {
-    /// Returns this revision as its difference from `earlier`, if that saves at least a quarter of its size.
+    /// Returns this revision as its difference from `earlier`, if that saves at least a quarter of its size. Returns `None`
+    /// too once the differences have cost as much as a whole revision, so that this one becomes a better base.
     #[must_use]
     pub fn sharing_with(&self, earlier: &Self) -> Option<Self> {
         let (record, base) = (&self.base, &earlier.base);
@@ -48,9 +51,10 @@ impl KeptRevision {
         let status = record.status_text()?;
         let (start, shared) = base.status_text().and_then(|known| common_part(status, known)).unwrap_or_default();
         let (before, after) = (status.get(..start)?, status.get(start + shared.len()..)?);
-        ((before.len() + after.len()) * 4 <= record.body.size() * 3).then(|| {
+        let (size, drift) = (record.body.size(), earlier.difference.as_ref().map_or(0, |it| it.drift) + after.len());
+        ((before.len() + after.len()) * 4 <= size * 3 && drift <= size).then(|| {
             let (before, after) = (before.into(), after.into());
-            let difference = StatusDifference { revision: record.revision, before, shared, after };
+            let difference = StatusDifference { revision: record.revision, before, shared, after, drift };
             Self { base: Arc::clone(base), difference: Some(Arc::new(difference)) }
         })
     }
