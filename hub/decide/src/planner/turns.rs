@@ -123,13 +123,19 @@ pub fn restrict_early(state: &State, applications: &Applications, name: &Namespa
     change.policy = AssignmentPolicy { automated, sync_options, ignore_differences, prune_approval: None, ..stored };
     (change.cluster, change.namespace) = (Some(known.cluster.clone()), known.namespace.clone());
     change.tracking_name.clone_from(&known.tracking_name);
+    // During a freeze, the destination in a change replaces the one that waits for the end of the freeze.
+    if let Some(postponed) = state.restraint(name).and_then(|_| state.postponed_placement(name)) {
+        (change.cluster, change.namespace) = (Some(postponed.cluster.clone()), postponed.namespace.clone());
+        change.policy.namespace_labels.clone_from(&postponed.labels);
+        change.policy.namespace_annotations.clone_from(&postponed.annotations);
+    }
     Some(planned)
 }
 
-/// Returns a change that has no effect, or `None` if the Application is being deleted, frozen or held.
+/// Returns a change that has no effect, or `None` if the Application is being deleted.
 fn unchanged(state: &State, name: &NamespacedName) -> Option<PlannedChange> {
     let record = state.object(&ObjectKey::application(name));
-    let record = record.filter(|record| !record.deleting && state.restraint(name).is_none())?;
+    let record = record.filter(|record| !record.deleting)?;
     let status = record.brief_status();
     let conditions = ApplicationStatus::of(&status)
         .conditions()

@@ -14,7 +14,9 @@ use windlass_decide::{
     },
     rollouts,
 };
-use windlass_hub_core::{Command, ObjectKey, ObjectRecord, changes::sync_request::is_rollback, operations::operation};
+use windlass_hub_core::{
+    Command, ObjectKey, ObjectRecord, State, changes::sync_request::is_rollback, operations::operation,
+};
 use windlass_hub_state::{calendar, repositories::Repositories};
 use windlass_model::{
     ids::{Digest, NamespacedName},
@@ -84,11 +86,15 @@ impl WaitingRequests {
     }
 }
 
-/// Returns whether a request is a rollback, which does not depend on the newest commit.
-fn requests_rollback(asked: &PendingRequest) -> bool {
-    let PendingRequest::Operation { record, .. } = asked else { return false };
-    let application = record.value();
-    application.pointer("/operation/sync").is_some_and(|sync| is_rollback(&application, sync))
+/// Returns whether a request is a rollback that no pending commit can undo, so that it need not wait for one.
+fn is_final_rollback(state: &State, asked: &PendingRequest) -> bool {
+    let PendingRequest::Operation { application, record, .. } = asked else { return false };
+    let is_manual = state.assignment(application).is_some_and(|known| known.policy.automated.is_none());
+    let value = record.value();
+    is_manual
+        && !windlass_hub_core::applications::has_automated_sync(&value)
+        && !state.is_tracked(application)
+        && value.pointer("/operation/sync").is_some_and(|sync| is_rollback(&value, sync))
 }
 
 impl Planner {
@@ -115,7 +121,7 @@ impl Planner {
                 }
             };
             let key = (name, what);
-            if self.background.delays_requests(&key.0) && !requests_rollback(&asked) {
+            if self.background.delays_requests(&key.0) && !is_final_rollback(&state, &asked) {
                 self.waiting.since.extend(waiting.remove_entry(&key));
                 continue;
             }
