@@ -1,7 +1,7 @@
 //! Tests of an air-gapped cluster: its reports, and the rollouts that wait for them. The canary `a` is the site.
 
 mod actions;
-mod description;
+pub(super) mod description;
 mod progress;
 
 use proptest::{prelude::*, test_runner::RngSeed};

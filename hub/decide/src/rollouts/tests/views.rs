@@ -181,7 +181,9 @@ fn the_hub_writes_every_field_of_a_cluster() {
     air_gap::import_next(&mut site, unknown);
     let generation = site.state().cluster("a").unwrap().generation;
     site.hub.apply(AirGapCommand::Exported { cluster: "a".to_owned(), generation }.into()).unwrap();
-    let clusters: Vec<Value> = site.state().objects(Kind::Cluster, None).map(|(_, record)| record.value()).collect();
+    let sites = [site, air_gap::description::with_rolled_back_export().0];
+    let records = sites.iter().flat_map(|site| site.state().objects(Kind::Cluster, None));
+    let clusters: Vec<Value> = records.map(|(_, record)| record.value()).collect();
     // A Cluster has no namespace, agents write the facts with shared constants, and the API adds `stale`.
     let mut unwritten = differences(&ClusterRef::shape(), &clusters);
     unwritten.retain(|path| !path.starts_with(".status.facts"));

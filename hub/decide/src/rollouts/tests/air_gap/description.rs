@@ -90,15 +90,21 @@ fn the_end_of_a_rollout_needs_no_export() {
     assert_eq!(flags(&site), [false, false], "{}", shown(&site));
 }
 
-#[test]
-fn an_export_in_transit_is_named_once_its_release_is_rolled_back() {
+/// Returns a site with an export in transit whose release the hub has rolled back, and the number of that export.
+pub(in crate::rollouts::tests) fn with_rolled_back_export() -> (Site, ExportNumber) {
     let mut site = settled(site(CANARY));
     let before = header(&site, 2);
     site.commit("v2");
-    let (epoch, sequence) = export(&mut site, "0");
+    let number = export(&mut site, "0");
     assert_eq!(shown(&site)["transitWarning"], Value::Null);
     let failed = status(&site, Degraded, 60);
     import(&mut site, before, failed).unwrap();
+    (site, number)
+}
+
+#[test]
+fn an_export_in_transit_is_named_once_its_release_is_rolled_back() {
+    let (mut site, (epoch, sequence)) = with_rolled_back_export();
     let warning = shown(&site)["transitWarning"].to_string();
     assert!(
         warning.contains(&format!("export {epoch}.{sequence} carries revision commit-of-v2 of argocd/a")),
