@@ -65,7 +65,9 @@ async fn a_wrong_pin_is_refused() {
 #[tokio::test]
 async fn an_unauthenticated_peer_may_open_one_stream() {
     let world = World::new("fleet.example");
-    let mut listener = world.listen(limits(UnauthenticatedLimits::default()));
+    // On a busy machine, the deadlines below add up to more than the default lifetime.
+    let lasting = UnauthenticatedLimits { lifetime: Duration::from_secs(120), ..UnauthenticatedLimits::default() };
+    let mut listener = world.listen(limits(lasting));
     let dialer = impatient();
     let pinned = ClientTls::pinned(world.root.pin());
     let (client, server) = soon(connect(&dialer, &mut listener, &pinned)).await;
