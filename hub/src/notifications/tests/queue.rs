@@ -285,10 +285,10 @@ fn no_project_delays_another_at_a_shared_destination() {
 fn the_events_of_rollouts_leave_room_for_those_of_applications() {
     let (mut model, subject) = (Model::default(), Subject::Object(ObjectKey::new(Kind::Rollout, "argocd", "shop")));
     let event = MessageHeader { project: String::new(), ..header(subject) };
-    let mut fill = |outbox: &mut Outbox| {
+    let fill = |outbox: &mut Outbox| {
         outbox.contention = windlass_formats::fair::Contention::Shared;
         (0..10_000).find_map(|_| outbox.enqueue(to("hook", ""), event.clone(), "0").err()) == Some(NoRoom::Batch)
     };
-    while model.batch(&mut fill) {}
+    while model.batch(fill) {}
     assert_eq!(model.event(&to("hook", "")), Ok(()));
 }
