@@ -5,6 +5,7 @@
 //! without a hub: it starts from the checkpoint, and everything from the hub is stored there first.
 
 mod cgroup;
+mod command;
 mod conflicting_fields;
 pub(crate) mod decryption;
 mod dependencies;
@@ -37,30 +38,28 @@ use std::{
 };
 
 use tokio::{
-    sync::{Notify, mpsc, oneshot, watch},
+    sync::{Notify, mpsc, watch},
     task::{JoinError, JoinSet},
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
 use windlass_engine::{
     ActionId, Customizations, DeletionProgress, Environment, Outage, Outcome, Packed, ResumePoint, StatusView, outage,
-    sync::{ManagedObject, TimeOfDay},
+    sync::TimeOfDay,
 };
 use windlass_formats::time::Millis;
 use windlass_interpreter::Scripts;
 use windlass_model::{
     ids::{Epoch, Generation, NamespacedName},
-    manifest::ResourceKey,
-    permitted::Permitted,
     site::LocalHold,
 };
 use windlass_protocol::{
-    ask::TreeNode,
     message::{Assignment, Cascade, Tombstone},
-    rules::{ClusterRules, SyncIdentity},
-    session::{DesiredChange, DownloadingApplication},
+    rules::ClusterRules,
+    session::DownloadingApplication,
 };
 
+pub(crate) use self::command::{Command, ManagedObjects};
 use self::{
     interest::Interest,
     loading::{LoadedBatch, Loader},
@@ -88,36 +87,6 @@ const GARBAGE_INTERVAL: Duration = Duration::from_secs(600);
 /// The maximum number of task results or watch events handled before the reconcilers are polled. They are batched
 /// because each poll and status report scans all of an Application's objects.
 const BURST_MAX: usize = 256;
-
-/// The objects that an assignment manages, by resource key.
-pub(crate) type ManagedObjects = BTreeMap<ResourceKey, ManagedObject>;
-
-/// The project rules of an assignment, and the user that it acts as.
-pub(crate) type AssignmentAccess = (Permitted, Option<SyncIdentity>);
-
-/// A message from the hub connection to the executor.
-#[derive(Debug)]
-pub(crate) enum Command {
-    /// Use these cluster rules, which are already stored in the checkpoint.
-    Rules(Box<ClusterRules>),
-    /// Apply this change of desired state, which is already stored in the checkpoint. The set lists the Applications
-    /// that it orphaned.
-    Desired(Box<DesiredChange>, BTreeSet<NamespacedName>),
-    /// Delete no resource that these Applications may want. Their new assignments are still downloading.
-    Downloading(BTreeMap<NamespacedName, DownloadingApplication>),
-    /// Return the project rules that apply to an assignment, and the user that it acts as.
-    Access { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<AssignmentAccess>> },
-    /// Compare an Application with the live state again. A hard refresh also repeats API discovery.
-    Refresh { application: NamespacedName, hard: bool },
-    /// Return the objects that an assignment manages, with their desired and live state.
-    Managed { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<ManagedObjects>> },
-    /// Return the orphaned resources in an assignment's destination namespace.
-    Orphans { application: NamespacedName, uid: String, reply: oneshot::Sender<Option<Vec<TreeNode>>> },
-    /// List, start or cancel rollbacks at an air-gapped site.
-    SiteRollback(site_rollback::RollbackCommand),
-    /// Return the status for a user at the site, carry out that user's request, or evaluate check results.
-    Site(site_commands::SiteCommand),
-}
 
 /// The state that the executor shares with the hub connection.
 #[derive(Debug)]
