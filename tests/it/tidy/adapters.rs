@@ -104,6 +104,11 @@ pub(super) fn check_purity(files: &[SourceFile]) -> Vec<String> {
     let mut violations = Vec::new();
     let is_pure = |file: &&SourceFile| PURE_PLACES.iter().any(|place| within(&file.path, place));
     for file in without_tests(files).filter(is_pure) {
+        // Only the tests of other crates enable this feature.
+        let gate = r#"#[cfg(feature = "testing")]"#;
+        let gated =
+            file.text.contains(gate).then(|| SourceFile::new(&file.path, file.text.replace(gate, "#[cfg(test)]")));
+        let file = gated.as_ref().unwrap_or(file);
         for name in file.names.iter().filter(|name| !name.in_test && is_impure(name)) {
             violations.push(format!(
                 "{}:{}: {name} must not be used in a pure crate, which has to be deterministic and free of I/O",
