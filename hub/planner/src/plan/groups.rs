@@ -12,7 +12,7 @@ use windlass_decide::{
     planner::{
         self, Applications, SourceResolution,
         tracker::{PlanOutcome, Planning},
-        turns::{self, Removal, TURN, Throttling},
+        turns::{Removal, Throttling},
     },
     quotas::Room,
 };
@@ -20,7 +20,10 @@ use windlass_hub_core::{ObjectKey, ObjectRecord, State, command::TargetChange};
 use windlass_hub_state::{clock::time_of_day, repositories::Repositories};
 use windlass_model::{ids::NamespacedName, manifest::ResourceKey};
 
-use super::{Planner, applications::PlanResult, data_moves::exposes_data, proposals::Proposals, tracked_refs::Polled};
+use super::{
+    Planner, applications::PlanResult, data_moves::exposes_data, proposals::Proposals, tracked_refs::Polled,
+    turns::LOOK_INTERVAL,
+};
 
 /// The maximum number of Applications that are being rendered or stored at one time. It far exceeds the number of
 /// workers, so that many bundles share one fsync.
@@ -85,12 +88,15 @@ impl<'a> OpenProjects<'a> {
             return Ok(());
         }
         let is_over = |project: &&&str| planner.background.turn_left(project) <= self.began.elapsed();
-        let overdue: Vec<String> = self.counts.keys().filter(is_over).map(|project| (*project).to_owned()).collect();
-        if !overdue.is_empty() && turns::is_shared(&planner.replica.state()) {
+        let mut overdue: Vec<String> =
+            self.counts.keys().filter(is_over).map(|project| (*project).to_owned()).collect();
+        let interval = if overdue.is_empty() { CHECK_INTERVAL } else { LOOK_INTERVAL };
+        overdue.retain(|project| planner.must_make_way(project, self.began.elapsed()));
+        if !overdue.is_empty() {
             planner.background.note_wait(self.began.elapsed());
             return Err(overdue);
         }
-        self.check_at = Instant::now() + if overdue.is_empty() { CHECK_INTERVAL } else { TURN };
+        self.check_at = Instant::now() + interval;
         Ok(())
     }
 }

@@ -41,7 +41,7 @@ use super::{
     data_moves::{have_data, with_descendants},
     receivers::ReceiverSearch,
     tracked_refs::{Polled, snapshot},
-    watch::RefKey,
+    watch::{RefKey, Watches},
 };
 use crate::generator_trees::{self, Reference, RequestedInputs, Trees};
 
@@ -56,6 +56,8 @@ pub(super) struct SetCache {
     run: Option<Box<SetRun>>,
     /// Whether a run is due, and waits for other work of the project.
     is_waiting: bool,
+    /// The references as a late run has read them, until its Applications can be planned. Another run would delay them again.
+    pinned: Option<BTreeMap<RefKey, RefState>>,
     /// The digest of all inputs of the last generator run whose result was committed.
     fingerprint: Option<Digest>,
     /// The inputs that the last generator run requested.
@@ -108,6 +110,17 @@ impl SetCache {
             Some((_, _, SetOutcome::Applied | SetOutcome::NotApplied)) => Some(Delay::Stopped),
             Some((_, _, SetOutcome::Incomplete)) | None => Some(Delay::Evaluating),
         }
+    }
+
+    /// Returns whether the spec or a commit has changed since the last run.
+    pub(super) fn is_behind(&self, set: &ObjectRecord, watches: &Watches) -> bool {
+        let has_moved = |(key, read): (&RefKey, &PinnedRevision)| {
+            watches
+                .newest(key)
+                .and_then(|newest| newest.pinned(Polled::name(key)))
+                .is_some_and(|newest| newest != *read)
+        };
+        self.generation != Some(set.generation) || self.run.is_some() || self.revisions.iter().any(has_moved)
     }
 
     /// Returns the references that the generators read.
@@ -166,7 +179,7 @@ impl Planner {
             inputs.include(&(&seen.limits, record.has_annotation(access::ADOPTION_ANNOTATION)));
             let clusters = inputs.own_clusters.take().map_or_else(|| Arc::clone(&clusters), Arc::new);
             let mut run = self.resume_run((key, record), &mut seen);
-            if run.is_none() {
+            if run.is_none() && !self.awaits_applications((key, record), &mut seen) {
                 // An edit does not wait for the project's renders, because it may disable their sync.
                 let (project, is_edited) = (project_of_set(record), seen.generation != Some(record.generation));
                 let is_busy = busy.contains(project) || (!is_edited && self.background.busy.contains(project));
@@ -188,6 +201,23 @@ impl Planner {
         }
         self.providers.retain(&self.sets.values().flat_map(|seen| seen.requested.queries.keys()).collect());
         wrote
+    }
+
+    /// Returns whether the Applications of a late run have yet to be planned, so that no other run starts in this pass.
+    fn awaits_applications(&mut self, (key, record): (&ObjectKey, &ObjectRecord), seen: &mut SetCache) -> bool {
+        let is_same_spec = seen.last_run.as_ref().is_some_and(|run| run.0 == record.uid && run.1 == record.generation);
+        let Some(states) = seen.pinned.take().filter(|_| is_same_spec) else { return false };
+        states.keys().for_each(|reference| self.watches.keep(reference));
+        if states.iter().any(|(reference, read)| self.watches.snapshot(reference) != snapshot(read)) {
+            self.background.backlog.wait(key.clone());
+        }
+        if self.background.busy.contains(project_of_set(record)) {
+            seen.pinned = Some(states.clone());
+        } else {
+            self.watches.schedule_pass();
+        }
+        self.background.pinned.insert(record.uid.clone(), states);
+        true
     }
 
     /// Starts an ApplicationSet's generators if any of their inputs has changed, unless its project `is_busy`.

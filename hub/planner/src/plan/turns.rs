@@ -15,13 +15,13 @@ use tokio::{
     time::{Instant, timeout},
 };
 use windlass_decide::planner::{
-    Applications, PlanLimits,
-    turns::{self, Backlog, TURN, Throttling, Turns},
+    Applications, PlanLimits, may_have_request,
+    turns::{self, Backlog, Throttling, Turns},
 };
 use windlass_hub_core::{Command, ObjectKey, ObjectRecord, State, command::PlannedChange};
 use windlass_model::{
     ids::{Digest, NamespacedName},
-    resource::RolloutCause,
+    resource::{Kind, RolloutCause},
 };
 use windlass_protocol::{codec, message::BundleRef};
 use windlass_source::RefState;
@@ -30,6 +30,11 @@ use super::{Planner, batches::Batch, watch::RefKey};
 
 /// The time after which work in the background is reported. Most ends sooner, and each condition costs two writes.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
+/// The interval at which a pass looks for waiting projects once a turn is over. Each look reads every Application.
+pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// The time after which a pass stops waiting although no other project is known to wait. The results of providers and
+/// plugins, and changes of settings, are not attributed to a project.
+const UNCONTESTED_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of Applications that get the condition in one pass.
 const REPORTED_PER_PASS: usize = 100;
 /// The time after which the render of another revision is dropped, if no pass has asked for it.
@@ -193,7 +198,31 @@ impl Background {
 }
 
 impl Planner {
-    /// Waits for work until the project's turn is over. A project that is alone has no turns.
+    /// Returns whether a project whose turn is over must make way, after `waited` for its current work. As long as no
+    /// other project needs the planner, the work stays in the pass, where it ends sooner.
+    pub(super) fn must_make_way(&self, project: &str, waited: Duration) -> bool {
+        let state = self.replica.state();
+        if self.background.waited() + waited >= UNCONTESTED_MAX {
+            return turns::is_shared(&state);
+        }
+        let mut applications =
+            state.objects(Kind::Application, None).filter(|(_, it)| !it.deleting && it.project() != project);
+        let has_application = applications.any(|(key, record)| {
+            let is_behind = match self.tracker.planned_sources(&key.name, record) {
+                Some(mut sources) => sources
+                    .any(|(source, planned)| self.watches.newest(source).is_some_and(|newest| newest != *planned)),
+                None => !self.tracker.is_paused(&key.name),
+            };
+            is_behind || may_have_request(record)
+        });
+        let mut sets = state
+            .objects(Kind::ApplicationSet, None)
+            .filter(|(_, it)| !it.deleting && turns::project_of_set(it) != project);
+        has_application
+            || sets.any(|(key, set)| self.sets.get(key).is_none_or(|seen| seen.is_behind(set, &self.watches)))
+    }
+
+    /// Waits for work until the project's turn is over and it must make way.
     pub(super) async fn await_turn<T: Send + 'static>(&self, project: &str, work: &mut Work<T>) -> Progress<T> {
         if work.is_detached.load(Ordering::SeqCst) {
             return work.check();
@@ -202,11 +231,11 @@ impl Planner {
         let progress = loop {
             match timeout(limit, work.finish()).await {
                 Ok(progress) => break progress,
-                Err(_) if turns::is_shared(&self.replica.state()) => {
+                Err(_) if self.must_make_way(project, began.elapsed()) => {
                     self.count_throttling(project);
                     break work.check();
                 }
-                Err(_) => limit = TURN,
+                Err(_) => limit = LOOK_INTERVAL,
             }
         };
         self.background.charge(project, began.elapsed());

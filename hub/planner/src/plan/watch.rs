@@ -93,6 +93,11 @@ impl Watches {
         self.refs.get(key).map_or(RefSnapshot::PENDING, |watched| snapshot(&watched.current))
     }
 
+    /// Returns the result of the newest poll, which may be newer than the one that this pass uses.
+    pub(super) fn newest(&self, key: &RefKey) -> Option<RefSnapshot<CommitId>> {
+        self.refs.get(key).map(|watched| snapshot(&watched.state.borrow()))
+    }
+
     /// Returns the references that this pass has used so far.
     pub(super) fn used(&self) -> BTreeSet<RefKey> {
         self.used.clone()

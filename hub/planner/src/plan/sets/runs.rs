@@ -384,7 +384,9 @@ impl Planner {
         let owned = state.applications_owned_by(&set.uid, &key.name.namespace);
         self.background.backlog.finish(&key, owned.map(|(key, _)| key.clone()));
         if context.is_late {
-            self.background.pinned.insert(set.uid.clone(), std::mem::take(&mut context.commits.states));
+            let states = std::mem::take(&mut context.commits.states);
+            seen.pinned = self.background.busy.contains(&context.project).then(|| states.clone());
+            self.background.pinned.insert(set.uid.clone(), states);
             self.watches.schedule_pass();
         }
         has_written || !is_committed
