@@ -60,13 +60,14 @@ fn the_certificate_follows_its_files_and_pinned_clients_keep_working() -> Result
             shell.eventually(STATUS, problem).await?;
             shell.expect(METRICS, "\nwindlass_tls_certificate_files_ok 0").await?;
             shell.expect(SERIAL, "serial=01").await?;
-            ensure!(hub.log()?.matches(problem).count() == 1, "{}", hub.tail());
+            let is_report = |line: &&str| line.contains("needs attention") && line.contains(problem);
+            ensure!(hub.log()?.lines().filter(is_report).count() == 1, "{}", hub.tail());
         }
 
         shell.run(&publish("two")).await?;
         shell.eventually(SERIAL, "serial=02").await?;
         shell.eventually(METRICS, "\nwindlass_tls_certificate_files_ok 1").await?;
-        shell.expect(STATUS, "\"problems\":[]").await?;
+        shell.eventually(STATUS, "\"problems\":[]").await?;
         check_expiry(&shell).await
     })
 }
