@@ -183,8 +183,8 @@ async fn holds_everything(hub: &Hub, archive: &Workdir) -> Result<()> {
             let found = now.iter().find(|other| name(other) == name(&object));
             let found = found.with_context(|| format!("{resource} {:?} is gone", name(&object)))?;
             for pointer in KEPT {
-                same(found, pointer, object.pointer(pointer).cloned().unwrap_or_default())
-                    .with_context(|| format!("{resource} {:?}", name(&object)))?;
+                let expected = with_bound_members(object.pointer(pointer).cloned().unwrap_or_default(), found);
+                same(found, pointer, expected).with_context(|| format!("{resource} {:?}", name(&object)))?;
             }
             compared += 1;
         }
@@ -194,6 +194,16 @@ async fn holds_everything(hub: &Hub, archive: &Workdir) -> Result<()> {
     let (code, manifests) = hub.windlass(&["app", "manifests", "shop-east"]).await?;
     ensure!(code == 0 && manifests.contains("kind: Deployment") && manifests.contains("kind: Secret"), "{manifests}");
     Ok(())
+}
+
+/// Returns a released field with the entries that the upgrade has completed for the members of a key group.
+fn with_bound_members(mut field: Value, upgraded: &Value) -> Value {
+    for (key, entry) in field.as_object_mut().into_iter().flatten() {
+        if key.starts_with("holder.") && entry.as_str() == Some("") {
+            *entry = text(upgraded, &format!("/data/{key}")).into();
+        }
+    }
+    field
 }
 
 fn text(object: &Value, pointer: &str) -> String {

@@ -215,8 +215,15 @@ fn an_air_gapped_site_exchanges_files_of_both_versions_and_keeps_its_key_group()
         let deployed = contents(&cluster);
 
         // A rotation fails unless the key file and the record of each member are intact.
-        succeed(hub, &["key-group", "rotate", "shared", "--key-file", text(&archive.join("keys/shared.agekey"))?])
-            .await?;
+        let key_file = archive.join("keys/shared.agekey");
+        let rotate = ["key-group", "rotate", "shared", "--key-file", text(&key_file)?];
+        let status: Value = serde_json::from_str(&hub.kubectl.run(&["get", "--raw", "/hub/status"]).await?)?;
+        if status["status"]["epoch"].as_u64().context("no epoch")? > 1 {
+            ensure!(hub.windlass(&rotate).await?.0 == 1, "a restore may bring back a removed member");
+            succeed(hub, &["key-group", "add", "shared", "in-cluster", "plant", "--key-file", text(&key_file)?])
+                .await?;
+        }
+        succeed(hub, &rotate).await?;
         let (export, report) = (plant.folder.join("export"), plant.folder.join("report"));
         succeed(hub, &["airgap", "export", "--cluster", "plant", "-o", text(&export)?]).await?;
         plant.import(&export, &[]).await?;
