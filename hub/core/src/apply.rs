@@ -22,6 +22,7 @@ mod notifications;
 mod objects;
 mod parent_bindings;
 mod rollout;
+mod set_statuses;
 mod statuses;
 
 use std::{
@@ -184,6 +185,7 @@ impl Transaction {
         self.announce_cluster_modes();
         self.record_stops();
         self.settle();
+        self.settle_set_statuses(&envelope.command);
         self.tag_generations(envelope.request);
         let epoch = self.state.meta.epoch;
         let desired = std::mem::take(&mut self.desired).into_iter();

@@ -139,6 +139,8 @@ pub enum Feature {
     SiteDeliveries,
     /// The interval of a connection schedule may be given in days.
     IntervalsInDays,
+    /// An ApplicationSet gets a new resource version at the first tick after a change of its computed status.
+    WatchedSetStatuses,
 }
 
 impl Feature {
@@ -212,6 +214,7 @@ impl Feature {
             | Self::HarmlessDryRuns
             | Self::SiteDeliveries
             | Self::IntervalsInDays
+            | Self::WatchedSetStatuses
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::StepRollbacks => 8,

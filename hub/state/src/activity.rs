@@ -11,7 +11,8 @@ pub enum Input {
     Ticks,
     /// Every other command.
     Changes,
-    /// A command that changes an object, except an Event or the status of an Application, Cluster or Rollout.
+    /// A command that changes an object, except an Event or the status of an Application, ApplicationSet, Cluster or
+    /// Rollout.
     Definitions,
 }
 
@@ -21,7 +22,7 @@ impl Input {
         let changes_definition = |effect: &Effect| match effect {
             Effect::Object(change) => match change.kind() {
                 Kind::Event => false,
-                Kind::Application | Kind::Cluster | Kind::Rollout => {
+                Kind::Application | Kind::ApplicationSet | Kind::Cluster | Kind::Rollout => {
                     change.change != ChangeType::Modified || !change.is_status_only()
                 }
                 _ => true,

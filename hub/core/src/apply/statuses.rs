@@ -56,6 +56,21 @@ impl Transaction {
             return self.put(key, value, previous.sealed.clone());
         };
         object.set_status_basis(basis);
+        self.put_revision(key, previous, object);
+    }
+
+    /// Sends a watch event for an object of which only the computed status has changed.
+    pub(super) fn raise_resource_version(&mut self, key: &ObjectKey, previous: &Arc<ObjectRecord>) {
+        if let Some(object) = previous.with_revision(self.state.meta.revision.next()) {
+            self.put_revision(key, previous, Arc::new(object));
+        } else {
+            self.touched.insert(key.clone());
+            self.put(key, previous.value(), previous.sealed.clone());
+        }
+    }
+
+    fn put_revision(&mut self, key: &ObjectKey, previous: &Arc<ObjectRecord>, object: Arc<ObjectRecord>) {
+        let revision = object.revision;
         self.touched.remove(key);
         self.state.meta.revision = revision;
         self.state.insert_object(key.clone(), Arc::clone(&object));

@@ -111,6 +111,12 @@ impl ObjectRecord {
         )
     }
 
+    /// Returns whether two revisions of an object differ in nothing but their resource version.
+    #[must_use]
+    pub fn has_content_of(&self, other: &Self) -> bool {
+        other.with_revision(self.revision).is_some_and(|other| other == *self)
+    }
+
     /// Parses the object without its status.
     #[must_use]
     pub fn value_without_status(&self) -> Value {
@@ -172,20 +178,28 @@ impl ObjectRecord {
     /// Returns the next revision of this object, with another status. Returns `None` if the state machine has not
     /// written this record.
     pub(crate) fn with_status(&self, status: &str, revision: StateRevision) -> Option<Self> {
+        self.with_status_member([STATUS_KEY, status], revision)
+    }
+
+    /// Returns the next revision of this object, with the same content.
+    pub(crate) fn with_revision(&self, revision: StateRevision) -> Option<Self> {
+        self.with_status_member(["", self.body.serialized().get(self.layout()?.status.clone())?], revision)
+    }
+
+    fn with_status_member(&self, [key, status]: [&str; 2], revision: StateRevision) -> Option<Self> {
         let (old, version) = (self.layout()?, format!("\"{revision}\""));
         let (before, between) = (
             self.body.serialized().get(..old.version.start)?,
             self.body.serialized().get(old.version.end..old.status.start)?,
         );
-        let body =
-            [before, &version, between, STATUS_KEY, status, self.body.serialized().get(old.status.end..)?].concat();
+        let body = [before, &version, between, key, status, self.body.serialized().get(old.status.end..)?].concat();
         let moved = |position: usize| position + version.len() - old.version.len();
         let layout = BodyLayout {
             version: old.version.start..moved(old.version.end),
             annotations: old.annotations.clone(),
             has_operation: old.has_operation,
             spec: old.spec.as_ref().map(|spec| moved(spec.start)..moved(spec.end)),
-            status: moved(old.status.start)..moved(old.status.start) + STATUS_KEY.len() + status.len(),
+            status: moved(old.status.start)..moved(old.status.start) + key.len() + status.len(),
         };
         Some(Self {
             uid: self.uid.clone(),

@@ -149,7 +149,7 @@ impl Controller {
         }
         if self.read_at.replace(state.meta().revision) != Some(state.meta().revision) {
             self.read_applications(state);
-            self.selection_hash = shared_selection_hash(state);
+            self.selection_hash = shared_selection_hash(state, &self.context);
         }
         self.memory.removals.read(state, renders);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
@@ -288,7 +288,7 @@ impl Controller {
     fn read_applications(&mut self, state: &State) {
         let context = state.objects(Kind::ApplicationSet, None).chain(state.objects(Kind::AppProject, None));
         let context: Vec<Arc<ObjectRecord>> = context.map(|(_, record)| Arc::clone(record)).collect();
-        if !context.iter().map(|record| record.revision).eq(self.context.iter().map(|record| record.revision)) {
+        if !context.iter().map(|record| record.head_id()).eq(self.context.iter().map(|record| record.head_id())) {
             (self.context, self.policies) = (context, PolicyIndex::of(state));
             self.applications.clear();
         }
@@ -346,9 +346,9 @@ fn hash_of(value: &impl Hash) -> u64 {
 }
 
 /// Returns a hash of the policies, of the objects that refer to them, and of the labels of clusters.
-fn shared_selection_hash(state: &State) -> u64 {
-    let kinds = [Kind::RolloutPolicy, Kind::AppProject, Kind::ApplicationSet];
-    let revisions = kinds.into_iter().flat_map(|kind| state.objects(kind, None)).map(|(_, it)| it.revision.0);
+fn shared_selection_hash(state: &State, context: &[Arc<ObjectRecord>]) -> u64 {
+    let policies = state.objects(Kind::RolloutPolicy, None).map(|(_, policy)| policy);
+    let revisions = policies.chain(context).map(|it| it.revision.0);
     let clusters = state.objects(Kind::Cluster, None).map(|(_, it)| (&it.uid, &it.labels));
     hash_of(&(revisions.collect::<Vec<_>>(), clusters.collect::<Vec<_>>()))
 }

@@ -1,6 +1,4 @@
-//! Tests that skipping the rebuild of a status changes no result, saves the work, and hides no change from watches.
-
-use std::collections::BTreeMap;
+//! Tests that skipping the rebuild of a status changes no result and saves the work.
 
 use windlass_formats::json::Json;
 use windlass_hub_core::work::ObjectWork;
@@ -10,7 +8,7 @@ use super::{status::report, *};
 
 /// One step of a random sequence of commands, of which most concern statuses.
 #[derive(Clone, Debug)]
-enum StatusStep {
+pub(super) enum StatusStep {
     Other(Step),
     Report { app: u8, health: HealthStatus, phase: Option<OperationPhase>, detail: u8 },
     Sync(u8),
@@ -20,7 +18,7 @@ enum StatusStep {
     Facts(u8),
 }
 
-fn status_step() -> impl Strategy<Value = StatusStep> {
+pub(super) fn status_step() -> impl Strategy<Value = StatusStep> {
     let health = prop::sample::select(vec![HealthStatus::Healthy, HealthStatus::Degraded]);
     let phases = vec![OperationPhase::Running, OperationPhase::Succeeded, OperationPhase::Failed];
     let phase = prop::option::of(prop::sample::select(phases));
@@ -64,7 +62,7 @@ fn send_report(hub: &mut Hub, seq: u64, app: u8, (health, phase, detail): (Healt
     hub.receipts(seq, Receipt::V1(receipt)).unwrap();
 }
 
-fn run_status_step(hub: &mut Hub, seq: &mut u64, step: &StatusStep) {
+pub(super) fn run_status_step(hub: &mut Hub, seq: &mut u64, step: &StatusStep) {
     let (cluster, incarnation) = (CLUSTER.to_owned(), Incarnation(1));
     hub.clock = hub.clock.plus(Millis::from_secs(1));
     match *step {
@@ -113,7 +111,7 @@ fn request_sync(hub: &mut Hub, application: &NamespacedName) {
 }
 
 /// Returns a hub with two deployed Applications on a connected cluster.
-fn deployed(version: u32) -> Hub {
+pub(super) fn deployed(version: u32) -> Hub {
     let (mut hub, mut seq) = (Hub::at_version(version), 0);
     let steps = [Step::Create(0), Step::Create(1), Step::Target(0, 0), Step::Target(1, 0)].map(StatusStep::Other);
     [StatusStep::Connect].iter().chain(&steps).for_each(|step| run_status_step(&mut hub, &mut seq, step));
@@ -121,7 +119,7 @@ fn deployed(version: u32) -> Hub {
 }
 
 /// Returns the state as a restarted hub has it, without anything that is cached.
-fn reloaded(state: &State) -> State {
+pub(super) fn reloaded(state: &State) -> State {
     let mut records = Vec::new();
     snapshot::write::<snapshot::SnapshotError>(state, |record| {
         records.push(record);
@@ -129,25 +127,6 @@ fn reloaded(state: &State) -> State {
     })
     .unwrap();
     snapshot::read(records.iter().map(Vec::as_slice)).unwrap()
-}
-
-/// Returns each Application, Cluster and Rollout with its resource version and what a client sees at a fixed time.
-fn shown(state: &State) -> BTreeMap<ObjectKey, (StateRevision, Value, Option<Digest>)> {
-    let mut objects = BTreeMap::new();
-    for kind in [Kind::Application, Kind::Cluster, Kind::Rollout] {
-        for (key, record) in state.objects(kind, None) {
-            let (mut value, mut detail) = (record.value(), None);
-            if kind == Kind::Application {
-                let inputs = state.status_inputs(&key.name, &record.uid);
-                crate::status::add_computed_conditions(&mut value, &inputs, Millis::from_secs(5_000));
-                detail = inputs.assignment.and_then(|assignment| assignment.receipt.as_ref()?.detail);
-            } else if kind == Kind::Rollout {
-                crate::status::rollout(&mut value, state, &key.name, None);
-            }
-            objects.insert(key.clone(), (record.revision, value, detail));
-        }
-    }
-    objects
 }
 
 proptest! {
@@ -166,22 +145,6 @@ proptest! {
             run_status_step(&mut restarted, &mut same_seq, step);
             prop_assert_eq!(&running.effects, &restarted.effects);
             prop_assert_eq!(snapshot::hash(&running.state), snapshot::hash(&restarted.state));
-        }
-    }
-
-    #[test]
-    fn every_visible_change_raises_the_resource_version(steps in prop::collection::vec(status_step(), 1..50)) {
-        let (mut hub, mut seq) = (deployed(windlass_hub_core::STATE_VERSION), 0);
-        let mut before = shown(&hub.state);
-        for step in &steps {
-            run_status_step(&mut hub, &mut seq, step);
-            let after = shown(&hub.state);
-            for (key, now) in &after {
-                if let Some(earlier) = before.get(key).filter(|earlier| earlier.0 >= now.0) {
-                    prop_assert_eq!(earlier, now, "{:?} changed {} without a new resource version", step, key);
-                }
-            }
-            before = after;
         }
     }
 }

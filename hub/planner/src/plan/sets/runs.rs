@@ -18,10 +18,10 @@ use windlass_decide::{
 };
 use windlass_formats::time::Millis;
 use windlass_generate::{ClusterView, GeneratorRun};
-use windlass_hub_core::{Command, ObjectKey, ObjectRecord, Precondition, State, command::Write};
+use windlass_hub_core::{Command, ObjectKey, ObjectRecord, Precondition, Rejection, State, command::Write};
 use windlass_hub_state::{
     clock::time_of_day,
-    replica::Replica,
+    replica::{CommandError, Replica},
     repositories::{Reader, Repositories},
 };
 use windlass_model::{ids::Digest, resource::ApplicationSetSpec};
@@ -146,8 +146,19 @@ impl SetChanges {
 
 /// Proposes a command on condition that the ApplicationSet is unchanged, so that no deletion rests on an outdated spec.
 async fn propose_for(replica: &Replica, (key, set): SetRef<'_>, command: Command) -> bool {
-    let unchanged = Precondition::Object { key: key.clone(), uid: set.uid.clone(), revision: Some(set.revision) };
-    let proposed = replica.propose("hub", "applicationset", vec![unchanged], command).await;
+    // A change of the computed status raises the resource version, and leaves the stored content as it is.
+    let equal_revision = || replica.state().object(key).filter(|it| it.has_content_of(set)).map(|it| it.revision);
+    let propose = |revision, command| {
+        let unchanged = Precondition::Object { key: key.clone(), uid: set.uid.clone(), revision: Some(revision) };
+        replica.propose("hub", "applicationset", vec![unchanged], command)
+    };
+    let revision = equal_revision().unwrap_or(set.revision);
+    let mut proposed = propose(revision, command.clone()).await;
+    if matches!(proposed, Err(CommandError::Rejected(Rejection::Conflict { .. })))
+        && let Some(newer) = equal_revision().filter(|newer| *newer != revision)
+    {
+        proposed = propose(newer, command).await;
+    }
     if let Err(error) = &proposed {
         tracing::info!(%error, "failed to store the result of an ApplicationSet's generators; they will run again");
     }
