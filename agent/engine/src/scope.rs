@@ -115,6 +115,8 @@ pub(crate) fn resolve_packed_bundle(
             None => add(&mut placed, manifest, place),
         }
     }
+    // A map that is built in one step has full nodes. Single insertions leave up to half of each empty.
+    placed.items = std::mem::take(&mut placed.items).into_iter().collect();
     let autoscalers = placed.items.values().filter(|item| item.manifest.kind() == "HorizontalPodAutoscaler");
     placed.autoscaled = autoscalers.filter_map(|item| autoscaled(&item.manifest.parse())).collect();
     placed.conditions.sort();

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeSet, HashMap},
+    hash::{BuildHasher as _, RandomState},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -11,9 +12,9 @@ use windlass_model::manifest::ResourceKey;
 use super::Key;
 use crate::cluster::ObjectFilter;
 
-/// The assignments interested in each object. It uses a `Vec` because most objects have one assignment, and a
-/// `BTreeSet` would allocate room for eleven.
-type AssignmentsByObject = HashMap<ResourceKey, Vec<Key>>;
+/// The assignments interested in each object, by the hash of its key. A collision only offers a change to one more
+/// assignment. Most objects have one assignment, and a `BTreeSet` would allocate room for eleven.
+type AssignmentsByObject = HashMap<u64, Vec<Arc<Key>>>;
 
 /// An index of the objects that each assignment has read or written. Entries may be stale; a reconciler ignores changes
 /// that it no longer needs.
@@ -22,13 +23,18 @@ type AssignmentsByObject = HashMap<ResourceKey, Vec<Key>>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Interest {
     by_object: Arc<Mutex<AssignmentsByObject>>,
+    hasher: RandomState,
 }
 
 impl Interest {
     /// Returns a filter that accepts the objects in which any assignment is interested at the time of the call.
     pub(super) fn filter(&self) -> ObjectFilter {
         let interest = self.clone();
-        Arc::new(move |object| interest.lock().contains_key(object))
+        Arc::new(move |object| interest.lock().contains_key(&interest.hash(object)))
+    }
+
+    fn hash(&self, object: &ResourceKey) -> u64 {
+        self.hasher.hash_one(object)
     }
 
     fn lock(&self) -> MutexGuard<'_, AssignmentsByObject> {
@@ -37,15 +43,12 @@ impl Interest {
 
     /// Registers an assignment's interest in changes to `objects`.
     pub(super) fn add<'a>(&mut self, key: &Key, objects: impl IntoIterator<Item = &'a ResourceKey>) {
-        let mut by_object = self.lock();
+        let (mut by_object, shared) = (self.lock(), Arc::new(key.clone()));
         for object in objects {
-            let known = by_object.get_mut(object);
-            if known.as_ref().is_some_and(|known| known.contains(key)) {
-                continue;
-            }
-            match known {
-                Some(known) => known.push(key.clone()),
-                None => drop(by_object.insert(object.clone(), vec![key.clone()])),
+            let known = by_object.entry(self.hash(object)).or_default();
+            if !known.contains(&shared) {
+                known.reserve_exact(1);
+                known.push(Arc::clone(&shared));
             }
         }
     }
@@ -64,13 +67,13 @@ impl Interest {
     /// Removes an assignment from the index.
     pub(super) fn remove(&mut self, key: &Key) {
         self.lock().retain(|_, known| {
-            known.retain(|other| other != key);
+            known.retain(|other| **other != *key);
             !known.is_empty()
         });
     }
 
     /// Returns the assignments that may be interested in an object.
     pub(super) fn of(&self, object: &ResourceKey) -> BTreeSet<Key> {
-        self.lock().get(object).into_iter().flatten().cloned().collect()
+        self.lock().get(&self.hash(object)).into_iter().flatten().map(|key| Key::clone(key)).collect()
     }
 }

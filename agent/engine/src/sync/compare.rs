@@ -11,7 +11,10 @@ use windlass_model::{
     manifest::{self, ResourceKey},
 };
 
-use super::live_cache::{CacheLookup, LiveCache};
+use super::{
+    live_cache::{CacheLookup, LiveCache},
+    walk::lookup_sorted,
+};
 use crate::{
     customizations::Customizations,
     diff::{self, Difference, IgnoreRules, IgnoredFields},
@@ -25,12 +28,15 @@ use crate::{
     tracking::{self, Owner},
 };
 
+static SYNCED: ResourceComparison = ResourceComparison::Synced;
+
 /// A bundle's resolved manifests, and the result of comparing each with the cluster.
 #[derive(Debug)]
 pub(super) struct Comparison {
     pub(super) placed: ResolvedBundle,
     customizations: Arc<Customizations>,
-    verdicts: BTreeMap<ResourceKey, ResourceComparison>,
+    /// The results of the items in `placed` that are not in sync. Every item is compared when the comparison is created.
+    unsynced: BTreeMap<ResourceKey, ResourceComparison>,
     /// The resources that wait for a jq result, or behind one that does.
     postponed: BTreeSet<ResourceKey>,
 }
@@ -95,21 +101,22 @@ impl Comparison {
         criteria: &Criteria<'_>,
     ) -> Self {
         let mut postponed = BTreeSet::new();
-        let verdicts = placed.items.iter().map(|(key, item)| {
+        let unsynced = placed.items.iter().filter_map(|(key, item)| {
             let is_autoscaled = placed.autoscaled.contains(key);
             if earlier.is_some_and(|it| it.has_in_sync(item, is_autoscaled)) && cache.get(key).is_some() {
-                return (key.clone(), ResourceComparison::Synced);
+                return None;
             }
-            (key.clone(), verdict_in_turn(item, is_autoscaled, cache, criteria, &mut postponed))
+            let verdict = verdict_in_turn(item, is_autoscaled, cache, criteria, &mut postponed);
+            (verdict != ResourceComparison::Synced).then(|| (key.clone(), verdict))
         });
-        let verdicts = verdicts.collect();
-        Self { placed, customizations, verdicts, postponed }
+        let unsynced = unsynced.collect();
+        Self { placed, customizations, unsynced, postponed }
     }
 
     fn has_in_sync(&self, item: &ResolvedManifest, is_autoscaled: bool) -> bool {
         self.placed.items.get(&item.key) == Some(item)
             && self.placed.autoscaled.contains(&item.key) == is_autoscaled
-            && self.verdict(&item.key) == Some(&ResourceComparison::Synced)
+            && !self.unsynced.contains_key(&item.key)
     }
 
     /// Compares the `changed` resources again. They must include the postponed ones.
@@ -118,8 +125,10 @@ impl Comparison {
         for key in changed {
             if let Some(item) = self.placed.items.get(key) {
                 let is_autoscaled = self.placed.autoscaled.contains(key);
-                let verdict = verdict_in_turn(item, is_autoscaled, cache, criteria, &mut self.postponed);
-                self.verdicts.insert(key.clone(), verdict);
+                match verdict_in_turn(item, is_autoscaled, cache, criteria, &mut self.postponed) {
+                    ResourceComparison::Synced => self.unsynced.remove(key),
+                    verdict => self.unsynced.insert(key.clone(), verdict),
+                };
             }
         }
     }
@@ -129,22 +138,22 @@ impl Comparison {
     }
 
     pub(super) fn verdicts(&self) -> impl Iterator<Item = (&ResourceKey, &ResourceComparison)> {
-        self.verdicts.iter()
+        self.items().map(|(item, verdict)| (&item.key, verdict))
     }
 
     /// Returns each manifest with its comparison result.
     pub(super) fn items(&self) -> impl Iterator<Item = (&ResolvedManifest, &ResourceComparison)> {
-        // Both maps have the same keys.
-        self.placed.items.values().zip(self.verdicts.values())
+        let verdicts = lookup_sorted(&self.unsynced, self.placed.items.keys());
+        self.placed.items.values().zip(verdicts.map(|verdict| verdict.unwrap_or(&SYNCED)))
     }
 
     pub(super) fn verdict(&self, key: &ResourceKey) -> Option<&ResourceComparison> {
-        self.verdicts.get(key)
+        self.unsynced.get(key).or_else(|| self.placed.items.contains_key(key).then_some(&SYNCED))
     }
 
     /// Returns whether every resource could be compared.
     pub(super) fn is_known(&self) -> bool {
-        !self.verdicts.values().any(|verdict| matches!(verdict, ResourceComparison::Unknown(..)))
+        !self.unsynced.values().any(|verdict| matches!(verdict, ResourceComparison::Unknown(..)))
     }
 
     /// Returns whether `argocd-cm` excludes the resource's kind.

@@ -85,7 +85,9 @@ impl Decisions {
         if has_new_bundle || self.settled_with != Some(released.digest) {
             self.settled_with = Some(released.digest);
             let synced = comparison.verdicts().filter(|(_, verdict)| **verdict == ResourceComparison::Synced);
-            self.settled.extend(synced.map(|(key, _)| key.clone()));
+            let mut new: BTreeSet<_> =
+                synced.map(|(key, _)| key).filter(|key| !self.settled.contains(*key)).cloned().collect();
+            self.settled.append(&mut new);
             return;
         }
         let synced = changed.iter().filter(|key| comparison.verdict(key) == Some(&ResourceComparison::Synced));

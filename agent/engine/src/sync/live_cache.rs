@@ -268,7 +268,7 @@ impl LiveCache {
         if watch.pending.is_some() || now < watch.retry_at {
             return None;
         }
-        watch.pending = Some(Request { action, keys: keys.clone(), touched: BTreeSet::new() });
+        watch.pending = Some(Request { action, keys: keys.iter().cloned().collect(), touched: BTreeSet::new() });
         Some(keys.iter().cloned().collect())
     }
 
@@ -325,9 +325,10 @@ impl LiveCache {
         if watch.pending.as_ref().is_none_or(|request| request.action != action) {
             return;
         }
-        let Some(request) = watch.pending.take() else { return };
+        let Some(mut request) = watch.pending.take() else { return };
         self.version += 1;
-        watch.requested.extend(request.keys);
+        // Unlike `extend`, this leaves the nodes of the set full.
+        watch.requested.append(&mut request.keys);
         watch.complete = true;
         watch.stale = false;
         watch.error = None;

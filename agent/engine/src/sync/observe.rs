@@ -92,10 +92,13 @@ impl NeededObjects {
 
     fn add(&mut self, key: &ResourceKey, version: &str) {
         let kind = self.0.entry(GroupKind::of(key)).or_default();
-        if !version.is_empty() {
+        if !version.is_empty() && kind.version.as_deref() != Some(version) {
             kind.version = Some(version.to_owned());
         }
-        kind.keys.insert(key.clone());
+        // Most keys are added several times.
+        if !kind.keys.contains(key) {
+            kind.keys.insert(key.clone());
+        }
     }
 
     /// Returns whether every needed object of a kind exists and has the owner label.
