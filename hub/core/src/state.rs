@@ -350,6 +350,8 @@ pub struct State {
     pub(crate) assignments: Map<NamespacedName, AssignmentRecord>,
     /// An index of the assignments by Cluster UID and Application name.
     assigned: Map<(String, NamespacedName), ()>,
+    /// An index of the Applications that have no assignment and are not being deleted.
+    unassigned: Map<NamespacedName, ()>,
     pub(crate) rollouts: Map<NamespacedName, RolloutRecord>,
     /// Copies of the assignments whose resources an agent is still deleting, by Cluster UID and Application name.
     pub(crate) endings: Map<(String, NamespacedName), AssignmentRecord>,

@@ -1,10 +1,10 @@
-//! An index of the assignments by cluster. It is derived from the assignments, so snapshots do not contain it.
+//! Indexes of the assignments by cluster, and of the Applications without one. They are derived, so snapshots omit them.
 
 use std::sync::Arc;
 
 use windlass_model::ids::NamespacedName;
 
-use super::{AssignmentRecord, State};
+use super::{AssignmentRecord, ObjectKey, State};
 
 impl State {
     /// Returns the cluster on which the Application with this UID is being deleted.
@@ -26,11 +26,27 @@ impl State {
         whole.chain(parts.filter(move |(_, record)| record.cluster == cluster))
     }
 
+    /// Returns the Applications that have no assignment and are not being deleted, sorted by name.
+    pub fn unassigned_applications(&self) -> impl Iterator<Item = &NamespacedName> {
+        self.unassigned.keys()
+    }
+
+    /// Updates the index of unassigned Applications, after a change of an Application's object or assignment.
+    pub(super) fn index_unassigned(&mut self, application: &NamespacedName) {
+        let is_living = || self.object(&ObjectKey::application(application)).is_some_and(|record| !record.deleting);
+        if !self.assignments.contains_key(application) && is_living() {
+            self.unassigned.insert_mut(application.clone(), Arc::new(()));
+        } else {
+            self.unassigned.remove_mut(application);
+        }
+    }
+
     pub(crate) fn insert_assignment(&mut self, application: NamespacedName, record: AssignmentRecord) {
         let known = self.assignments.get(&application).is_some_and(|known| known.cluster == record.cluster);
         if !known {
             self.remove_assignment(&application);
             self.assigned.insert_mut((record.cluster.clone(), application.clone()), Arc::new(()));
+            self.unassigned.remove_mut(&application);
         }
         self.assignments.insert_mut(application, Arc::new(record));
     }
@@ -40,5 +56,6 @@ impl State {
         let entry = (known.cluster.clone(), application.clone());
         self.assigned.remove_mut(&entry);
         self.assignments.remove_mut(application);
+        self.index_unassigned(application);
     }
 }

@@ -32,20 +32,26 @@ impl State {
     }
 
     pub(crate) fn insert_object(&mut self, key: ObjectKey, record: Arc<ObjectRecord>) {
-        if key.kind == Kind::Application && self.objects.get(&key).is_none_or(|known| known.owners != record.owners) {
-            self.remove_object(&key);
-            for owner in &record.owners {
-                self.owned.insert_mut((owner.clone(), key.clone()), Arc::new(()));
-            }
+        let is_indexed = |known: &Arc<ObjectRecord>| known.owners == record.owners && known.deleting == record.deleting;
+        if key.kind != Kind::Application || self.objects.get(&key).is_some_and(is_indexed) {
+            self.objects.insert_mut(key, record);
+            return;
         }
-        self.objects.insert_mut(key, record);
+        self.remove_object(&key);
+        for owner in &record.owners {
+            self.owned.insert_mut((owner.clone(), key.clone()), Arc::new(()));
+        }
+        self.objects.insert_mut(key.clone(), record);
+        self.index_unassigned(&key.name);
     }
 
     pub(crate) fn remove_object(&mut self, key: &ObjectKey) {
         for owner in self.objects.get(key).into_iter().flat_map(|known| &known.owners) {
             self.owned.remove_mut(&(owner.clone(), key.clone()));
         }
-        self.objects.remove_mut(key);
+        if self.objects.remove_mut(key) && key.kind == Kind::Application {
+            self.index_unassigned(&key.name);
+        }
     }
 
     pub(crate) fn insert_cluster(&mut self, uid: String, record: ClusterRecord) {

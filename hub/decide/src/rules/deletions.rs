@@ -75,8 +75,10 @@ pub(super) fn incoming_applications(state: &State, cluster: &str) -> BTreeMap<St
         return BTreeMap::new();
     }
     let names = cluster_aliases(state, cluster);
-    let coming = state.objects(Kind::Application, None).filter(|(_, record)| !record.deleting);
-    let coming = coming.filter_map(|(key, record)| {
+    let assigned = state.assignments_of(cluster).map(|(name, _)| name);
+    let candidates: BTreeSet<_> = assigned.chain(state.unassigned_applications()).map(ObjectKey::application).collect();
+    let coming = candidates.iter().filter_map(|key| {
+        let record = state.object(key).filter(|record| !record.deleting)?;
         if let Some(assignment) = state.assignment(&key.name) {
             let is_coming = assignment.cluster == cluster && assignment.receipt.is_none();
             return is_coming.then(|| (record.project(), key.name.to_string(), assignment.namespace.clone()));

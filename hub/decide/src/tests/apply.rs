@@ -692,7 +692,10 @@ fn run(hub: &mut Hub, seq: &mut u64, step: &Step) {
 /// Returns whether the indexes of assignments and tombstones agree with a scan of all records.
 fn finds_every_assignment(state: &State) -> bool {
     let clusters = state.clusters().map(|(uid, _)| uid.as_str());
+    let living = state.objects(Kind::Application, None).filter(|(_, record)| !record.deleting);
+    let unassigned = living.map(|(key, _)| &key.name).filter(|name| state.assignment(name).is_none());
     state.clusters_with_tombstones().eq(state.clusters().filter(|(_, record)| !record.tombstones.is_empty()))
+        && state.unassigned_applications().eq(unassigned)
         && clusters.chain(["gone"]).all(|uid| {
             let all = state.assignments().filter(|(_, record)| record.cluster == uid);
             state.assignments_of(uid).eq(all)
