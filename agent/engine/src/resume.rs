@@ -99,7 +99,7 @@ pub struct ResumePoint {
     /// The resources from before the hub's last restore that no released bundle has contained since.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub kept_after_restore: BTreeSet<ResourceKey>,
-    /// The resources with data that the hub has known of since a checkpoint was lost. No other is pruned automatically.
+    /// The resources with data that the hub has known of since this point was created. No other is pruned automatically.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub known_to_hub: Option<BTreeSet<ResourceKey>>,
     /// The releases between which the agent of an air-gapped cluster can roll back.

@@ -8,7 +8,7 @@
 //! deletion. A hub of an earlier Windlass version has no holds, so a new epoch protects all resources with data.
 //!
 //! An agent without a checkpoint may have no history to show to a reverted hub, so it protects the resources that the
-//! hub has never heard of.
+//! hub has never heard of. It cannot tell a lost checkpoint from a new Application, so every record starts that way.
 
 use windlass_model::{ids::Epoch, manifest::ResourceKey};
 use windlass_protocol::rules::LastReportedStatus;
@@ -35,9 +35,8 @@ pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
 /// Protects the resources with data that were `extraneous` before the agent lost its checkpoint, if the hub has ever
 /// been restored. The lost record may have protected them.
 pub(super) fn recall_kept(record: &mut Record, last: &LastReportedStatus) {
-    if !last.resources.is_empty() {
-        record.edit().known_to_hub = Some(last.resources.keys().filter(|key| may_own_data(key)).cloned().collect());
-    }
+    let reported = last.resources.keys().filter(|key| may_own_data(key)).cloned();
+    record.edit().known_to_hub.get_or_insert_default().extend(reported);
     if last.was_held || record.epoch.is_some_and(|epoch| epoch > FIRST_EPOCH) {
         let extraneous = last.resources.extraneous.iter();
         record.edit().kept_after_restore.extend(extraneous.filter(|key| may_own_data(key)).cloned());

@@ -3,7 +3,7 @@
 //! Invariant: the resume point changes only through methods that state whether the change must be saved before the next
 //! action starts. Only a self-heal continues while the disk rejects that write, because repeating it is harmless.
 
-use std::{mem, ops::Deref};
+use std::{collections::BTreeSet, mem, ops::Deref};
 
 use windlass_formats::time::Millis;
 use windlass_model::ids::Digest;
@@ -46,7 +46,9 @@ impl Record {
     /// Returns a record that continues from `point`, or an empty one for the Application with this UID.
     pub(super) fn new(point: Option<ResumePoint>, uid: &str) -> Self {
         let is_blank = point.is_none();
-        let point = point.unwrap_or_else(|| ResumePoint { uid: uid.to_owned(), ..ResumePoint::default() });
+        let known_to_hub = Some(BTreeSet::new());
+        let point =
+            point.unwrap_or_else(|| ResumePoint { uid: uid.to_owned(), known_to_hub, ..ResumePoint::default() });
         Self { point, is_changed: false, has_unsaved_operation: false, retry_at: Millis(0), disk_error: None, is_blank }
     }
 

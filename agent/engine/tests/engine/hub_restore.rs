@@ -90,6 +90,25 @@ fn the_end_of_a_hold_prunes_no_claim_that_the_release_already_lacked() {
 }
 
 #[test]
+fn an_agent_without_a_checkpoint_keeps_data_if_the_hub_has_no_report_of_it() {
+    for last in [None, Some(Box::new(LastReportedStatus::default()))] {
+        let mut driver = Driver::new(Some(ALL));
+        driver.release(&[claim("old", "1Gi"), claim("new", "1Gi"), config("a", "2")]);
+        driver.run(LONG);
+        driver.release(&[claim("old", "1Gi"), config("a", "1")]);
+        driver.disk = None;
+        driver.restart();
+        driver.reconciler.handle_rules(ApplicationRules { last, ..ApplicationRules::default() });
+        driver.run(LONG);
+        assert!(driver.live(CLAIM, "new").is_some());
+        driver.restart();
+        driver.release(&[config("a", "3")]);
+        driver.run(LONG);
+        assert!(driver.live(CLAIM, "new").is_some() && driver.live(CLAIM, "old").is_none());
+    }
+}
+
+#[test]
 fn an_agent_without_a_checkpoint_keeps_a_claim_that_a_reverted_hub_has_never_heard_of() {
     let mut driver = Driver::new(Some(ALL));
     driver.release(&[claim("old", "1Gi"), claim("removed", "1Gi"), config("a", "1")]);

@@ -65,8 +65,8 @@ impl TaskPlanner<'_> {
                 _ if !self.prune => (Some(PruneSkipReason::NotRequested), "requires pruning"),
                 _ if (self.predates_restore)(key) => (
                     Some(PruneSkipReason::KeptAfterRestore),
-                    "not pruned: the hub was restored from a backup that may be older than this resource; sync \
-                         with --prune to delete it",
+                    "not pruned: the hub was restored or has no record of this resource, so the manifests may be \
+                         older than it; sync with --prune to delete it",
                 ),
                 _ if (self.may_be_adopted)(key) => (
                     Some(PruneSkipReason::MayBeTakenOver),
