@@ -187,15 +187,31 @@ pub(super) fn backup(state: &State) -> Signal {
 pub(super) fn event_subject(state: &State, key: &ObjectKey, object: &Value) -> EventSubject {
     let owner = (key.kind == Kind::Rollout).then(|| owner_of(state, object)).flatten().map(ObjectRecord::value);
     let object = owner.as_ref().unwrap_or(object);
-    let paths = ["/spec/project", "/spec/template/spec/project"];
-    let project = paths.into_iter().find_map(|path| object.pointer(path)?.as_str());
-    let project =
-        project.and_then(|name| state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), name)));
+    let project = project_of(object)
+        .and_then(|name| state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), name)));
     let annotations = |object: &Value| strings(object, &["metadata", "annotations"]);
     EventSubject {
         labels: strings(object, &["metadata", "labels"]),
         annotations: std::iter::once(annotations(object)).chain(project.map(|it| annotations(&it.value()))).collect(),
     }
+}
+
+fn project_of(object: &Value) -> Option<&str> {
+    ["/spec/project", "/spec/template/spec/project"].into_iter().find_map(|path| object.pointer(path)?.as_str())
+}
+
+/// Returns the lane in which the events of an object are queued. Those of a project's ApplicationSets and Rollouts wait
+/// neither for another project's nor for the messages about its Applications.
+pub(super) fn lane(state: &State, key: &ObjectKey, object: &Value) -> String {
+    let project = match key.kind {
+        Kind::Rollout if json::text(object, &["spec", "ownerKind"]) == Kind::AppProject.info().name => {
+            Some(json::text(object, &["spec", "owner", "name"]))
+        }
+        Kind::Rollout => owner_of(state, object).map(|owner| &*owner.footprint().project),
+        Kind::ApplicationSet => project_of(object),
+        _ => None,
+    };
+    project.map(|project| format!("{project}/events")).unwrap_or_default()
 }
 
 fn owner_of<'a>(state: &'a State, rollout: &Value) -> Option<&'a ObjectRecord> {

@@ -29,6 +29,8 @@ const SERVICE_QUEUE_MAX: QueueSize = QueueSize { messages: 4_000, bytes: 16 * MI
 const TENANT_QUEUE_MAX: QueueSize = QueueSize { messages: 500, bytes: 2 * MIB };
 /// The factor by which fleet events may exceed these limits. A storm of Application messages must not displace them.
 const FLEET_HEADROOM: usize = 2;
+/// The events of one project may use one of this many parts of a queue, even if messages about Applications fill it.
+const RESERVED_PARTS: usize = 16;
 /// The size from which a batch takes no further decision. The rest of a command is left for the one in progress.
 const BATCH_BYTES_MAX: usize = ENVELOPE_BYTES_MAX / 2;
 /// The number of attempts for a message that fails in a way that may be temporary.
@@ -210,11 +212,17 @@ impl Outbox {
     }
 
     /// Appends a message to the queue of its destination.
-    pub(super) fn enqueue(&mut self, to: Destination, header: MessageHeader, content: &str) -> Result<(), NoRoom> {
+    pub(super) fn enqueue(&mut self, to: Destination, mut header: MessageHeader, content: &str) -> Result<(), NoRoom> {
         let is_about_application = matches!(&header.subject, Subject::Object(key) if key.kind == Kind::Application);
-        // Tenants cause these events too, but they have no project.
+        // Tenants cause these events too.
         let is_about_owner =
             matches!(&header.subject, Subject::Object(key) if matches!(key.kind, Kind::ApplicationSet | Kind::Rollout));
+        // The events of one object stay in order, even if its owner is deleted or changes its project.
+        if is_about_owner
+            && let Some((_, earlier)) = self.records.queue(&to).find(|(_, it)| it.header.subject == header.subject)
+        {
+            header.project.clone_from(&earlier.header.project);
+        }
         let is_shared = is_about_application || (is_about_owner && self.contention == Contention::Shared);
         let factor = if is_about_application { 1 } else { FLEET_HEADROOM };
         let share_max = if to.tenant.is_some() { TENANT_QUEUE_MAX } else { SERVICE_QUEUE_MAX };
@@ -233,7 +241,7 @@ impl Outbox {
             let read = || ProjectUse::of(&self.records, share.as_ref(), *most);
             let used = self.projects.entry(share.clone()).or_insert_with(read);
             let (messages, bytes) = (used.messages.used_by(&header.project), used.bytes.used_by(&header.project));
-            let is_small = messages < most.messages / 2 && bytes < most.bytes / 2;
+            let is_small = messages < most.messages / RESERVED_PARTS && bytes < most.bytes / RESERVED_PARTS;
             (is_about_owner && is_small) || used.has_room(&header.project, content.len(), self.contention)
         };
         // A namespace has its own services to itself.

@@ -97,7 +97,8 @@ impl Evaluator {
         mode: Mode,
         outbox: &mut Outbox,
     ) {
-        let about = About { subject: &Subject::Object(key.clone()), uid: &record.uid, project: "" };
+        let project = &fleet::lane(&inputs.state, key, object);
+        let about = About { subject: &Subject::Object(key.clone()), uid: &record.uid, project };
         let metadata = &|| fleet::event_subject(&inputs.state, key, object);
         let watched = Watched { about, namespace: &key.name.namespace, metadata, mode };
         if !self.announce(inputs, &watched, signal, outbox) && key.kind == Kind::Rollout {

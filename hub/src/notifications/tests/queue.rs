@@ -282,13 +282,19 @@ fn no_project_delays_another_at_a_shared_destination() {
 }
 
 #[test]
-fn the_events_of_rollouts_leave_room_for_those_of_applications() {
+fn the_events_of_rollouts_leave_room_for_applications_and_other_projects() {
     let (mut model, subject) = (Model::default(), Subject::Object(ObjectKey::new(Kind::Rollout, "argocd", "shop")));
-    let event = MessageHeader { project: String::new(), ..header(subject) };
+    let event = MessageHeader { project: "shop/events".to_owned(), ..header(subject) };
     let fill = |outbox: &mut Outbox| {
         outbox.contention = windlass_formats::fair::Contention::Shared;
         (0..10_000).find_map(|_| outbox.enqueue(to("hook", ""), event.clone(), "0").err()) == Some(NoRoom::Batch)
     };
     while model.batch(fill) {}
     assert_eq!(model.event(&to("hook", "")), Ok(()));
+    let subject = Subject::Object(ObjectKey::new(Kind::Rollout, "argocd", "bank"));
+    let other = MessageHeader { project: "bank/events".to_owned(), ..header(subject) };
+    assert!(model.batch(|outbox: &mut Outbox| {
+        outbox.contention = windlass_formats::fair::Contention::Shared;
+        outbox.enqueue(to("hook", ""), other.clone(), "0").is_ok()
+    }));
 }
