@@ -66,6 +66,7 @@ pub(crate) struct Output {
     deletes_like_argocd: bool,
     /// Whether stdout is a terminal on which printed lines can be redrawn.
     live: bool,
+    is_terminal: bool,
 }
 
 impl Output {
@@ -78,6 +79,7 @@ impl Output {
             colour: io::stdout().is_terminal() && !no_colour,
             deletes_like_argocd: crate::argocd::is_called_as_argocd(),
             questions: io::stdin().is_terminal() && io::stderr().is_terminal(),
+            is_terminal: io::stdout().is_terminal(),
             live: io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb"),
         }
     }
@@ -85,7 +87,7 @@ impl Output {
     /// Creates an output for tests that writes to the given writers, without colours or prompts.
     #[cfg(test)]
     pub(crate) fn to(out: Box<dyn Write + Send>, err: Box<dyn Write + Send>) -> Self {
-        Self { out, err, colour: false, questions: false, deletes_like_argocd: false, live: false }
+        Self { out, err, colour: false, questions: false, deletes_like_argocd: false, live: false, is_terminal: false }
     }
 
     pub(crate) fn line(&mut self, text: impl AsRef<str>) -> Result<()> {
@@ -106,6 +108,14 @@ impl Output {
     /// Prints serialized JSON, without changing its value.
     pub(crate) fn json(&mut self, text: &str) -> Result<()> {
         self.raw(&(printable::json(text) + "\n"))
+    }
+
+    /// Prints the content of a file. A pipe gets it unchanged, and a terminal gets it without control characters.
+    pub(crate) fn file(&mut self, content: &(impl AsRef<[u8]> + ?Sized)) -> Result<()> {
+        if self.is_terminal {
+            return self.raw(&printable::lines(&String::from_utf8_lossy(content.as_ref())));
+        }
+        self.raw(content)
     }
 
     /// Writes bytes to stdout unchanged.
@@ -191,7 +201,7 @@ impl Output {
                 let text = serde_json::to_string_pretty(value).context("cannot print JSON")?;
                 self.json(&text)
             }
-            Document::Yaml => self.raw(&yaml::to_yaml(value)),
+            Document::Yaml => self.file(&yaml::to_yaml(value)),
         }
     }
 

@@ -304,7 +304,7 @@ const GENERATED: &[&str] = &["NAME", "CLUSTER", "NAMESPACE", "PROJECT", "SYNCPOL
 
 fn print_generated(all: &[Value], format: ListFormat, output: &mut Output) -> Result<()> {
     match format {
-        ListFormat::Yaml => output.raw(&yaml::to_yaml_documents(all)),
+        ListFormat::Yaml => output.file(&yaml::to_yaml_documents(all)),
         ListFormat::Json => output.document(Document::Json, &json!(all)),
         ListFormat::Name => all.iter().try_for_each(|app| output.line(view::qualified(app))),
         ListFormat::Table | ListFormat::Wide => {

@@ -143,7 +143,7 @@ fn print(options: &Template, release: &str, documents: &[ChartDocument], output:
         }
     };
     if options.show_only.is_empty() {
-        return output.raw(&text);
+        return output.file(&text);
     }
     let mut shown = Vec::new();
     for template in &options.show_only {
@@ -153,7 +153,7 @@ fn print(options: &Template, release: &str, documents: &[ChartDocument], output:
         }
         shown.extend(found);
     }
-    output.raw(&shown)
+    output.file(&shown)
 }
 
 /// Renders the chart, and returns the Helm release name and the rendered documents.

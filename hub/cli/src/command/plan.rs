@@ -75,7 +75,7 @@ async fn show(global: &Global, options: &Plan, output: &mut Output) -> Result<Ch
         .context("cannot read the hub's plan")?;
     match options.output {
         Format::Json => output.document(Document::Json, &response)?,
-        Format::Markdown => output.raw(&markdown::render(&plan, usize::try_from(options.max_bytes)?))?,
+        Format::Markdown => output.file(&markdown::render(&plan, usize::try_from(options.max_bytes)?))?,
         Format::Text => print_text(&plan, output)?,
     }
     Ok(plan)

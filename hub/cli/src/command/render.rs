@@ -49,7 +49,7 @@ pub(crate) async fn run(options: &Render, output: &mut Output) -> Result<()> {
     for warning in &built.warnings {
         output.print_message(format!("Warning: {warning}"));
     }
-    let Some(path) = &options.output else { return output.raw(&built.to_yaml()) };
+    let Some(path) = &options.output else { return output.file(&built.to_yaml()) };
     let write = |path: PathBuf, text: String| {
         fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
     };

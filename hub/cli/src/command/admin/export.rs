@@ -68,7 +68,7 @@ pub(super) async fn export(client: &Client, options: Export, output: &mut Output
     }
     let text = yaml::to_yaml_documents(&all);
     if options.out.as_os_str() == "-" {
-        output.raw(&text)?;
+        output.file(&text)?;
     } else {
         private::create_new(&options.out)
             .and_then(|file| private::write(file, &text))

@@ -207,7 +207,7 @@ fn act(trial: &ResourceUnderTest, action: &str, parameters: &[(String, String)],
         match change {
             Change::Create(object) => {
                 output.line("Following object would be created:\n")?;
-                output.raw(&yaml::to_yaml(&object))?;
+                output.file(&yaml::to_yaml(&object))?;
             }
             Change::Patch(object) if object == trial.object => {
                 output.line(format!("No fields had been changed by action: \n{action}"))?;

@@ -67,7 +67,7 @@ pub(super) async fn run(client: &Client, options: Manifests, output: &mut Output
                 json!({"apiVersion": "v1", "kind": "List", "metadata": {"resourceVersion": ""}, "items": objects});
             output.document(Document::Json, &list)
         }
-        Document::Yaml => output.raw(&yaml::to_yaml_documents(&objects)),
+        Document::Yaml => output.file(&yaml::to_yaml_documents(&objects)),
     }
 }
 

@@ -194,7 +194,7 @@ pub(super) async fn get_resource(client: &Client, options: GetResource, output: 
         return Err(Failure::new(format!("Resource '{what}' not found in the cluster")).into());
     }
     match options.output {
-        LiveFormat::Yaml => output.raw(&yaml::to_yaml_documents(&objects)),
+        LiveFormat::Yaml => output.file(&yaml::to_yaml_documents(&objects)),
         LiveFormat::Json => match objects.as_slice() {
             [only] => output.document(Document::Json, only),
             several => output.document(Document::Json, &json!(several)),
