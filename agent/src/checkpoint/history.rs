@@ -58,7 +58,7 @@ impl Checkpoint {
         document: &RulesDocument,
     ) -> Result<(ClusterRules, RulesDocument), CheckpointError> {
         let rules = read_rules(document)?;
-        if rules.hold.is_none() {
+        if rules.hold.is_none() && rules.unconfirmed_groups.is_empty() {
             return Ok((rules, document.clone()));
         }
         let previous = ignore_damage(self.rules().and_then(|it| read_rules(&it)).map(Some))?;

@@ -112,7 +112,9 @@ impl Decrypter {
             KeySource::Group(name) => {
                 let advice = format!("run `windlass key-group add {name}` for this cluster");
                 let wrapped = context.groups.get(name);
-                let wrapped = wrapped.ok_or_else(|| format!("the cluster is not a member of the group; {advice}"))?;
+                let wrapped = wrapped.ok_or_else(|| {
+                    format!("the cluster is not a member of the group, or must be confirmed; {advice}")
+                })?;
                 let keys = self.age_key().await?.decrypt(wrapped.as_bytes());
                 let keys = keys.map_err(|error| format!("{error}; {advice}"))?;
                 Keyring::from_identity_file(&String::from_utf8_lossy(&keys)).map_err(|error| error.to_string())

@@ -21,8 +21,8 @@ use windlass_model::{
 pub use self::{
     installation::installs_argo_cd,
     ownership::{
-        BOUND_KINDS, HUB_DATA_PREFIX, HUB_SETTINGS, KEPT_SETTINGS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION,
-        binding, binding_of, bound_parent, is_hub_setting, limiting_project,
+        AUTHOR_ANNOTATION, Author, BOUND_KINDS, HUB_DATA_PREFIX, HUB_SETTINGS, KEPT_SETTINGS, PARENT_ANNOTATION,
+        PARENT_PROJECT_ANNOTATION, binding, binding_of, bound_parent, is_hub_setting, limiting_project,
     },
     trust::{TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, is_revoked, is_trusted, trusted_in},
 };

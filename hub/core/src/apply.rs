@@ -17,11 +17,13 @@ mod freezes;
 mod holds;
 mod idempotency;
 mod key_group_bindings;
+mod key_group_witnesses;
 pub mod membership;
 mod notifications;
 mod objects;
 mod parent_bindings;
 mod rollout;
+mod set_authors;
 mod set_statuses;
 mod statuses;
 

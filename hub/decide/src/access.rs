@@ -11,6 +11,7 @@
 //! Policies have Argo CD's format and semantics. The caller is responsible for authentication.
 
 mod applications;
+mod authors;
 mod effects;
 mod freezes;
 mod gate;

@@ -168,6 +168,11 @@ impl CommonRules {
                 orphans: orphans.clone(),
                 sops: sops.clone(),
                 group_keys: if sops.is_empty() { BTreeMap::new() } else { sops::group_keys(state, cluster) },
+                unconfirmed_groups: if sops.is_empty() {
+                    BTreeSet::new()
+                } else {
+                    sops::unconfirmed_groups(state, cluster)
+                },
                 ..self.rules.clone()
             };
             if self.differs_by_cluster {
@@ -224,7 +229,12 @@ impl CommonRules {
 #[must_use]
 pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
     match change.kind() {
-        Kind::ConfigMap if change.key == settings_key(state) => AffectedClusters::All,
+        Kind::ConfigMap
+            if change.key == settings_key(state)
+                || windlass_hub_core::key_groups::is_group_record(state.control_namespace(), &change.key.name) =>
+        {
+            AffectedClusters::All
+        }
         Kind::AppProject if std::iter::once(&change.object).chain(&change.previous).any(|it| concerns_agents(it)) => {
             AffectedClusters::All
         }

@@ -5,12 +5,14 @@
 use std::{collections::BTreeSet, fmt};
 
 use serde_json::{Value, json};
+use windlass_decide::access::matches_setting;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_api::accounts::{
     ACCOUNTS_SECRET, ADMIN_ACCOUNT, AdminToken, CredentialSecret, credential_secrets, token_hash,
 };
 use windlass_hub_core::{
     Command, ObjectKey, State,
+    app_of_apps::{HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns},
     command::{ENVELOPE_OBJECTS_MAX, Part, Write},
     fleet_tokens::FleetCommand,
 };
@@ -42,6 +44,8 @@ pub struct RestoredCredentials {
     pub join_tokens: Vec<String>,
     /// The clusters whose agents can connect.
     pub clusters: Vec<String>,
+    /// The projects whose parents may change the hub's settings.
+    pub trusted_projects: Vec<String>,
 }
 
 impl RestoredCredentials {
@@ -62,6 +66,7 @@ impl RestoredCredentials {
             primary_tokens,
             fleet_tokens: state.fleet_tokens().map(|(name, _)| name.clone()).collect(),
             clusters: enrolled.map(|(_, cluster)| cluster.name.clone()).collect(),
+            trusted_projects: trusted_projects(state),
             ..Self::default()
         };
         for (_, secret) in credential_secrets(state) {
@@ -78,6 +83,16 @@ impl RestoredCredentials {
     }
 }
 
+/// Returns the projects with access that `windlass proj untrust` removes.
+fn trusted_projects(state: &State) -> Vec<String> {
+    let has_access = |project: &&str| {
+        let granted = [HUB_OBJECTS, KEPT_SETTINGS].map(|annotation| annotation_patterns(state, project, annotation));
+        granted.iter().flatten().any(|pattern| matches_setting(pattern))
+    };
+    let projects = state.objects(Kind::AppProject, Some(state.control_namespace()));
+    projects.map(|(key, _)| key.name.name.as_str()).filter(has_access).map(|name| format!("project {name}")).collect()
+}
+
 impl fmt::Display for RestoredCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (kind, names) in [
@@ -86,6 +101,7 @@ impl fmt::Display for RestoredCredentials {
             ("fleet tokens", &self.fleet_tokens),
             ("join tokens", &self.join_tokens),
             ("clusters", &self.clusters),
+            ("hub access", &self.trusted_projects),
         ] {
             let named: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
             write!(f, "  {kind:<16}{}", if named.is_empty() { "none".to_owned() } else { named.join(", ") })?;

@@ -15,7 +15,8 @@ use crate::{
 /// The warning that follows the list of restored credentials.
 const REVOCATION_ADVICE: &str = "Warning: any of them may have been revoked since the backup, and so may the backup's \
     passwords. To revoke the listed tokens and sessions, restore into an empty directory again with --revoke-tokens and \
-    --new-admin-token. To revoke an agent, run `windlass cluster rm NAME`.";
+    --new-admin-token. To revoke an agent, run `windlass cluster rm NAME`. To revoke a project's access to the \
+    hub, run `windlass proj untrust NAME` before you resume its Applications.";
 
 /// The last step of a restore or a recovery.
 pub(super) const REVIEW_ADVICE: &str = "Applications are held, so nothing changes in any cluster. Those that already \

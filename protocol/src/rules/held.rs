@@ -32,6 +32,12 @@ impl ClusterRules {
     /// name and UID of each of its Applications.
     #[must_use]
     pub fn keeping(mut self, previous: &Self, running: &[(NamespacedName, String)]) -> Self {
+        for group in &self.unconfirmed_groups {
+            match previous.group_keys.get(group) {
+                Some(keys) => self.group_keys.insert(group.clone(), keys.clone()),
+                None => self.group_keys.remove(group),
+            };
+        }
         let Some(hold) = self.hold.clone() else { return self };
         self.applications.retain(|_, rules| hold.current.contains(&rules.uid));
         if hold.current.is_empty() && !running.is_empty() {
@@ -114,6 +120,20 @@ mod tests {
         let kept = ClusterRules { hold: hold(&["current"], &["paused"]), ..sent }.keeping(&previous, &running);
         let shown = all.map(|it| kept.of(&name(it), it)).map(|it| (it.keeps_data, it.skip_reconcile));
         assert_eq!(shown, [(true, false), (true, true), (true, false), (false, false)]);
+    }
+
+    #[test]
+    fn an_unconfirmed_member_gains_and_loses_no_key() {
+        let keys = |groups: &[&str], key: &str| groups.iter().map(|it| ((*it).to_owned(), key.to_owned())).collect();
+        let previous = ClusterRules { group_keys: keys(&["kept"], "rotated"), ..ClusterRules::default() };
+        let sent = ClusterRules {
+            group_keys: keys(&["kept", "removed", "added"], "backup"),
+            unconfirmed_groups: ["kept", "removed"].map(str::to_owned).into(),
+            ..ClusterRules::default()
+        };
+        let stored =
+            Vec::from_iter(sent.keeping(&previous, &[]).group_keys.into_iter().map(|(a, b)| format!("{a} {b}")));
+        assert_eq!(stored, ["added backup", "kept rotated"]);
     }
 
     #[test]

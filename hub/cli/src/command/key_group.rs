@@ -190,7 +190,7 @@ async fn rotate(client: &Client, options: &GroupWithKeys, output: &mut Output) -
     let unconfirmed: Vec<&str> = unconfirmed.map(manifest::name).collect();
     ensure!(
         unconfirmed.is_empty(),
-        "the key was not rotated, because these members predate a restore or an import of the group, so they may \
+        "the key was not rotated, because these members predate a restore, a reverted hub or an import of the group, so they may \
          have been removed since: {}. Confirm each with `windlass key-group add {name}`, or run `windlass key-group remove \
          {name}`",
         unconfirmed.join(", ")
@@ -370,10 +370,6 @@ async fn remove(
             GroupWithKeys { group: GroupName { name: name.clone() }, key_file: key_file.clone() }.keys(client).await?;
         keys.removed.extend(members.iter().map(|cluster| manifest::name(cluster).to_owned()));
         keys.save(&key_file)?;
-    } else {
-        output.print_message(
-            "warning: without --key-file, only the hub records this removal, and a rollback of its data directory would undo it",
-        );
     }
     if record.is_some() {
         let mut data = Value::Object(members.iter().map(|cluster| (holder_key(cluster), Value::Null)).collect());

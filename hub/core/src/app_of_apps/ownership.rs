@@ -1,6 +1,7 @@
 //! The binding of a hub object to the parent that created it, and the list of the objects that configure the hub.
 
 use serde_json::Value;
+use windlass_formats::json;
 use windlass_model::{ids::NamespacedName, manifest, resource::Kind};
 
 use crate::state::{ObjectKey, ObjectRecord, State};
@@ -11,6 +12,46 @@ pub const PARENT_ANNOTATION: &str = "windlass.io/parent";
 /// The annotation of an ApplicationSet with the project of the parent that wrote it. That project's rights keep limiting the
 /// ApplicationSet after the parent is deleted. Only the hub and administrators set it.
 pub const PARENT_PROJECT_ANNOTATION: &str = "windlass.io/parent-project";
+
+/// The annotation of an Application or ApplicationSet with its [`Author`]. Only the hub and administrators set it.
+pub const AUTHOR_ANNOTATION: &str = "windlass.io/author";
+
+/// The writer of an object's spec, where that limits the object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    /// A user or parent that could not deploy to the object's destination.
+    Restricted,
+    /// A user whose rights were not recorded, because the object predates state version 8.
+    User,
+    /// A user or a parent, because the object also predates the audit log.
+    Unknown,
+}
+
+impl Author {
+    const fn as_str(self) -> &'static str {
+        match self {
+            Self::Restricted => "restricted",
+            Self::User => "user",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    #[must_use]
+    pub fn of(object: &Value) -> Option<Self> {
+        let text = manifest::annotation(object, AUTHOR_ANNOTATION)?;
+        [Self::Restricted, Self::User, Self::Unknown].into_iter().find(|author| author.as_str() == text)
+    }
+
+    /// Returns whether this is the author of a stored object.
+    #[must_use]
+    pub fn has_written(self, record: &ObjectRecord) -> bool {
+        record.has_annotation_where(AUTHOR_ANNOTATION, |text| text == self.as_str())
+    }
+
+    pub fn mark(self, object: &mut Value) {
+        json::set(object, &["metadata", "annotations", AUTHOR_ANNOTATION], self.as_str().into());
+    }
+}
 
 /// The kinds that are bound to their parent. Access to the other kinds depends only on their project.
 pub const BOUND_KINDS: [Kind; 4] = [Kind::ApplicationSet, Kind::ConfigMap, Kind::RolloutPolicy, Kind::Secret];

@@ -85,6 +85,7 @@ impl Transaction {
             });
         }
         self.hold_cluster(cluster);
+        self.unconfirm_groups_of(&record.name);
         let applications = self.applications_on(cluster);
         for application in &applications {
             self.begin_hold(&ObjectKey::application(application), HoldCause::UnknownHistory);

@@ -85,6 +85,7 @@ impl Transaction {
                 self.check_own_replace(key, &old, &new)?;
                 self.check_rollout(key, &old, &new)?;
                 self.legacy_check_replace(key, &old, &new)?;
+                self.note_group_removal(key, &old, &new);
                 let project = |value| json::text(value, &["spec", "project"]);
                 if key.kind == Kind::Cluster && self.state.has(Feature::MovedClusters) && project(&old) != project(&new)
                 {

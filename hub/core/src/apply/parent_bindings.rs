@@ -43,6 +43,7 @@ impl Transaction {
                 self.keep_setting(parent.project(), &key.name.name);
             }
         }
+        self.record_set_authors();
     }
 
     fn keep_setting(&mut self, project: &str, setting: &str) {

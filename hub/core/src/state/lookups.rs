@@ -162,6 +162,12 @@ impl ObjectRecord {
         may_contain(json, key) && json_at(json, &["data", key]).is_some()
     }
 
+    /// Returns the value of a key in the `data` of a ConfigMap.
+    #[must_use]
+    pub fn data_text(&self, key: &str) -> Option<String> {
+        string_at(self.body.serialized(), &["data", key])
+    }
+
     /// Returns whether `spec.servers` of a Cluster lists this URL, ignoring trailing slashes.
     #[must_use]
     pub fn has_server(&self, url: &str) -> bool {

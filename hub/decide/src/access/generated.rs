@@ -4,16 +4,22 @@
 //! Taking over an existing Application needs the right to update and delete it. The Applications that an ApplicationSet already
 //! owns stay under its control, as long as the result is one that it could create.
 
+use std::cell::LazyCell;
+
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_generate::{GeneratedApplication, GeneratorRun};
-use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
+use windlass_hub_core::{
+    app_of_apps::AUTHOR_ANNOTATION,
+    state::{ObjectKey, ObjectRecord, State},
+};
 use windlass_model::{
     manifest,
     resource::{ApplicationSetSpec, Kind},
 };
 
 use super::{
+    authors::may_lack_adoption,
     gate::WriteDenied,
     grants::Delegate,
     need::Permission,
@@ -42,12 +48,19 @@ pub fn authorize_run(
     let authorize = |key: &ObjectKey, permission: &dyn Fn(&Authorizer<'_>) -> Permission| {
         principals.iter().try_for_each(|rights| rights.authorize(key, &permission(&rights.authorizer(state))))
     };
+    let is_doubtful = LazyCell::new(|| may_lack_adoption(state, key, &set));
     let check = |key: &ObjectKey, one: &GeneratedApplication| -> Result<(), WriteDenied> {
         let stored = state.object(key);
         let old = stored.map(|stored| stored.value());
         if let Some((other, old)) = stored.filter(|it| !it.owners.contains(&record.uid)).zip(old.as_ref()) {
             // The planner reports an Application that cannot be adopted at all.
             let is_adopted = adoption::check(state, &set, other, json::text(&one.spec, &["project"])).is_ok();
+            if is_adopted && *is_doubtful {
+                return Err(WriteDenied::Permission(format!(
+                    "it already exists, and the author of this ApplicationSet may lack the right to adopt it; to allow \
+                     that, an administrator must remove the annotation {AUTHOR_ANNOTATION}"
+                )));
+            }
             return if is_adopted { authorize(key, &|objects| objects.on_adoption(key, old)) } else { Ok(()) };
         }
         let new = content.application(one, old.as_ref());
@@ -96,13 +109,10 @@ impl Authorizer<'_> {
 impl Rights {
     /// Sets [`ADOPTION_ANNOTATION`] on an ApplicationSet that a user writes. A parent's rights are checked on each run instead.
     pub(super) fn limit_adoption(&self, key: &ObjectKey, old: Option<&Value>, new: &mut Value) {
-        let may_adopt = |project: &String| {
-            ["update", "delete"].into_iter().all(|action| self.allow_in_namespace(action, project, &key.name.namespace))
-        };
         let is_affected = |old: &Value| {
             old.get("spec") != new.get("spec") || manifest::annotation(old, ADOPTION_ANNOTATION).is_some()
         };
-        if self.parent().is_none() && old.is_none_or(is_affected) && !sets::projects(new).iter().all(may_adopt) {
+        if self.parent().is_none() && old.is_none_or(is_affected) && !self.may_adopt(key, new) {
             json::set(new, &["metadata", "annotations", ADOPTION_ANNOTATION], json!("disabled"));
         }
     }

@@ -13,13 +13,14 @@ use windlass_formats::{
 };
 use windlass_hub_core::{
     app_of_apps::{
-        CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns, binding, binding_of, is_hub_setting,
-        limiting_project,
+        Author, CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns, binding, binding_of, is_hub_setting,
+        is_trusted, limiting_project,
     },
     state::{ObjectKey, State},
 };
 use windlass_model::{
     ids::NamespacedName,
+    manifest,
     permitted::{KindPattern, Permitted},
     resource::{AppProjectSpec, IN_CLUSTER_NAME, Kind, own_server},
     sops::{KEYS_ANNOTATION, SHARED_KEYS_ANNOTATION},
@@ -28,6 +29,7 @@ use windlass_model::{
 use super::{
     need::{Need, Resource},
     objects::scoped,
+    sets,
 };
 use crate::projects::{self, ResolvedDestination};
 
@@ -96,11 +98,19 @@ impl ParentGrants {
         Self { binding: bound, ..Self::of_project(state, name.clone(), project) }
     }
 
-    /// Returns the grants that limit an ApplicationSet, if a parent wrote it.
+    /// Returns the grants that limit an ApplicationSet, if a parent wrote it or may have.
     pub(super) fn of_set(state: &State, set: &Value) -> Option<Self> {
-        let project = limiting_project(state, set)?;
         let name = binding_of(set).map_or_else(|| NamespacedName::new(state.control_namespace(), ""), |(name, _)| name);
-        Some(Self::of_project(state, name, Some(project)))
+        if let Some(project) = limiting_project(state, set) {
+            return Some(Self::of_project(state, name, Some(project)));
+        }
+        let own = (Author::of(set) == Some(Author::Unknown)).then(|| sets::projects(set))?;
+        let all = state.objects(Kind::AppProject, Some(state.control_namespace())).map(|(key, _)| &key.name.name);
+        let untrusted = own.iter().chain(all).filter(|project| !is_trusted(state, project));
+        untrusted.map(|project| Self::of_project(state, name.clone(), Some(project))).find(|grants| {
+            grants.has(&ProjectGrant::Namespace(manifest::namespace(set).to_owned()))
+                && own.iter().all(|project| grants.has(&ProjectGrant::Project(project.clone())))
+        })
     }
 
     fn of_project(state: &State, name: NamespacedName, project: Option<&str>) -> Self {

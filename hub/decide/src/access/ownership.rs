@@ -129,6 +129,9 @@ impl Rights {
             adoption::record_author(state, &key.name.namespace, old, new, is_administrator);
             self.limit_adoption(key, old, new);
         }
+        if matches!(key.kind, Kind::Application | Kind::ApplicationSet) {
+            self.record_author(state, key, (old, &mut *new), is_administrator);
+        }
         if let Some(old) = old.filter(|_| self.parent().is_some()) {
             keep_revocations(state, key, old, new);
         }

@@ -9,7 +9,10 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_generate::{ClusterView, GenerateCause, GenerateError, GeneratorRun};
-use windlass_hub_core::state::{ObjectKey, State};
+use windlass_hub_core::{
+    app_of_apps::{AUTHOR_ANNOTATION, Author},
+    state::{ObjectKey, State},
+};
 use windlass_model::{resource::LabelSelector, secrets::MASK};
 
 use super::{
@@ -29,6 +32,8 @@ use crate::{
 pub struct SetLimits {
     /// Whether the parent's project is not trusted.
     is_restricted: bool,
+    /// Whether the limits apply only because a parent could have written the ApplicationSet.
+    is_assumed: bool,
     denial: Option<WriteDenied>,
     /// The likely reason for a failure: a Git generator names a repository whose credentials the project lacks.
     unreadable: Option<WriteDenied>,
@@ -64,6 +69,7 @@ impl SetLimits {
         });
         Self {
             is_restricted: true,
+            is_assumed: Author::of(set) == Some(Author::Unknown),
             denial: rights
                 .authorize(key, &Permission::All(needed))
                 .err()
@@ -90,14 +96,24 @@ impl SetLimits {
     /// Returns the error of an ApplicationSet whose generators must not run.
     #[must_use]
     pub fn denial(&self) -> Option<GenerateError> {
-        self.denial.as_ref().map(|denied| not_permitted(denied.to_string()))
+        self.denial.as_ref().map(|denied| not_permitted(self.describe(denied)))
+    }
+
+    fn describe(&self, denied: &WriteDenied) -> String {
+        if !self.is_assumed {
+            return denied.to_string();
+        }
+        format!(
+            "the author of this ApplicationSet is unknown: if it is not a tenant, an administrator must remove the \
+             annotation {AUTHOR_ANNOTATION}; otherwise {denied}"
+        )
     }
 
     /// Runs the generators unless they are denied. If they fail, the error names the grant that would probably help.
     pub fn run(&self, generate: impl FnOnce() -> GeneratorRun) -> GeneratorRun {
         let mut run = self.denial().map_or_else(generate, |error| Err(error).into());
         if let (Err(error), None, Some(hint)) = (&mut run.result, &self.denial, &self.unreadable) {
-            *error = not_permitted(format!("{error}; {hint}"));
+            *error = not_permitted(format!("{error}; {}", self.describe(hint)));
         }
         run
     }

@@ -4,7 +4,7 @@
 //! ApplicationSet has yet to create or change. Each of these is a [`Receiver`] until the hub knows its newest manifests.
 //!
 //! Invariant: data waits for every receiver whose project may deploy it, however long that takes. Any other receiver holds
-//! it only if it has read the data's repository, so that a tenant cannot stop another's prunes by naming their repository.
+//! it only if its author could deploy it, so that no tenant can stop another's prunes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,10 @@ use windlass_formats::{
     glob::{self, Dialect},
     json,
 };
-use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, State,
+    app_of_apps::{self, Author},
+};
 use windlass_model::{
     application::project_or_default,
     ids::NamespacedName,
@@ -95,6 +98,18 @@ pub struct Claim {
     pub projects: Vec<String>,
     /// The identities of the repositories that it, or the parent that declares it, has been able to read.
     pub readable: Vec<String>,
+    pub authority: Authority,
+}
+
+/// The places that a receiver's author could deploy to, besides those that its projects permit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Authority {
+    None,
+    /// The destination that the receiver names.
+    #[default]
+    Destination,
+    /// The author may change the projects.
+    Any,
 }
 
 impl Claim {
@@ -113,7 +128,9 @@ impl Claim {
     pub fn extend_to_children(&mut self, state: &State, project: &str) {
         // All parents have the same namespace.
         self.namespace.clear();
-        self.projects.extend(app_of_apps::child_projects(state, project));
+        let others = app_of_apps::child_projects(state, project);
+        self.authority = if others.is_empty() { Authority::None } else { Authority::Any };
+        self.projects.extend(others);
     }
 
     /// Adds a repository, unless its URL is missing or templated.
@@ -128,13 +145,18 @@ impl Claim {
         self.readable.push(RepositoryUrl::new(url).identity());
     }
 
-    /// Records the repositories that the receiver shares with the parent of `record`, or with that of its ApplicationSet.
+    /// Records the author of `record` and of its ApplicationSet, and the repositories that it shares with their parents.
     pub fn add_owners(&mut self, state: &State, record: &ObjectRecord) {
         let is_owner = |set: &&Arc<ObjectRecord>| record.owners.contains(&set.uid);
         let sets = (!record.owners.is_empty()).then(|| state.objects(Kind::ApplicationSet, None).map(|(_, set)| set));
         let declared = sets.into_iter().flatten().filter(is_owner).map(Arc::as_ref).chain([record]);
-        for parent in declared.filter_map(|it| it.parent(state.control_namespace())) {
-            self.add_parent(state, parent);
+        for declaring in declared {
+            if Author::Restricted.has_written(declaring) {
+                self.authority = Authority::None;
+            }
+            if let Some(parent) = declaring.parent(state.control_namespace()) {
+                self.add_parent(state, parent);
+            }
         }
     }
 
@@ -153,8 +175,17 @@ impl Claim {
         let lacks_project = || self.projects.iter().all(|project| applications.project(project).is_none());
         let is_near = (!self.namespace.is_empty() && self.namespace == place.namespace)
             || self.repositories.contains(&place.repository);
-        self.readable.contains(&place.repository)
-            || (is_near && (self.may_take(applications, place) || lacks_project()))
+        let is_meant = || self.readable.contains(&place.repository) || (is_near && lacks_project());
+        (is_near && self.may_take(applications, place)) || (self.may_be_permitted(place) && is_meant())
+    }
+
+    /// Returns whether the receiver's author could let it deploy to `place`.
+    fn may_be_permitted(&self, place: &Place) -> bool {
+        match self.authority {
+            Authority::None => false,
+            Authority::Destination => self.namespace == place.namespace || self.namespace.contains("{{"),
+            Authority::Any => true,
+        }
     }
 
     /// Returns whether the receiver may deploy the data. It could then delete the data itself, so holding the data gives
@@ -307,6 +338,8 @@ pub fn unsynced_children(
         if key.kind == Kind::Application && reach == Reach::AnyCluster {
             claim.extend_to_children(state, project);
         }
+        // The same sync may change the child's project.
+        claim.authority = if others.is_empty() { Authority::None } else { Authority::Any };
         Some(Receiver { key, delay: Delay::UnsyncedBy(parent.clone()), reach, claim })
     };
     target.iter().filter_map(receiver).collect()

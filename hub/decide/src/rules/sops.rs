@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_hub_core::{
     effect::Change,
+    feature::Feature,
+    key_groups::{HOLDER_PREFIX, holder_entry},
     state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
     ids::NamespacedName,
     resource::Kind,
-    sops::{ANNOTATION_PREFIX, GROUP_ANNOTATION_PREFIX, GroupMembership, SopsPolicy},
+    sops::{ANNOTATION_PREFIX, GROUP_ANNOTATION_PREFIX, GROUP_RECORD_PREFIX, GroupMembership, SopsPolicy},
 };
 
 /// Returns whether a project has a SOPS annotation.
@@ -45,6 +47,26 @@ pub(super) fn policies(state: &State, cluster: &str) -> BTreeMap<String, SopsPol
 pub(super) fn group_keys(state: &State, cluster: &str) -> BTreeMap<String, String> {
     let key = state.cluster(cluster).map(|record| ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
     key.and_then(|key| state.object(&key)).map(|record| wrapped_keys(record)).unwrap_or_default()
+}
+
+/// Returns the groups whose keys the cluster with this UID has, although their ConfigMaps do not confirm its membership.
+pub(crate) fn unconfirmed_groups(state: &State, cluster: &str) -> BTreeSet<String> {
+    let name = state.cluster(cluster).filter(|_| state.has(Feature::BoundKeyGroups)).map(|record| &record.name);
+    let record = name.and_then(|name| state.object(&ObjectKey::new(Kind::Cluster, "", name.as_str())));
+    let member = name.zip(record).filter(|(_, record)| record.has_annotation_with_prefix(GROUP_ANNOTATION_PREFIX));
+    let Some((name, record)) = member else { return BTreeSet::new() };
+    let was_held = state.cluster_history(cluster).is_some_and(|history| history.was_held);
+    let is_confirmed = |group: &str, membership: &GroupMembership| {
+        let list = state.object(&state.control_key(Kind::ConfigMap, format!("{GROUP_RECORD_PREFIX}{group}")));
+        let entry = list.and_then(|list| list.data_text(&format!("{HOLDER_PREFIX}{name}")));
+        // The CLI of an earlier release writes empty entries.
+        entry.is_some_and(|entry| {
+            entry == holder_entry(cluster, &membership.cluster_key, state.meta().epoch)
+                || (entry.is_empty() && !was_held)
+        })
+    };
+    let groups = GroupMembership::of_cluster(&record.value()).into_iter();
+    groups.filter(|(group, membership)| !is_confirmed(group, membership)).map(|(group, _)| group).collect()
 }
 
 fn wrapped_keys(cluster: &ObjectRecord) -> BTreeMap<String, String> {

@@ -1,5 +1,6 @@
 //! Tests that no indirect writer has more rights than a user with the grants of its project.
 
+mod authors;
 mod delegates;
 
 use std::sync::Arc;

@@ -176,7 +176,8 @@ impl Planner {
                     .is_some_and(|growth| growth.fits_in_part(&state, self.renderer.stored_content()));
             let mut inputs = shared.of_set(record, &seen.taken, has_room);
             seen.limits = access::SetLimits::of(&state, key, &record.value(), &clusters);
-            inputs.include(&(&seen.limits, record.has_annotation(access::ADOPTION_ANNOTATION)));
+            let marks = [access::ADOPTION_ANNOTATION, windlass_hub_core::app_of_apps::AUTHOR_ANNOTATION];
+            inputs.include(&(&seen.limits, marks.map(|mark| record.has_annotation(mark))));
             let clusters = inputs.own_clusters.take().map_or_else(|| Arc::clone(&clusters), Arc::new);
             let mut run = self.resume_run((key, record), &mut seen);
             if run.is_none() && !self.awaits_applications((key, record), &mut seen) {

@@ -47,6 +47,7 @@ fn a_restore_lists_the_credentials_that_are_valid_again() {
         "  fleet tokens    stores",
         "  join tokens     east",
         "  clusters        east",
+        "  hub access      none",
         "  login sessions  1",
     ];
     assert_eq!(made.credentials.to_string(), expected.join("\n"));

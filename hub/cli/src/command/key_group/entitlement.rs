@@ -9,7 +9,7 @@
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_hub_core::key_groups::{HOLDER_PREFIX, holder_entry};
+use windlass_hub_core::key_groups::{HOLDER_PREFIX, UNCONFIRMED_ENTRY, holder_entry};
 use windlass_model::{
     ids::Epoch,
     manifest,
@@ -100,7 +100,8 @@ pub(crate) fn keep_membership(kind: Kind, imported: &mut Value, live: Option<&Va
         }
         None if is_key_group(imported) => {
             let data = imported.get_mut("data").and_then(Value::as_object_mut).into_iter().flatten();
-            data.filter(|(key, _)| key.starts_with(HOLDER_PREFIX)).for_each(|(_, entry)| *entry = "imported".into());
+            data.filter(|(key, _)| key.starts_with(HOLDER_PREFIX))
+                .for_each(|(_, entry)| *entry = UNCONFIRMED_ENTRY.into());
         }
         Some(_) | None => {}
     }

@@ -6,7 +6,9 @@ use serde_json::Value;
 use windlass_decide::projects::is_source_permitted;
 use windlass_formats::json;
 use windlass_generate::GenerateError;
-use windlass_hub_core::app_of_apps::{KEPT_SETTINGS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION, binding, patterns};
+use windlass_hub_core::app_of_apps::{
+    Author, KEPT_SETTINGS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION, binding, patterns,
+};
 use windlass_model::{application, ids::NamespacedName, manifest};
 
 use crate::view;
@@ -49,9 +51,11 @@ pub(super) fn denied_sets(project: &str, sets: &[Value], applications: &[Value])
         let mut conditions = view::items(set, &["status", "conditions"]);
         let condition = conditions.find(|it| json::text(it, &["reason"]) == GenerateError::NOT_PERMITTED)?;
         let current = applications.iter().find(|it| is_parent(set, it)).map(application::project);
-        (current.or_else(|| manifest::annotation(set, PARENT_PROJECT_ANNOTATION)) == Some(project)).then(|| {
-            (format!("ApplicationSet {}", view::qualified(set)), json::text(condition, &["message"]).to_owned())
-        })
+        let template = application::project_or_default(json::text(set, &["spec", "template", "spec", "project"]));
+        let assumed = (Author::of(set) == Some(Author::Unknown)).then_some(template);
+        (current.or_else(|| manifest::annotation(set, PARENT_PROJECT_ANNOTATION)).or(assumed) == Some(project)).then(
+            || (format!("ApplicationSet {}", view::qualified(set)), json::text(condition, &["message"]).to_owned()),
+        )
     });
     denied.collect()
 }

@@ -31,6 +31,9 @@ fn waits(applied: Option<Value>, live: Option<Value>, target: Value) -> bool {
 
 fn waits_in(place: &Place, applied: Option<Value>, live: Option<Value>, target: Value) -> bool {
     let mut hub = Hub::new();
+    let data = json!({app_of_apps::TRUSTED_PROJECTS: "default"});
+    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": data});
+    hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "settings-uid", settings).unwrap();
     let mut parent = child(SHOP, "apps", "in-cluster", "argocd");
     parent["metadata"]["name"] = json!("root");
     hub.create(Kind::Application, "argocd", "root", "root-uid", parent).unwrap();
@@ -176,17 +179,33 @@ proptest! {
     }
 
     #[test]
-    fn a_receiver_that_may_not_deploy_the_data_holds_it_exactly_if_it_has_read_its_repository(
+    fn a_receiver_that_may_not_deploy_the_data_holds_it_only_if_its_author_could(
         has_read in any::<bool>(),
+        project in proptest::sample::select(vec!["tenant", "missing"]),
+        namespace in proptest::sample::select(vec!["tenant", "shop"]),
+        authority in proptest::sample::select(vec![Authority::None, Authority::Destination, Authority::Any]),
         delay in delays(),
     ) {
         let applications = with_tenant(&json!([{"name": "east", "namespace": "tenant"}]));
-        let mut receiver = receiver(("tenant", SHOP, "tenant"), delay);
+        let mut receiver = receiver((project, SHOP, namespace), delay);
+        receiver.claim.authority = authority;
         if has_read {
             receiver.claim.add_readable(SHOP);
         }
-        prop_assert_eq!(receiver.awaited_in(&applications, &place(), LONG).is_some(), has_read);
+        let could = authority == Authority::Any || (authority == Authority::Destination && namespace == "shop");
+        let holds = receiver.awaited_in(&applications, &place(), LONG).is_some();
+        prop_assert_eq!(holds, could && (has_read || project == "missing"));
     }
+}
+
+#[test]
+fn a_restricted_author_gives_a_receiver_no_authority() {
+    let (mut hub, mut own) = (Hub::new(), child(SHOP, "a", "east", "shop"));
+    Author::Restricted.mark(&mut own);
+    hub.create(Kind::Application, "argocd", "child", "child-uid", own).unwrap();
+    let mut claim = Claim::default();
+    claim.add_owners(&hub.state, hub.state.object(&ObjectKey::new(Kind::Application, "argocd", "child")).unwrap());
+    assert_eq!(claim.authority, Authority::None);
 }
 
 #[test]

@@ -11,13 +11,13 @@ fn root() -> NamespacedName {
     NamespacedName::new("argocd", "root")
 }
 
-fn foreign_cluster() -> [ClusterView; 1] {
+pub(super) fn foreign_cluster() -> [ClusterView; 1] {
     [ClusterView { name: "vault".to_owned(), ..ClusterView::default() }]
 }
 
 impl Hub {
     /// Returns whether a stored ApplicationSet may write the Application `manifest`.
-    fn may_generate(&self, set: &Value, manifest: &Value) -> bool {
+    pub(super) fn may_generate(&self, set: &Value, manifest: &Value) -> bool {
         let generated = GeneratedApplication {
             name: manifest::name(manifest).to_owned(),
             namespace: "argocd".to_owned(),

@@ -1,0 +1,121 @@
+//! The rights of the author of an Application or ApplicationSet, where they matter after the write.
+//!
+//! Invariant: an object has no effect that its author could not have. If the author is not recorded, the object has the least
+//! rights of anyone who could have written it.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use serde::Deserialize as _;
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_hub_core::{
+    app_of_apps::{AUTHOR_ANNOTATION, Author},
+    state::{ObjectKey, State},
+};
+use windlass_model::{
+    application::project_or_default,
+    manifest,
+    resource::{AppProjectSpec, ClusterSpec, Destination, Kind},
+};
+
+use super::{
+    identity::Identity,
+    need::{Need, Resource},
+    objects::{Verb, qualified},
+    policy::Policy,
+    rights::Rights,
+    sets,
+};
+use crate::projects::{self, ClusterEntry, Destinations, ResolvedDestination};
+
+impl Rights {
+    /// Sets [`AUTHOR_ANNOTATION`] on an Application or ApplicationSet. Only an administrator chooses its value.
+    pub(super) fn record_author(
+        &self,
+        state: &State,
+        key: &ObjectKey,
+        (old, new): (Option<&Value>, &mut Value),
+        is_administrator: bool,
+    ) {
+        let has_new_spec = old.is_none_or(|old| old.get("spec") != new.get("spec"));
+        let author = match old {
+            Some(_) if is_administrator && has_new_spec => None,
+            _ if is_administrator => return,
+            Some(old) if !has_new_spec => Author::of(old),
+            _ => (!self.may_reach_destination(state, key, new)).then_some(Author::Restricted),
+        };
+        match author {
+            Some(author) => author.mark(new),
+            None if manifest::annotation(new, AUTHOR_ANNOTATION).is_some() => {
+                json::remove(new, &["metadata", "annotations", AUTHOR_ANNOTATION]);
+            }
+            None => {}
+        }
+    }
+
+    /// Returns whether the principal could deploy to an object's destination, in any project or by changing the object's own.
+    fn may_reach_destination(&self, state: &State, key: &ObjectKey, object: &Value) -> bool {
+        let path = if key.kind == Kind::Application { &["spec"][..] } else { &["spec", "template", "spec"] };
+        let spec = json::at(object, path).unwrap_or(&Value::Null);
+        let project = project_or_default(json::text(spec, &["project"]));
+        let destination = spec.get("destination").and_then(|it| Destination::deserialize(it).ok());
+        let Some(destination) = destination else { return true };
+        let permits = |name: &str, cluster: &ResolvedDestination| {
+            let spec = projects::effective_spec(state, name).and_then(|spec| AppProjectSpec::deserialize(spec).ok());
+            spec.is_some_and(|spec| projects::is_destination_permitted(name, &spec, cluster, &destination.namespace))
+        };
+        if self.allow(&Need::new(Resource::Projects, "update", project))
+            || permits(project, &ResolvedDestination::as_written(&destination))
+        {
+            return true;
+        }
+        let control = state.control_namespace();
+        let is_writable = |name: &&str| {
+            self.allow(&Need::new(Resource::Applications, "create", qualified(control, name, &key.name).as_str()))
+        };
+        let mut names = state.objects(Kind::AppProject, Some(control)).map(|(key, _)| key.name.name.as_str());
+        if [&destination.name, &destination.server, &destination.namespace].iter().any(|it| sets::is_template(it)) {
+            return names.all(|name| is_writable(&name));
+        }
+        let cluster = resolve(state, &destination);
+        names.filter(is_writable).any(|name| permits(name, &cluster))
+    }
+
+    /// Returns whether the principal may update and delete every Application of an ApplicationSet's projects.
+    pub(super) fn may_adopt(&self, key: &ObjectKey, set: &Value) -> bool {
+        let is_allowed = |project: &String| {
+            ["update", "delete"].into_iter().all(|action| self.allow_in_namespace(action, project, &key.name.namespace))
+        };
+        sets::projects(set).iter().all(is_allowed)
+    }
+}
+
+/// Resolves one destination without reading the other Clusters.
+fn resolve(state: &State, destination: &Destination) -> ResolvedDestination {
+    let server = destination.server.trim_end_matches('/');
+    let named = state
+        .objects(Kind::Cluster, None)
+        .filter(|(key, record)| key.name.name == destination.name || (!server.is_empty() && record.has_server(server)));
+    let entries = named.map(|(key, record)| {
+        let spec = record.spec().and_then(|spec| ClusterSpec::deserialize(spec).ok()).unwrap_or_default();
+        ClusterEntry { name: key.name.name.clone(), servers: spec.servers, project: spec.project, alias: String::new() }
+    });
+    Destinations::new(entries).resolve(destination).unwrap_or_else(|_| ResolvedDestination::as_written(destination))
+}
+
+/// Returns whether an ApplicationSet without recorded rights could be the work of a user who may not adopt Applications.
+pub(super) fn may_lack_adoption(state: &State, key: &ObjectKey, set: &Value) -> bool {
+    if !matches!(Author::of(set), Some(Author::User | Author::Unknown)) {
+        return false;
+    }
+    let policy = Arc::new(Policy::of(state));
+    let lines = std::iter::once(&policy.common).chain(policy.projects.values().map(|project| &project.lines));
+    let named = lines.flat_map(|lines| lines.rules.keys().chain(lines.roles.keys())).map(String::as_str);
+    // The empty name stands for a user with only the default role.
+    let subjects: BTreeSet<&str> = named.filter(|name| !name.starts_with("role:")).chain([""]).collect();
+    subjects.into_iter().any(|subject| {
+        let rights = Rights::new(Arc::clone(&policy), &Identity::named(subject, Vec::new()));
+        let may = |verb| rights.have(&rights.authorizer(state).on(verb, key, set));
+        (may(Verb::Create) || may(Verb::Update)) && !rights.may_adopt(key, set)
+    })
+}

@@ -1,0 +1,114 @@
+//! Tests that an object has no rights that its author lacks, and that a removed member of a key group stays removed.
+
+use windlass_hub_core::{
+    app_of_apps::{AUTHOR_ANNOTATION, Author, PARENT_PROJECT_ANNOTATION},
+    state::holds::HoldCommand,
+};
+use windlass_model::{
+    ids::{Epoch, Generation},
+    sops::GroupMembership,
+};
+use windlass_protocol::history::HistoryClaim;
+
+use super::{delegates::foreign_cluster, *};
+use crate::{rules::sops::unconfirmed_groups, tests::apply::CLUSTER};
+
+fn deploying_to(namespace: &str) -> Value {
+    json!([{"name": "east", "namespace": namespace}])
+}
+
+#[test]
+fn an_object_records_that_its_author_could_not_deploy_to_its_destination() {
+    let projects = [project("shop", &deploying_to("shop")), project("bank", &deploying_to("bank"))];
+    for (rules, namespace, is_restricted) in [
+        (&["applications, *, shop/*"][..], "shop", false),
+        (&["applications, *, shop/*"], "bank", true),
+        (&["applications, *, shop/*", "applications, *, bank/*"], "bank", false),
+        (&["applications, *, shop/*", "projects, update, shop"], "bank", false),
+    ] {
+        let mut hub = Hub::with_root(STATE_VERSION, &projects);
+        let user = Hub::user_rights(rules.iter().map(ToString::to_string));
+        let mut manifest = application("web", "shop");
+        manifest["spec"]["destination"] = json!({"name": "east", "namespace": namespace});
+        // The second write lacks the annotation that the first may have received.
+        for _ in 0..2 {
+            let written = hub.try_write(&user, &manifest).unwrap();
+            assert_eq!(Author::of(&written), is_restricted.then_some(Author::Restricted), "{rules:?} {namespace}");
+            hub.store_object(&written);
+        }
+    }
+}
+
+/// Returns an upgraded hub with `objects`, and with an ApplicationSet that `subject` created before the upgrade. The audit log
+/// has no record of the subject `hub`.
+fn upgraded(subject: &str, manifest: &Value, objects: &[Value]) -> Hub {
+    let mut hub = Hub::with_root(7, objects);
+    let create =
+        Write::Create { key: key_of(manifest), uid: "set".to_owned(), body: manifest.to_string(), sealed: None };
+    let mut envelope = hub.envelope(Command::Write { writes: vec![create] }, Vec::new());
+    envelope.subject = subject.to_owned();
+    hub.state.apply(&envelope).result.unwrap();
+    hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+    hub
+}
+
+#[test]
+fn an_older_applicationset_is_limited_if_a_parent_wrote_it_or_could_have() {
+    let manifest = set("shop", &json!({"clusters": {}}));
+    for (subject, may_have_parents, is_limited) in [
+        ("application:argocd/deleted", true, true),
+        ("application:argocd/deleted", false, true),
+        ("hub", true, true),
+        ("hub", false, false),
+        ("user:ann", true, false),
+        ("user:admin", true, false),
+    ] {
+        let own = if may_have_parents { shop() } else { project("shop", &deploying_to("shop")) };
+        let mut hub = upgraded(subject, &manifest, &[own]);
+        let stored = hub.stored_version(&manifest).unwrap();
+        assert_eq!(hub.set_denial(&manifest, &foreign_cluster()).is_some(), is_limited, "{subject} {may_have_parents}");
+        let is_marked = [AUTHOR_ANNOTATION, PARENT_PROJECT_ANNOTATION].map(|it| manifest::annotation(&stored, it));
+        assert_eq!(is_marked == [None, None], subject == "user:admin");
+        hub.store_object(&manifest);
+        assert!(hub.set_denial(&manifest, &foreign_cluster()).is_none(), "an administrator has removed the mark");
+    }
+}
+
+#[test]
+fn an_older_applicationset_adopts_only_if_every_possible_author_may() {
+    let manifest = set("shop", &json!({"list": {}}));
+    for (subject, rule, may_adopt) in
+        [("user:ann", "shop/*", true), ("user:ann", "shop/dev-*", false), ("user:admin", "shop/dev-*", true)]
+    {
+        let csv =
+            format!("p, role:dev, applicationsets, *, shop/*, allow\np, role:dev, applications, *, {rule}, allow");
+        let policy = config_map("argocd-rbac-cm", &json!({"policy.csv": format!("{csv}\ng, devs, role:dev")}));
+        let hub = upgraded(subject, &manifest, &[policy, application("prod", "shop")]);
+        assert_eq!(hub.may_generate(&manifest, &application("prod", "shop")), may_adopt, "{subject} {rule}");
+        assert!(hub.may_generate(&manifest, &application("new", "shop")));
+    }
+}
+
+#[test]
+fn a_member_reveals_a_hub_that_was_reverted_to_before_a_removal() {
+    let membership = GroupMembership { cluster_key: "key".to_owned(), ..GroupMembership::default() };
+    let member = json!({"key-group.windlass.io/prod": serde_json::to_string(&membership).unwrap()});
+    let group = |data: Value| config_map("windlass-key-group-prod", &data);
+    let mut hub = Hub::with_root(STATE_VERSION, &[]);
+    let metadata = json!({"name": "lost", "annotations": member});
+    let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata, "spec": {}});
+    hub.create(Kind::Cluster, "", "lost", "lost", cluster).unwrap();
+    let is_confirmed = |hub: &Hub| unconfirmed_groups(&hub.state, "lost").is_empty();
+    hub.store_object(&group(json!({"holder.east": "east key 1", "holder.lost": "lost key 1"})));
+    assert!(is_confirmed(&hub));
+
+    let (before, generation) = (hub.state.clone(), hub.generation());
+    hub.store_object(&group(json!({"holder.east": "east key 1"})));
+    assert!(!is_confirmed(&hub), "the annotation alone is a membership");
+    assert_eq!(hub.generation(), Generation(generation.0 + 1));
+
+    let claim = HistoryClaim::new((Epoch(1), hub.generation()), hub.state.history_mark(CLUSTER));
+    hub.state = before;
+    hub.apply(HoldCommand::Diverged { cluster: CLUSTER.to_owned(), claim }.into()).unwrap();
+    assert!(!is_confirmed(&hub));
+}
