@@ -10,6 +10,7 @@
 //!
 //! Layers are streamed, so memory use does not depend on their size.
 
+mod attachments;
 mod credentials;
 mod delivery;
 mod digest;

@@ -77,6 +77,16 @@ pub(crate) struct Descriptor {
     /// The addresses of a foreign layer, which registries do not store.
     #[serde(default)]
     urls: Option<Vec<String>>,
+    #[serde(default)]
+    annotations: Value,
+}
+
+impl Descriptor {
+    /// Returns whether this entry of an index has the attestations that `docker buildx` made for another entry.
+    fn attests(&self, image: &Self) -> bool {
+        let subject = self.annotations.get("vnd.docker.reference.digest").and_then(Value::as_str);
+        subject.is_some_and(|subject| subject == image.digest.to_string())
+    }
 }
 
 #[derive(Deserialize)]
@@ -121,13 +131,15 @@ impl Manifest {
         Ok(Self { digest, bytes, media_type, children: document.manifests.unwrap_or_default(), blobs, foreign_layers })
     }
 
-    /// Returns an index of only the selected platforms, or this manifest if no platform has to be removed.
+    /// Returns an index of only the selected platforms and their attestations, or this manifest if no platform has to be removed.
     ///
     /// Registries refuse an index whose manifests they lack, so the original index cannot be kept.
     pub(crate) fn select(self, platforms: &[Platform]) -> Result<Self, ImageError> {
-        let is_selected = |child: &Descriptor| {
+        let is_wanted = |child: &Descriptor| {
             child.platform.as_ref().is_none_or(|offered| platforms.iter().any(|wanted| wanted.selects(offered)))
         };
+        let wanted: Vec<&Descriptor> = self.children.iter().filter(|child| is_wanted(child)).collect();
+        let is_selected = |child: &Descriptor| is_wanted(child) || wanted.iter().any(|image| child.attests(image));
         if platforms.is_empty() || self.children.iter().all(is_selected) {
             return Ok(self);
         }

@@ -12,16 +12,13 @@ use reqwest::Client;
 
 use crate::{
     ImageError, LAYOUT_DIRECTORY, Pins, Platform, RegistryOptions,
+    attachments::{AttachmentSearch, load_manifest},
     digest::Digest,
     layout::Layout,
     manifest::{Descriptor, Manifest, Traversal},
     name::ImageName,
     registry::Registry,
 };
-
-/// The endings of the tags in which Cosign stores signatures, attestations and SBOMs. The tag without an ending lists the
-/// referrers in a registry that lacks the referrers API.
-const ATTACHMENT_SUFFIXES: [&str; 4] = ["", ".sig", ".att", ".sbom"];
 
 /// A writer of the images of one export. It blocks its thread while it uses the disk.
 #[derive(Debug)]
@@ -105,19 +102,21 @@ impl Packer {
         let registry = connect(&mut self.registries, &self.client, &self.options, image)?;
         let whole = Box::pin(load_manifest(registry, &self.layout, &image.repository, &image.reference())).await?;
         Box::pin(check_platform(registry, &image.repository, &whole, &self.platforms)).await?;
-        let mut found =
-            Box::pin(find_attachments(registry, &self.layout, image, &whole.digest)).await.unwrap_or_else(|error| {
-                self.warnings.push(format!("the signatures and attestations of {image} are not exported: {error}"));
-                Vec::new()
-            });
         let original = whole.digest.clone();
         // An index that a workload names by digest cannot be changed.
         let root = if image.digest.is_some() { whole } else { whole.select(&self.platforms)? };
-        if root.digest != original && !std::mem::take(&mut found).is_empty() {
+        let (mut search, mut found) = (AttachmentSearch { registry, layout: &self.layout, image }, Vec::new());
+        let is_reduced = root.digest != original;
+        if is_reduced && !Box::pin(search.find(&original)).await.is_ok_and(|dropped| dropped.is_empty()) {
             self.warnings.push(format!(
-                "--platform changes the digest of {image}, so its signatures and attestations are dropped; omit \
-                 --platform, or name the image by digest"
+                "--platform changes the digest of {image}, so the signatures and attestations of its index are dropped; \
+                 omit --platform, or name the image by digest"
             ));
+        }
+        let children = root.children.iter().map(|child| child.digest.clone());
+        let subjects = (!is_reduced).then_some(original).into_iter().chain(children).collect();
+        if let Err(error) = Box::pin(search.find_all(subjects, &mut found)).await {
+            self.warnings.push(format!("some signatures and attestations of {image} are not exported: {error}"));
         }
         self.attachments.insert(image.to_string(), found.iter().map(|(name, _)| name.clone()).collect());
         self.roots.extend(found.into_iter().map(|(name, manifest)| (name.to_string(), manifest)));
@@ -184,47 +183,6 @@ fn connect<'a>(
         Entry::Occupied(entry) => entry.into_mut(),
         Entry::Vacant(entry) => entry.insert(Registry::new(client.clone(), &image.registry, options)?),
     })
-}
-
-/// Returns the signatures, attestations and other referrers of a manifest, each with the tag that it gets at the site.
-async fn find_attachments(
-    registry: &mut Registry,
-    layout: &Layout,
-    image: &ImageName,
-    subject: &Digest,
-) -> Result<Vec<(ImageName, Manifest)>, ImageError> {
-    let (mut listed, mut found) = (registry.referrers(&image.repository, subject).await?, Vec::new());
-    for suffix in ATTACHMENT_SUFFIXES {
-        let tag = format!("sha256-{}{suffix}", subject.hex());
-        let manifest = match listed.take() {
-            Some(index) => index,
-            None => match registry.find_manifest(&image.repository, &tag).await? {
-                Some(_) => Box::pin(load_manifest(registry, layout, &image.repository, &tag)).await?,
-                None => continue,
-            },
-        };
-        found.push((ImageName { tag: Some(tag), digest: None, ..image.clone() }, manifest));
-    }
-    Ok(found)
-}
-
-/// Returns a manifest from the layout, or else pulls it and stores it there, so that a repeated export pulls it no more.
-async fn load_manifest(
-    registry: &mut Registry,
-    layout: &Layout,
-    repository: &str,
-    reference: &str,
-) -> Result<Manifest, ImageError> {
-    let digest = match reference.parse::<Digest>() {
-        Ok(digest) => Some(digest),
-        // The pull repeats any error, with the registry's message.
-        Err(_) => registry.find_manifest(repository, reference).await.ok().flatten().flatten(),
-    };
-    if let Some(stored) = digest.and_then(|digest| layout.read_manifest(&digest).ok()) {
-        return Ok(stored);
-    }
-    let manifest = registry.manifest(repository, reference).await?;
-    layout.write_manifest(&manifest).map(|()| manifest)
 }
 
 /// Checks that an image without an index is built for one of `platforms`. Its configuration names its platform.

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, error::Error, iter::successors, path::PathBuf, 
 
 use bytes::Bytes;
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url, header};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use windlass_formats::backoff::Backoff;
 use windlass_transport::servers::{self, ExtraRoots};
@@ -18,7 +18,7 @@ use self::authentication::Authorization;
 use crate::{
     ImageError,
     digest::Digest,
-    manifest::{MANIFEST_BYTES_MAX, MEDIA_TYPES, Manifest},
+    manifest::{MANIFEST_BYTES_MAX, MEDIA_TYPES, Manifest, OCI_INDEX},
     name::DOCKER_HUB,
 };
 
@@ -30,6 +30,8 @@ const ATTEMPTS_MAX: u32 = 4;
 const RETRY: Backoff<Duration> = Backoff::doubling(Duration::from_millis(250), Duration::from_secs(1));
 /// The longest `Retry-After` for which a request waits.
 const RETRY_AFTER_SECONDS_MAX: u64 = 120;
+/// The maximum number of pages in a list of referrers.
+const REFERRER_PAGES_MAX: usize = 16;
 /// The number of characters that are shown of a registry's error message.
 const MESSAGE_CHARS_MAX: usize = 300;
 
@@ -127,12 +129,26 @@ impl Registry {
         repository: &str,
         digest: &Digest,
     ) -> Result<Option<Manifest>, ImageError> {
-        let request = self.request(Method::GET, repository, &format!("referrers/{digest}"));
-        let response = self.send(repository, request).await?;
-        if !response.status().is_success() {
-            return Ok(None);
+        let mut request = self.request(Method::GET, repository, &format!("referrers/{digest}"));
+        let mut entries = Vec::new();
+        for number in 0..REFERRER_PAGES_MAX {
+            let response = match self.send(repository, request).await {
+                Ok(response) if number == 0 && !response.status().is_success() => return Ok(None),
+                Err(ImageError::Status { status: 501, .. }) => return Ok(None),
+                response => self.require_success(repository, response?).await?,
+            };
+            // Credentials are sent with the next request, so it must go to this registry.
+            let next = next_page(&response).filter(|url| url.origin() == self.base.origin());
+            let page: Value = serde_json::from_slice(&self.read(response).await?).unwrap_or_default();
+            entries.extend(page.get("manifests").and_then(Value::as_array).into_iter().flatten().cloned());
+            let Some(next) = next else {
+                let has_entries = !entries.is_empty();
+                let index = json!({"schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": entries});
+                return has_entries.then(|| Manifest::parse(index.to_string().into())).transpose();
+            };
+            request = self.client.get(next);
         }
-        Ok(Manifest::parse(self.read(response).await?).ok().filter(|index| !index.children.is_empty()))
+        Err(self.invalid(format!("its list of referrers has more than {REFERRER_PAGES_MAX} pages")))
     }
 
     /// Fetches a blob that is at most as large as a manifest.
@@ -255,6 +271,13 @@ impl Registry {
     fn invalid(&self, reason: impl Into<String>) -> ImageError {
         ImageError::Response { registry: self.host.clone(), reason: reason.into() }
     }
+}
+
+/// Returns the address of the next page of a list.
+fn next_page(response: &Response) -> Option<Url> {
+    let links = response.headers().get(header::LINK)?.to_str().ok()?;
+    let (address, _) = links.split(',').filter_map(|link| link.split_once('>')).find(|(_, it)| it.contains("next"))?;
+    response.url().join(address.trim().strip_prefix('<')?).ok()
 }
 
 /// The number of consecutive failures of one operation.

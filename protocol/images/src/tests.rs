@@ -1,6 +1,8 @@
 //! Tests with a mock registry that requires tokens, breaks downloads and declines mounts. The end-to-end tests use a
 //! real registry.
 
+mod referrers;
+
 use std::{
     io,
     sync::{Arc, Mutex},
