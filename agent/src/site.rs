@@ -97,7 +97,11 @@ impl Site {
     /// Returns the current term, and waits for it if the agent has just started.
     pub(crate) async fn active_term(&self) -> anyhow::Result<Term> {
         let Some(running) = &self.running else {
-            bail!("no agent is running with the data directory {}; start it first", self.config.data.display());
+            bail!(
+                "this command needs a running agent, but no agent is running with the data directory {}; check --data, \
+                 or start the agent, for example with `systemctl start windlass-agent`, and run the command again",
+                self.config.data.display()
+            );
         };
         let _ = timeout(ACTIVE_DEADLINE, running.terms.subscribe().wait_for(Option::is_some)).await;
         self.term().context(

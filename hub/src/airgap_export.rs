@@ -5,6 +5,7 @@
 
 mod descriptions;
 mod forecast;
+mod preview;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,8 +18,7 @@ use futures::stream::{self, BoxStream};
 use serde_json::Value;
 use tokio::sync::{Semaphore, mpsc};
 use windlass_airgap::export::{
-    BlobEntry, ExportOrder, ExportPreview, ExportRequest, FORMAT_VERSION, Frame, INDEX_BYTES_MAX, PackError, SiteIndex,
-    reads_format,
+    BlobEntry, ExportOrder, ExportRequest, FORMAT_VERSION, Frame, INDEX_BYTES_MAX, PackError, SiteIndex, reads_format,
 };
 use windlass_decide::{desired, rules::CommonRules, site_description};
 use windlass_encryption::Recipient;
@@ -33,7 +33,6 @@ use windlass_hub_core::{
 use windlass_hub_state::{blobs::Bundles, calendar, replica::Replica, trust::Trust};
 use windlass_model::{
     ids::{Digest, Epoch, Generation},
-    images,
     resource::Kind,
 };
 use windlass_protocol::{
@@ -43,7 +42,6 @@ use windlass_protocol::{
 };
 
 pub(crate) use self::descriptions::describe_sites;
-use self::forecast::{Forecast, images_of};
 use crate::gateway::rules::with_reported_resources;
 
 /// The maximum number of sites that one hub exports at the same time.
@@ -91,44 +89,6 @@ struct PreparedExport {
 impl Exporter {
     pub(crate) fn new(replica: Replica, bundles: Bundles, trust: Arc<Trust>) -> Self {
         Self { replica, bundles, trust, permits: Arc::new(Semaphore::new(EXPORTS_MAX)) }
-    }
-
-    /// Returns the [`ExportPreview`] of a Cluster as JSON. The Cluster does not have to be enrolled.
-    pub(crate) async fn preview(&self, cluster: &str) -> Result<Value, BackendError> {
-        let site = self.site(cluster).await?;
-        let (mut found, mut new_images): (BTreeSet<String>, BTreeSet<String>) = Default::default();
-        let mut forecast = Forecast::new(&site.state, cluster);
-        for assignment in &site.desired.assignments {
-            let applied = site.reported_bundle(assignment);
-            for bundle in applicable_bundles(assignment) {
-                let manifests = self.bundles.manifests(&bundle).await.map_err(unavailable)?;
-                forecast.check_keys(&site.state, assignment, &manifests);
-                forecast.note_image_fields(&manifests);
-                let needed = images_of(&manifests);
-                if applied != Some(bundle) {
-                    // The hub may no longer have the bundle that the site runs.
-                    let running = match applied {
-                        Some(applied) => self.bundles.manifests(&applied).await.unwrap_or_default(),
-                        None => Vec::new(),
-                    };
-                    new_images.extend(needed.difference(&images_of(&running)).cloned());
-                }
-                found.extend(needed);
-            }
-            if let Some(application) = site.state.object(&ObjectKey::application(&assignment.application)) {
-                found.extend(images::find(&application.value()));
-            }
-        }
-        let preview = ExportPreview {
-            root_pin: self.trust.pin().to_string(),
-            generation: site.desired.to,
-            unlisted_images: forecast.unlisted_images(&found),
-            images: found,
-            new_images,
-            warnings: forecast.warnings,
-            image_layers: site.state.air_gap(&site.uid).map(|it| it.inventory.image_layers()).unwrap_or_default(),
-        };
-        serde_json::to_value(preview).map_err(internal)
     }
 
     /// Checks an [`ExportRequest`], and returns the encoded [`Frame`]s of the export.

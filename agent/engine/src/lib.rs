@@ -31,6 +31,7 @@
 //! | whether an object's own options allow pruning | `prune.rs` |
 //! | whether an object moved to another Application | `neighbours.rs` |
 //! | whether an air-gapped site rolls back, and to which version | `sync/site_rollback.rs` |
+//! | what an import changes at such a site | `site/plan.rs` |
 //! | whether a rollback must keep an object | `sync/pruning.rs` |
 //! | whether an object is deleted with its Application | `prune.rs` |
 //! | whether an object is healthy | `health.rs`; the checks for custom resources are tables in `health/rules` |

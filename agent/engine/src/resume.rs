@@ -105,6 +105,9 @@ pub struct ResumePoint {
     /// The releases between which the agent of an air-gapped cluster can roll back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteReleases>,
+    /// The start times of the latest syncs and rollbacks that users requested at the site, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub user_syncs: Vec<Millis>,
 }
 
 /// The destination namespace and its metadata in one release.

@@ -1,12 +1,25 @@
 //! The stored record of an Application's releases at an air-gapped site, from which its agent rolls back without a hub.
 
+pub mod plan;
+
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
-use windlass_model::ids::{Digest, Epoch, Generation, OperationId, Ordinal};
+use windlass_model::{
+    ids::{Digest, Epoch, Generation, OperationId, Ordinal},
+    resource::BY_STEP_OPTION,
+};
 use windlass_protocol::{
-    message::{Assignment, BundleRef},
+    message::{Assignment, BundleRef, Operation},
     sync_rules::SyncRules,
 };
+
+/// The number of an Application's syncs for which a site remembers that a user started them.
+pub const USER_SYNCS_MAX: usize = 32;
+
+/// Returns whether a rollout has requested an operation, as it does for an Application without automated sync.
+pub(crate) fn is_by_step(operation: &Operation) -> bool {
+    operation.sync_options.iter().any(|option| option == BY_STEP_OPTION)
+}
 
 /// The current release of an Application and the version that a rollback restores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +70,7 @@ pub struct SiteRollback {
     pub reason: String,
     /// The time of day at which the rollback was decided.
     pub at: Millis,
-    /// The newest operation that the hub had requested at that time.
+    /// The newest operation that the hub had requested at that time, or that a rollout has requested since.
     pub operation: OperationId,
     /// The agent's count of operations at that time. Later operations carry out the rollback.
     pub sequence: u64,
@@ -127,11 +140,11 @@ impl SiteReleases {
     }
 
     /// Returns the assignment to reconcile in place of the hub's, or `None` if no rollback applies to it. A release of
-    /// other manifests or a newly requested sync ends a rollback.
+    /// other manifests or a user's new request for a sync ends a rollback.
     #[must_use]
     pub fn rolled_back(&self, assignment: &Assignment) -> Option<Assignment> {
         let (rollback, previous) = self.rollback.as_ref().zip(self.previous.clone())?;
-        let requested = assignment.operation.as_ref().filter(|operation| operation.id > rollback.operation);
+        let requested = assignment.operation.as_ref().filter(|it| it.id > rollback.operation && !is_by_step(it));
         if !self.has_same_manifests(assignment)
             || requested.is_some_and(|operation| !operation.dry_run && !operation.terminate)
         {

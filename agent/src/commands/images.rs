@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use windlass_formats::glob::{Dialect, Glob, GlobError};
 use windlass_images::{Delivery, DeliverySummary, Inventory, Pins, RegistryOptions, SiteRegistry};
 
 use crate::control::{Client, Request};
@@ -23,6 +24,14 @@ pub(super) struct RegistryArgs {
     /// Neither push nor check images, because they reach the site's nodes in another way.
     #[arg(long)]
     skip_images: bool,
+    /// Do not check the images whose name matches this glob, because they reach the nodes in another way; can be
+    /// repeated.
+    #[arg(long = "skip-image", value_name = "GLOB", value_parser = parse_glob)]
+    unchecked: Vec<Glob>,
+}
+
+fn parse_glob(pattern: &str) -> Result<Glob, GlobError> {
+    Glob::new(pattern, Dialect::Text)
 }
 
 impl RegistryArgs {
@@ -42,21 +51,21 @@ impl RegistryArgs {
         Ok((site, RegistryOptions { docker_config, ca_file: self.registry_ca.clone(), plain_http: Vec::new() }))
     }
 
-    /// Checks that the export or the site's registry has each `needed` image. Returns a warning about the images that
-    /// `--skip-image` has omitted, which are all that an export with images can lack.
-    pub(super) async fn check(&self, needed: BTreeSet<String>, pins: &Pins) -> Result<Option<String>> {
+    /// Checks that the export or the site's registry has each `needed` image.
+    pub(super) async fn check(&self, mut needed: BTreeSet<String>, pins: &Pins) -> Result<()> {
+        needed.retain(|name| !self.unchecked.iter().any(|glob| glob.matches(name)));
         if !self.pushes() || needed.is_empty() {
-            return Ok(None);
+            return Ok(());
         }
         let (site, options) = self.connection()?;
         let missing = Vec::from_iter(Box::pin(site.missing_images(needed, pins, options)).await?).join(", ");
         ensure!(
-            missing.is_empty() || !pins.is_empty(),
+            missing.is_empty(),
             "the export changes workloads whose images are neither in it nor in the site's registry: {missing}. Nothing \
-             was imported. First import an export that has these images, even an older one, or pass --skip-images if \
-             they reach the nodes in another way"
+             was imported. First import an export that has these images, even an older one. If they reach the nodes in \
+             another way, name them with --skip-image, or pass --skip-images"
         );
-        Ok((!missing.is_empty()).then(|| format!("the export skips images that the site's registry lacks: {missing}")))
+        Ok(())
     }
 }
 

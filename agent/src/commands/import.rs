@@ -74,8 +74,9 @@ pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client)
         Some(_) => control.call(Request::PlanImport { order: *order }).await?,
         None => ImportNeeds::default(),
     };
-    let mut warnings = Vec::from_iter(Box::pin(args.registry.check(needs.images, &plan.images)).await?);
-    warnings.extend(name.is_none().then(|| "the agent is too old to check the export's images and keys".to_owned()));
+    Box::pin(args.registry.check(needs.images, &plan.images)).await?;
+    let too_old = name.is_none().then(|| "the agent is too old to check the export's images and keys".to_owned());
+    let mut warnings = Vec::from_iter(too_old);
     let failing = needs.problems.len();
     warnings.append(&mut needs.problems);
     let warnings = warnings.iter().fold(String::new(), |text, warning| text + "Warning: " + warning + "\n");

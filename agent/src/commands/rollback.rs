@@ -62,9 +62,7 @@ async fn request(control: &mut Client, applications: BTreeSet<NamespacedName>, c
 pub(super) async fn run(args: RollbackArgs, control: &mut Client) -> anyhow::Result<String> {
     let before = request(control, BTreeSet::new(), false).await?;
     let (selected, mut lines) = select(&args, &before)?;
-    if !args.dry_run {
-        request(control, selected.clone(), args.cancel).await?;
-    }
+    let after = if args.dry_run { Views::new() } else { request(control, selected.clone(), args.cancel).await? };
     if !args.dry_run && !args.cancel {
         let _ = writeln!(std::io::stderr(), "waiting up to {} s for the rollback", args.timeout.as_secs());
         wait(control, &selected, args.timeout).await?;
@@ -72,7 +70,10 @@ pub(super) async fn run(args: RollbackArgs, control: &mut Client) -> anyhow::Res
     for (name, view) in before.iter().filter(|(name, _)| selected.contains(name)) {
         let (released, previous) = (&view.released, view.previous.as_deref().unwrap_or_default());
         lines.push(match (args.cancel, &view.progress) {
-            (true, _) if args.dry_run => format!("{name}: would deploy {released} again"),
+            (true, _) if args.dry_run => format!("{name}: would cancel the rollback from {released}"),
+            (true, _) if after.get(name).is_some_and(|view| view.needs_sync) => {
+                format!("{name}: rollback cancelled; run `windlass-agent sync {name}` to deploy {released} again")
+            }
             (true, _) => format!("{name}: rollback cancelled; the agent deploys {released} again"),
             (false, Some(SiteRollbackProgress::Applied)) => format!("{name}: already rolled back to {previous}"),
             (false, _) if args.dry_run => format!("{name}: would roll back from {released} to {previous}"),

@@ -6,7 +6,6 @@
 
 mod changes;
 mod needs;
-mod settings;
 
 use std::{
     collections::BTreeMap,
@@ -17,15 +16,15 @@ use anyhow::{Context as _, bail};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use windlass_airgap::export::{self, Anchor, BlobEntry, ExportOrder, Refusal, SiteIndex};
+use windlass_engine::site::plan::{ImportEffects, SiteProgress, SiteSnapshot, SiteTrust};
 use windlass_model::ids::Digest;
 use windlass_protocol::{message::AgentEnrolment, rules::RulesDocument, session::DesiredChange};
 use windlass_transport::identity::TrustBundle;
 
-use self::changes::ImportEffects;
 pub(crate) use self::needs::ImportNeeds;
 use super::{RunningAgent, Site};
 use crate::{
-    checkpoint::{Checkpoint, ImportRecord, Position},
+    checkpoint::{Checkpoint, ImportRecord, Position, RestoredState},
     executor::Command,
     identity::IdentityRecord,
 };
@@ -125,7 +124,7 @@ pub(crate) async fn diff(site: &Site, order: ExportOrder) -> anyhow::Result<Stri
     let index = site.staged.of_export(order)?;
     site.staged.set(None);
     let (effects, limits) = (effects(site, &site.record().await?, index).await?, site.config.limits.clone());
-    site.checkpoint.run(move |disk| Ok(effects.diff(disk, &limits))).await?
+    site.checkpoint.run(move |disk| Ok(changes::diff(&effects, disk, &limits))).await?
 }
 
 /// Returns the images that the import needs, and the Applications that it cannot decrypt.
@@ -136,12 +135,32 @@ pub(crate) async fn needs(site: &Site, order: ExportOrder) -> anyhow::Result<Imp
 
 /// Returns the effects of importing an index now. The dry run, the checks and the import all use this result.
 async fn effects(site: &Site, record: &IdentityRecord, index: Arc<SiteIndex>) -> anyhow::Result<ImportEffects> {
-    let trust = record.enrolled.as_ref().map(|enrolled| settings::trust_changes(enrolled, &index)).unwrap_or_default();
+    let trust = stored_trust(record);
     let effects = site.checkpoint.run(move |disk| {
         let (rules, _) = disk.rules_to_store(&RulesDocument::new(index.rules.clone().into_bytes()))?;
-        Ok(ImportEffects::new(&disk.restore()?, &index.desired, rules, trust))
+        let exported = SiteTrust::new(&index.roots, &index.hubs);
+        Ok(ImportEffects::new(&snapshot(&disk.restore()?, trust), &index.desired, rules, &exported))
     });
     Ok(effects.await?)
+}
+
+/// Returns the roots and hubs of an enrolled agent.
+pub(super) fn stored_trust(record: &IdentityRecord) -> Option<SiteTrust> {
+    record.enrolled.as_ref().map(|enrolled| SiteTrust::new(&enrolled.roots, &enrolled.hubs))
+}
+
+/// Returns the state that the next import starts from. Reports carry it, so that the hub can compute the same effects.
+pub(super) fn snapshot(stored: &RestoredState, trust: Option<SiteTrust>) -> SiteSnapshot {
+    let applications = stored.assignments.iter().map(|record| {
+        let point = stored.resume.get(&(record.assignment.application.clone(), record.assignment.uid.clone()));
+        (record.assignment.clone(), point.map(SiteProgress::of).unwrap_or_default())
+    });
+    SiteSnapshot {
+        trust,
+        rules: stored.rules.clone(),
+        applications: applications.collect(),
+        tombstones: stored.tombstones.clone(),
+    }
 }
 
 /// Returns the name of the Cluster that the agent has enrolled for or requested.
@@ -171,7 +190,7 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
     let mut record = site.record().await?;
     let index = verify(site, &record, offered).await?;
     let document = RulesDocument::new(index.rules.clone().into_bytes());
-    let changes = effects(site, &record, Arc::new(index.clone())).await?.summary();
+    let changes = changes::summary(&effects(site, &record, Arc::new(index.clone())).await?);
     let was_enrolled = record.enrolled.is_some();
     // The identity is stored first. If the batch then fails, the new roots still verify this export.
     adopt_trust(&mut record, &index)?;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use windlass_airgap::{
     export::{FORMAT_VERSION, FORMATS_FACT},
-    report::SiteReport,
+    report::{KEY_GROUPS_FACT, SNAPSHOT_BYTES_MAX, SiteReport, key_group_tag},
 };
 use windlass_formats::json::{self, Json};
 use windlass_model::{
@@ -16,9 +16,12 @@ use windlass_model::{
     site::LOCAL_HOLD,
     status::{API_SERVER_ERROR, DISK_ERROR},
 };
-use windlass_protocol::{message::Receipt, site_status::SiteInventory};
+use windlass_protocol::{
+    message::Receipt,
+    site_status::{SITE_ACTIONS_MAX, SiteInventory},
+};
 
-use super::{SigningIdentity, Site};
+use super::{SigningIdentity, Site, import};
 use crate::{
     checkpoint::{Checkpoint, LastReport},
     clock,
@@ -29,6 +32,8 @@ use crate::{
 
 /// The timeout for reading the cluster facts from the API server.
 const FACTS_DEADLINE: Duration = Duration::from_secs(10);
+/// The maximum number of key groups in a report, whose facts have a size limit. The others are shown as undelivered.
+const KEY_GROUPS_MAX: usize = 50;
 
 /// The content of a report file, with a summary for the user.
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,7 +90,24 @@ pub(crate) async fn write(
         let mut journal = site.checkpoint.run(Checkpoint::journal::<Journal>).await?;
         add_applications(&mut report, &mut journal, &site.checkpoint, acknowledged).await?;
     }
+    Box::pin(add_contents(&mut report, site)).await?;
     Ok(SignedReport { text: report.sign(&key)?, summary: report.summary(&Digest(key.public().digest())) })
+}
+
+/// Adds the site's key groups, the syncs of its users, and the state from which the hub plans the next import.
+async fn add_contents(report: &mut SiteReport, site: &Site) -> anyhow::Result<()> {
+    let stored = site.checkpoint.run(Checkpoint::restore).await?;
+    let groups = stored.rules.group_keys.iter().take(KEY_GROUPS_MAX);
+    let groups = groups.map(|(name, wrapped)| (name.clone(), json!(key_group_tag(wrapped))));
+    json::set(&mut report.facts, &[KEY_GROUPS_FACT], Value::Object(groups.collect()));
+    for ((application, _), point) in &stored.resume {
+        report.user_syncs.extend(point.user_syncs.iter().map(|started_at| (application.clone(), *started_at)));
+    }
+    report.user_syncs.sort_by_key(|(_, started_at)| std::cmp::Reverse(*started_at));
+    report.user_syncs.truncate(SITE_ACTIONS_MAX);
+    let snapshot = serde_json::to_string(&import::snapshot(&stored, import::stored_trust(&site.record().await?)))?;
+    report.snapshot = Some(snapshot).filter(|text| text.len() <= SNAPSHOT_BYTES_MAX);
+    Ok(())
 }
 
 async fn read_cluster_facts(site: &Site) -> Option<Value> {

@@ -606,9 +606,11 @@ impl State {
         withdrawn.chain(self.endings.iter().map(|((_, name), record)| (name, &**record)))
     }
 
-    /// Returns the digests of the per-resource details that the current status reports refer to.
+    /// Returns the digests of the per-resource details that the current status reports refer to, and of
+    /// the snapshots of air-gapped sites.
     pub fn details(&self) -> impl Iterator<Item = Digest> + '_ {
-        self.assignments().filter_map(|(_, record)| record.receipt.as_ref()?.detail)
+        let snapshots = self.site_deliveries.values().filter_map(|record| record.snapshot);
+        self.assignments().filter_map(|(_, record)| record.receipt.as_ref()?.detail).chain(snapshots)
     }
 }
 

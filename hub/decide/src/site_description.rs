@@ -46,8 +46,9 @@ pub fn changes(state: &State, roots: &str) -> Vec<Command> {
     }
     let common = CommonRules::new(state);
     let change = |cluster: &str| {
-        // An export of rules that are too large fails with that reason.
-        let description = describe(&common, state, cluster, roots).ok()?;
+        // Rules that are too large differ from those of every export. The next export fails with that reason.
+        let too_large = |_| SiteDescription(BTreeMap::from([("settings".to_owned(), Digest::of(b""))]));
+        let description = describe(&common, state, cluster, roots).unwrap_or_else(too_large);
         let is_known = state.site_delivery(cluster).is_some_and(|record| {
             record.wanted.as_ref() == Some(&description)
                 && (state.has_no_session(cluster) || record.sent == record.wanted)

@@ -9,19 +9,18 @@ use windlass_model::{
     images, manifest,
     resource::Kind,
     site::LocalHold,
-    sops::{FILES_FIELD, GroupMembership, KeySource, SopsPolicy},
+    sops::{FILES_FIELD, GROUP_RECORD_PREFIX, GroupMembership, SopsPolicy},
     views::ClusterRef,
 };
 use windlass_protocol::message::Assignment;
+use windlass_sops::{ClusterKeys, attached_files, fingerprint};
 
 /// The maximum number of fields that a preview names as possible images.
 const UNLISTED_MAX: usize = 50;
 
 /// The keys and the hold that a site last reported, and the problems found so far.
 pub(super) struct Forecast {
-    cluster: String,
-    recipient: String,
-    groups: BTreeMap<String, GroupMembership>,
+    cluster: Value,
     /// A field of a custom resource for each value that looks like an image.
     image_fields: BTreeMap<String, String>,
     pub(super) warnings: Vec<String>,
@@ -31,22 +30,18 @@ impl Forecast {
     /// Starts with the problems of the whole Cluster.
     pub(super) fn new(state: &State, name: &str) -> Self {
         let cluster = state.object(&ObjectKey::new(Kind::Cluster, "", name)).map(|it| it.value()).unwrap_or_default();
-        let recipient = ClusterRef::new(&cluster).status().recipient().to_owned();
-        let (mut groups, mut warnings) = (GroupMembership::of_cluster(&cluster), Vec::new());
-        groups.retain(|group, membership| {
-            let is_usable = membership.cluster_key == windlass_sops::fingerprint(&recipient);
-            if !is_usable {
-                warnings.push(format!(
-                    "the site cannot decrypt the keys of the group {group}, because its age key has changed; run \
-                     `windlass key-group add {group} {name}`, and export again"
-                ));
-            }
-            is_usable
-        });
+        let own_key = fingerprint(ClusterRef::new(&cluster).status().recipient());
+        let mut warnings = Vec::new();
+        for (group, _) in GroupMembership::of_cluster(&cluster).iter().filter(|(_, it)| it.cluster_key != own_key) {
+            warnings.push(format!(
+                "the site cannot decrypt the keys of the group {group}, because its age key has changed; run `windlass \
+                 key-group add {group} {name}`, and export again"
+            ));
+        }
         if let Some(hold) = LocalHold::of_cluster(&cluster) {
             warnings.push(format!("{}; run `windlass-agent resume` there before the import", hold.message()));
         }
-        Self { cluster: name.to_owned(), recipient, groups, image_fields: BTreeMap::new(), warnings }
+        Self { cluster, image_fields: BTreeMap::new(), warnings }
     }
 
     /// Remembers the fields of custom resources that look like images.
@@ -78,27 +73,26 @@ impl Forecast {
 
     /// Checks that the site may have a key for the SOPS files in the manifests of an Application.
     pub(super) fn check_keys(&mut self, state: &State, assignment: &Assignment, manifests: &[Value]) {
-        let files: Vec<&Value> = manifests.iter().filter_map(|manifest| json::at(manifest, &[FILES_FIELD])).collect();
-        if files.is_empty() {
+        let mut encrypted = manifests.iter().filter(|manifest| manifest.get(FILES_FIELD).is_some()).peekable();
+        if encrypted.peek().is_none() {
             return;
         }
         let project = &assignment.policy.permitted.project;
-        let object = state.object(&state.control_key(Kind::AppProject, project));
-        let policy = object.and_then(|it| SopsPolicy::of_project(&it.value()).ok()).unwrap_or_default();
-        let may_decrypt = policy.sources().any(|(source, _)| match source {
-            // A SOPS file lists its age recipients in plain text.
-            KeySource::Cluster => files.iter().all(|file| file.to_string().contains(&self.recipient)),
-            KeySource::Group(group) => self.groups.contains_key(&group),
-            // Only the site can read its Secrets.
-            KeySource::Secret { .. } => true,
+        let value = |key: ObjectKey| state.object(&key).map(|record| record.value()).unwrap_or_default();
+        let policy = SopsPolicy::of_project(&value(state.control_key(Kind::AppProject, project))).unwrap_or_default();
+        let group = |name: &str| value(state.control_key(Kind::ConfigMap, format!("{GROUP_RECORD_PREFIX}{name}")));
+        let keys = ClusterKeys::of(&policy, &self.cluster, group);
+        let undecryptable = encrypted.find_map(|resource| {
+            let mut files = attached_files(resource).flatten();
+            files.find(|file| !policy.permits_kind(resource) || keys.as_ref().is_some_and(|it| !it.can_decrypt(file)))
         });
-        if !may_decrypt {
+        if let Some(file) = undecryptable {
             self.warnings.push(format!(
-                "the site cannot decrypt the SOPS files of {}, because it has no key for them that the project \
-                 {project} permits; run `windlass key-group add GROUP {cluster}`, or encrypt them for `windlass cluster \
-                 recipients {cluster}`",
+                "the site cannot decrypt {} of {}, because it has no key that the project {project} permits for it; run \
+                 `windlass key-group add GROUP {cluster}`, or encrypt it for `windlass cluster recipients {cluster}`",
+                file.path(),
                 assignment.application,
-                cluster = self.cluster
+                cluster = manifest::name(&self.cluster)
             ));
         }
     }

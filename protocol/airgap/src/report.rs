@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_encryption::Recipient;
 use windlass_formats::time::Millis;
-use windlass_model::ids::{Digest, Epoch, Generation};
+use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
 use windlass_protocol::{
     history::{HistoryClaim, RunningApplication},
     message::{Detail, FACTS_BYTES_MAX, RECEIPT_BYTES_MAX},
@@ -34,6 +34,10 @@ use crate::export::ExportOrder;
 pub const REPORT_BYTES_MAX: usize = 48 * 1024 * 1024;
 /// The maximum number of statuses in a report. It allows a deletion and an orphan next to each Application.
 pub const STATUSES_MAX: usize = 5_000;
+/// The maximum size in bytes of a site's snapshot, which a hub stores as one blob. A larger one is omitted.
+pub const SNAPSHOT_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The key in a report's facts with the [`key_group_tag`] of each key group that the site has, by the group's name.
+pub const KEY_GROUPS_FACT: &str = "keyGroups";
 /// The maximum number of checks of one Application.
 const CHECKS_MAX: usize = 30;
 /// The maximum size in bytes of a name or a revision.
@@ -81,6 +85,18 @@ pub struct SiteReport {
     /// The newest actions of users at the site, oldest first, including those that earlier reports listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub actions: Vec<SiteAction>,
+    /// The Application and the start time of the newest syncs that users at the site requested.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub user_syncs: Vec<(NamespacedName, Millis)>,
+    /// The engine's `SiteSnapshot` as JSON, from which the hub plans the next import. Older agents omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<String>,
+}
+
+/// Returns the identifier of one cluster's encrypted copy of the keys of a key group.
+#[must_use]
+pub fn key_group_tag(wrapped: &str) -> String {
+    Digest::of(wrapped.as_bytes()).short()
 }
 
 /// The JSON of a report file.
@@ -161,7 +177,10 @@ impl SiteReport {
 
     fn validate(&self) -> Result<(), ReportError> {
         let is_short = |it: &SiteAction| it.application.to_string().len().max(it.revision.len()) <= NAME_BYTES_MAX;
+        let has_short_names = self.user_syncs.iter().all(|(name, _)| name.to_string().len() <= NAME_BYTES_MAX);
         let fields = [
+            ("userSyncs", self.user_syncs.len() <= SITE_ACTIONS_MAX && has_short_names),
+            ("snapshot", self.snapshot.as_ref().is_none_or(|text| text.len() <= SNAPSHOT_BYTES_MAX)),
             ("actions", self.actions.len() <= SITE_ACTIONS_MAX && self.actions.iter().all(is_short)),
             ("cluster", !self.cluster.is_empty() && self.cluster.len() <= NAME_BYTES_MAX),
             ("number", self.number > 0),

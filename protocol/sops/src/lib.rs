@@ -20,6 +20,7 @@
 //! - Key groups (`hub/cli/src/command/key_group.rs`) are a ConfigMap and Cluster annotations, so `State::apply` does
 //!   not know them.
 
+mod cluster_keys;
 mod decrypt;
 mod emit;
 mod error;
@@ -32,6 +33,7 @@ mod shamir;
 mod tree;
 
 pub use crate::{
+    cluster_keys::{ClusterKeys, GROUP_FINGERPRINTS},
     decrypt::{DataKeys, DecryptedFile, NAMESPACES_KEY},
     error::{FileError, ResourceError, SopsError},
     file::{CIPHERTEXT_START, Format, SopsFile},

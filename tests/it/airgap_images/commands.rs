@@ -60,20 +60,42 @@ impl RoundTrip {
         Ok(())
     }
 
-    async fn enrol(&self, repository: &GitRepo) -> Result<()> {
-        let printed = self.run("windlass cluster add plant --air-gapped").await?;
+    /// Enrols a site, and assigns it an Application with the manifests in `path`.
+    async fn enrol(&self, repository: &GitRepo, site: &str, path: &str) -> Result<()> {
+        let printed = self.run(&format!("windlass cluster add {site} --air-gapped")).await?;
         let command = printed.lines().find(|line| line.starts_with("windlass-agent ")).context("no command")?;
-        self.run(&command.replace("/var/lib/windlass-agent", "windlass-agent-plant")).await?;
-        self.run("windlass airgap import plant.report").await?;
+        self.run(&command.replace("/var/lib/windlass-agent", &format!("windlass-agent-{site}"))).await?;
+        self.run(&format!("windlass airgap import {site}.report")).await?;
         let application = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
-            "metadata": {"name": "web", "namespace": "argocd"},
+            "metadata": {"name": path, "namespace": "argocd"},
             "spec": {
-                "project": "default", "source": {"repoURL": repository.url(), "path": "web", "targetRevision": "main"},
-                "destination": {"name": "plant", "namespace": "web"}, "syncPolicy": automated(true, true),
+                "project": "default", "source": {"repoURL": repository.url(), "path": path, "targetRevision": "main"},
+                "destination": {"name": site, "namespace": "web"}, "syncPolicy": automated(true, true),
             },
         });
         self.hub.apply(&application).await
+    }
+
+    /// Checks that a site whose image does not exist is omitted from an export, which the other site can import.
+    async fn omits_a_site_without_its_image(&self, repository: &GitRepo) -> Result<()> {
+        let address = &self.both.central.address;
+        let spec = json!({"containers": [{"name": "lost", "image": format!("{address}/lost:1")}]});
+        let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "lost"}, "spec": spec});
+        repository.write("lost/pod.yaml", &pod.to_string())?;
+        repository.commit_and_push("lost")?;
+        self.enrol(repository, "mill", "lost").await?;
+        wait_until(WAIT_DEADLINE, "the manifests of the second site", async || {
+            Ok(self.run("windlass app manifests lost").await?.contains("lost:1").then_some(()))
+        })
+        .await?;
+        let export = format!(
+            "windlass airgap export --cluster mill --cluster plant -o both --images --skip-image registry.invalid/* \
+             --plain-http {address}"
+        );
+        self.refuses(&export, "omits these clusters, because of the errors above: mill").await?;
+        self.run("windlass-agent import both --data windlass-agent-plant --skip-images --dry-run").await?;
+        self.refuses("windlass-agent import both --data windlass-agent-mill --skip-images", "foreign").await
     }
 
     fn commit(&self, repository: &GitRepo, tag: &str) -> Result<String> {
@@ -114,13 +136,15 @@ fn images_reach_the_site_in_bounded_memory_and_are_not_sent_twice() -> Result<()
         let git = GitServer::temporary().await?;
         let repository = git.create("plants")?;
         trip.commit(&repository, "1")?;
-        trip.enrol(&repository).await?;
+        trip.enrol(&repository, "plant", "web").await?;
         let web = both.mirrored("web");
         let import = |export: &str| format!("windlass-agent import {export} --data windlass-agent-plant");
-        let push = |export: &str| format!("{} --registry {}", import(export), both.site_url());
+        let push_all = |export: &str| format!("{} --registry {}", import(export), both.site_url());
+        let push = |export: &str| format!("{} --skip-image registry.invalid/*", push_all(export));
 
         trip.export("one", "1", "").await?;
         trip.refuses(&import("one"), "--registry").await?;
+        trip.refuses(&push_all("one"), "nor in the site's registry: registry.invalid/proxy").await?;
         trip.run(&format!("{} --dry-run", push("one"))).await?;
         ensure!(both.site.pull(&web, "1").await.is_err(), "a dry run has pushed the image");
         ensure!(trip.run(&push("one")).await?.contains("hosts.toml"));
@@ -147,6 +171,6 @@ fn images_reach_the_site_in_bounded_memory_and_are_not_sent_twice() -> Result<()
 
         trip.export("full", "2", " --full").await?;
         ensure!(both.layer_file("full", base).exists());
-        Ok(())
+        Box::pin(trip.omits_a_site_without_its_image(&repository)).await
     }))
 }

@@ -155,7 +155,13 @@ impl Operations {
         if let Some(id) = requested_id(&cause) {
             record.edit_lazily().last_requested = id;
         }
-        record_start(inputs, record.edit_lazily(), cause, bundle, inputs.time.offset.apply(now), 0);
+        let started_at = inputs.time.offset.apply(now);
+        if is_of_site(&cause) || (cause == Cause::Automatic && super::site_rollback::is_requested_and_due(record)) {
+            let syncs = &mut record.edit_lazily().user_syncs;
+            syncs.drain(..syncs.len().saturating_sub(crate::site::USER_SYNCS_MAX - 1));
+            syncs.push(started_at);
+        }
+        record_start(inputs, record.edit_lazily(), cause, bundle, started_at, 0);
         record.save_before_change();
         (self.current, self.began_at) = (Some(Operation::default()), Some(now));
     }

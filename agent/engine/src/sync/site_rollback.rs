@@ -1,8 +1,9 @@
 //! Rolls back a release at an air-gapped site, where the hub's decision would take days to arrive.
 //!
 //! Invariant: a rollback restores the newest other version that was healthy at this site, and lasts until the hub
-//! releases other manifests, a sync is requested, or a user cancels it. Restarts and repeated imports do not end it. The rest of
-//! the reconciler sees an ordinary assignment that releases the earlier version, and the hub sees a failed sync.
+//! releases other manifests, or a user requests a sync or cancels it. Restarts and repeated imports do not end it. The
+//! rest of the reconciler sees an ordinary assignment that releases the earlier version, and the hub sees a
+//! failed sync.
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
@@ -23,7 +24,7 @@ use super::{
 };
 use crate::{
     resume::StopReason,
-    site::{ReleaseTrial, SiteReleases, SiteRollback, SiteVersion},
+    site::{ReleaseTrial, SiteReleases, SiteRollback, SiteVersion, is_by_step},
     status::StatusView,
 };
 
@@ -60,6 +61,9 @@ pub struct SiteRollbackView {
     pub previous: Option<String>,
     /// The progress of the rollback, or `None` if the Application is not rolled back.
     pub progress: Option<SiteRollbackProgress>,
+    /// Whether only a user's sync deploys the released revision.
+    #[serde(default)]
+    pub needs_sync: bool,
 }
 
 /// The progress of a rollback at the site.
@@ -130,6 +134,15 @@ impl SiteRollbacks {
                 && let Some((site, released)) = record.edit().site.as_mut().zip(assignment.released.clone())
             {
                 (site.ordinal, site.current.bundle) = (assignment.ordinal, released);
+            }
+            // A rollout's request for the same manifests is reported as failed, like the one before the rollback.
+            if let Some(id) = assignment.operation.as_ref().filter(|it| is_by_step(it)).map(|it| it.id) {
+                record.update(|point| {
+                    let rollback = point.site.as_mut().and_then(|site| site.rollback.as_mut());
+                    let Some(rollback) = rollback.filter(|rollback| rollback.operation < id) else { return false };
+                    rollback.operation = id;
+                    true
+                });
             }
             self.replaced = Some(Box::new(assignment));
             return rolled_back;
@@ -389,6 +402,7 @@ pub(super) fn describe(inputs: &Inputs, record: &Record, progress: SyncProgress)
         released: site.current.bundle.revision.clone(),
         previous: site.previous.as_ref().map(|version| version.bundle.revision.clone()),
         progress: site.rollback.as_ref().map(|rollback| rollback_progress(inputs, record, progress, rollback)),
+        needs_sync: inputs.assignment.policy.automated.is_none() && inputs.pending_request(record).is_none(),
     })
 }
 

@@ -143,16 +143,45 @@ fn a_requested_sync_ends_a_rollback() {
 
 #[test]
 fn a_rollback_outlasts_another_release_of_the_same_manifests() {
+    for is_automated in [true, false] {
+        let mut site = Site::new(is_automated, POLICY);
+        site.import(&[deployment("web", "good:1")]);
+        assert!(site.driver.reconciler.roll_back_at_site("test", site.driver.now));
+        site.settle();
+        site.import(&[deployment("web", "good:1")]);
+        site.restart();
+        site.settle();
+        assert_eq!((site.image().as_str(), site.progress()), ("good:0", Some(SiteRollbackProgress::Applied)));
+        let (operation, requested) = (site.driver.status().operation.unwrap(), &site.driver.assignment.operation);
+        assert_eq!((operation.id, operation.phase), (requested.as_ref().map(|it| it.id), OperationPhase::Failed));
+        site.import(&[deployment("web", "good:2")]);
+        assert_eq!((site.image().as_str(), site.progress()), ("good:2", None));
+    }
+}
+
+#[test]
+fn only_a_users_rollback_is_recorded_as_a_users_sync() {
     let mut site = Site::new(true, POLICY);
-    site.import(&[deployment("web", "good:1")]);
+    site.import(&[deployment("web", "bad:1")]);
+    site.import(&[deployment("web", "good:2")]);
+    assert!(site.driver.reconciler.resume_point().user_syncs.is_empty());
     assert!(site.driver.reconciler.roll_back_at_site("test", site.driver.now));
     site.settle();
-    site.import(&[deployment("web", "good:1")]);
-    site.restart();
-    site.settle();
-    assert_eq!((site.image().as_str(), site.progress()), ("good:0", Some(SiteRollbackProgress::Applied)));
-    site.import(&[deployment("web", "good:2")]);
-    assert_eq!((site.image().as_str(), site.progress()), ("good:2", None));
+    assert_eq!(site.driver.reconciler.resume_point().user_syncs.len(), 1);
+}
+
+#[test]
+fn a_cancelled_rollback_needs_a_sync_without_automation() {
+    for (is_automated, image) in [(true, "good:1"), (false, "good:0")] {
+        let mut site = Site::new(is_automated, POLICY);
+        site.import(&[deployment("web", "good:1")]);
+        assert!(site.driver.reconciler.roll_back_at_site("test", site.driver.now));
+        site.settle();
+        assert!(site.driver.reconciler.cancel_site_rollback());
+        assert_eq!(site.driver.reconciler.site_rollback().unwrap().needs_sync, !is_automated);
+        site.settle();
+        assert_eq!(site.image(), image);
+    }
 }
 
 #[test]

@@ -3,11 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
-use windlass_engine::Packed;
+use windlass_engine::{
+    Packed,
+    site::plan::{ApplicationChange, ImportEffects, bundle_to_apply},
+};
 use windlass_model::{images, sops::FILES_FIELD};
 use windlass_protocol::message::BundleRef;
 
-use super::changes::{ApplicationChange, ImportEffects, manifest, resources};
+use super::changes::{manifest, resources};
 use crate::{
     checkpoint::Checkpoint,
     executor::decryption::{Decrypter, DecryptionContext},
@@ -32,8 +35,7 @@ pub(super) async fn find(site: &Site, effects: ImportEffects) -> anyhow::Result<
     let port = site.running.as_ref().map(|running| Arc::clone(&running.port));
     let (mut decrypter, mut problems) = (Decrypter::new(port, Arc::clone(&site.identity)), Vec::new());
     for assignment in assignments {
-        let requested = assignment.operation.as_ref().and_then(|operation| operation.bundle.clone());
-        let (bundle, limits) = (requested.or_else(|| assignment.released.clone()), site.config.limits.clone());
+        let (bundle, limits) = (bundle_to_apply(&assignment).cloned(), site.config.limits.clone());
         let read = site.checkpoint.run(move |disk| Ok(encrypted_manifests(disk, bundle.as_ref(), &limits))).await?;
         let problem = match read {
             Ok(manifests) if manifests.is_empty() => None,

@@ -127,8 +127,18 @@ impl ApiServer {
         mut report: SiteReport,
     ) -> Result<(), ApiError> {
         self.compare_site_history(request, &header, &mut report).await?;
-        let details = prepare_statuses(&mut report, self.context.replica.time_of_day());
+        let replica = &self.context.replica;
+        let has_deliveries = replica.state().has(Feature::SiteDeliveries);
+        let mut details = prepare_statuses(&mut report, replica.time_of_day());
+        let snapshot = report.snapshot.take().filter(|_| has_deliveries).map(String::into_bytes);
+        let digest = snapshot.as_deref().map(Digest::of);
+        details.extend(digest.zip(snapshot));
         let _leases = self.context.backend.store_details(details).await?;
+        if has_deliveries {
+            let syncs = std::mem::take(&mut report.user_syncs).into_iter().collect();
+            let listed = DeliveryChange::Listed { report: header.clone(), snapshot: digest, syncs };
+            replica.propose(&request.subject, &request.source, Vec::new(), listed.command(&header.cluster)).await?;
+        }
         let SiteReport { applications, created_at, recipient, facts, inventory, export, actions, .. } = report;
         let mut parts = 0_u32;
         for statuses in split_statuses(applications) {
@@ -136,8 +146,7 @@ impl ApiServer {
             self.propose_for_site(request, command).await?;
             parts += 1;
         }
-        let replica = &self.context.replica;
-        if replica.state().has(Feature::SiteDeliveries) {
+        if has_deliveries {
             let export = export.map(|order| (order.epoch, order.sequence));
             let mut commands = replica.state().site_action_commands(&header, &actions);
             commands.push(DeliveryChange::Imported { report: header.clone(), export }.command(&header.cluster));

@@ -217,7 +217,10 @@ fn message(cluster: ClusterRef<'_>) -> String {
     let hold = LocalHold::of_cluster(object).map(|hold| hold.message());
     let schedule = cluster.status().schedule_error().map(str::to_owned);
     let mode = (ClusterMode::of_cluster(object) == ClusterMode::Observe).then(|| "observe mode".to_owned());
-    mode.into_iter().chain(pause).chain(hold).chain(schedule).chain(problem).collect::<Vec<_>>().join("; ")
+    let site = cluster.status().air_gap();
+    let delay = if site.needs_export() || site.awaits_report() { " (may not have reached the site)" } else { "" };
+    let stops = mode.into_iter().chain(pause).map(|stop| stop + delay);
+    stops.chain(hold).chain(schedule).chain(problem).collect::<Vec<_>>().join("; ")
 }
 
 fn agent_problem(cluster: ClusterRef<'_>) -> String {

@@ -3,6 +3,7 @@
 //! Private keys never reach the hub unencrypted. A ConfigMap records the group's public key, and an annotation of each member
 //! Cluster contains the private keys, encrypted to that cluster's agent.
 
+mod delivery;
 mod entitlement;
 mod key_file;
 
@@ -29,7 +30,7 @@ use windlass_model::{
     status::RECIPIENT,
     views::ClusterRef,
 };
-use windlass_sops::fingerprint;
+use windlass_sops::{GROUP_FINGERPRINTS, fingerprint};
 
 pub(super) use self::entitlement::{is_key_group, keep_membership};
 use self::{
@@ -242,6 +243,7 @@ impl GroupName {
         let mut data = Value::Object(holders.iter().map(|it| holder(it, epoch)).collect());
         json::set(&mut data, &[RECIPIENT], keys.recipient(keys.generation()).into());
         json::set(&mut data, &["generation"], keys.generation().to_string().into());
+        json::set(&mut data, &[GROUP_FINGERPRINTS], keys.fingerprints().into());
         let current = roster(holders);
         if !keys.removed.is_empty() || keys.roster.keys().any(|name| !current.contains_key(name)) {
             json::set(&mut data, &[ROTATION_DUE], "true".into());
@@ -275,9 +277,14 @@ impl GroupName {
 
     async fn add(&self, client: &Client, keys: &GroupKeys, clusters: &[Value], output: &mut Output) -> Result<()> {
         let recipients = clusters.iter().map(recipient_of).collect::<Result<Vec<_>>>()?;
-        for (cluster, recipient) in clusters.iter().map(manifest::name).zip(recipients) {
+        for (object, recipient) in clusters.iter().zip(recipients) {
+            let (cluster, delay) = (manifest::name(object), delivery::delay_note(object));
             self.annotate(client, cluster, Some(serde_json::to_string(&keys.wrap(cluster, &recipient)?)?)).await?;
-            output.line(format!("cluster '{cluster}' has key {} of group '{}'", keys.generation(), self.name))?;
+            output.line(format!(
+                "cluster '{cluster}' has key {} of group '{}'{delay}",
+                keys.generation(),
+                self.name
+            ))?;
         }
         Ok(())
     }
@@ -376,9 +383,9 @@ async fn remove(
         json::set(&mut data, &[ROTATION_DUE], "true".into());
         client.patch(&group.path(client).await?, &json!({"data": data})).await?;
     }
-    for cluster in members.iter().map(manifest::name) {
+    for (cluster, delay) in members.iter().map(|it| (manifest::name(it), delivery::delay_note(it))) {
         group.annotate(client, cluster, None).await?;
-        output.line(format!("cluster '{cluster}' removed from group '{name}'"))?;
+        output.line(format!("cluster '{cluster}' removed from group '{name}'{delay}"))?;
     }
     output.print_message(format!(
         "A removed cluster may have kept the keys and the decrypted values. Run `windlass key-group rotate {name}`, then change \
@@ -427,11 +434,16 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
         let describe = |cluster: &Value, membership: &GroupMembership| {
             let is_current = membership.generation >= generation(record)
                 && membership.cluster_key == fingerprint(ClusterRef::new(cluster).status().recipient());
-            let note = if is_current { "" } else { " (outdated)" };
+            let note = if delivery::is_undelivered(cluster, name, membership) { " (undelivered)" } else { "" };
+            let note = if is_current { note } else { " (outdated)" };
             let note = if is_unconfirmed(record, cluster) { " (unconfirmed)" } else { note };
             format!("{}{note}", manifest::name(cluster))
         };
-        let members = memberships.iter().filter_map(|(cluster, groups)| Some(describe(cluster, groups.get(name)?)));
+        let members = memberships.iter().filter_map(|(cluster, groups)| match groups.get(name) {
+            Some(membership) => Some(describe(cluster, membership)),
+            None => delivery::has_reported_keys(cluster, name)
+                .then(|| format!("{} (removal undelivered)", manifest::name(cluster))),
+        });
         let current = memberships.iter().filter(|(_, groups)| groups.contains_key(name));
         let current: BTreeSet<&str> = current.map(|(cluster, _)| manifest::name(cluster)).collect();
         let is_due = |key: &String| {

@@ -5,7 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use windlass_protocol::site_status::{SITE_ACTIONS_MAX, SiteAction};
+use windlass_model::ids::NamespacedName;
+use windlass_protocol::{
+    message::OperationReport,
+    site_status::{SITE_ACTIONS_MAX, SiteAction},
+};
 
 use super::{AirGapCommand, DeliveryChange, ReportHeader, SiteDelivery};
 use crate::{
@@ -27,7 +31,24 @@ impl SiteDelivery {
     }
 }
 
+/// Returns the name under which the actions at the site with this name are recorded.
+fn site_user(cluster: &str) -> String {
+    format!("site:{cluster}")
+}
+
 impl State {
+    /// Returns the user to show for an operation that a user started at the site with this UID.
+    pub(crate) fn site_initiator(
+        &self,
+        cluster: &str,
+        application: &NamespacedName,
+        operation: &OperationReport,
+    ) -> Option<String> {
+        let syncs = &self.site_delivery(cluster).filter(|_| operation.id.is_none())?.user_syncs;
+        let site = self.cluster(cluster).filter(|_| syncs.contains(&(application.clone(), operation.started_at)))?;
+        Some(site_user(&site.name))
+    }
+
     fn unaudited<'a>(&self, cluster: &str, actions: &'a [SiteAction]) -> Vec<&'a SiteAction> {
         let audited = self.site_delivery(cluster).into_iter().flat_map(|record| &record.audited_actions);
         let mut known: BTreeSet<u64> = audited.copied().collect();
@@ -61,7 +82,7 @@ impl AirGapCommand {
                 format!("Cluster {}", site.name)
             };
             AuditEvent {
-                subject: format!("site:{}", site.name),
+                subject: site_user(&site.name),
                 address: String::new(),
                 verb: action.kind.verb().to_owned(),
                 object,

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
 use windlass_protocol::{message::BundleRef, site_status::SiteAction};
 use windlass_rollout::Named;
@@ -51,6 +52,12 @@ pub struct SiteDelivery {
     pub(crate) replaced_keys: Vec<Digest>,
     /// The identifiers of the site's actions that the audit log has, oldest first.
     pub(crate) audited_actions: Vec<u64>,
+    /// The digest of the blob with the snapshot in the site's last report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Digest>,
+    /// The Application and the start time of each sync that the last report attributes to a user at the site.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) user_syncs: BTreeSet<(NamespacedName, Millis)>,
 }
 
 /// A release that the site may still import.
@@ -84,6 +91,8 @@ pub enum DeliveryChange {
     Imported { report: ReportHeader, export: Option<ExportNumber> },
     /// Audits the actions of the site's users that the audit log lacks.
     Acted { report: ReportHeader, actions: Vec<SiteAction> },
+    /// Records the snapshot and the users' syncs in a report. It precedes the report's statuses.
+    Listed { report: ReportHeader, snapshot: Option<Digest>, syncs: BTreeSet<(NamespacedName, Millis)> },
 }
 
 impl DeliveryChange {
@@ -216,6 +225,12 @@ impl State {
     /// Returns the UIDs of the air-gapped clusters.
     pub fn air_gapped_clusters(&self) -> impl Iterator<Item = &str> {
         self.air_gaps.iter().filter(|(_, record)| record.is_active).map(|(uid, _)| uid.as_str())
+    }
+
+    /// Returns whether a key is enrolled for an air-gapped cluster other than the one with this UID.
+    pub(crate) fn is_key_of_other_site(&self, cluster: &str, key: Digest) -> bool {
+        let has_key = |uid: &str| self.cluster(uid).is_some_and(|record| record.key == Some(key));
+        self.air_gapped_clusters().any(|uid| uid != cluster && has_key(uid))
     }
 
     /// Returns why a key cannot be enrolled for the cluster with this UID, or `None` if it can.

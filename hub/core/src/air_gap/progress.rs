@@ -18,6 +18,8 @@ use crate::{
 
 /// The maximum number of changed parts that the reason for an export names.
 const NAMED_PARTS_MAX: usize = 8;
+const UNRECORDED: &str = "the hub has no record of the site's keys and settings, because nothing was exported \
+                          since the site enrolled or became air-gapped, or since Windlass was upgraded";
 const UNCONFIRMED_EXPORT: &str = "no report shows that the site has imported the last export";
 
 impl AirGapRecord {
@@ -127,7 +129,7 @@ impl State {
         parts.extend(has_due_deletion.then_some("deletions"));
         match self.site_delivery(uid).map(|record| (&record.wanted, &record.sent)) {
             Some((Some(wanted), Some(sent))) => parts.extend(wanted.changes_since(sent).take(NAMED_PARTS_MAX)),
-            Some((Some(_), None)) => return Some("no export has recorded the site's keys and settings".to_owned()),
+            Some((Some(_), None)) => return Some(UNRECORDED.to_owned()),
             _ => {}
         }
         (!parts.is_empty()).then(|| format!("changed since the last export: {}", parts.join(", ")))

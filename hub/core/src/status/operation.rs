@@ -38,6 +38,8 @@ pub(crate) struct OperationUpdate {
     pub(crate) is_known: bool,
     /// When the agent sent the report, by its own clock; zero if unknown.
     pub(crate) sent_at: Millis,
+    /// The user to show, if the operation was requested at an air-gapped site.
+    pub(crate) site_user: Option<String>,
 }
 
 /// Argo CD's message for an operation that a user terminated.
@@ -99,6 +101,10 @@ pub(crate) fn record_report(
         ApplicationStatus::new(status).operation_state().as_json().filter(|_| is_same(status, reported, is_stamped));
     let known = known.cloned().unwrap_or_default();
     let mut operation = operation(&known, standing, report);
+    if let Some(user) = &reported.site_user {
+        json::set(&mut operation, &["initiatedBy"], json!({"username": user}));
+        json::remove(&mut operation, &["sync", "prune"]);
+    }
     let mut times = OperationTimes::as_reported(report);
     if let Some(now) = Millis::parse_rfc3339(now).filter(|_| is_stamped && reported.sent_at != Millis::default()) {
         times = OperationTimes::stamped(report, reported.sent_at, now, &known);

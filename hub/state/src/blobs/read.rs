@@ -46,9 +46,14 @@ impl Bundles {
 
     /// Returns an agent's detailed status report, or `None` if it is invalid or no reachable hub has it.
     pub async fn fetch_detail(&self, digest: Digest) -> Option<Detail> {
+        self.fetch_json(digest).await
+    }
+
+    /// Returns a JSON document that an agent has reported, or `None` if it is invalid or no reachable hub has it.
+    pub async fn fetch_json<T: serde::de::DeserializeOwned + Send + 'static>(&self, digest: Digest) -> Option<T> {
         let read = || {
             let this = self.clone();
-            blocking(move || Ok(this.detail_text(&digest).map(|text| serde_json::from_str::<Detail>(&text).ok())))
+            blocking(move || Ok(this.detail_text(&digest).map(|text| serde_json::from_str::<T>(&text).ok())))
         };
         if let Some(detail) = read().await.ok()? {
             return detail;

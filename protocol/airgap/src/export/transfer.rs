@@ -28,6 +28,8 @@ pub struct ExportPreview {
     pub new_images: BTreeSet<String>,
     /// The fields of custom resources that look like images and are not in `images`, each with its value.
     pub unlisted_images: Vec<String>,
+    /// One line for each effect of the import, according to the site's last report. Older agents report too little.
+    pub changes: Vec<String>,
     /// The problems that the import will have, according to the site's last report.
     pub warnings: Vec<String>,
     /// The image layers that the site's latest report confirmed.

@@ -42,6 +42,7 @@ fn a_sync_at_the_site_deploys_the_release_and_repeats_no_request_of_the_hub() {
     assert_eq!(site.image(), "good:1");
     let operation = site.driver.reconciler.site_sync().unwrap();
     assert_eq!((operation.id, operation.phase), (None, OperationPhase::Succeeded));
+    assert_eq!(site.driver.reconciler.resume_point().user_syncs, [operation.started_at]);
     site.driver.release(&[deployment("web", "good:2")]);
     site.restart();
     site.settle();

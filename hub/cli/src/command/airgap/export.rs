@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::{ArgGroup, Args};
 use http_body_util::BodyExt as _;
 use windlass_airgap::export::{
-    ExportPreview, ExportRequest, ExportWriter, Frame, FrameDecoder, PART_BYTES_MAX, SiteIndex,
+    ExportPreview, ExportRequest, ExportWriter, Frame, FrameDecoder, PART_BYTES_MAX, SiteIndex, WriteError,
 };
 use windlass_model::{
     images::IMAGES_ANNOTATION,
@@ -56,40 +56,24 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
     let mut images = ImageExport::new(options.images, &options.output)?;
     let mut writer = ExportWriter::create(&options.output, part_bytes)?;
     let mut table = Table::new(&["CLUSTER", "EXPORT", "APPS", "INCLUDED", "OMITTED"]);
-    let (mut deletions, mut warnings, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut deletions, mut notes, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for cluster in &clusters {
-        let mut request = ExportRequest { full: options.full, ..ExportRequest::default() };
-        let site = preview(client, cluster).await.with_context(|| format!("cannot export cluster '{cluster}'"))?;
-        warnings
-            .extend(site.warnings.iter().map(|warning| format!("warning: cluster '{cluster}': {}", clean(warning))));
-        if images.is_none() && !site.image_layers.is_empty() && !site.new_images.is_empty() {
-            warnings.push(missing_images_message(cluster, &site.new_images));
-        }
-        if let Some(images) = &mut images {
-            let fields = site.unlisted_images.iter().map(|field| clean(field));
-            warnings.extend(fields.map(|field| {
-                format!(
-                    "warning: cluster '{cluster}': {field} is not exported; if it is an image, list it in the \
-                     annotation {IMAGES_ANNOTATION}"
-                )
-            }));
-            let packed = images.pack(site, &mut request, output);
-            match Box::pin(packed).await.with_context(|| format!("cannot export the images of cluster '{cluster}'")) {
-                Ok(()) => {}
-                // Without any site, the directory stays unfinished, and the command can be repeated with it.
-                Err(error) if failed.len() + 1 == clusters.len() => return Err(error),
-                Err(error) => {
-                    output.print_message(clean(&format!("{error:#}")));
-                    failed.push(cluster.as_str());
-                    continue;
-                }
+        let site = SiteExport { client, cluster, is_full: options.full };
+        match Box::pin(site.write(&mut writer, images.as_mut(), output)).await {
+            Ok((index, site_notes)) => {
+                notes.extend(site_notes);
+                deletions.extend(index.desired.tombstones.iter().map(|it| deletion_message(cluster, it)));
+                let counts = [index.desired.assignments.len(), index.blobs.len(), index.omitted.len()];
+                let cells = [index.cluster, index.order.to_string()];
+                table.row(cells.into_iter().chain(counts.map(|count| count.to_string())));
+            }
+            // Without any site, the directory stays unfinished, and the command can be repeated with it.
+            Err(error) if failed.len() + 1 == clusters.len() || error.is::<WriteError>() => return Err(error),
+            Err(error) => {
+                output.print_message(clean(&format!("{error:#}")));
+                failed.push(cluster.as_str());
             }
         }
-        let index = download(client, cluster, &request, &mut writer).await;
-        let index = index.with_context(|| format!("cannot export cluster '{cluster}'"))?;
-        deletions.extend(index.desired.tombstones.iter().map(|it| deletion_message(cluster, it)));
-        let counts = [index.desired.assignments.len(), index.blobs.len(), index.omitted.len()];
-        table.row([index.cluster, index.order.to_string()].into_iter().chain(counts.map(|count| count.to_string())));
     }
     if let Some(images) = images {
         images.finish(output)?;
@@ -99,8 +83,8 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
     for deletion in deletions {
         output.line(deletion)?;
     }
-    for warning in warnings {
-        output.print_message(warning);
+    for note in notes {
+        output.print_message(note);
     }
     output.print_message(format!(
         "wrote the export to {}, with {bytes} bytes of manifests; carry the directory to each site, and run \
@@ -108,11 +92,52 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
         options.output.display()
     ));
     if !failed.is_empty() {
-        let message =
-            format!("the export omits these clusters, whose images could not be pulled: {}", failed.join(", "));
+        let message = format!("the export omits these clusters, because of the errors above: {}", failed.join(", "));
         return Err(Failure::new(message).into());
     }
     Ok(())
+}
+
+/// The export of one site.
+struct SiteExport<'a> {
+    client: &'a Client,
+    cluster: &'a str,
+    is_full: bool,
+}
+
+impl SiteExport<'_> {
+    /// Adds the site to the export. Returns its index, and the changes and warnings to print.
+    async fn write(
+        &self,
+        writer: &mut ExportWriter,
+        images: Option<&mut ImageExport>,
+        output: &mut Output,
+    ) -> Result<(SiteIndex, Vec<String>)> {
+        let (client, cluster) = (self.client, self.cluster);
+        let mut request = ExportRequest { full: self.is_full, ..ExportRequest::default() };
+        let site = preview(client, cluster).await.with_context(|| format!("cannot export cluster '{cluster}'"))?;
+        let mut notes = Vec::new();
+        if !site.changes.is_empty() {
+            notes.push(format!("cluster '{cluster}': changes since its last report:"));
+            notes.extend(site.changes.iter().map(|change| format!("  {}", clean(change))));
+        }
+        notes.extend(site.warnings.iter().map(|warning| format!("warning: cluster '{cluster}': {}", clean(warning))));
+        if let Some(images) = images {
+            notes.extend(site.unlisted_images.iter().map(|field| {
+                format!(
+                    "warning: cluster '{cluster}': {} is not exported; if it is an image, list it in the annotation \
+                     {IMAGES_ANNOTATION}",
+                    clean(field)
+                )
+            }));
+            let packed = Box::pin(images.pack(site, &mut request, output)).await;
+            packed.with_context(|| format!("cannot export the images of cluster '{cluster}'"))?;
+        } else if !site.image_layers.is_empty() && !site.new_images.is_empty() {
+            notes.push(missing_images_message(cluster, &site.new_images));
+        }
+        let index = download(client, cluster, &request, writer).await;
+        Ok((index.with_context(|| format!("cannot export cluster '{cluster}'"))?, notes))
+    }
 }
 
 /// Returns the warning for a site that gets its images from exports, if this one has none.

@@ -64,7 +64,10 @@ impl ImageExport {
         }
         for name in &site.images {
             if self.skipped.iter().any(|glob| glob.matches(name)) {
-                output.print_message(format!("skipped image {}", clean(name)));
+                output.print_message(format!(
+                    "skipped image {}; unless the site's registry has it, pass --skip-image to the import too",
+                    clean(name)
+                ));
                 continue;
             }
             output.print_message(format!("packing image {}", clean(name)));

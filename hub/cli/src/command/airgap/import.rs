@@ -73,7 +73,11 @@ async fn import(client: &Client, file: &Path, options: &Import) -> Result<String
     let answer = client.create(&path, &json!({"report": text, "replaceAgent": options.replace_agent})).await?;
     let number = report.number;
     let newest = json::at(&answer, &["status", "newestNumber"]).and_then(Value::as_u64).unwrap_or(number);
-    Ok(describe(&answer, &cluster, (number, newest), &key.short()))
+    let message = describe(&answer, &cluster, (number, newest), &key.short());
+    if report.is_agent_running || report.applications.is_empty() {
+        return Ok(message);
+    }
+    Ok(format!("{message}; warning: the agent was not running, so the report has the statuses from before it stopped"))
 }
 
 /// Returns the message for the hub's response to a report.

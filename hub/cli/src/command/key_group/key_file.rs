@@ -99,6 +99,11 @@ impl GroupKeys {
         self.key(generation).map(|key| key.recipient().to_string()).unwrap_or_default()
     }
 
+    /// Returns the fingerprints of the public keys, oldest first, separated by spaces.
+    pub(super) fn fingerprints(&self) -> String {
+        self.keys.iter().map(|key| fingerprint(&key.recipient().to_string())).collect::<Vec<_>>().join(" ")
+    }
+
     fn proof(&self, generation: usize, cluster: &str, recipient: &str) -> Option<String> {
         let key = Digest::of(format!("windlass key group membership {}", self.key(generation)?.expose()).as_bytes());
         Some(Digest::keyed(&key.0, format!("{cluster} {recipient}").as_bytes()).to_string())

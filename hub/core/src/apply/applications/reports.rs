@@ -137,8 +137,9 @@ impl Transaction {
             let asked = known.operation.as_ref().filter(|asked| Some(asked.id) == report.id);
             let asked = asked.filter(|_| self.state.has(Feature::ShownOperations));
             let revision = asked.and_then(|asked| asked.bundle.as_ref()).map(|bundle| bundle.revision.clone());
-            let reported =
-                OperationUpdate { report: report.clone(), applied, revision, is_known, sent_at: receipt.observed_at };
+            let site_user = self.state.site_initiator(&known.cluster, &receipt.application, report);
+            let sent_at = receipt.observed_at;
+            let reported = OperationUpdate { report: report.clone(), applied, revision, is_known, sent_at, site_user };
             self.reported.entry(receipt.application.clone()).or_default().push(reported);
         }
     }

@@ -8,7 +8,7 @@ use windlass_model::{
 };
 use windlass_protocol::{
     message::Receipt,
-    site_status::{PAST_SYNCS_MAX, SiteInventory, SiteStatus},
+    site_status::{PAST_SYNCS_MAX, SITE_ACTIONS_MAX, SiteInventory, SiteStatus},
 };
 
 use super::disconnection::with_unknown_status;
@@ -137,6 +137,11 @@ impl Transaction {
                 within_limit(actions.len())?;
                 self.stored_parts(report)?;
                 self.edit_delivery(uid, |record| record.note_actions(actions));
+            }
+            DeliveryChange::Listed { report, snapshot, syncs } => {
+                self.stored_parts(report)?;
+                let syncs = syncs.iter().take(SITE_ACTIONS_MAX).cloned().collect();
+                self.edit_delivery(uid, |record| (record.snapshot, record.user_syncs) = (*snapshot, syncs));
             }
             DeliveryChange::Imported { report, export } => {
                 self.stored_parts(report)?;

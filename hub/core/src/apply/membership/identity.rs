@@ -136,6 +136,14 @@ impl Transaction {
         if token.expires_at < self.wall || other_key {
             return Err(refused());
         }
+        let is_new_key = record.key != Some(key) && self.state.has(Feature::SiteDeliveries);
+        if is_new_key && self.state.is_key_of_other_site(&token.cluster, key) {
+            return Err(Rejection::Identity(
+                "the agent's key is enrolled for another, air-gapped Cluster: delete the agent's data directory and \
+                 identity, and join again"
+                    .to_owned(),
+            ));
+        }
         let redeemed = TokenRecord { redeemed_by: Some(key), ..(*token).clone() };
         self.state.insert_token(*hash, redeemed);
         let same_key = record.key == Some(key);

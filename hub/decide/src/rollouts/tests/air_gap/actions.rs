@@ -1,6 +1,6 @@
 //! Tests that the actions of a site's users are audited once.
 
-use windlass_hub_core::audit;
+use windlass_hub_core::{air_gap::DeliveryChange, audit};
 use windlass_protocol::site_status::{SiteAction, SiteActionKind};
 
 use super::*;
@@ -28,5 +28,26 @@ fn late_lost_repeated_and_interrupted_reports_audit_each_action_once() {
         let records = site.state().decisions_after(0).map(|link| &link.decision).filter(|it| it.by == "site:a");
         let audited: Vec<&str> = records.map(|record| audit::input(record, "changed")).collect();
         assert_eq!(audited, actions(3).iter().map(SiteAction::detail).collect::<Vec<_>>(), "{order:?}");
+    }
+}
+
+#[test]
+fn the_history_names_the_site_for_a_sync_that_a_user_started_there() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    for (number, expected) in [(1, json!({"username": "site:a"})), (2, json!({"automated": true}))] {
+        site.tick();
+        site.commit(&format!("c{number}"));
+        let current = status(&site, Healthy, 1);
+        let started_at = current.current.assignment().unwrap().operation.as_ref().unwrap().started_at;
+        let syncs = (number == 1).then(|| (app("a"), started_at)).into_iter().collect();
+        let snapshot = Digest::of(b"snapshot");
+        let listed = DeliveryChange::Listed { report: header(&site, number), snapshot: Some(snapshot), syncs };
+        site.hub.apply(listed.command("a")).unwrap();
+        site.restart_from_snapshot();
+        import_next(&mut site, current);
+        let shown = site.state().object(&ObjectKey::application(&app("a"))).unwrap().value()["status"].clone();
+        assert_eq!(shown["history"].as_array().unwrap().last().unwrap()["initiatedBy"], expected);
+        assert_eq!(shown["operationState"]["operation"]["initiatedBy"], expected);
+        assert!(site.state().details().any(|digest| digest == snapshot), "the snapshot would be collected");
     }
 }

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use windlass_airgap::export::SiteIndex;
 use windlass_protocol::{
-    message::AgentEnrolment,
+    message::Assignment,
     rules::{ApplicationRules, ClusterRules},
 };
 
+use super::SiteTrust;
+
 /// Returns one line for each change of the root certificates and the hubs' addresses.
-pub(super) fn trust_changes(enrolled: &AgentEnrolment, index: &SiteIndex) -> Vec<String> {
+pub(super) fn trust_changes(old: &SiteTrust, new: &SiteTrust) -> Vec<String> {
     let changes = [
-        (enrolled.roots != index.roots, "The trusted root certificates change."),
-        (!index.hubs.is_empty() && enrolled.hubs != index.hubs, "The addresses of the hubs change."),
+        (old.roots != new.roots, "The trusted root certificates change."),
+        (!new.hubs.is_empty() && old.hubs != new.hubs, "The addresses of the hubs change."),
     ];
     changes.into_iter().filter(|(applies, _)| *applies).map(|(_, line)| line.to_owned()).collect()
 }
@@ -41,6 +42,18 @@ fn entry_changes<T: PartialEq>(subject: &str, old: &BTreeMap<String, T>, new: &B
         Some(format!("{subject} {name}: {change}"))
     };
     names.into_iter().filter_map(line).collect()
+}
+
+/// Returns the changes of an Application's settings. Those that permit deletions are named.
+pub(super) fn policy_changes(old: &Assignment, new: &Assignment) -> Vec<String> {
+    let prunes = |assignment: &Assignment| assignment.policy.automated.is_some_and(|automated| automated.prune);
+    let approval = &new.policy.prune_approval;
+    let changes = [
+        (old.policy != new.policy || old.namespace != new.namespace, "settings changed"),
+        (prunes(new) && !prunes(old), "now prunes automatically"),
+        (approval.is_some() && *approval != old.policy.prune_approval, "large prune approved"),
+    ];
+    changes.into_iter().filter(|(applies, _)| *applies).map(|(_, part)| part.to_owned()).collect()
 }
 
 /// Returns the changes of one Application's rules. `old` is `None` for a new Application.

@@ -1,0 +1,97 @@
+//! Describes a site's next export: its images, and the effects that its import has according to the last report.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use windlass_airgap::export::ExportPreview;
+use windlass_decide::rules::CommonRules;
+use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundle_to_apply};
+use windlass_hub_api::BackendError;
+use windlass_hub_core::ObjectKey;
+use windlass_hub_state::calendar;
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    images,
+};
+
+use super::{
+    ExportedSite, Exporter, applicable_bundles,
+    forecast::{Forecast, images_of},
+    internal, unavailable,
+};
+
+impl Exporter {
+    /// Returns the [`ExportPreview`] of a Cluster as JSON. The Cluster does not have to be enrolled.
+    pub(crate) async fn preview(&self, cluster: &str) -> Result<Value, BackendError> {
+        let site = self.site(cluster).await?;
+        let effects = Box::pin(self.effects(&site)).await;
+        let planned = effects.as_ref().map(planned_bundles);
+        let (mut found, mut new_images): (BTreeSet<String>, BTreeSet<String>) = Default::default();
+        let mut forecast = Forecast::new(&site.state, cluster);
+        for assignment in &site.desired.assignments {
+            // The site names the planned bundles, so they only select among the hub's own.
+            let planned = planned.as_ref().map(|it| it.get(&assignment.application).copied().unwrap_or_default());
+            let before = planned.map_or_else(|| site.reported_bundle(assignment), |[before, _]| before);
+            for bundle in applicable_bundles(assignment) {
+                let manifests = self.bundles.manifests(&bundle).await.map_err(unavailable)?;
+                forecast.note_image_fields(&manifests);
+                let needed = images_of(&manifests);
+                if planned.is_none_or(|[_, after]| after == Some(bundle)) {
+                    forecast.check_keys(&site.state, assignment, &manifests);
+                    if before != Some(bundle) {
+                        new_images.extend(needed.difference(&self.running_images(before).await).cloned());
+                    }
+                }
+                found.extend(needed);
+            }
+            if let Some(application) = site.state.object(&ObjectKey::application(&assignment.application)) {
+                found.extend(images::find(&application.value()));
+            }
+        }
+        let preview = ExportPreview {
+            root_pin: self.trust.pin().to_string(),
+            generation: site.desired.to,
+            unlisted_images: forecast.unlisted_images(&found),
+            images: found,
+            new_images,
+            changes: effects.as_ref().map(ImportEffects::lines).unwrap_or_default(),
+            warnings: forecast.warnings,
+            image_layers: site.state.air_gap(&site.uid).map(|it| it.inventory.image_layers()).unwrap_or_default(),
+        };
+        serde_json::to_value(preview).map_err(internal)
+    }
+
+    /// Returns the plan that the site's agent would have computed when it wrote its last report, if that report has a
+    /// snapshot.
+    async fn effects(&self, site: &ExportedSite) -> Option<ImportEffects> {
+        let state = &site.state;
+        let digest = state.site_delivery(&site.uid)?.snapshot?;
+        let snapshot: SiteSnapshot = self.bundles.fetch_json(digest).await?;
+        // The export fails with the reason if the rules are too large.
+        let rules = CommonRules::new(state).document(state, &site.uid, calendar::moment(state)).ok()?.rules().ok()?;
+        let running: Vec<_> =
+            snapshot.applications.iter().map(|(it, _)| (it.application.clone(), it.uid.clone())).collect();
+        let trust = SiteTrust::new(&self.trust.file_signer().roots, &state.hub_addresses());
+        Some(ImportEffects::new(&snapshot, &site.desired, rules.keeping(&snapshot.rules, &running), &trust))
+    }
+
+    /// Returns the images of the bundle that a site runs. The hub may no longer have that bundle.
+    async fn running_images(&self, bundle: Option<Digest>) -> BTreeSet<String> {
+        let Some(bundle) = bundle else { return BTreeSet::new() };
+        images_of(&self.bundles.manifests(&bundle).await.unwrap_or_default())
+    }
+}
+
+/// Returns the bundle of each Application before and after an import.
+fn planned_bundles(effects: &ImportEffects) -> BTreeMap<NamespacedName, [Option<Digest>; 2]> {
+    let before: BTreeMap<&NamespacedName, Option<Digest>> = effects
+        .applications
+        .iter()
+        .map(|change| (&change.application, change.bundles[0].as_ref().map(|bundle| bundle.digest)))
+        .collect();
+    let bundles = effects.assignments.iter().map(|assignment| {
+        let after = bundle_to_apply(assignment).map(|bundle| bundle.digest);
+        (assignment.application.clone(), [before.get(&assignment.application).copied().unwrap_or(after), after])
+    });
+    bundles.collect()
+}
