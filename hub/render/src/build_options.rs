@@ -44,7 +44,7 @@ struct Options {
 
 impl Options {
     fn read(&mut self, text: &str, is_trusted: bool, warnings: &mut Vec<String>) {
-        let mut words = text.split_whitespace();
+        let mut words = text.split_whitespace().peekable();
         while let Some(word) = words.next() {
             let (name, value) = word.split_once('=').map_or((word, None), |(name, value)| (name, Some(value)));
             let is_on = !value.is_some_and(|value| matches!(value, "0" | "f" | "F" | "false" | "FALSE" | "False"));
@@ -69,11 +69,20 @@ impl Options {
                     value();
                 }
                 "--helm-debug" => {}
-                "--enable-alpha-plugins" | "--enable-exec" | "--enable-star" | "--network" => {
+                "--enable-alpha-plugins" | "--enable-exec" | "--enable-star" => {
                     warnings.push(format!("kustomize.buildOptions: {name} is ignored; Windlass never runs executables or containers \
                          during a build"));
                 }
-                other => warnings.push(format!("kustomize.buildOptions: {other} is not supported and is ignored")),
+                "--network" => warnings.push(
+                    "kustomize.buildOptions: --network is ignored; it applies to container functions, which Windlass never runs".to_owned(),
+                ),
+                other => {
+                    // The option's value is not an option of its own.
+                    if other.starts_with('-') && !word.contains('=') {
+                        words.next_if(|next| !next.starts_with('-'));
+                    }
+                    warnings.push(format!("kustomize.buildOptions: {other} is not supported and is ignored"));
+                }
             }
         }
     }

@@ -35,6 +35,8 @@ pub(crate) enum Correction {
     Sops,
     /// Manifests and Helm values in SOPS files may have merge keys, and documents with only comments.
     SopsYamlSyntax,
+    /// `buildMetadata` records a `PrefixSuffixTransformer` once, and a JSON patch can replace the origin annotation.
+    BuildMetadata,
 }
 
 impl Correction {
@@ -52,7 +54,7 @@ impl Correction {
             | Self::LiteralComponents
             | Self::NullLists
             | Self::Sops => 7,
-            Self::SopsYamlSyntax => 8,
+            Self::BuildMetadata | Self::SopsYamlSyntax => 8,
         }
     }
 }

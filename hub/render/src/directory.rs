@@ -255,13 +255,21 @@ fn parse(file: &str, content: &[u8]) -> Result<Vec<ValueDocument>, Problem> {
         })?;
         return Ok(vec![ValueDocument { value, line: 1, warnings: Vec::new() }]);
     }
+    parse_yaml_manifests(content).map_err(|error| Problem::from_yaml(file, &error))
+}
+
+/// Parses the documents of a YAML file as the hub does.
+///
+/// # Errors
+/// The content is not valid YAML.
+pub fn parse_yaml_manifests(content: &[u8]) -> Result<Vec<ValueDocument>, yaml::Error> {
     let options = yaml::Options {
         duplicates: DuplicateKeys::MergeInArgo,
         limits: yaml::Limits { bytes: usize::MAX, ..yaml::Limits::default() },
         ..yaml::Options::default()
     };
     let read = |duplicates| yaml::values(content, &yaml::Options { duplicates, ..options });
-    let documents = match read(options.duplicates) {
+    match read(options.duplicates) {
         // Argo CD uses the last value. The `argoproj.io` objects of the same file are still merged.
         Err(yaml::Error { kind: yaml::ErrorKind::DuplicateKey { .. }, .. }) => {
             read(DuplicateKeys::Merge).and_then(|merged| {
@@ -272,8 +280,15 @@ fn parse(file: &str, content: &[u8]) -> Result<Vec<ValueDocument>, Problem> {
             })
         }
         other => other,
-    };
-    documents.map_err(|error| Problem::from_yaml(file, &error))
+    }
+}
+
+/// Returns the objects that a document stands for, if it is a list. As in Argo CD and kubectl, its kind does not matter.
+#[must_use]
+pub fn list_items(document: &Value) -> Option<&[Value]> {
+    let is_object =
+        ["apiVersion", "kind"].iter().all(|field| !windlass_formats::json::text(document, &[field]).is_empty());
+    document.get("items")?.as_array().map(Vec::as_slice).filter(|_| is_object)
 }
 
 fn text_of<'a>(map: &'a Map<String, Value>, name: &str) -> &'a str {

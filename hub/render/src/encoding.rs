@@ -35,6 +35,17 @@ const UNREADABLE_FORMATS: [(&[u8], &str); 3] = [
     (b"\x1f\x8b", "the file is compressed; commit it uncompressed"),
 ];
 
+/// Returns the text of a manifest file as the hub reads it.
+///
+/// # Errors
+/// The file is not text. The error is a message with advice.
+pub fn decode_manifest_file(content: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
+    match decode(content) {
+        Content::Text(text) => Ok(text),
+        Content::Foreign(advice) => Err(advice),
+    }
+}
+
 /// Decodes `content`, detecting the encoding from its first bytes as in section 5.2 of the YAML specification.
 pub(crate) fn decode(content: &[u8]) -> Content<'_> {
     if let Some((_, words)) = UNREADABLE_FORMATS.iter().find(|(start, _)| content.starts_with(start)) {

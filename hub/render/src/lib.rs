@@ -37,7 +37,8 @@ pub use crate::{
     corrections::Corrections,
     dependencies::{ChartDependency, ChartOrigin},
     detect::SourceType,
-    directory::contains_manifests,
+    directory::{contains_manifests, list_items, parse_yaml_manifests},
+    encoding::decode_manifest_file,
     environment::{BuildEnvironment, ClusterCapabilities, EnvironmentReads},
     error::{Problem, ProblemKind, RenderError},
     helm::{

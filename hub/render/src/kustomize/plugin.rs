@@ -17,6 +17,7 @@ use super::{
     transform::{ConfiguredTransformer, PatchSet, Subjects, Transformer, ValueTarget},
 };
 use crate::{
+    corrections::Correction,
     error::{Problem, RenderError},
     path,
 };
@@ -138,8 +139,12 @@ fn configured(
         };
         check_built_in(&config).map_err(here)?;
         let origin = plugin_origin(&config);
-        for transformer in transformer(build, level, &config).map_err(here)? {
-            steps.push(ConfiguredTransformer { transformer, origin: origin.clone() });
+        let parts = transformer(build, level, &config).map_err(here)?;
+        // Kustomize records one transformation for each configuration, after its last part.
+        let unrecorded =
+            if build.reader.corrections.has(Correction::BuildMetadata) { parts.len().saturating_sub(1) } else { 0 };
+        for (index, transformer) in parts.into_iter().enumerate() {
+            steps.push(ConfiguredTransformer { transformer, origin: origin.clone().filter(|_| index >= unrecorded) });
         }
     }
     Ok(steps)

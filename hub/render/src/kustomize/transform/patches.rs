@@ -1,10 +1,15 @@
 //! Applies strategic merge patches and JSON patches, with or without a target selector.
 
-use windlass_formats::yaml::{Dialect, Node, Scalar};
+use windlass_formats::{
+    json,
+    yaml::{Dialect, Node, Scalar},
+};
 
 use crate::{
+    corrections::Correction,
     error::Problem,
     kustomize::{
+        build_annotations::ORIGIN,
         file::Selector,
         growth::Extent,
         json_patch::JsonPatch,
@@ -157,13 +162,20 @@ fn apply_json(
     {
         *annotations = serde_json::json!({});
     }
+    // Kustomize stores the origin in an annotation, which the patch can remove or replace.
+    let origin_path = ["metadata", "annotations", ORIGIN];
+    let is_lent = reader.corrections.has(Correction::BuildMetadata) && json::at(&value, &origin_path).is_none();
+    let lent = resource.origin.as_ref().filter(|_| is_lent).map(|origin| origin.to_yaml());
+    if let Some(origin) = &lent {
+        json::set(&mut value, &origin_path, origin.as_str().into());
+    }
     patch.apply(&mut value, reader)?;
     if !value.is_object() {
         return Err(Problem::patch("after the patch, the resource is no longer a YAML mapping"));
     }
-    if resource.origin.is_some() && value.pointer("/metadata/annotations").is_none() {
-        // Kustomize stores the origin in the annotations, which the patch removed. The next transformer becomes the
-        // origin.
+    let is_replaced = lent.is_some() && json::remove(&mut value, &origin_path).is_none();
+    if is_replaced || (resource.origin.is_some() && value.pointer("/metadata/annotations").is_none()) {
+        // The next transformer becomes the origin.
         resource.origin = None;
         resource.transformations.clear();
     }
