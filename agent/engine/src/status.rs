@@ -153,8 +153,14 @@ pub struct DetailView<'a> {
 
 /// The number of characters kept from the start of a truncated message, where the resource is named.
 const HEAD_CHARS: usize = 92;
-/// The number of characters kept from the end of a truncated message. Three more are reserved for " … ".
-const END_CHARS: usize = RECEIPT_MESSAGE_MAX - HEAD_CHARS - 3;
+/// The most characters that are kept from the start for the sake of a long name. The rest fits the announcement of a retry.
+const HEAD_CHARS_MAX: usize = 125;
+/// The length of " … ".
+const ELLIPSIS_CHARS: usize = 3;
+/// The number of words at the start of a message in which its object is named.
+const NAME_WORDS_MAX: usize = 8;
+/// The start of the sentence that announces a retry.
+const RETRYING: &str = ". Retrying attempt #";
 
 /// The separator between the summary and the cause in Argo CD's sync failure messages.
 const REASON: &str = ", reason: ";
@@ -172,20 +178,46 @@ fn truncate_message(text: &str) -> String {
     // Drop Argo CD's summary, which only repeats the operation phase, but keep its "(dry run)" marker.
     let (head, reason) = text.split_once(REASON).unwrap_or(("", text));
     let before = head.ends_with(DRY_RUN).then_some(DRY_RUN);
-    let words: Vec<Cow<'_, str>> = before.into_iter().chain(reason.split(' ')).map(shortened).collect();
+    let name = object_name(reason);
+    let abbreviate = |word| if Some(word) == name { Cow::Borrowed(word) } else { shortened(word) };
+    let words: Vec<Cow<'_, str>> = before.into_iter().chain(reason.split(' ')).map(abbreviate).collect();
     let text = words.join(" ");
-    let count = text.chars().count();
-    if count <= RECEIPT_MESSAGE_MAX {
+    if text.chars().count() <= RECEIPT_MESSAGE_MAX {
         return text;
     }
-    let head: String = text.chars().take(HEAD_CHARS).collect();
-    let end: String = text.chars().skip(count - END_CHARS).collect();
-    // Drop partial words, which are misleading. Keep one that ends in a comma, because hubs match on `HOOK_STUCK`,
-    // which starts with that comma.
-    let head = head.rsplit_once(' ').map_or(&*head, |(whole, _)| whole);
+    let name_end = name.and_then(|name| Some(text.split_once(name)?.0.chars().count() + name.chars().count() + 1));
+    let name_end = name_end.unwrap_or_default().min(HEAD_CHARS_MAX);
+    let room = RECEIPT_MESSAGE_MAX - ELLIPSIS_CHARS;
+    let remedy = remedy(&text, name_end).filter(|remedy| remedy.chars().count() + name_end <= room);
+    let head_chars = remedy.as_ref().map_or_else(|| HEAD_CHARS.max(name_end), |remedy| room - remedy.chars().count());
+    let head: String = text.chars().take(head_chars).collect();
+    // Drop partial words, which are misleading, unless the word is the name.
+    let whole = head.rsplit_once(' ').map(|(whole, _)| whole).filter(|whole| whole.chars().count() + 1 >= name_end);
+    let head = whole.unwrap_or(&head);
+    if let Some(remedy) = remedy {
+        return format!("{head} … {remedy}");
+    }
+    let end: String = text.chars().skip(text.chars().count() - (room - head_chars)).collect();
+    // Keep a partial word that ends in a comma, because hubs match on `HOOK_STUCK`, which starts with that comma.
     let half = end.split_once(' ').filter(|(half, _)| !half.ends_with(','));
-    let end = half.map_or(&*end, |(_, whole)| whole);
-    format!("{head} … {end}")
+    format!("{head} … {}", half.map_or(&*end, |(_, whole)| whole))
+}
+
+/// Returns the first word of a message that has the form of `NAMESPACE/NAME` or of a quoted name.
+fn object_name(text: &str) -> Option<&str> {
+    let is_plain = |word: &str| word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._/:,'\"".contains(&byte));
+    text.split(' ').take(NAME_WORDS_MAX).find(|word| word.contains(['/', '"', '\'']) && is_plain(word))
+}
+
+/// Returns the first `windlass` command that a message recommends after its first `skipped` characters, followed by the
+/// announcement of a retry. Returns `None` if shortening the message in its middle would keep the command.
+fn remedy(text: &str, skipped: usize) -> Option<String> {
+    let (before, rest) = text.split_once("`windlass ")?;
+    let (arguments, after) = rest.split_once('`')?;
+    let start = before.chars().count();
+    let is_in_end = text.chars().count() - start < RECEIPT_MESSAGE_MAX - HEAD_CHARS.max(skipped) - ELLIPSIS_CHARS;
+    let retry = after.rfind(RETRYING).and_then(|at| after.get(at..)).unwrap_or_default();
+    (start >= skipped && !is_in_end).then(|| format!("run `windlass {arguments}`{retry}"))
 }
 
 fn shortened(word: &str) -> Cow<'_, str> {
@@ -204,8 +236,6 @@ mod tests {
     use windlass_protocol::message::Detail;
 
     use super::*;
-
-    const RETRYING: &str = "Retrying attempt #";
 
     #[test]
     fn the_detail_view_serializes_like_a_detail() {
@@ -226,12 +256,28 @@ mod tests {
     fn long_messages_keep_their_end() {
         let long = "ü ".repeat(RECEIPT_MESSAGE_MAX / 2);
         assert_eq!(truncate_message(&long), long);
-        let retried = truncate_message(&format!("{long}. {RETRYING}2 in 10s."));
+        let retried = truncate_message(&format!("{long}{RETRYING}2 in 10s."));
         assert!(retried.contains(" … ") && retried.ends_with(&format!("{RETRYING}2 in 10s.")), "{retried}");
         let stuck = truncate_message(&format!("{HOOK_AWAITED} batch/Job/{long}{HOOK_STUCK}"));
         assert!(stuck.starts_with(HOOK_AWAITED) && stuck.ends_with(HOOK_STUCK), "{stuck}");
         for text in [retried, stuck, truncate_message(&format!("{long}more"))] {
             assert!(text.chars().count() <= RECEIPT_MESSAGE_MAX, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_shortened_message_keeps_the_name_and_the_command() {
+        let filler = "is protected for a reason that takes many words to explain, and then some more";
+        for length in 1..=70 {
+            let (name, command) = (format!("argocd/{}", "n".repeat(length)), "`windlass proj trust platform`");
+            for end in ["", ", or list it in the annotation windlass.io/hub-objects of AppProject 'platform'"] {
+                for retry in [String::new(), format!("{RETRYING}2 in 10s.")] {
+                    let short =
+                        truncate_message(&format!("ConfigMap {name} {filler}: {filler}: run {command}{end}{retry}"));
+                    assert!(short.contains(&name) && short.contains(command) && short.ends_with(&retry), "{short}");
+                    assert!(short.chars().count() <= RECEIPT_MESSAGE_MAX, "{short}");
+                }
+            }
         }
     }
 
