@@ -212,6 +212,9 @@ impl RequestHandler {
             }
             AskRequest::Events { object, uid, .. } => lines(&self.events(&view, object, &uid).await?),
             AskRequest::Live { of, keys } => Ok(PreparedResponse::Live(self.live(of.application, view, &keys).await?)),
+            AskRequest::Predict { of, object, manifest } => {
+                lines(&self.predict(of.application, view, &object, &manifest).await?)
+            }
             AskRequest::Actions { object, .. } => lines(&self.offers(&view, &object).await?),
             AskRequest::Act { of, object, action, parameters, subject } => {
                 tracing::info!(application = %of.application, %object, action, subject, "running a resource action that a user requested");

@@ -34,6 +34,8 @@ pub const SCOPE_CAPABILITY: &str = "ask-scope";
 pub const MIRROR_CAPABILITY: &str = "ask-mirror";
 /// The handshake capability of agents that accept [`AskRequest::SearchLogs`].
 pub const SEARCH_CAPABILITY: &str = "ask-search";
+/// The handshake capability of agents that accept [`AskRequest::Predict`].
+pub const PREDICT_CAPABILITY: &str = "ask-predict";
 /// The maximum number of concurrent requests to one agent. It is also the number of QUIC streams that a hub may open.
 pub const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// The maximum number of concurrent requests to one agent that follow a log or run a terminal.
@@ -99,6 +101,9 @@ pub enum AskRequest {
     Terminal { of: RequestedApplication, request: TerminalRequest },
     /// Passes input to an open terminal. The response has no lines.
     TerminalInput { of: RequestedApplication, id: TerminalId, inputs: Vec<TerminalInput> },
+    /// Requests the result of a dry-run apply of `manifest`, which is JSON, to a resource of the Application. The response is
+    /// one [`LiveObject`], or empty if the resource does not exist or has secret values.
+    Predict { of: RequestedApplication, object: ResourceKey, manifest: String },
 }
 
 /// The limits that an Application's project puts on one request.
@@ -311,6 +316,7 @@ impl AskRequest {
             | Self::Tree { of }
             | Self::Change { of, .. }
             | Self::SearchLogs { of, .. }
+            | Self::Predict { of, .. }
             | Self::Terminal { of, .. }
             | Self::TerminalInput { of, .. }
             | Self::Scope { of, .. } => Some(of),
@@ -353,6 +359,7 @@ impl AskRequest {
             Self::Scope { .. } => SCOPE_CAPABILITY,
             Self::MirroredSecrets { .. } => MIRROR_CAPABILITY,
             Self::SearchLogs { .. } => SEARCH_CAPABILITY,
+            Self::Predict { .. } => PREDICT_CAPABILITY,
             Self::Terminal { .. } | Self::TerminalInput { .. } => TERMINAL_CAPABILITY,
         }
     }
@@ -371,6 +378,7 @@ impl AskRequest {
             Self::Scope { .. } => "scope",
             Self::MirroredSecrets { .. } => "mirror",
             Self::SearchLogs { .. } => "search",
+            Self::Predict { .. } => "predict",
             Self::Terminal { .. } => "terminal",
             Self::TerminalInput { .. } => "input",
         }

@@ -27,6 +27,7 @@ pub const CAPABILITIES: &[&str] = &[
     OBSERVE_CAPABILITY,
     ask::MIRROR_CAPABILITY,
     ask::SEARCH_CAPABILITY,
+    ask::PREDICT_CAPABILITY,
     crate::terminal::TERMINAL_CAPABILITY,
     crate::dependencies::DEPENDENCIES_CAPABILITY,
     windlass_model::sops::CAPABILITY,

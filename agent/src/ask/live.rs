@@ -6,7 +6,7 @@ use serde_json::Value;
 use windlass_engine::{Packed, sync::ManagedObject, takeover::takeover};
 use windlass_formats::json;
 use windlass_interpreter::Scripts;
-use windlass_model::{ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey};
+use windlass_model::{ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey, secrets};
 use windlass_protocol::ask::{AskError, AskFailure};
 
 use super::{ManagedObjects, RequestHandler, line, owned::not_ours, owned_tree::CHILD_KINDS, writer::ResponseWriter};
@@ -49,6 +49,36 @@ impl RequestHandler {
         view.retain(|key, _| keys.is_empty() || keys.contains(key));
         let objects: Vec<ManagedObject> = self.readable_part(view).await?.into_values().collect();
         Ok(Live { port: Arc::clone(&self.port), application, scripts: self.shared.scripts(), objects, owned })
+    }
+
+    /// Returns the live state of a managed resource, and its predicted state after a sync of a manifest that a user has sent.
+    ///
+    /// Returns nothing for a resource with secret values, because the result would confirm a guessed value.
+    pub(super) async fn predict(
+        &self,
+        application: NamespacedName,
+        view: ManagedObjects,
+        key: &ResourceKey,
+        manifest: &str,
+    ) -> Result<Vec<LiveObject>, AskError> {
+        let target = serde_json::from_str::<Value>(manifest).ok().filter(|target| ResourceKey::of(target) == *key);
+        let target = target.ok_or_else(|| AskError::new(AskFailure::Invalid, format!("the manifest is not {key}")))?;
+        let found = self.live(application, view, std::slice::from_ref(key)).await?;
+        let Some(mut managed) = found.objects.first().filter(|managed| managed.ours).cloned() else {
+            return Ok(Vec::new());
+        };
+        let Some(live) = managed.live.as_ref().map(Packed::parse) else { return Ok(Vec::new()) };
+        // A live object can have decrypted values before it has their annotation.
+        let current = managed.target.as_ref().map(|current| current.parse()).unwrap_or_default();
+        if secrets::is_secret_key(key) || [&live, &current].into_iter().any(secrets::has_decrypted_values) {
+            return Ok(Vec::new());
+        }
+        json::text(&target, &["apiVersion"]).rsplit('/').next().unwrap_or_default().clone_into(&mut managed.version);
+        let Some(predicted) = found.predicted(&managed, &target).await else { return Ok(Vec::new()) };
+        let scripts = found.scripts;
+        let shown = tokio::task::spawn_blocking(move || managed.shown_as(&target, &predicted, &scripts)).await;
+        let failed = |error| AskError::new(AskFailure::Unavailable, format!("cannot compare a resource: {error}"));
+        Ok(vec![shown.map_err(failed)?])
     }
 }
 

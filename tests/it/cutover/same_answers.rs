@@ -232,7 +232,7 @@ async fn diffs(hub: &Server, repository: &GitRepo) -> Result<()> {
     let (resource, diff) = (&managed["items"][0], "GET applications/shop/server-side-diff");
     let request = |target: &Value| json!({"liveResources": [resource], "targetManifests": [target]});
     same(&hub.send(diff, &request(&resource["targetState"])).await?.1, "/modified", false)?;
-    ensure!(hub.send(diff, &request(&json!("{}"))).await?.0 == 501);
+    ensure!(hub.send(diff, &request(&json!("{}"))).await?.0 == 400);
 
     repository.write("prices/local.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: only-local}}")?;
     repository.commit("not pushed")?;

@@ -31,4 +31,15 @@ impl ManagedObject {
         secrets::mask_states(&mut object, self.ours, &[]);
         object
     }
+
+    /// Returns the diff view for another manifest than the resource's own. `predicted` is the result of its dry-run apply.
+    /// The resource must have no secret values.
+    #[must_use]
+    pub fn shown_as(&self, target: &Value, predicted: &Value, extension: &dyn Extension) -> LiveObject {
+        let mut object = self.shown(None, extension);
+        object.target = Some(target.clone());
+        object.predicted = Some(self.normalized(predicted, extension));
+        object.modified = object.predicted != object.normalized;
+        object
+    }
 }

@@ -143,7 +143,7 @@ async fn get(gate: &ArgoRequest<'_>, name: &str) -> ArgoResult {
         wait_for_refresh(gate, name).await;
         application = fetch(gate, name).await?;
     }
-    Ok(request::json(&Fields::parse(gate.query("fields"), &[]).apply(application)))
+    Ok(request::json(&Fields::parse(gate.query("fields"), &[]).apply(with_project(application))))
 }
 
 /// Waits until the hub has removed an Application's refresh annotation, and its agent has compared the result. Argo CD's
@@ -165,11 +165,17 @@ async fn wait_for_refresh(gate: &ArgoRequest<'_>, name: &str) {
     let _ = tokio::time::timeout(COMPARISON_TIME_MAX, compared).await;
 }
 
-/// Replaces the empty project that Go clients send for the default project.
+/// Fills in a missing or empty project, as Argo CD does.
 fn default_project(spec: &mut Value) {
-    if spec.get("project").and_then(Value::as_str) == Some("") {
+    if spec.is_object() && json::text(spec, &["project"]).is_empty() {
         json::set(spec, &["project"], json!("default"));
     }
+}
+
+/// Returns an Application with the project that it is deployed in. Argo CD's clients request that project by name.
+pub(super) fn with_project(mut application: Value) -> Value {
+    application.get_mut("spec").into_iter().for_each(default_project);
+    application
 }
 
 /// Completes the spec that replaces the spec of the Application `stored`.
@@ -181,8 +187,7 @@ fn complete_spec(gate: &ArgoRequest<'_>, stored: &Value, spec: &mut Value) {
 }
 
 async fn create(gate: &ArgoRequest<'_>, application: &Value) -> ArgoResult {
-    let mut application = application.clone();
-    application.get_mut("spec").into_iter().for_each(default_project);
+    let mut application = with_project(application.clone());
     require_project(gate, &application)?;
     let namespace = gate.namespace().to_owned();
     json::set(&mut application, &["metadata", "namespace"], json!(namespace));
@@ -192,7 +197,7 @@ async fn create(gate: &ArgoRequest<'_>, application: &Value) -> ArgoResult {
         Ok(created) => Ok(request::json(&created)),
         Err(error) if error.reason == "AlreadyExists" => {
             let path = object(Kind::Application, &namespace, &name);
-            let existing = fetch(gate, &name).await?;
+            let existing = with_project(fetch(gate, &name).await?);
             let same = existing.get("spec") == application.get("spec");
             if same && metadata_is_in(&application, &existing) {
                 return Ok(request::json(&existing));
@@ -350,7 +355,7 @@ async fn patch(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult 
         validate(gate, gate.namespace(), &tried).await?;
     }
     let patched = send_patch(gate, &path, merge.as_ref(), text).await?;
-    Ok(request::json(&patched))
+    Ok(request::json(&with_project(patched)))
 }
 
 /// Sends a merge patch, or else `text` as a JSON patch.

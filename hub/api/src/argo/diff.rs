@@ -1,19 +1,26 @@
 //! The endpoints behind `argocd app diff --server-side-generate` and `--server-side-diff`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use axum::body::Body;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use http::Method;
 use serde_json::{Value, json};
 use windlass_decide::{access::Need, rules::access::masked_annotations};
+use windlass_engine::prepare::prepare;
 use windlass_formats::json;
 use windlass_model::{application, ids::NamespacedName, manifest::ResourceKey, resource::Kind, secrets};
+use windlass_protocol::message::tracking_name;
 
 use super::{
     ArgoResult, applications,
     error::{ArgoError, Code},
     request::{self, ArgoRequest, object},
-    unimplemented,
 };
-use crate::server::{body, error::ApiError};
+use crate::{
+    server::{body, error::ApiError},
+    subresources::live::prediction::apply_changes,
+};
 
 /// The maximum size of a request that uploads files, including their base64 encoding.
 pub(super) const UPLOAD_BYTES_MAX: usize = 16 << 20;
@@ -65,8 +72,7 @@ fn parse_upload(bytes: &[u8]) -> Result<(Value, Vec<u8>), ArgoError> {
     Ok((query, archive))
 }
 
-/// Returns the agent's comparison for each resource in the request. The agent compares only the Application's target
-/// manifests, so a request with other manifests is refused.
+/// Compares each manifest in the request with its live resource. The live states in the request are not used.
 pub(super) async fn server_side(gate: &ArgoRequest<'_>, name: &str, input: &Value) -> ArgoResult {
     let path = format!("{}/managedresources", object(Kind::Application, gate.namespace(), name));
     let managed = request::items(&mut gate.get(&path).await?);
@@ -75,25 +81,74 @@ pub(super) async fn server_side(gate: &ArgoRequest<'_>, name: &str, input: &Valu
     if resources.len() != targets.len() {
         return Err(ArgoError::invalid("liveResources and targetManifests must have the same length"));
     }
-    let parse = |text: &str| serde_json::from_str::<Value>(text).unwrap_or_default();
-    let mut items = Vec::new();
-    for (resource, target) in resources.iter().zip(targets) {
-        let (key, target) = (key_of(resource), parse(target.as_str().unwrap_or_default()));
-        let known = managed.iter().find(|known| key_of(known) == key);
-        let Some(known) = known.filter(|known| parse(json::text(known, &["targetState"])) == target) else {
-            return Err(unimplemented(&format!(
-                "server-side diff compares only the Application's current manifests, and the request has another \
-                 manifest for {key}: pass --server-side-diff=false to compare another revision or local files"
-            )));
-        };
+    let keys: Vec<ResourceKey> = resources.iter().map(key_of).collect();
+    if keys.iter().collect::<BTreeSet<_>>().len() < keys.len() {
+        return Err(ArgoError::invalid("liveResources lists a resource more than once"));
+    }
+    let managed: BTreeMap<ResourceKey, &Value> = managed.iter().map(|known| (key_of(known), known)).collect();
+    let (application, mut items) = (NamespacedName::new(gate.namespace(), name), Vec::new());
+    for (key, target) in keys.iter().zip(targets) {
+        let known = managed.get(key).copied().unwrap_or(&Value::Null);
+        let target = parse_target(key, target.as_str().unwrap_or_default())?;
+        let (predicted, live, modified) = Box::pin(compare(gate, &application, key, known, target)).await?;
         items.push(json!({
             "group": key.group, "kind": key.kind, "namespace": key.namespace, "name": key.name,
-            "targetState": known.get("predictedLiveState"), "liveState": known.get("normalizedLiveState"),
-            "hook": known.get("hook"), "modified": known.get("modified"), "resourceVersion": known.get("resourceVersion"),
+            "targetState": predicted.to_string(), "liveState": live.to_string(), "modified": modified,
+            "hook": known.get("hook") == Some(&Value::Bool(true)), "resourceVersion": json::text(known, &["resourceVersion"]),
         }));
     }
     let modified = items.iter().any(|item| item.get("modified") == Some(&Value::Bool(true)));
     Ok(request::json(&json!({"items": items, "modified": modified})))
+}
+
+/// Parses the manifest for a resource. It is null if the compared revision does not have the resource.
+fn parse_target(key: &ResourceKey, text: &str) -> Result<Value, ArgoError> {
+    if matches!(text.trim(), "" | "null") {
+        return Ok(Value::Null);
+    }
+    let is_it = |target: &Value| ResourceKey { namespace: key.namespace.clone(), ..ResourceKey::of(target) } == *key;
+    let target = serde_json::from_str::<Value>(text).ok().filter(is_it);
+    let mut target =
+        target.ok_or_else(|| ArgoError::invalid(format!("the target manifest is not the JSON of {key}")))?;
+    match key.namespace.as_str() {
+        "" => drop(json::remove(&mut target, &["metadata", "namespace"])),
+        namespace => json::set(&mut target, &["metadata", "namespace"], json!(namespace)),
+    }
+    Ok(target)
+}
+
+/// Returns the predicted state of a resource, its live state, and whether they differ. `known` is its entry among the
+/// managed resources, or null.
+async fn compare(
+    gate: &ArgoRequest<'_>,
+    application: &NamespacedName,
+    key: &ResourceKey,
+    known: &Value,
+    target: Value,
+) -> Result<(Value, Value, bool), ArgoError> {
+    let state = |field: &str| serde_json::from_str::<Value>(json::text(known, &[field])).unwrap_or_default();
+    let (current, live, mut predicted) =
+        (state("targetState"), state("normalizedLiveState"), state("predictedLiveState"));
+    let tracking_name = tracking_name(application, gate.control_namespace());
+    let prepared = (!target.is_null()).then(|| prepare(&target, key, &tracking_name));
+    if !known.is_null() && (target == current || prepared.as_ref() == Some(&current)) {
+        return Ok((predicted, live, known.get("modified") == Some(&Value::Bool(true))));
+    }
+    let Some(prepared) = prepared.filter(|_| !live.is_null()) else {
+        let modified = target != live;
+        return Ok((target, live, modified));
+    };
+    let caller = gate.internal(Method::GET).await?;
+    let (predicted, live) = match gate.api.dry_run_manifest(&caller, application, key, &prepared).await? {
+        Some(states) => states,
+        None if current.is_null() => (prepared, live),
+        None => {
+            apply_changes(&mut predicted, &current, &prepared);
+            (predicted, live)
+        }
+    };
+    let modified = predicted != live;
+    Ok((predicted, live, modified))
 }
 
 fn key_of(resource: &Value) -> ResourceKey {

@@ -88,7 +88,7 @@ impl Listing {
             if !self.filter.matches(&object) {
                 continue;
             }
-            let mut one = self.fields.apply(json!({"items": [object]}));
+            let mut one = self.fields.apply(json!({"items": [super::applications::with_project(object)]}));
             for object in request::items(&mut one) {
                 if !std::mem::take(&mut self.is_first) {
                     text.push(',');

@@ -55,21 +55,19 @@ async fn create(gate: &ArgoRequest<'_>, set: &Value) -> ArgoResult {
     let mut set = set.clone();
     let namespace = gate.or_control(json::text(&set, &["metadata", "namespace"])).to_owned();
     json::set(&mut set, &["metadata", "namespace"], json!(namespace));
-    let dry = if gate.flag("dryRun") == Some(true) { "?dryRun=All" } else { "" };
-    match gate.post(&format!("{}{dry}", collection(Kind::ApplicationSet, &namespace)), &set).await {
+    if gate.flag("dryRun") == Some(true) {
+        return Box::pin(preview_creation(gate, &namespace, set)).await;
+    }
+    match gate.post(&collection(Kind::ApplicationSet, &namespace), &set).await {
         Err(error) if error.reason == "AlreadyExists" => {
             let path = object(Kind::ApplicationSet, &namespace, request::name(&set));
-            let mut existing = gate.get(&path).await?;
+            let existing = gate.get(&path).await?;
             if existing.get("spec") == set.get("spec") && super::applications::metadata_is_in(&set, &existing) {
                 return Ok(request::json(&existing));
             }
             if gate.flag("upsert") != Some(true) {
                 let message = "existing ApplicationSet spec is different, use upsert flag to force update";
                 return Err(ArgoError::invalid(message));
-            }
-            if !dry.is_empty() {
-                copy_spec_and_metadata(&mut existing, &set, true);
-                return gate.put(&format!("{path}{dry}"), &existing).await.map(|set| request::json(&set));
             }
             let updated = gate.change(&path, |existing| {
                 copy_spec_and_metadata(existing, &set, true);
@@ -81,31 +79,71 @@ async fn create(gate: &ArgoRequest<'_>, set: &Value) -> ArgoResult {
     }
 }
 
+/// Returns an ApplicationSet with the Applications that it would generate in `status.resources`. As in Argo CD, this also
+/// previews a change to an existing one without `upsert`.
+async fn preview_creation(gate: &ArgoRequest<'_>, namespace: &str, set: Value) -> ArgoResult {
+    #[derive(Deserialize)]
+    struct Item {
+        metadata: Name,
+    }
+    #[derive(Deserialize)]
+    struct Name {
+        name: String,
+    }
+    let mut checked =
+        match gate.post(&format!("{}?dryRun=All", collection(Kind::ApplicationSet, namespace)), &set).await {
+            Err(error) if error.reason == "AlreadyExists" && gate.flag("upsert") == Some(true) => {
+                let path = object(Kind::ApplicationSet, namespace, request::name(&set));
+                let mut existing = gate.get(&path).await?;
+                copy_spec_and_metadata(&mut existing, &set, true);
+                gate.put(&format!("{path}?dryRun=All"), &existing).await?
+            }
+            Err(error) if error.reason == "AlreadyExists" => set.clone(),
+            created => created?,
+        };
+    let items = generated_items(gate, namespace, set).await?;
+    let items: Vec<Item> = serde_json::from_slice(&items).map_err(|error| unreadable(&error))?;
+    let resource = |Item { metadata }| {
+        json!({
+            "group": "argoproj.io", "version": "v1alpha1", "kind": "Application", "namespace": namespace,
+            "name": metadata.name, "health": {},
+        })
+    };
+    json::set(&mut checked, &["status", "resources"], items.into_iter().map(resource).collect());
+    Ok(request::json(&checked))
+}
+
 /// Returns the Applications that an ApplicationSet would generate. The body is `{"applicationSet": {...}}`.
 async fn generate(gate: &ArgoRequest<'_>, input: &Value) -> ArgoResult {
-    let mut set = input.get("applicationSet").cloned().unwrap_or_default();
+    let set = input.get("applicationSet").cloned().unwrap_or_default();
     if !set.is_object() {
         return Err(ArgoError::invalid("applicationSet: required"));
     }
     let namespace = gate.or_control(json::text(&set, &["metadata", "namespace"])).to_owned();
+    let items = generated_items(gate, &namespace, set).await?;
+    let pieces = [Bytes::from_static(b"{\"applications\":"), items, Bytes::from_static(b"}")];
+    let body = Body::from_stream(futures::stream::iter(pieces.map(Ok::<_, Infallible>)));
+    Ok(request::json(&Value::Null).map(|_| body))
+}
+
+/// Returns the JSON array of the Applications that an ApplicationSet would generate.
+async fn generated_items(gate: &ArgoRequest<'_>, namespace: &str, mut set: Value) -> Result<Bytes, ArgoError> {
     let info = Kind::ApplicationSet.info();
     json::set(&mut set, &["kind"], json!(info.name));
     json::set(&mut set, &["apiVersion"], json!(info.api_version()));
-    let path = format!("{}/generate", collection(Kind::ApplicationSet, &namespace));
+    let path = format!("{}/generate", collection(Kind::ApplicationSet, namespace));
     let response = gate.send(Method::POST, &path, "application/json", set.to_string()).await?;
-    let unreadable = |error: String| {
-        ArgoError::new(
-            Code::Internal,
-            format!("the preview of the ApplicationSet's Applications could not be read: {error}"),
-        )
-    };
-    let list = response.into_body().collect().await.map_err(|error| unreadable(error.to_string()))?.to_bytes();
+    let list = response.into_body().collect().await.map_err(|error| unreadable(&error))?.to_bytes();
     // The items are passed on without a copy, so they stay within the memory limit of previews.
-    let RawList { items } = serde_json::from_slice(&list).map_err(|error| unreadable(error.to_string()))?;
-    let pieces =
-        [Bytes::from_static(b"{\"applications\":"), list.slice_ref(items.get().as_bytes()), Bytes::from_static(b"}")];
-    let body = Body::from_stream(futures::stream::iter(pieces.map(Ok::<_, Infallible>)));
-    Ok(request::json(&Value::Null).map(|_| body))
+    let RawList { items } = serde_json::from_slice(&list).map_err(|error| unreadable(&error))?;
+    Ok(list.slice_ref(items.get().as_bytes()))
+}
+
+fn unreadable(error: &dyn std::error::Error) -> ArgoError {
+    ArgoError::new(
+        Code::Internal,
+        format!("the preview of the ApplicationSet's Applications could not be read: {error}"),
+    )
 }
 
 /// A list whose items are not parsed.

@@ -17,7 +17,7 @@ use windlass_model::resource::Kind;
 
 use super::{
     ArgoResult,
-    applications::{Filter, labels},
+    applications::{Filter, labels, with_project},
     error::ArgoError,
     fields::Fields,
     request::{ArgoRequest, collection},
@@ -68,7 +68,7 @@ pub(super) async fn applications(gate: &ArgoRequest<'_>) -> ArgoResult {
             "BOOKMARK" => None,
             MISSED_DELETION => Some(json!({"result": {"type": "DELETED", "application": fields.apply(object)}})),
             _ if !filter.matches(&object) => None,
-            _ => Some(json!({"result": {"type": kind, "application": fields.apply(object)}})),
+            _ => Some(json!({"result": {"type": kind, "application": fields.apply(with_project(object))}})),
         }
     }))
 }

@@ -6,6 +6,7 @@
 
 mod access;
 mod hub_objects;
+pub(crate) mod prediction;
 mod records;
 pub(crate) mod terminal;
 

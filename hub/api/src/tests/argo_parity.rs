@@ -51,3 +51,14 @@ async fn secrets_in_uploaded_files_are_masked() {
     let manifest = answer.body["manifests"][0].as_str().unwrap();
     assert!(manifest.contains("Secret") && !manifest.contains("hunter2"), "{manifest}");
 }
+
+#[tokio::test]
+async fn an_application_without_a_project_is_shown_in_the_default_project() {
+    let hub = Hub::start().await;
+    let mut bare = application("web");
+    windlass_formats::json::remove(&mut bare, &["spec", "project"]);
+    hub.create(APPLICATIONS, &bare).await;
+    assert_eq!(rest(&hub, "GET", "applications/web", &Value::Null).await.body["spec"]["project"], "default");
+    assert_eq!(rest(&hub, "GET", "applications", &Value::Null).await.body["items"][0]["spec"]["project"], "default");
+    assert_eq!(hub.get(&format!("{APPLICATIONS}/web")).await.body["spec"].get("project"), None);
+}

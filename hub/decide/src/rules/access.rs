@@ -89,6 +89,7 @@ impl ProjectAccess {
             AskRequest::Live { keys, .. } => keys.iter().try_for_each(|key| self.check_object(key, reported))?,
             AskRequest::Events { object, .. }
             | AskRequest::Actions { object, .. }
+            | AskRequest::Predict { object, .. }
             | AskRequest::Act { object, .. }
             | AskRequest::Change { object, .. } => self.check_object(object, reported)?,
             AskRequest::Terminal { request, .. } => self.check_object(&request.pod, reported)?,
@@ -128,6 +129,7 @@ impl ProjectAccess {
             }
             AskRequest::Events { .. }
             | AskRequest::Live { .. }
+            | AskRequest::Predict { .. }
             | AskRequest::Actions { .. }
             | AskRequest::Tree { .. }
             | AskRequest::Change { .. }
