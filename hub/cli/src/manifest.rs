@@ -15,6 +15,7 @@ use windlass_formats::{
     json,
     yaml::{self, Dialect, DuplicateKeys, Limits},
 };
+use windlass_render::{decode_manifest_file, list_items};
 
 use crate::output::Output;
 
@@ -40,6 +41,8 @@ pub(crate) struct ParsedManifests {
     pub(crate) manifests: Vec<Manifest>,
     /// The error messages, each with its file and line.
     pub(crate) problems: Vec<String>,
+    /// Whether the last file ends with the document separator `---`.
+    pub(crate) ends_with_separator: bool,
     /// The limits for each file.
     limits: Limits,
 }
@@ -85,7 +88,12 @@ pub(crate) fn read_within(
 
 fn parse(file: &str, bytes: &[u8], read: &mut ParsedManifests, output: &mut Output) {
     let options = yaml::Options { dialect: Dialect::Sigs, duplicates: DuplicateKeys::MergeInArgo, limits: read.limits };
-    let documents = match yaml::values(bytes, &options) {
+    let text = match decode_manifest_file(bytes) {
+        Ok(text) => text,
+        Err(advice) => return read.problems.push(format!("{file}: {advice}")),
+    };
+    read.ends_with_separator = text.trim_ascii_end().ends_with(b"\n---");
+    let documents = match yaml::values(&text, &options) {
         Ok(documents) => documents,
         Err(error) => return read.problems.push(format!("{file}: {error}")),
     };
@@ -101,7 +109,7 @@ fn parse(file: &str, bytes: &[u8], read: &mut ParsedManifests, output: &mut Outp
 /// Adds an object to the result, expanding a `List` into its items.
 fn flatten(object: Value, place: &str, read: &mut ParsedManifests) {
     let kind = json::text(&object, &["kind"]);
-    if kind.ends_with("List") && object.get("items").is_some_and(Value::is_array) {
+    if list_items(&object).is_some() || (kind == "List" && object.get("items").is_some_and(Value::is_array)) {
         let mut object = object;
         if let Some(Value::Array(items)) = json::remove(&mut object, &["items"]) {
             for item in items {

@@ -41,7 +41,7 @@ impl Parameters {
         Self::parse(state.control_namespace(), &record.map(|record| record.value()).unwrap_or_default())
     }
 
-    fn parse(control_namespace: &str, config_map: &Value) -> Self {
+    pub(crate) fn parse(control_namespace: &str, config_map: &Value) -> Self {
         let text = |key: &str| json::at(config_map, &["data", key]).and_then(Value::as_str).map(str::trim);
         let list = |key: &str| {
             let items = text(key)?.split(',').map(str::trim).filter(|item| !item.is_empty());

@@ -15,6 +15,7 @@
 //! The results depend only on the arguments. Two planners can disagree only if one has an older state, and `apply`
 //! rejects its commands.
 
+mod admission;
 mod application_index;
 mod applications;
 mod cluster_cache;
@@ -45,6 +46,7 @@ pub mod turns;
 
 pub(crate) use self::repeats::{keeps_any_field, repeats};
 pub use self::{
+    admission::{Admission, AdmissionResult, resource_denial},
     application_index::ApplicationIndex,
     applications::{
         Applications, PreparedApplication, RenderableApplication, RenderedSources, allows_unresolved_secrets,

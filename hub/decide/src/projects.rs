@@ -44,6 +44,8 @@ pub struct Denial {
 pub enum ProjectRule {
     /// The project must exist.
     Project,
+    /// The Application's namespace must be enabled in `argocd-cmd-params-cm`.
+    EnabledNamespace,
     /// The Application's namespace must be in `sourceNamespaces`.
     SourceNamespace,
     /// Each source must have the required fields.
@@ -57,7 +59,7 @@ pub enum ProjectRule {
 }
 
 impl Denial {
-    fn new(rule: ProjectRule, message: impl Into<String>) -> Self {
+    pub(crate) fn new(rule: ProjectRule, message: impl Into<String>) -> Self {
         Self { rule, message: message.into() }
     }
 

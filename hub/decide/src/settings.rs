@@ -8,6 +8,7 @@
 
 mod cascade;
 mod config_maps;
+mod ignored;
 mod metadata;
 mod secrets;
 pub mod sync_options;
@@ -54,6 +55,8 @@ pub enum WarningKind {
     Unsupported,
     /// A sync option or a value of one that Windlass does not implement.
     SyncOption,
+    /// A setting that has a counterpart in the hub's own configuration.
+    Replaced,
     /// A tuning setting for work that Windlass does not do. It is reported on write, but does not become a condition.
     Unnecessary,
 }

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use windlass_decide::{
-    planner::sets::capacity,
-    projects::{GlobalProjects, ResolvedDestination},
+    planner::{Admission, sets::capacity},
+    projects::ResolvedDestination,
+    settings::kind_of,
 };
 use windlass_formats::json;
 use windlass_generate::{
@@ -21,9 +22,8 @@ use windlass_model::{
     jsonnet::Evaluator,
     manifest::{self, ResourceKey, Scope},
     resource::{
-        AppProjectSpec, ApplicationSetSpec, ApplicationSource, ApplicationSpec, CONTROL_NAMESPACE, ClusterSpec,
-        Destination, GitItem, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, SETTINGS_CONFIG_MAP, allows_unresolved_secrets,
-        parse,
+        AppProjectSpec, ApplicationSetSpec, ApplicationSource, ApplicationSpec, CONTROL_NAMESPACE, ClusterSecret,
+        GitItem, IN_CLUSTER_SERVER, SETTINGS_CONFIG_MAP, allows_unresolved_secrets, parse,
     },
 };
 use windlass_protocol::{dependencies::DEPENDS_ON_ANNOTATION, message::tracking_name};
@@ -41,6 +41,8 @@ use crate::{
 pub(crate) struct Fleet<'r> {
     /// The namespace of the repository's `argocd-cm` or AppProjects, which take effect only in the control namespace.
     pub(crate) control_namespace: &'r str,
+    /// The rules of a hub with the repository's projects, clusters and settings.
+    pub(crate) admission: Admission,
     pub(crate) projects: BTreeMap<&'r str, Project<'r>>,
     pub(crate) applications: Vec<Application<'r>>,
     /// The ApplicationSets that failed to generate, each with its error message.
@@ -72,6 +74,8 @@ pub(crate) struct Application<'r> {
     pub(crate) depends_on: String,
     pub(crate) allows_unresolved_secrets: bool,
     pub(crate) spec: ApplicationSpec,
+    /// The destination's Cluster, or the destination as it is written if the repository does not define that Cluster.
+    pub(crate) destination: ResolvedDestination,
     pub(crate) sources: Vec<Source>,
 }
 
@@ -98,12 +102,11 @@ impl<'r> Fleet<'r> {
         let settings = settings(repository);
         let mut namespaces = settings.into_iter().chain(documents()).map(|it| it.text(&["metadata", "namespace"]));
         let control_namespace = namespaces.find(|name| !name.is_empty()).unwrap_or(CONTROL_NAMESPACE);
-        let globals =
-            settings.and_then(|it| GlobalProjects::parse(it.text(&["data", "globalProjects"]))).unwrap_or_default();
-        let find = |name: &str| documents().find(|it| it.name() == name).map(|it| it.value.clone());
-        let projects = documents().filter(|document| document.value.get("spec").is_some()).filter_map(|document| {
-            let spec = parse("spec", &globals.merged_spec(document.value, find)).ok()?.value;
-            Some((document.name(), Project { document, spec }))
+        let objects = hub_objects(repository);
+        let mut admission = Admission::of_objects(control_namespace, &objects);
+        let own = documents().filter(|it| ["", control_namespace].contains(&it.text(&["metadata", "namespace"])));
+        let projects = own.filter_map(|document| {
+            Some((document.name(), Project { document, spec: admission.project(document.name())?.clone() }))
         });
         let projects: BTreeMap<&str, Project<'r>> = projects.collect();
         let mut applications: Vec<Application<'r>> = repository
@@ -111,7 +114,8 @@ impl<'r> Fleet<'r> {
             .filter_map(|it| parse_application(it, control_namespace))
             .collect();
         let mut failed_sets = Vec::new();
-        let clusters = clusters(repository);
+        let clusters = Admission::clusters_in(control_namespace, &objects);
+        let clusters: Vec<ClusterView> = clusters.values().map(ClusterView::of_cluster).collect();
         let (mut generated_bytes, mut empty_sets) = (0, Vec::new());
         for set in repository.of_kind("argoproj.io", "ApplicationSet") {
             match generate_applications(repository.tree, set, control_namespace, &clusters, &mut generated_bytes) {
@@ -125,7 +129,14 @@ impl<'r> Fleet<'r> {
         let assumed: Vec<Vec<Application<'r>>> =
             empty_sets.into_iter().map(|set| assume(set).unwrap_or_default()).collect();
         let has_unknown_applications = assumed.iter().any(Vec::is_empty);
-        let assumed = assumed.into_iter().flatten().collect();
+        let mut assumed: Vec<Application<'r>> = assumed.into_iter().flatten().collect();
+        for application in applications.iter_mut().chain(&mut assumed) {
+            application.destination = admission.resolve(&application.spec.destination).0;
+            // If the repository defines no projects, they are managed elsewhere.
+            if projects.is_empty() {
+                admission.assume_project(application.spec.project_name());
+            }
+        }
         // Policy analysis needs only labels, so run it on all Applications before applying the limit.
         let policies = policies::policy_impacts(repository, &projects, &applications, &clusters);
         if applications.len() > limits.applications {
@@ -142,6 +153,7 @@ impl<'r> Fleet<'r> {
         }
         Self {
             control_namespace,
+            admission,
             projects,
             applications,
             failed_sets,
@@ -191,16 +203,12 @@ impl<'r> Application<'r> {
         format!("Application '{name}'{set}")
     }
 
-    pub(crate) fn destination(&self) -> ResolvedDestination {
-        ResolvedDestination::as_written(&self.spec.destination)
-    }
-
     /// Returns a string that identifies the destination cluster: its server URL if known, otherwise its name.
     pub(crate) fn cluster(&self) -> &str {
-        match &self.spec.destination {
-            Destination { name, .. } if name == IN_CLUSTER_NAME => IN_CLUSTER_SERVER,
-            Destination { server, name, .. } if server.is_empty() => name,
-            Destination { server, .. } => server,
+        match &self.destination {
+            destination if destination.is_in_cluster() => IN_CLUSTER_SERVER,
+            ResolvedDestination { server, name, .. } if server.is_empty() => name,
+            ResolvedDestination { server, .. } => server,
         }
     }
 
@@ -294,6 +302,7 @@ fn parse_application<'r>(document: Document<'r>, control_namespace: &str) -> Opt
         finalizers: finalizers.is_some_and(|list| !list.is_empty()),
         allows_unresolved_secrets: allows_unresolved_secrets(document.value),
         spec,
+        destination: ResolvedDestination::default(),
         sources: Vec::new(),
     })
 }
@@ -364,6 +373,7 @@ fn application(set: Document<'_>, made: GeneratedApplication) -> Option<Applicat
             &serde_json::json!({"metadata": {"annotations": made.annotations}}),
         ),
         spec: parse("spec", &made.spec).ok()?.value,
+        destination: ResolvedDestination::default(),
         sources: Vec::new(),
     })
 }
@@ -380,24 +390,16 @@ fn assumed_clusters(applications: &[Application<'_>]) -> Vec<ClusterView> {
     names.into_iter().map(view).collect()
 }
 
-/// Returns the Clusters defined in the repository.
-fn clusters(repository: &Repository<'_>) -> Vec<ClusterView> {
-    let texts = |value: &Value, field: &str| {
-        let entries = json::at(value, &["metadata", field]).and_then(Value::as_object).into_iter().flatten();
-        entries.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
-    };
-    let written = repository.of_kind("windlass.io", "Cluster").map(|document| {
-        let spec = document.value.get("spec").cloned().unwrap_or_else(|| json!({}));
-        let spec = parse::<ClusterSpec>("spec", &spec).map(|parsed| parsed.value).unwrap_or_default();
-        ClusterView {
-            name: document.name().to_owned(),
-            server: spec.servers.first().cloned().unwrap_or_default(),
-            project: spec.project,
-            labels: texts(document.value, "labels"),
-            annotations: texts(document.value, "annotations"),
-        }
+/// Returns the repository's objects of the kinds that a hub stores. Patches are omitted, except those of the core group, and
+/// so are cluster Secrets whose URL is encrypted or a placeholder.
+pub(crate) fn hub_objects<'r>(repository: &'r Repository<'_>) -> Vec<&'r Value> {
+    let is_url = |server: &str| server.contains("://") && !server.contains(['{', '<', '$']);
+    let documents = repository.documents().filter(|document| {
+        let is_whole = !repository.kustomize.is_patch(&document.file.path);
+        kind_of(document.value).is_some_and(|kind| is_whole || kind.info().group.is_empty())
+            && ClusterSecret::read(document.value).is_none_or(|secret| is_url(&secret.server))
     });
-    written.collect()
+    documents.map(|document| document.value).collect()
 }
 
 /// Returns the ancestor directories of `file`, starting with the root.

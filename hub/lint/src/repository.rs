@@ -3,9 +3,9 @@
 use serde_json::Value;
 use windlass_formats::{
     json,
-    yaml::{self, DuplicateKeys, Outline, SourceRange},
+    yaml::{self, Outline, SourceRange},
 };
-use windlass_render::{EntryKind, Tree};
+use windlass_render::{EntryKind, Tree, decode_manifest_file, list_items, parse_yaml_manifests};
 
 use crate::{Limits, patches::KustomizeUse};
 
@@ -142,12 +142,15 @@ impl File {
 
     /// Parses a file. Returns `None` for files that are not manifests, such as another tool's templates or JSON.
     fn read(path: String, content: &[u8]) -> Option<Self> {
-        let mut file = Self::unparsed(path, content);
+        let decoded = decode_manifest_file(content);
+        let mut file = Self::unparsed(path, decoded.as_deref().unwrap_or_default());
         // JSON files of other tools may contain comments and are not linted.
         if file.path.ends_with(".json") && !file.text.contains("\"apiVersion\"") {
             return None;
         }
-        if let Err(error) = file.parse() {
+        let not_text =
+            |advice: &str| yaml::Error { line: 1, column: 1, kind: yaml::ErrorKind::Syntax(advice.to_owned()) };
+        if let Err(error) = decoded.map_err(not_text).and_then(|text| file.parse(&text)) {
             // Templates of other tools are often invalid YAML until they are rendered.
             if (file.text.contains("{{") && !file.text.contains("argoproj.io/")) || file.text.contains("{%") {
                 return None;
@@ -159,21 +162,35 @@ impl File {
         Some(file)
     }
 
-    fn parse(&mut self) -> Result<(), yaml::Error> {
+    fn parse(&mut self, content: &[u8]) -> Result<(), yaml::Error> {
         let outlines = yaml::outline(&self.text, &yaml::Limits::default())?;
-        let options = |duplicates| yaml::Options { duplicates, ..yaml::Options::default() };
-        let read = |duplicates| yaml::values(self.text.as_bytes(), &options(duplicates));
-        let documents = match read(DuplicateKeys::MergeInArgo) {
-            // The duplicate-key rule reports this. The other rules see the last value, like a lenient parser.
-            Err(yaml::Error { kind: yaml::ErrorKind::DuplicateKey { .. }, .. }) => read(DuplicateKeys::LastWins)?,
-            other => other?,
-        };
+        let documents = parse_yaml_manifests(content)?;
         self.outlines = outlines.into_iter().filter(|outline| !is_null(outline)).collect();
         self.values = documents.into_iter().map(|document| document.value).collect();
         Ok(())
     }
 
+    /// Returns the objects of the file. As in the hub, a list stands for its items.
     pub(crate) fn documents(&self) -> impl Iterator<Item = Document<'_>> {
+        let mut open: Vec<Document<'_>> = self.roots().collect();
+        open.reverse();
+        std::iter::from_fn(move || {
+            loop {
+                let document = open.pop()?;
+                // The items of an encrypted list can be checked only together with its `sops` field.
+                let items = list_items(document.value).filter(|_| document.value.get("sops").is_none());
+                let Some(items) = items else { return Some(document) };
+                let outlines = document.at(&["items"]).value.items();
+                open.extend(items.iter().enumerate().rev().map(|(index, value)| {
+                    // The items behind an alias have no positions of their own.
+                    Document { outline: outlines.get(index).unwrap_or(document.outline), value, ..document }
+                }));
+            }
+        })
+    }
+
+    /// Returns the YAML documents of the file as they are written.
+    pub(crate) fn roots(&self) -> impl Iterator<Item = Document<'_>> {
         let pairs = self.outlines.iter().zip(&self.values);
         pairs.map(|(outline, value)| Document { file: self, outline, value })
     }

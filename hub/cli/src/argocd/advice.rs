@@ -26,8 +26,14 @@ const ADVICE: &[(&[&str], &[&str], &str)] = &[
         "log in with `windlass login --client-crt FILE --client-crt-key FILE`, which saves the certificate",
     ),
     (
+        &["repo", "repocreds"],
+        &["--username", "--password"],
+        "only `windlass repo add` and `windlass repocreds add` take a repository's credentials",
+    ),
+    (&[], &["--as", "--as-group", "--as-uid"], "the hub has no impersonation. Run `windlass login` as that user"),
+    (
         &[],
-        &["--as", "--as-group", "--as-uid", "--cluster", "--user", "--username", "--password"],
+        &["--cluster", "--user", "--username", "--password"],
         "select the hub and the user with --context, or run `windlass login`",
     ),
     (&[], &["--proxy-url"], "set HTTPS_PROXY instead"),
@@ -54,9 +60,10 @@ const ADVICE: &[(&[&str], &[&str], &str)] = &[
     (&["app"], &["--project"], "the name identifies the Application. Remove the flag"),
     (&["app"], &["--env"], "Argo CD ignores it too. Remove the flag"),
     (&["app create"], &["--source-name"], "name the source in a manifest, and pass that with --file"),
+    (&["app diff"], &["--server-side-generate"], "--local renders the files as the hub does. Remove the flag"),
     (
         &["app diff", "app sync"],
-        &["--server-side-*", "--ignore-normalizer-jq-execution-timeout"],
+        &["--server-side-diff*", "--ignore-normalizer-jq-execution-timeout"],
         "the agent always computes the differences. Remove the flag",
     ),
     (
@@ -68,16 +75,17 @@ const ADVICE: &[(&[&str], &[&str], &str)] = &[
     (&["appset create"], &["--wait"], "wait for the generated Applications with `windlass app wait --selector`"),
     (&["appset get"], &["--show-params"], "use `-o yaml`, which includes the template's parameters"),
     (&["cluster add"], &["--name"], "pass the name as the argument: `windlass cluster add NAME`"),
+    (&["cluster add"], &["--cluster-resources"], "set spec.clusterResources and spec.namespaces in the Cluster"),
     (&["cluster add"], &["--yes", "-y"], "the command asks no question. Remove the flag"),
+    (&["cluster add"], &["--shard"], "each cluster has its own agent, so there are no shards. Remove the flag"),
     (
         &["cluster add"],
         &[
             "--aws-*",
-            "--cluster-*",
+            "--cluster-endpoint",
             "--exec-command*",
             "--in-cluster",
             "--service-account",
-            "--shard",
             "--system-namespace",
         ],
         "the hub does not connect to clusters. Run `windlass cluster add NAME`, and install the agent as it describes",
@@ -123,6 +131,8 @@ mod tests {
             ("--core app list", Some("windlass login")),
             ("apps add-source web --dest-name=east", Some("app set")),
             ("cluster add east -y", Some("no question")),
+            ("cluster add east --shard 1", Some("no shards")),
+            ("app list --as alice", Some("impersonation")),
             ("app list --shard 1", None),
             ("app list --plaintxt", None),
         ] {

@@ -19,7 +19,7 @@ use windlass_calendar::CronCalendar;
 use windlass_interpreter::Jsonnet;
 use windlass_lint::{Finding, Limits, Report, Severity, apply_fixes, lint_with, rules};
 use windlass_model::windows::Moment;
-use windlass_render::{MemoryTree, Tree};
+use windlass_render::{MemoryTree, Tree, decode_manifest_file};
 
 use super::{now, render::Disk};
 use crate::{failure::Failure, output::Output};
@@ -123,6 +123,7 @@ impl Run {
     /// logs.
     fn excerpt(&self, finding: &Finding) -> String {
         let content = self.place.tree.read(&finding.file).ok().flatten().unwrap_or_default();
+        let content = decode_manifest_file(&content).unwrap_or_default();
         let text = String::from_utf8_lossy(&content);
         let index = usize::try_from(finding.place.line).unwrap_or_default().saturating_sub(1);
         let line = text.lines().nth(index).unwrap_or_default();
@@ -240,9 +241,15 @@ fn write_fixes(
     for findings in report.findings.chunk_by(|one, other| one.file == other.file) {
         let Some(file) = findings.first().map(|finding| &finding.file) else { continue };
         let path = root.join(file);
-        let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let Some((new, done)) = apply_fixes(&text, findings, options.unsafe_fixes) else { continue };
-        fs::write(&path, new).with_context(|| format!("cannot write {}", path.display()))?;
+        let content = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        // Only UTF-8 is written back, with its byte order mark.
+        let Ok(text) = std::str::from_utf8(&content) else { continue };
+        let (mark, text) = text.strip_prefix('\u{feff}').map_or(("", text), |rest| ("\u{feff}", rest));
+        if decode_manifest_file(&content).as_deref() != Ok(text.as_bytes()) {
+            continue;
+        }
+        let Some((new, done)) = apply_fixes(text, findings, options.unsafe_fixes) else { continue };
+        fs::write(&path, format!("{mark}{new}")).with_context(|| format!("cannot write {}", path.display()))?;
         let title = |finding: &Finding| finding.fix.as_ref().map(|fix| fix.title.clone()).unwrap_or_default();
         fixed.extend(done.into_iter().map(|finding| (file.clone(), finding.place.line, title(finding))));
     }

@@ -6,6 +6,7 @@ mod cutover;
 mod differences;
 pub(crate) mod findings;
 mod fleet;
+mod image_updater;
 pub(crate) mod installation;
 pub(crate) mod live;
 mod readiness;

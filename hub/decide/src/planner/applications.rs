@@ -23,26 +23,22 @@ use windlass_hub_core::{
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::NamespacedName,
-    manifest,
     permitted::Permitted,
     resource::{
-        self, ALLOW_UNRESOLVED_SECRETS_ANNOTATION, AppProjectSpec, ApplicationSource, ApplicationSpec,
-        CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Destination, Kind, SETTINGS_CONFIG_MAP, SyncOperation, parse,
+        self, ALLOW_UNRESOLVED_SECRETS_ANNOTATION, AppProjectSpec, ApplicationSource, ApplicationSpec, Destination,
+        Kind, SETTINGS_CONFIG_MAP, SyncOperation, parse,
     },
     status::{ComparisonReason, Condition, conditions},
 };
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef, tracking_name};
 
-use super::receivers::Reach;
-use crate::{
-    parameters::Parameters,
-    projects::{self, ClusterEntry, ClusterLimit, DestinationError, Destinations, ResolvedDestination, SourceRules},
-};
+use super::{Admission, AdmissionResult, receivers::Reach, resource_denial};
+use crate::projects::{self, SourceRules};
 
 /// The maximum length of a condition message. It is enough for files and line numbers, and keeps log entries small.
 const CONDITION_CHARS_MAX: usize = 4_000;
-/// The maximum size of the selectors in `ignoreDifferences`, counted once for each field, as a version copies them.
-const IGNORE_SELECTOR_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The number of characters that are kept from the end of a longer message.
+const CONDITION_END_CHARS: usize = 500;
 
 /// The length from which a destination namespace is refused. No valid name comes close.
 const NAMESPACE_BYTES_MAX: usize = 253;
@@ -53,13 +49,10 @@ const CHANGE_BYTES_MAX: usize = 900 * 1024;
 /// The projects and clusters that are needed to plan Applications, read once per planning pass.
 #[derive(Debug)]
 pub struct Applications {
-    destinations: Destinations,
+    admission: Admission,
     uids: BTreeMap<String, String>,
     /// The names of the Clusters, by UID.
     names: BTreeMap<String, String>,
-    /// The limits of the Clusters that have one, by name.
-    limits: BTreeMap<String, ClusterLimit>,
-    projects: BTreeMap<String, Result<AppProjectSpec, String>>,
     rules: BTreeMap<String, Arc<SourceRules>>,
     /// For each project that has any, the other projects in which its Applications may create child Applications.
     child_projects: BTreeMap<String, Vec<String>>,
@@ -71,7 +64,6 @@ pub struct Applications {
     /// The state version.
     version: u32,
     control_namespace: String,
-    parameters: Parameters,
 }
 
 /// The result of checking an Application before it is rendered.
@@ -137,42 +129,22 @@ impl Applications {
     /// Reads the projects and clusters from the state.
     #[must_use]
     pub fn new(state: &State) -> Self {
-        let (mut uids, mut limits) = (BTreeMap::new(), BTreeMap::new());
-        let mut entries = Vec::new();
-        for (key, record) in state.objects(Kind::Cluster, None) {
-            let value = record.value_without_status();
-            let spec: ClusterSpec =
-                serde_json::from_value(value.get("spec").cloned().unwrap_or_default()).unwrap_or_default();
-            let name = key.name.name.clone();
-            uids.insert(name.clone(), record.uid.clone());
-            if !spec.namespaces.is_empty() {
-                limits.insert(name.clone(), ClusterLimit::new(&spec));
-            }
-            let alias = json::text(&value, &["metadata", "annotations", CLUSTER_ALIAS_ANNOTATION]).to_owned();
-            entries.push(ClusterEntry { name, servers: spec.servers, project: spec.project, alias });
-        }
-        let globals = projects::GlobalProjects::of(state);
-        let projects = state.objects(Kind::AppProject, Some(state.control_namespace())).map(|(key, record)| {
-            let spec = globals.stored_spec(state, record);
-            let spec = parse::<AppProjectSpec>("spec", &spec).map(|parsed| parsed.value);
-            (key.name.name.clone(), spec.map_err(|error| error.to_string()))
-        });
-        let projects: BTreeMap<_, _> = projects.collect();
+        let admission = Admission::of(state);
+        let clusters = state.objects(Kind::Cluster, None);
+        let uids: BTreeMap<_, _> = clusters.map(|(key, record)| (key.name.name.clone(), record.uid.clone())).collect();
         let rules = state.objects(Kind::AppProject, Some(state.control_namespace()));
         let rules =
             rules.map(|(key, record)| (key.name.name.clone(), Arc::new(SourceRules::of(&record.value())))).collect();
-        let children = projects.keys().map(|name| (name.clone(), app_of_apps::child_projects(state, name)));
+        let children = admission.projects.keys().map(|name| (name.clone(), app_of_apps::child_projects(state, name)));
         let child_projects = children.filter(|(_, allowed)| !allowed.is_empty()).collect();
         let by_hub = state.assignments_of(app_of_apps::CLUSTER).map(|(name, _)| name.clone()).collect();
         let rolling = state.objects(Kind::ApplicationSet, None).filter(|(_, set)| Rolling::governs(state, set));
         let rolling = rolling.map(|(_, set)| set.uid.clone()).collect();
-        let (destinations, build_options) = (Destinations::new(entries), build_options(state).into());
+        let build_options = build_options(state).into();
         Self {
-            destinations,
+            admission,
             names: uids.iter().map(|(name, uid)| (uid.clone(), name.clone())).collect(),
             uids,
-            limits,
-            projects,
             rules,
             child_projects,
             by_hub,
@@ -180,16 +152,13 @@ impl Applications {
             build_options,
             version: state.meta().version,
             control_namespace: state.control_namespace().to_owned(),
-            parameters: Parameters::of(state),
         }
     }
 
     /// Adds a project-scoped repository to the project's permitted sources. This does not grant access to shared
     /// credentials.
     pub fn permit(&mut self, project: &str, url: &str) {
-        if let Some(Ok(project)) = self.projects.get_mut(project).filter(|_| !url.contains(['*', '?', '{', '!'])) {
-            project.source_repos.push(url.to_owned());
-        }
+        self.admission.permit(project, url);
     }
 
     /// Checks an Application's spec, project and destination before its sources are fetched.
@@ -204,34 +173,18 @@ impl Applications {
         if record.owners.iter().any(|owner| self.rolling.contains(owner)) {
             enable_automation_for_steps(&mut spec);
         }
-        let mut problems = Vec::from_iter(self.parameters.application_denial(&name.namespace).map(invalid));
-        let (destination, unresolved, no_agent) = self.resolve_destination(&spec.destination);
+        let AdmissionResult { destination, denials, permitted, no_agent, .. } = self.admission.check(name, &spec);
+        let denials = denials.iter().map(projects::Denial::condition);
+        let mut problems: Vec<Condition> = denials.map(|denial| condition(&denial.kind, denial.message)).collect();
         let shares = destination.is_in_cluster();
         let project_name = spec.project_name();
-        let project = match self.projects.get(project_name) {
-            Some(Ok(project)) => Some(project),
-            Some(Err(error)) => {
-                problems.push(invalid(format!("project {project_name}: {error}")));
-                None
-            }
-            None => None,
-        };
-        if project.is_some() || problems.is_empty() {
-            let denials =
-                projects::check_application(project_name, project, name, &self.control_namespace, &spec, &destination);
-            problems.extend(denials.iter().map(projects::Denial::condition));
-        }
-        problems.extend(unresolved.map(|error| invalid(error.to_string())));
-        problems.extend(ignore_rules_problem(&spec));
         let sources = spec.all_sources().to_vec();
-        if sources.is_empty() {
-            problems.push(invalid("spec.source: a source is required".to_owned()));
-        } else if sources.len() > 1 && !Feature::SeveralSources.is_in(self.version) {
+        if sources.len() > 1 && !Feature::SeveralSources.is_in(self.version) {
             problems.push(invalid(
                 "spec.sources: multiple sources are not supported until every hub is upgraded".to_owned(),
             ));
         }
-        let (Some(project), true) = (project, problems.is_empty()) else {
+        let (Some(permitted), true) = (permitted, problems.is_empty()) else {
             return blocked(change, problems);
         };
         if spec.project.is_empty() {
@@ -239,9 +192,7 @@ impl Applications {
             change.conditions.push(Condition::new(conditions::INVALID_SPEC_ERROR, message));
         }
         change.cluster = self.uids.get(&destination.name).cloned();
-        let limit = self.limits.get(&destination.name).cloned().unwrap_or_default();
-        change.policy =
-            assignment_policy(&spec, limit.restrict(projects::permitted(project_name, project, &destination)));
+        change.policy = assignment_policy(&spec, permitted);
         let children = self.child_projects.get(project_name).map(Vec::as_slice).unwrap_or_default();
         let in_cluster = shares.then(|| InCluster { no_agent, parameters: source_parameters(&sources, children) });
         let Some(rules) = self.rules.get(project_name).cloned() else { return blocked(change, problems) };
@@ -265,29 +216,6 @@ impl Applications {
         PreparedApplication::Render(Box::new(render))
     }
 
-    /// Resolves a destination. Also returns an error that blocks the Application, or one that applies only if it needs
-    /// an agent.
-    fn resolve_destination(
-        &self,
-        written: &Destination,
-    ) -> (ResolvedDestination, Option<DestinationError>, Option<String>) {
-        let error = match self.destinations.resolve(written) {
-            Ok(destination) => return (destination, None, None),
-            Err(error) => error,
-        };
-        let destination = ResolvedDestination::as_written(written);
-        let unknown = matches!(error, DestinationError::UnknownName(_) | DestinationError::UnknownServer(_));
-        if unknown && destination.is_in_cluster() {
-            // The hub's own API is available without an agent.
-            let message = format!(
-                "{error}. Windlass does not register in-cluster automatically: run `windlass cluster add in-cluster` and start an \
-                 agent in that cluster"
-            );
-            return (ResolvedDestination::in_cluster(), None, Some(message));
-        }
-        (destination, Some(error), None)
-    }
-
     /// Returns whether an Application still has the permissions with which an earlier change was computed.
     #[must_use]
     pub fn still_permits(&self, record: &ObjectRecord, change: &TargetChange) -> bool {
@@ -299,21 +227,21 @@ impl Applications {
     /// Returns the UID of an Application's destination Cluster.
     #[must_use]
     pub fn cluster_of(&self, application: &ObjectRecord) -> Option<String> {
-        self.uids.get(&self.destinations.resolve(&Self::destination_of(application)).ok()?.name).cloned()
+        self.uids.get(&self.admission.destinations.resolve(&Self::destination_of(application)).ok()?.name).cloned()
     }
 
     /// Returns a project's spec, unless it is missing or invalid.
     pub(super) fn project(&self, name: &str) -> Option<&AppProjectSpec> {
-        self.projects.get(name)?.as_ref().ok()
+        self.admission.project(name)
     }
 
     /// Returns what each selected project permits in the Cluster with this UID, if it may deploy there.
     pub(super) fn permissions(&self, is_selected: impl Fn(&str) -> bool, cluster: &str) -> Vec<Permitted> {
         let Some(name) = self.names.get(cluster).cloned() else { return Vec::new() };
-        let Ok(resolved) = self.destinations.resolve(&Destination { name, ..Destination::default() }) else {
+        let Ok(resolved) = self.admission.destinations.resolve(&Destination { name, ..Destination::default() }) else {
             return Vec::new();
         };
-        let selected = self.projects.iter().filter(|(name, _)| is_selected(name));
+        let selected = self.admission.projects.iter().filter(|(name, _)| is_selected(name));
         let valid = selected.filter_map(|(name, project)| Some((name, project.as_ref().ok()?)));
         let present = valid.filter(|(name, project)| projects::is_cluster_permitted(name, project, &resolved));
         present.map(|(name, project)| projects::permitted(name, project, &resolved)).collect()
@@ -329,7 +257,7 @@ impl Applications {
     /// Returns the clusters that an Application with this destination can deploy to. One for `in-cluster` may be a parent.
     #[must_use]
     pub fn reach(&self, destination: &Destination) -> Reach {
-        match self.resolve_destination(destination) {
+        match self.admission.resolve(destination) {
             (resolved, None, _) if resolved.is_in_cluster() => Reach::AnyCluster,
             (resolved, None, _) => self.uids.get(&resolved.name).cloned().map_or(Reach::Nowhere, Reach::Cluster),
             (_, Some(_), _) => Reach::Nowhere,
@@ -621,20 +549,6 @@ fn parse_spec(application: &Value, change: &mut TargetChange) -> Result<Applicat
     parsed.map(|parsed| parsed.value).map_err(|error| error.to_string())
 }
 
-fn ignore_rules_problem(spec: &ApplicationSpec) -> Option<Condition> {
-    let selectors = spec.ignore_differences.iter().map(|it| {
-        let fields = it.json_pointers.len() + it.jq_path_expressions.len() + it.managed_fields_managers.len();
-        fields.saturating_mul(it.group.len() + it.kind.len() + it.namespace.len() + it.name.len())
-    });
-    let bytes = selectors.fold(0, usize::saturating_add);
-    (bytes > IGNORE_SELECTOR_BYTES_MAX).then(|| {
-        invalid(format!(
-            "spec.ignoreDifferences: the group, kind, namespace and name of all ignored fields take {bytes} bytes, and \
-             the limit is {IGNORE_SELECTOR_BYTES_MAX} bytes: ignore fewer fields"
-        ))
-    })
-}
-
 fn blocked(mut change: TargetChange, problems: Vec<Condition>) -> PreparedApplication {
     change.conditions = problems;
     PreparedApplication::Blocked(Box::new(change))
@@ -644,12 +558,16 @@ fn invalid(message: String) -> Condition {
     condition(conditions::INVALID_SPEC_ERROR, message)
 }
 
+/// Returns a condition. A long message loses its middle, because its start names the object and its end the remedy.
 fn condition(kind: &str, message: String) -> Condition {
-    let message = match message.char_indices().nth(CONDITION_CHARS_MAX) {
-        Some((cut, _)) => format!("{}…", message.get(..cut).unwrap_or_default()),
-        None => message,
-    };
-    Condition::new(kind, message)
+    let Some((cut, _)) = message.char_indices().nth(CONDITION_CHARS_MAX) else { return Condition::new(kind, message) };
+    // Below state version 8, only the final ellipsis shows that a failed verification may have lost its phrase.
+    if kind == ComparisonReason::UnverifiedSignature.code() {
+        return Condition::new(kind, format!("{}…", message.get(..cut).unwrap_or_default()));
+    }
+    let start: String = message.chars().take(CONDITION_CHARS_MAX - CONDITION_END_CHARS).collect();
+    let end: String = message.chars().skip(message.chars().count() - CONDITION_END_CHARS).collect();
+    Condition::new(kind, format!("{start}…{end}"))
 }
 
 /// Returns an error for each kind or namespace that the project does not permit. `destination` is the default
@@ -658,11 +576,10 @@ fn denied_kinds(policy: &AssignmentPolicy, destination: &str, kinds: &[(String, 
     let mut denied: Vec<String> = kinds
         .iter()
         .filter_map(|(group, kind, namespace)| {
-            // Only the cluster knows whether a custom kind is cluster-scoped, so the agent checks those.
-            let scope = manifest::scope(group, kind)?;
-            let namespace = if namespace.is_empty() { destination } else { namespace };
-            let checked = policy.permitted.check(group, kind, scope, namespace);
-            checked.err().map(|denied| denied.to_string())
+            Some(
+                resource_denial(&policy.permitted, destination, [group, kind, namespace].map(String::as_str))?
+                    .to_string(),
+            )
         })
         .collect();
     denied.sort();
@@ -698,6 +615,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_long_condition_keeps_its_object_and_its_remedy() {
+        let message = invalid(format!("web/app.yaml: {}: rename the file", "é".repeat(CONDITION_CHARS_MAX))).message;
+        assert!(message.starts_with("web/app.yaml: ") && message.ends_with(": rename the file"));
+        assert_eq!(message.chars().count(), CONDITION_CHARS_MAX + 1);
+    }
 
     /// The hash is stored in every assignment. If it changed for the same source, every Application would appear
     /// modified.

@@ -117,8 +117,7 @@ pub fn plan(state: &State, key: &ObjectKey, record: &ObjectRecord, secret: &Clus
         Link::Lost(name, cluster) => (update(name, cluster), cluster.uid.clone()),
         Link::New => {
             let name = object_name(secret);
-            let body =
-                body(&name, secret, json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster"})).to_string();
+            let body = new_cluster(secret).to_string();
             (Some(Write::Create { key: cluster_key(&name), uid: uid.clone(), body, sealed: None }), uid)
         }
     };
@@ -229,6 +228,11 @@ pub fn object_name(secret: &ClusterSecret) -> String {
         name = name.split_off(name.len() - NAME_BYTES_MAX);
     }
     name.trim_matches('-').to_owned()
+}
+
+/// Returns the Cluster that the hub creates from a Secret.
+pub(super) fn new_cluster(secret: &ClusterSecret) -> Value {
+    body(&object_name(secret), secret, json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster"}))
 }
 
 fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {

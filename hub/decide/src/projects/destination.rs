@@ -4,7 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use windlass_model::resource::{Destination, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, OWN_SCHEME};
+use serde::Deserialize as _;
+use serde_json::Value;
+use windlass_model::{
+    manifest,
+    resource::{CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Destination, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, OWN_SCHEME},
+};
 
 /// A destination that has been resolved to a Cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,6 +55,16 @@ pub struct ClusterEntry {
     pub alias: String,
 }
 
+impl ClusterEntry {
+    /// Reads a Cluster object.
+    #[must_use]
+    pub fn of_object(cluster: &Value) -> Self {
+        let spec = cluster.get("spec").and_then(|spec| ClusterSpec::deserialize(spec).ok()).unwrap_or_default();
+        let alias = manifest::annotation(cluster, CLUSTER_ALIAS_ANNOTATION).unwrap_or_default().to_owned();
+        Self { name: manifest::name(cluster).to_owned(), servers: spec.servers, project: spec.project, alias }
+    }
+}
+
 /// The reason why a destination cannot be resolved, with Argo CD's messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DestinationError {
@@ -68,6 +83,14 @@ pub enum DestinationError {
     /// Several Clusters list this URL. The API rejects that, but a restored state can contain it.
     #[error("there are {} clusters with the same server {server:?}: [{}]", .names.len(), .names.join(" "))]
     Ambiguous { server: String, names: Vec<String> },
+}
+
+impl DestinationError {
+    /// Returns whether registering a Cluster would resolve the destination.
+    #[must_use]
+    pub const fn is_unknown_cluster(&self) -> bool {
+        matches!(self, Self::UnknownName(_) | Self::UnknownServer(_))
+    }
 }
 
 /// An index of the registered Clusters by name and URL. Build it once and reuse it for many Applications.

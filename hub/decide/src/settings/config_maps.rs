@@ -11,7 +11,7 @@ use windlass_model::{
     resource::{DELETION_BUDGET_SETTING, SETTINGS_CONFIG_MAP, UNDELETE_HOLD_SETTING},
 };
 
-use super::{BOOLEANS, GO_BOOLEANS, SettingWarning, WarningKind, alternatives, closest, entries, shorten};
+use super::{BOOLEANS, GO_BOOLEANS, SettingWarning, WarningKind, alternatives, closest, entries, ignored, shorten};
 use crate::{
     parameters::{self, PARAMETERS_CONFIG_MAP},
     projects::{GLOBAL_PROJECTS, GlobalProjects},
@@ -104,17 +104,6 @@ const OIDC_FIELDS: [&str; 15] = [
     "rootCA",
     "userInfoPath",
 ];
-/// Prefixes of keys that tune work which Windlass does not do.
-const UNNECESSARY: [&str; 2] =
-    ["resource.customizations.ignoreResourceUpdates.", "resource.ignoreResourceUpdatesEnabled"];
-/// Prefixes of unsupported keys, and what to do instead. This list only adds advice to a warning.
-const ADVICE: [(&str, &str); 5] = [
-    ("accounts.", "the supported keys are accounts.NAME, accounts.NAME.enabled and admin.enabled"),
-    ("admin.", "the supported keys are accounts.NAME, accounts.NAME.enabled and admin.enabled"),
-    ("dex.config", "pass it to the hub's Helm chart as the value dex.config, or use oidc.config"),
-    ("repositor", "register each repository as a Secret, for example with `windlass repo add`"),
-    ("timeout.reconciliation", "set git.poll_seconds in the hub's configuration file"),
-];
 
 /// Returns whether the hub reads a ConfigMap of this name from the control namespace.
 pub(super) fn is_read(name: &str) -> bool {
@@ -138,7 +127,7 @@ pub(super) fn check(config_map: &Value) -> Vec<SettingWarning> {
         } else if let Some((_, values, _)) = PARAMETERS.iter().find(|(known, ..)| *known == key.as_str()) {
             check_parameter(key, values, value.as_str().unwrap_or_default().trim()).into_iter().collect()
         } else {
-            vec![unsupported_parameter(key)]
+            vec![ignored_parameter(key, value.as_str().unwrap_or("true"))]
         };
         warnings.extend(found.into_iter().map(|warning| warning.below(&["data", key])));
     }
@@ -176,14 +165,22 @@ fn check_parameter(key: &str, values: &[&str], value: &str) -> Option<SettingWar
     Some(SettingWarning::unsupported(&[], message))
 }
 
-fn unsupported_parameter(key: &str) -> SettingWarning {
-    let advice = if KEYS.iter().any(|(known, _)| *known == key) {
-        "move it to argocd-cm"
-    } else {
-        "Windlass hubs and agents read their settings from their own configuration files"
+fn ignored_parameter(key: &str, value: &str) -> SettingWarning {
+    let is_misplaced = KEYS.iter().any(|(known, _)| *known == key);
+    let category =
+        if is_misplaced { (WarningKind::Unsupported, "move it to argocd-cm") } else { ignored::parameter(key, value) };
+    ignored_key(&format!("{PARAMETERS_CONFIG_MAP}: key {}", shorten(key)), category)
+}
+
+fn ignored_key(subject: &str, (kind, advice): (WarningKind, &str)) -> SettingWarning {
+    let problem = match kind {
+        WarningKind::Unnecessary => "has no effect and is not needed",
+        WarningKind::Unsupported | WarningKind::Replaced | WarningKind::SyncOption => {
+            "is not supported and has no effect"
+        }
     };
-    let message = format!("{PARAMETERS_CONFIG_MAP}: key {} is not supported and has no effect: {advice}", shorten(key));
-    SettingWarning::unsupported(&[], message)
+    let colon = if advice.is_empty() { "" } else { ": " };
+    SettingWarning::new(kind, &[], format!("{subject} {problem}{colon}{advice}"))
 }
 
 fn check_setting(key: &str, value: &str) -> Vec<SettingWarning> {
@@ -217,15 +214,9 @@ fn check_setting(key: &str, value: &str) -> Vec<SettingWarning> {
     if is_account_key(key) || CUSTOMIZATIONS.iter().any(is_customization) {
         return Vec::new();
     }
-    if UNNECESSARY.iter().any(|prefix| key.starts_with(prefix)) {
-        let message = format!("{subject} has no effect and is not needed");
-        return vec![SettingWarning::new(WarningKind::Unnecessary, &[], message)];
-    }
-    let similar = similar_key(key);
-    let advice = ADVICE.iter().find(|(prefix, _)| similar.is_none() && key.starts_with(prefix));
-    let advice = advice.map(|(_, advice)| format!(": {advice}")).unwrap_or_default();
-    let message = format!("{subject} is not supported and has no effect{advice}");
-    vec![SettingWarning::unsupported(&[], message).suggesting(similar.as_deref())]
+    let (kind, advice) = ignored::setting(key, value);
+    let similar = similar_key(key).filter(|_| kind == WarningKind::Unsupported);
+    vec![ignored_key(&subject, (kind, if similar.is_some() { "" } else { advice })).suggesting(similar.as_deref())]
 }
 
 /// Returns whether a key is `accounts.NAME` or `accounts.NAME.enabled`. The key for `admin` is `admin.enabled`.

@@ -93,6 +93,10 @@ pub(super) fn check(secret: &Value) -> Vec<SettingWarning> {
             None if name == "config" && serde_json::from_str(value).is_ok_and(|config| is_unset(&config)) => {}
             // Argo CD's clients write every flag.
             None if value.is_empty() || value == "false" => {}
+            None if noun == "cluster" && name == "shard" => {
+                let unneeded = warning("has no effect and is not needed: each cluster has its own agent".to_owned());
+                warnings.push(SettingWarning { kind: super::WarningKind::Unnecessary, ..unneeded });
+            }
             None => {
                 let advice = advice.iter().find(|(field, _)| field == name).map(|(_, advice)| format!(": {advice}"));
                 let problem = format!("is not supported and has no effect{}", advice.unwrap_or_default());

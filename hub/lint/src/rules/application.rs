@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use windlass_decide::projects::check_application;
 use windlass_model::resource::{ApplicationSource, KustomizeSource};
 
 use crate::{
@@ -73,10 +72,10 @@ fn missing_project(fleet: &Fleet<'_>, application: &Application<'_>, findings: &
     let title = application.title();
     let message = format!("{title} has no `spec.project`, so it uses the project `default`");
     let finding = Finding::new(&MISSING_PROJECT, application.document.file, spec.place(), message);
-    let destination = application.destination();
-    let fitting = fleet.projects.iter().filter(|(name, project)| {
-        let (app, spec) = (&application.name, &application.spec);
-        check_application(name, Some(&project.spec), app, fleet.control_namespace, spec, &destination).is_empty()
+    let fitting = fleet.projects.iter().filter(|(name, _)| {
+        let mut spec = application.spec.clone();
+        spec.project = (**name).to_owned();
+        fleet.admission.check_assuming_cluster(&application.name, &spec).denials.is_empty()
     });
     let fitting = super::summarize_names(fitting.map(|(name, _)| *name));
     let finding = if fitting.is_empty() {

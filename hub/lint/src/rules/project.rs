@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use windlass_decide::projects::{self, check_application, permitted};
+use windlass_decide::{
+    planner::resource_denial,
+    projects::{Denial, ProjectRule},
+};
 use windlass_formats::json;
 use windlass_model::{
     manifest::{self, Scope},
-    permitted::NotPermitted,
-    resource::AppProjectSpec,
+    permitted::{NotPermitted, Permitted},
 };
 
 use crate::{
@@ -63,30 +65,30 @@ pub(super) static RULES: &[&Rule] =
     &[&UNKNOWN, &SOURCE, &DESTINATION, &KIND, &ROLE_POLICY, &REDUNDANT_POLICY, &NO_EFFECT];
 
 pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
-    let is_complete = |application: &&Application<'_>| {
+    for application in &fleet.applications {
         let document = application.document;
-        !repository.kustomize.is_partial(&document.file.path, document.text(&["kind"]))
-    };
-    for application in fleet.applications.iter().filter(is_complete) {
-        undeployable(application, findings);
-    }
-    let allow_all = AppProjectSpec::allow_all();
-    // If the repository defines no projects, assume that they are managed elsewhere.
-    if fleet.projects.is_empty() {
-        // The constraints on sources apply in every project, so still check those.
-        let anywhere = AppProjectSpec { source_namespaces: vec!["*".to_owned()], ..allow_all };
-        for application in fleet.applications.iter().filter(|it| it.spec.sources.len() > 1 || is_complete(it)) {
-            denials(fleet, application, application.spec.project_name(), Some(&anywhere), None, findings);
+        let mut result = fleet.admission.check_assuming_cluster(&application.name, &application.spec);
+        // A patch may add the missing destination or the missing fields of the source.
+        if application.spec.sources.len() < 2
+            && repository.kustomize.is_partial(&document.file.path, document.text(&["kind"]))
+        {
+            result.denials.retain(|denial| !matches!(denial.rule, ProjectRule::Cluster | ProjectRule::Source));
         }
-    } else {
-        for application in &fleet.applications {
-            let name = application.spec.project_name();
-            let project = fleet.projects.get(name);
-            let spec = project.map(|project| &project.spec).or_else(|| (name == "default").then_some(&allow_all));
-            denials(fleet, application, name, spec, project, findings);
-            if let Some(spec) = spec {
-                kinds(application, name, spec, project, findings);
-            }
+        let project = fleet.projects.get(application.spec.project_name());
+        denials(application, &result.denials, project, findings);
+        if let Some(permitted) = &result.permitted {
+            let is_denied = result.denials.iter().any(|denial| denial.rule == ProjectRule::Destination);
+            kinds(application, (permitted, is_denied), project, findings);
+        }
+        if result.is_assumed {
+            let message = format!(
+                "{}: the project lists clusters only by the identifier (name or URL) that the destination does not have",
+                application.title()
+            );
+            let finding =
+                Finding::new(&DESTINATION, document.file, application.at(&["spec", "destination"]).place(), message);
+            let help = "to check this destination, add its Cluster or cluster Secret to the repository, or run `windlass proj lint`";
+            findings.push_for(application, finding.severity(Severity::Info).help(help));
         }
     }
     for (name, project) in &fleet.projects {
@@ -95,34 +97,8 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
 }
 
-/// Reports a destination or a source that the hub refuses in every project.
-fn undeployable(application: &Application<'_>, findings: &mut Findings) {
-    let mut report = |rule: &'static Rule, field: &str, problem: &str| {
-        let (place, message) =
-            (application.at(&["spec", field]).place(), format!("{}: {problem}", application.title()));
-        findings.push_for(application, Finding::new(rule, application.document.file, place, message));
-    };
-    let destination = &application.spec.destination;
-    if destination.server.is_empty() == destination.name.is_empty() {
-        report(&DESTINATION, "destination", "the destination must have either `server` or `name`");
-    }
-    if application.spec.source_hydrator.is_some() && application.spec.all_sources().is_empty() {
-        report(&SOURCE, "sourceHydrator", "Windlass has no source hydrator, so `source` or `sources` is required");
-    }
-}
-
-/// Reports each reason why the project denies the Application.
-fn denials(
-    fleet: &Fleet<'_>,
-    application: &Application<'_>,
-    name: &str,
-    spec: Option<&AppProjectSpec>,
-    project: Option<&Project<'_>>,
-    findings: &mut Findings,
-) {
-    let destination = application.destination();
-    let denials =
-        check_application(name, spec, &application.name, fleet.control_namespace, &application.spec, &destination);
+/// Reports each reason why the hub does not deploy the Application.
+fn denials(application: &Application<'_>, denials: &[Denial], project: Option<&Project<'_>>, findings: &mut Findings) {
     for denial in denials {
         // The denial message identifies the source by index or by URL.
         let mut sources = application.declared_sources().enumerate();
@@ -135,21 +111,21 @@ fn denials(
         let source: Vec<&str> =
             std::iter::once("spec").chain(written.iter().map(String::as_str)).chain(["repoURL"]).collect();
         let (rule, field): (&'static Rule, &[&str]) = match denial.rule {
-            projects::ProjectRule::Project => (&UNKNOWN, &["spec", "project"]),
-            projects::ProjectRule::SourceNamespace => (&DESTINATION, &["metadata", "namespace"]),
-            projects::ProjectRule::Source | projects::ProjectRule::SourceRepo => (&SOURCE, &source),
-            _ => (&DESTINATION, &["spec", "destination"]),
+            ProjectRule::Project => (&UNKNOWN, &["spec", "project"]),
+            ProjectRule::SourceNamespace | ProjectRule::EnabledNamespace => (&DESTINATION, &["metadata", "namespace"]),
+            ProjectRule::Source | ProjectRule::SourceRepo => (&SOURCE, &source),
+            ProjectRule::Cluster | ProjectRule::Destination => (&DESTINATION, &["spec", "destination"]),
         };
         let message = format!("{}: {}", application.title(), denial.message);
         let finding = Finding::new(rule, application.document.file, application.at(field).place(), message);
         let whole = &application.spec.destination;
         let (key, cluster) = if whole.server.is_empty() { ("name", &whole.name) } else { ("server", &whole.server) };
         let entry = match denial.rule {
-            projects::ProjectRule::Destination => {
+            ProjectRule::Destination => {
                 format!("`destinations`: {{{key}: {cluster}, namespace: {}}}", whole.namespace)
             }
-            projects::ProjectRule::SourceRepo => format!("`sourceRepos`: {url}"),
-            projects::ProjectRule::SourceNamespace => format!("`sourceNamespaces`: {}", application.name.namespace),
+            ProjectRule::SourceRepo => format!("`sourceRepos`: {url}"),
+            ProjectRule::SourceNamespace => format!("`sourceNamespaces`: {}", application.name.namespace),
             _ => String::new(),
         };
         let finding = match project.filter(|_| !entry.is_empty()) {
@@ -166,27 +142,25 @@ fn denials(
 /// Reports rendered resources whose kind or namespace the project does not allow.
 fn kinds(
     application: &Application<'_>,
-    name: &str,
-    spec: &AppProjectSpec,
+    (permitted, is_denied): (&Permitted, bool),
     project: Option<&Project<'_>>,
     findings: &mut Findings,
 ) {
-    let permitted = permitted(name, spec, &application.destination());
-    let mut seen = BTreeSet::new();
+    let (mut seen, destination) = (BTreeSet::new(), &application.spec.destination.namespace);
     for (key, _, source) in application.objects() {
-        let Some(scope) = manifest::scope(&key.group, &key.kind) else { continue };
-        let Err(denied) = permitted.check(&key.group, &key.kind, scope, &key.namespace) else { continue };
+        let resource = [&key.group, &key.kind, &key.namespace].map(String::as_str);
+        let Some(denied) = resource_denial(permitted, destination, resource) else { continue };
         let is_kind = matches!(denied, NotPermitted::Kind { .. });
         // `denials` has already reported a denied destination namespace.
-        if (!is_kind && key.namespace == application.spec.destination.namespace) || !seen.insert(denied.to_string()) {
+        if (!is_kind && is_denied && key.namespace == *destination) || !seen.insert(denied.to_string()) {
             continue;
         }
         let message = format!("{} renders {key}: {denied}", application.title());
         let finding =
             Finding::new(&KIND, application.document.file, application.at_source(source, &["path"]).place(), message);
-        let list = match scope {
-            Scope::Cluster => "clusterResourceWhitelist",
-            Scope::Namespaced => "namespaceResourceWhitelist",
+        let list = match manifest::scope(&key.group, &key.kind) {
+            Some(Scope::Cluster) => "clusterResourceWhitelist",
+            Some(Scope::Namespaced) | None => "namespaceResourceWhitelist",
         };
         let finding = match project.filter(|_| is_kind) {
             Some(project) => finding.help(format!(

@@ -46,7 +46,7 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
 fn finding(warning: &SettingWarning, file: &File, spot: YamlEntry<'_>) -> Finding {
     let severity = match warning.kind {
         WarningKind::SyncOption => return sync::unknown_option(warning, file, spot),
-        WarningKind::Unsupported => Severity::Warning,
+        WarningKind::Unsupported | WarningKind::Replaced => Severity::Warning,
         WarningKind::Unnecessary => Severity::Info,
     };
     let help = warning.suggestion.as_ref().map(|suggestion| format!("did you mean `{suggestion}`?"));

@@ -1,6 +1,6 @@
 //! Rules for YAML syntax errors and duplicate keys.
 
-use windlass_formats::yaml::{self, DuplicateKeys, ErrorKind, Outline, SourceRange};
+use windlass_formats::yaml::{self, ErrorKind, Outline, SourceRange};
 
 use crate::{
     edit,
@@ -27,7 +27,7 @@ pub(super) fn check(repository: &Repository<'_>, findings: &mut Findings) {
         if let Some(error) = &file.error {
             findings.push(syntax(file, error));
         }
-        for document in file.documents() {
+        for document in file.roots() {
             duplicates(document, document.outline, findings);
         }
     }
@@ -73,9 +73,8 @@ fn duplicates(document: Document<'_>, node: &Outline, findings: &mut Findings) {
 
 /// Returns whether the hub parses the file to the same values before and after `edits`.
 fn keeps_meaning(file: &File, edits: &[Edit]) -> bool {
-    let options = yaml::Options { duplicates: DuplicateKeys::MergeInArgo, ..yaml::Options::default() };
     let values = |text: &str| {
-        let documents = yaml::values(text.as_bytes(), &options).ok()?;
+        let documents = windlass_render::parse_yaml_manifests(text.as_bytes()).ok()?;
         Some(documents.into_iter().map(|document| document.value).collect::<Vec<_>>())
     };
     let after = edit::apply(&file.text, edits).and_then(|text| values(&text));

@@ -3,26 +3,34 @@
 //! Invariant: every object gets exactly one report, and no message contains a value of a Secret. Validation and
 //! unsupported settings use the hub's own rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::Serialize;
 use serde_json::{Value, json};
 use windlass_decide::{
     access::{POLICY_CONFIG_MAP, Policy},
+    planner::{Admission, resource_denial},
+    projects::ProjectRule,
     settings::{self, WarningKind, is_unset, kind_of},
     validate::{Scope, validate},
 };
 use windlass_formats::json;
 use windlass_hub_core::ObjectKey;
 use windlass_model::{
-    application, manifest,
+    application,
+    ids::NamespacedName,
+    manifest,
     resource::{
-        CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME, Kind, SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION,
+        ApplicationSpec, CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME, Kind, SETTINGS_CONFIG_MAP,
+        SKIP_RECONCILE_ANNOTATION, parse,
     },
 };
 
-use super::installation::{Installation, NEVER_EXPORTED, generator_fields, resources, targets_in_cluster};
+use super::{
+    image_updater,
+    installation::{Installation, NEVER_EXPORTED, generator_fields, resources},
+};
 use crate::view;
 
 const INSTALL_AGENT: &str =
@@ -75,7 +83,9 @@ fn action(message: impl Into<String>) -> Finding {
 
 /// Returns a report for each object, for the tokens, and for Argo CD's own cluster if it is used without a Secret.
 pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
-    let clusters = installation.clusters();
+    let admission = admission(installation);
+    let listed = installation.objects().filter(|object| manifest::kind(object) == "ImageUpdater");
+    let updaters: Vec<&Value> = listed.chain(&installation.image_updaters).collect();
     let mut counts: BTreeMap<[String; 3], usize> = BTreeMap::new();
     for object in installation.objects() {
         *counts.entry(identity(object)).or_default() += 1;
@@ -85,7 +95,14 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
             "" => manifest::name(object).to_owned(),
             _ => view::qualified(object),
         };
-        let mut findings = of_object(installation, &clusters, object);
+        let mut findings = of_object(installation, &admission, object);
+        let is_updated = match kind_of(object) {
+            Some(Kind::Application) => image_updater::is_updated(object, &updaters),
+            _ => {
+                json::at(object, &["spec", "template"]).is_some_and(|template| image_updater::is_updated(template, &[]))
+            }
+        };
+        findings.extend(is_updated.then(|| action(image_updater::ADVICE)));
         if counts.get(&identity(object)).is_some_and(|count| *count > 1) {
             findings.push(action("appears more than once, and the last copy replaces the others: keep only one"));
         }
@@ -105,11 +122,21 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
     reports
 }
 
+/// Returns the rules of the hub after the import. A file without any AppProject is taken for a part of an installation.
+fn admission(installation: &Installation) -> Admission {
+    let objects: Vec<&Value> = installation.objects().collect();
+    let mut admission = Admission::of_objects(installation.control_namespace(), &objects);
+    if installation.of_kind(Kind::AppProject).next().is_none() {
+        installation.of_kind(Kind::Application).for_each(|it| admission.assume_project(application::project(it)));
+    }
+    admission
+}
+
 fn identity(object: &Value) -> [String; 3] {
     [manifest::kind(object), manifest::namespace(object), manifest::name(object)].map(str::to_owned)
 }
 
-fn of_object(installation: &Installation, clusters: &[ClusterSecret], object: &Value) -> Vec<Finding> {
+fn of_object(installation: &Installation, admission: &Admission, object: &Value) -> Vec<Finding> {
     let Some(kind) = kind_of(object) else {
         return vec![finding(Support::Unsupported, "the hub does not store objects of this kind")];
     };
@@ -131,8 +158,7 @@ fn of_object(installation: &Installation, clusters: &[ClusterSecret], object: &V
     match kind {
         Kind::Application => {
             findings.extend(of_sources(object));
-            findings.extend(of_project(installation, object));
-            findings.extend(of_destination(clusters, object));
+            findings.extend(of_admission(installation, admission, object));
             findings.extend(of_status(installation, object));
         }
         Kind::ApplicationSet => {
@@ -177,10 +203,23 @@ fn by_hub_rules(kind: Kind, object: &Value) -> Vec<Finding> {
     });
     // An agent replaces a cluster's credentials, and Dex has a finding of its own.
     let is_covered = |key: &String| (kind == Kind::Secret && key == "config") || key == "dex.config";
-    let warnings = settings::check(Some(kind), &stored).into_iter();
-    let warnings = warnings.filter(|it| it.kind != WarningKind::Unnecessary && !it.path.last().is_some_and(is_covered));
-    let messages = errors.chain(warnings.map(|warning| warning.to_string()));
-    messages.map(|message| Finding { result: Support::Unsupported, message, is_reported_by_hub: true }).collect()
+    let by_hub = |result, message| Finding { result, message, is_reported_by_hub: true };
+    let mut findings: Vec<Finding> = errors.map(|message| by_hub(Support::Unsupported, message)).collect();
+    let mut unneeded = Vec::new();
+    for warning in settings::check(Some(kind), &stored).into_iter().filter(|it| !it.path.last().is_some_and(is_covered))
+    {
+        match warning.kind {
+            WarningKind::Unnecessary => unneeded.extend(warning.path.last().map(|name| settings::shorten(name))),
+            WarningKind::Replaced => findings.push(by_hub(Support::NeedsAction, warning.to_string())),
+            WarningKind::Unsupported | WarningKind::SyncOption => {
+                findings.push(by_hub(Support::Unsupported, warning.to_string()));
+            }
+        }
+    }
+    if !unneeded.is_empty() {
+        findings.push(by_hub(Support::Works, format!("not needed with Windlass: {}", unneeded.join(", "))));
+    }
+    findings
 }
 
 /// Returns the findings about the plugins and encrypted files of an Application or a template.
@@ -213,24 +252,42 @@ fn of_sources(application: &Value) -> Vec<Finding> {
     findings
 }
 
-/// Reports a missing AppProject. A file without any AppProject is taken for a part of an installation.
-fn of_project(installation: &Installation, application: &Value) -> Option<Finding> {
-    let project = application::project(application);
-    let is_missing = project != "default"
-        && installation.find(Kind::AppProject, project).is_none()
-        && installation.of_kind(Kind::AppProject).next().is_some();
-    is_missing.then(|| action(format!("refers to the AppProject {project}, which was not found: create it")))
-}
-
-fn of_destination(clusters: &[ClusterSecret], application: &Value) -> Option<Finding> {
-    let text = |field| json::text(application, &["spec", "destination", field]).trim_end_matches('/');
-    let (server, name) = (text("server"), text("name"));
-    let is_it = |cluster: &ClusterSecret| cluster.server.trim_end_matches('/') == server || cluster.name == name;
-    if targets_in_cluster(application) || clusters.iter().any(is_it) {
-        return None;
+/// Returns the reasons why the hub would not deploy an Application, or one of its resources.
+fn of_admission(installation: &Installation, admission: &Admission, application: &Value) -> Vec<Finding> {
+    // An invalid spec has its own finding.
+    let Ok(spec) = parse::<ApplicationSpec>("spec", application.get("spec").unwrap_or(&Value::Null)) else {
+        return Vec::new();
+    };
+    let (spec, namespace) = (spec.value, manifest::namespace(application));
+    let namespace = if namespace.is_empty() { installation.control_namespace() } else { namespace };
+    let result = admission.check_assuming_cluster(&NamespacedName::new(namespace, manifest::name(application)), &spec);
+    let (mut messages, destination, project) = (BTreeSet::new(), &spec.destination, spec.project_name());
+    if admission.resolve(destination).1.is_some_and(|error| error.is_unknown_cluster()) {
+        let server = destination.server.trim_end_matches('/');
+        let cluster = if server.is_empty() { destination.name.clone() } else { format!("NAME --server-url {server}") };
+        messages.insert(format!(
+            "no cluster Secret describes the destination: run `windlass cluster add {cluster} --observe`"
+        ));
     }
-    let command = if server.is_empty() { name.to_owned() } else { format!("NAME --server-url {server}") };
-    Some(action(format!("no cluster Secret describes the destination: run `windlass cluster add {command} --observe`")))
+    for denial in &result.denials {
+        let is_missing = denial.rule == ProjectRule::Project && installation.find(Kind::AppProject, project).is_none();
+        messages.insert(if is_missing {
+            format!("refers to the AppProject {project}, which was not found: create it")
+        } else {
+            format!("the hub will not deploy it: {denial}; correct the Application or its AppProject")
+        });
+    }
+    if let Some(permitted) = result.permitted.as_ref().filter(|_| result.denials.is_empty()) {
+        let fields =
+            resources(application).map(|it| ["group", "kind", "namespace"].map(|field| json::text(it, &[field])));
+        let denied = fields.filter_map(|resource| resource_denial(permitted, &destination.namespace, resource));
+        messages.extend(
+            denied.map(|denied| {
+                format!("its sync will fail: {denied}; permit it in the AppProject and the cluster Secret")
+            }),
+        );
+    }
+    messages.into_iter().map(action).collect()
 }
 
 /// Returns the findings that follow from Argo CD's status of an Application.

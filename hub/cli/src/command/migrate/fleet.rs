@@ -10,7 +10,7 @@ use windlass_decide::projects::{ClusterEntry, Destinations};
 use windlass_formats::json;
 use windlass_model::{
     manifest,
-    resource::{CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Destination, Kind},
+    resource::{Destination, Kind},
 };
 
 use crate::{
@@ -65,17 +65,7 @@ impl Fleet {
     }
 
     pub(super) fn new(clusters: Vec<Value>, applications: Vec<Value>) -> Self {
-        let entry = |cluster: &Value| {
-            let spec = cluster.get("spec").and_then(|spec| ClusterSpec::deserialize(spec).ok()).unwrap_or_default();
-            let alias = manifest::annotation(cluster, CLUSTER_ALIAS_ANNOTATION).unwrap_or_default().to_owned();
-            ClusterEntry {
-                name: manifest::name(cluster).to_owned(),
-                servers: spec.servers,
-                project: spec.project,
-                alias,
-            }
-        };
-        let destinations = Destinations::new(clusters.iter().map(entry));
+        let destinations = Destinations::new(clusters.iter().map(ClusterEntry::of_object));
         Self { clusters: by_name(clusters), applications, destinations }
     }
 

@@ -52,13 +52,15 @@ pub(crate) struct Installation {
     pub(crate) namespace: Option<String>,
     /// Whether the objects were read from a cluster instead of a file.
     pub(crate) is_live: bool,
+    /// The ImageUpdater objects of the cluster, which are not imported.
+    pub(crate) image_updaters: Vec<Value>,
 }
 
 impl Installation {
     pub(crate) fn new(manifests: Vec<Manifest>, namespace: Option<&str>) -> Self {
         let mut reported = manifests.iter().map(|it| json::text(&it.object, &["status", "controllerNamespace"]));
         let namespace = namespace.or_else(|| reported.find(|namespace| !namespace.is_empty())).map(str::to_owned);
-        Self { manifests, namespace, is_live: false }
+        Self { manifests, namespace, ..Self::default() }
     }
 
     /// Reads an export from a file, or from standard input for `-`.
@@ -75,6 +77,17 @@ impl Installation {
         }
         if read.manifests.is_empty() {
             return Err(Failure::new("the file contains no objects").into());
+        }
+        // `argocd admin export` starts with these ConfigMaps, and writes a separator after every object.
+        let names = read.manifests.iter().map(|it| (manifest::namespace(&it.object), manifest::name(&it.object)));
+        let first = ALWAYS_EXPORTED.iter().filter(|(kind, _)| *kind == Kind::ConfigMap).map(|(_, name)| ("", *name));
+        if names.take(first.clone().count()).eq(first) && !read.ends_with_separator {
+            let message = format!(
+                "the export {} is cut off, because it does not end with the line `---`: run `argocd admin export` again. \
+                 If you have edited the file, add that line",
+                file.display()
+            );
+            return Err(Failure::new(message).into());
         }
         Ok(Self::new(read.manifests, namespace))
     }

@@ -82,6 +82,7 @@ pub(super) async fn read(flags: &ArgoCdFlags, global: &Global) -> Result<Install
             installation.manifests.extend(found.map(|object| exported(object, namespace)));
         }
     }
+    installation.image_updaters = super::image_updater::read(&client).await;
     Ok(installation)
 }
 

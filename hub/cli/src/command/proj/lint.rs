@@ -9,7 +9,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use windlass_decide::{
     access::Policy,
-    projects::{self, ClusterEntry, Destinations, ResolvedDestination},
+    planner::Admission,
+    projects::{self, ProjectRule, ResolvedDestination},
 };
 use windlass_formats::{json, percent};
 use windlass_model::{
@@ -18,7 +19,7 @@ use windlass_model::{
     ids::NamespacedName,
     manifest::{self, Scope},
     older_peers::{ConditionCause, OperationFailure},
-    resource::{AppProjectSpec, ApplicationSpec, CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Kind},
+    resource::{AppProjectSpec, ApplicationSpec, Kind},
     status::conditions,
 };
 
@@ -45,13 +46,13 @@ pub(crate) struct Lint {
 }
 
 pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> Result<()> {
-    let projects = selected_projects(client, &options, output).await?;
+    let mut projects = selected_projects(client, &options, output).await?;
     let applications = client.list(Kind::Application, None, &Query::default()).await?;
     let sets = match client.list(Kind::ApplicationSet, None, &Query::default()).await {
         Err(error) if error.is_forbidden() => Vec::new(),
         listed => listed?,
     };
-    let clusters = destinations(client).await?;
+    let clusters = readable_clusters(client).await?;
     let control = client.control_namespace().await?;
     let settings = client.control_path(Kind::ConfigMap, Some(windlass_model::resource::SETTINGS_CONFIG_MAP)).await?;
     // A user who may not read the settings gets the result for the project's own rules.
@@ -63,21 +64,23 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
     } else {
         client.list(Kind::AppProject, Some(control), &Query::default()).await?
     };
-    let find = |name: &str| stored.iter().find(|project| manifest::name(project) == name).cloned();
+    for project in &mut projects {
+        json::set(project, &["metadata", "namespace"], json!(control));
+    }
+    let objects: Vec<&Value> = clusters.iter().flatten().chain([&settings]).chain(&stored).chain(&projects).collect();
+    let mut admission = Admission::of_objects(control, &objects);
     let mut found: Vec<[String; 3]> = Vec::new();
     for project in &projects {
         let name = manifest::name(project);
-        let mut spec: AppProjectSpec = spec_of(&serde_json::json!({
-            "metadata": project.get("metadata"), "spec": globals.merged_spec(project, find),
-        }))?;
+        spec_of::<AppProjectSpec>(project)?;
         let own = client.get(&format!("/api/v1/repositories?appProject={}", percent::encode(name))).await?;
-        spec.source_repos
-            .extend(view::items(&own, &["items"]).map(|repository| json::text(repository, &["repo"]).to_owned()));
+        view::items(&own, &["items"]).for_each(|repository| admission.permit(name, json::text(repository, &["repo"])));
+        let spec = admission.project(name).cloned().unwrap_or_default();
         for (_, problem) in Policy::new(&Value::Null, [project.clone()]).problems() {
             found.push([name.to_owned(), String::new(), problem.clone()]);
         }
         for app in applications.iter().filter(|app| application::project(app) == name) {
-            let denials = denials((name, &spec), app, clusters.as_ref(), control)?;
+            let denials = denials(&admission, app, clusters.is_some())?;
             found.extend(denials.into_iter().map(|denial| [name.to_owned(), view::qualified(app), denial]));
         }
         let denied = exposure::denied_sets(name, &sets, &applications).into_iter();
@@ -153,34 +156,19 @@ async fn selected_projects(client: &Client, options: &Lint, output: &mut Output)
 }
 
 /// Returns the registered clusters for resolving destinations, or `None` if the user may not read all clusters.
-async fn destinations(client: &Client) -> Result<Option<Destinations>> {
+async fn readable_clusters(client: &Client) -> Result<Option<Vec<Value>>> {
     if json::text(&client.get("/api/v1/account/can-i/clusters/get/*").await?, &["value"]) != "yes" {
         return Ok(None);
     }
-    let entry = |cluster: &Value| {
-        let ClusterSpec { servers, project, .. } = spec_of(cluster)?;
-        let alias = manifest::annotation(cluster, CLUSTER_ALIAS_ANNOTATION).unwrap_or_default().to_owned();
-        Ok(ClusterEntry { name: manifest::name(cluster).to_owned(), servers, project, alias })
-    };
-    let clusters = client.list(Kind::Cluster, None, &Query::default()).await?;
-    Ok(Some(Destinations::new(clusters.iter().map(entry).collect::<Result<Vec<_>>>()?)))
+    Ok(Some(client.list(Kind::Cluster, None, &Query::default()).await?))
 }
 
-fn denials(
-    (name, project): (&str, &AppProjectSpec),
-    app: &Value,
-    clusters: Option<&Destinations>,
-    control: &str,
-) -> Result<BTreeSet<String>> {
+fn denials(admission: &Admission, app: &Value, has_clusters: bool) -> Result<BTreeSet<String>> {
     let spec: ApplicationSpec = spec_of(app)?;
-    let key = NamespacedName::new(manifest::namespace(app), manifest::name(app));
-    let resolved = clusters.and_then(|clusters| clusters.resolve(&spec.destination).ok());
-    let is_named =
-        |hub: &ResolvedDestination| hub.name == spec.destination.name || hub.server == spec.destination.server;
-    let resolved = resolved.or_else(|| Some(ResolvedDestination::in_cluster()).filter(is_named));
-    let destination = resolved.unwrap_or_else(|| ResolvedDestination::as_written(&spec.destination));
-    let mut denials = projects::check_application(name, Some(project), &key, control, &spec, &destination);
-    let permitted = projects::permitted(name, project, &destination);
+    let result = admission.check(&NamespacedName::new(manifest::namespace(app), manifest::name(app)), &spec);
+    let (mut denials, permitted) = (result.denials, result.permitted.unwrap_or_default());
+    // An unregistered cluster violates no rule of the project.
+    denials.retain(|denial| denial.rule != ProjectRule::Cluster);
     // A missing namespace with `CreateNamespace=true` shows only in a sync's error message. So does a forbidden write to a
     // hub of the previous release.
     let last = ApplicationStatus::of(app).operation_state();
@@ -190,9 +178,9 @@ fn denials(
         || (denied.is_none() && last.reports(OperationFailure::HubWriteDenied));
     let refused =
         is_refused.then(|| last.message().to_owned()).into_iter().chain(denied.map(|it| it.message().to_owned()));
-    if clusters.is_none() {
+    if !has_clusters {
         // Without the cluster list, rely on the hub's conditions for the rules that depend on the destination.
-        denials.retain(|denial| denial.rule != projects::ProjectRule::Destination);
+        denials.retain(|denial| denial.rule != ProjectRule::Destination);
         let conditions = ApplicationStatus::of(app).conditions();
         let reported = conditions.filter(|condition| condition.cause() == Some(ConditionCause::ProjectDenial));
         let reported = reported.map(|condition| condition.message().to_owned());

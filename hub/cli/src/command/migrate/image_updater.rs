@@ -1,0 +1,35 @@
+//! Finds the Applications that rely on Argo CD Image Updater, which cannot use the hub.
+
+use serde::Deserialize as _;
+use serde_json::Value;
+use windlass_formats::{
+    glob::{self, Dialect},
+    json,
+};
+use windlass_model::{manifest, resource::LabelSelector};
+
+use crate::{client::Client, view};
+
+pub(super) const ADVICE: &str = "relies on Argo CD Image Updater, whose version 1.x cannot use the hub: update its images with \
+     Kargo, Renovate or CI (how-to/promote-images.md)";
+const IMAGE_LIST_ANNOTATION: &str = "argocd-image-updater.argoproj.io/image-list";
+const COLLECTION: &str = "/apis/argocd-image-updater.argoproj.io/v1alpha1/imageupdaters";
+
+/// Returns the ImageUpdater objects of Argo CD's cluster. There are none if it lacks the kind, or if the user may not list it.
+pub(super) async fn read(client: &Client) -> Vec<Value> {
+    let list = client.get(COLLECTION).await.unwrap_or_default();
+    view::items(&list, &["items"]).cloned().collect()
+}
+
+/// Returns whether an Application or a template has the updater's annotation, or one of `updaters` selects it.
+pub(super) fn is_updated(application: &Value, updaters: &[&Value]) -> bool {
+    let selects = |reference: &Value| {
+        let selector = reference.get("labelSelectors").and_then(|selector| LabelSelector::deserialize(selector).ok());
+        // With `useAnnotations`, only annotated Applications are updated.
+        reference.get("useAnnotations") != Some(&Value::Bool(true))
+            && glob::matches(json::text(reference, &["namePattern"]), manifest::name(application), Dialect::Text)
+            && selector.is_none_or(|selector| selector.matches(|key: &str| manifest::label(application, key)))
+    };
+    manifest::annotation(application, IMAGE_LIST_ANNOTATION).is_some()
+        || updaters.iter().any(|updater| view::items(updater, &["spec", "applicationRefs"]).any(selects))
+}
