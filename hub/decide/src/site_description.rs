@@ -100,7 +100,8 @@ pub fn describe(
     put("sync windows", json!(windows));
     put("images", json!(images));
     put("trust", json!([roots, state.hub_addresses()]));
-    put("keys", json!([std::mem::take(&mut rules.sops), std::mem::take(&mut rules.group_keys)]));
+    let unconfirmed = std::mem::take(&mut rules.unconfirmed_groups);
+    put("keys", json!([std::mem::take(&mut rules.sops), std::mem::take(&mut rules.group_keys), unconfirmed]));
     put("pauses", json!([paused, rules.hold.take(), rules.observes, *rules.frozen_owners]));
     let (applications, projects, newcomers, checks, frozen_owners) = Default::default();
     let rest = ClusterRules { applications, projects, newcomers, checks, frozen_owners, observes: false, ..rules };

@@ -12,7 +12,7 @@ use windlass_model::{
     sops::{FILES_FIELD, GROUP_RECORD_PREFIX, GroupMembership, SopsPolicy},
     views::ClusterRef,
 };
-use windlass_protocol::message::Assignment;
+use windlass_protocol::{message::Assignment, rules::ClusterRules};
 use windlass_sops::{ClusterKeys, attached_files, fingerprint};
 
 /// The maximum number of fields that a preview names as possible images.
@@ -42,6 +42,19 @@ impl Forecast {
             warnings.push(format!("{}; run `windlass-agent resume` there before the import", hold.message()));
         }
         Self { cluster, image_fields: BTreeMap::new(), warnings }
+    }
+
+    /// Checks that the site accepts the keys of its groups. `rules` are those that it has after the import.
+    pub(super) fn check_groups(&mut self, rules: &ClusterRules) {
+        for (group, membership) in GroupMembership::of_cluster(&self.cluster) {
+            if rules.unconfirmed_groups.contains(&group) && rules.group_keys.get(&group) != Some(&membership.wrapped) {
+                self.warnings.push(format!(
+                    "the site does not get the keys of the group {group}, because its membership is unconfirmed; run \
+                     `windlass key-group add {group} {}`, and export again",
+                    manifest::name(&self.cluster)
+                ));
+            }
+        }
     }
 
     /// Remembers the fields of custom resources that look like images.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use windlass_airgap::export::ExportPreview;
 use windlass_decide::rules::CommonRules;
-use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundle_to_apply};
+use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundles_to_apply};
 use windlass_hub_api::BackendError;
 use windlass_hub_core::ObjectKey;
 use windlass_hub_state::calendar;
@@ -20,23 +20,37 @@ use super::{
     internal, unavailable,
 };
 
+/// The bundle that a site runs before an import, and those that it may apply afterwards.
+#[derive(Default)]
+struct PlannedBundles {
+    before: Option<Digest>,
+    after: Vec<Digest>,
+}
+
 impl Exporter {
     /// Returns the [`ExportPreview`] of a Cluster as JSON. The Cluster does not have to be enrolled.
     pub(crate) async fn preview(&self, cluster: &str) -> Result<Value, BackendError> {
         let site = self.site(cluster).await?;
         let effects = Box::pin(self.effects(&site)).await;
-        let planned = effects.as_ref().map(planned_bundles);
+        let mut planned = effects.as_ref().map(planned_bundles);
         let (mut found, mut new_images): (BTreeSet<String>, BTreeSet<String>) = Default::default();
         let mut forecast = Forecast::new(&site.state, cluster);
+        if let Some(effects) = &effects {
+            forecast.check_groups(&effects.rules);
+        }
         for assignment in &site.desired.assignments {
             // The site names the planned bundles, so they only select among the hub's own.
-            let planned = planned.as_ref().map(|it| it.get(&assignment.application).copied().unwrap_or_default());
-            let before = planned.map_or_else(|| site.reported_bundle(assignment), |[before, _]| before);
+            let PlannedBundles { before, after } = match &mut planned {
+                Some(planned) => planned.remove(&assignment.application).unwrap_or_default(),
+                None => {
+                    PlannedBundles { before: site.reported_bundle(assignment), after: applicable_bundles(assignment) }
+                }
+            };
             for bundle in applicable_bundles(assignment) {
                 let manifests = self.bundles.manifests(&bundle).await.map_err(unavailable)?;
                 forecast.note_image_fields(&manifests);
                 let needed = images_of(&manifests);
-                if planned.is_none_or(|[_, after]| after == Some(bundle)) {
+                if after.contains(&bundle) {
                     forecast.check_keys(&site.state, assignment, &manifests);
                     if before != Some(bundle) {
                         new_images.extend(needed.difference(&self.running_images(before).await).cloned());
@@ -82,16 +96,16 @@ impl Exporter {
     }
 }
 
-/// Returns the bundle of each Application before and after an import.
-fn planned_bundles(effects: &ImportEffects) -> BTreeMap<NamespacedName, [Option<Digest>; 2]> {
-    let before: BTreeMap<&NamespacedName, Option<Digest>> = effects
-        .applications
-        .iter()
-        .map(|change| (&change.application, change.bundles[0].as_ref().map(|bundle| bundle.digest)))
-        .collect();
-    let bundles = effects.assignments.iter().map(|assignment| {
-        let after = bundle_to_apply(assignment).map(|bundle| bundle.digest);
-        (assignment.application.clone(), [before.get(&assignment.application).copied().unwrap_or(after), after])
+/// Returns the bundles of each Application in an import.
+fn planned_bundles(effects: &ImportEffects) -> BTreeMap<&NamespacedName, PlannedBundles> {
+    let changes: BTreeMap<_, _> = effects.applications.iter().map(|change| (&change.application, change)).collect();
+    let planned = effects.assignments.iter().map(|assignment| {
+        let after: Vec<Digest> = bundles_to_apply(assignment).iter().map(|bundle| bundle.digest).collect();
+        let before = match changes.get(&assignment.application) {
+            Some(change) => change.bundles[0].as_ref().map(|bundle| bundle.digest),
+            None => after.last().copied(),
+        };
+        (&assignment.application, PlannedBundles { before, after })
     });
-    bundles.collect()
+    planned.collect()
 }

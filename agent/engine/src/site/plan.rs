@@ -104,6 +104,8 @@ pub struct ApplicationChange {
     description: String,
     /// The bundles that the site runs before and after the import.
     pub bundles: [Option<BundleRef>; 2],
+    /// The bundle that a requested sync applies in between.
+    pub interim: Option<BundleRef>,
 }
 
 /// One Application at the site, with its rules before and after the import.
@@ -152,6 +154,7 @@ impl ImportEffects {
             application,
             description: "held by the hub or unknown to it, so it keeps running unchanged".to_owned(),
             bundles: [None, None],
+            interim: None,
         }));
         Self { applications, assignments, rules, cluster }
     }
@@ -164,14 +167,30 @@ impl ImportEffects {
     }
 }
 
-/// Returns the bundle that an assignment makes the agent apply: that of a requested sync, or else the released one.
+/// Returns the bundles that an assignment makes the agent apply, in that order. Automated sync follows a requested sync
+/// of another revision with the released one.
 #[must_use]
-pub fn bundle_to_apply(assignment: &Assignment) -> Option<&BundleRef> {
-    assignment.operation.as_ref().and_then(|operation| operation.bundle.as_ref()).or(assignment.released.as_ref())
+pub fn bundles_to_apply(assignment: &Assignment) -> Vec<&BundleRef> {
+    bundles_after(assignment.operation.as_ref().filter(|it| !it.terminate && !it.dry_run), assignment)
+}
+
+fn bundles_after<'a>(requested: Option<&'a Operation>, assignment: &'a Assignment) -> Vec<&'a BundleRef> {
+    let requested = requested.and_then(|operation| operation.bundle.as_ref());
+    let follows = |released: &&BundleRef| {
+        requested.is_none_or(|first| first.digest != released.digest && assignment.policy.automated.is_some())
+    };
+    requested.into_iter().chain(assignment.released.as_ref().filter(follows)).collect()
 }
 
 fn digest(bundle: Option<&BundleRef>) -> Option<Digest> {
     bundle.map(|bundle| bundle.digest)
+}
+
+fn describe_request(operation: &Operation, interim: Option<&BundleRef>) -> String {
+    let scope = if operation.resources.is_empty() { "sync" } else { "partial sync" };
+    let pruning = if operation.prune { ", with pruning" } else { "" };
+    let first = interim.map(|bundle| format!(", which first applies {}", bundle.revision)).unwrap_or_default();
+    format!("{scope} requested by {}{pruning}{first}", operation.initiated_by)
 }
 
 impl SiteApplication<'_> {
@@ -207,6 +226,7 @@ impl SiteApplication<'_> {
             application: tombstone.application.clone(),
             description: parts.join("; "),
             bundles: [removed, None],
+            interim: None,
         })
     }
 
@@ -220,10 +240,11 @@ impl SiteApplication<'_> {
         let is_new_release =
             self.stored.is_none_or(|old| digest(old.released.as_ref()) != digest(new.released.as_ref()));
         let before = self.stored.and_then(|old| self.progress.running(old));
-        let after = if !stays_rolled_back && (is_new_release || (syncs && !is_stopped)) {
-            requested.and_then(|operation| operation.bundle.clone()).or_else(|| new.released.clone())
+        let (after, interim) = if !stays_rolled_back && (is_new_release || (syncs && !is_stopped)) {
+            let mut bundles = bundles_after(requested, new);
+            (bundles.pop().cloned(), bundles.pop().cloned())
         } else {
-            before.clone()
+            (before.clone(), None)
         };
         let mut parts = Vec::new();
         match (&before, &after) {
@@ -235,10 +256,7 @@ impl SiteApplication<'_> {
             _ => {}
         }
         let deploys = after.is_some() && (requested.is_some() || !parts.is_empty());
-        if let Some(operation) = requested {
-            let pruning = if operation.prune { ", with pruning" } else { "" };
-            parts.push(format!("sync requested by {}{pruning}", operation.initiated_by));
-        }
+        parts.extend(requested.map(|operation| describe_request(operation, interim.as_ref())));
         let is_blocked =
             |rules: FreezeRules| requested.map_or(new.ordinal <= rules.ordinal, |it| it.id <= rules.operation);
         let is_frozen = deploys && self.after.freeze.is_some_and(is_blocked);
@@ -267,6 +285,7 @@ impl SiteApplication<'_> {
             application: new.application.clone(),
             description: parts.join("; "),
             bundles: [before, after],
+            interim: interim.filter(|_| !is_frozen),
         })
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 use windlass_engine::{
     Packed,
-    site::plan::{ApplicationChange, ImportEffects, bundle_to_apply},
+    site::plan::{ApplicationChange, ImportEffects, bundles_to_apply},
 };
 use windlass_model::{images, sops::FILES_FIELD};
 use windlass_protocol::message::BundleRef;
@@ -35,8 +35,9 @@ pub(super) async fn find(site: &Site, effects: ImportEffects) -> anyhow::Result<
     let port = site.running.as_ref().map(|running| Arc::clone(&running.port));
     let (mut decrypter, mut problems) = (Decrypter::new(port, Arc::clone(&site.identity)), Vec::new());
     for assignment in assignments {
-        let (bundle, limits) = (bundle_to_apply(&assignment).cloned(), site.config.limits.clone());
-        let read = site.checkpoint.run(move |disk| Ok(encrypted_manifests(disk, bundle.as_ref(), &limits))).await?;
+        let bundles: Vec<BundleRef> = bundles_to_apply(&assignment).into_iter().cloned().collect();
+        let limits = site.config.limits.clone();
+        let read = site.checkpoint.run(move |disk| Ok(encrypted_manifests(disk, &bundles, &limits))).await?;
         let problem = match read {
             Ok(manifests) if manifests.is_empty() => None,
             Ok(manifests) => decrypter.decrypt(manifests, &DecryptionContext::new(&rules, &assignment)).await.err(),
@@ -55,17 +56,21 @@ fn changed_images(
     let mut found = BTreeSet::new();
     for change in changes {
         // A bundle that cannot be read is not applied, and is listed as a problem.
-        let [old, new] = change.bundles.each_ref().map(|it| resources(disk, it.as_ref(), limits).unwrap_or_default());
-        for (_, digest) in new.iter().filter(|(key, digest)| old.get(*key) != Some(*digest)) {
+        let [old, new, interim] = [&change.bundles[0], &change.bundles[1], &change.interim]
+            .map(|bundle| resources(disk, bundle.as_ref(), limits).unwrap_or_default());
+        for (_, digest) in new.iter().chain(&interim).filter(|(key, digest)| old.get(*key) != Some(*digest)) {
             found.extend(manifest(disk, Some(digest))?.iter().flat_map(images::find));
         }
     }
     Ok(found)
 }
 
-fn encrypted_manifests(disk: &Checkpoint, bundle: Option<&BundleRef>, limits: &Limits) -> anyhow::Result<Vec<Packed>> {
-    let mut encrypted = Vec::new();
-    for digest in resources(disk, bundle, limits)?.into_values() {
+fn encrypted_manifests(disk: &Checkpoint, bundles: &[BundleRef], limits: &Limits) -> anyhow::Result<Vec<Packed>> {
+    let (mut digests, mut encrypted) = (BTreeSet::new(), Vec::new());
+    for bundle in bundles {
+        digests.extend(resources(disk, Some(bundle), limits)?.into_values());
+    }
+    for digest in digests {
         // The search avoids parsing the other manifests.
         if let Some(content) = disk.blob(digest)?.filter(|it| String::from_utf8_lossy(it).contains(FILES_FIELD)) {
             encrypted.push(Packed::of(&serde_json::from_slice(&content)?));

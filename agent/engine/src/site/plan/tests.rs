@@ -94,6 +94,18 @@ fn a_release_is_listed_by_the_import_that_starts_its_sync() {
 }
 
 #[test]
+fn automated_sync_follows_a_requested_sync_of_another_revision() {
+    let own = ApplicationRules::default();
+    let [automated, manual] = [automated, manual].map(|release| {
+        let mut new = with_sync(release("v2"), &[]);
+        new.operation.as_mut().unwrap().bundle = bundle("v0");
+        update(&site(release("v1"), own.clone()), new, &own)
+    });
+    assert_eq!(automated, "revision v1 -> v2; sync requested by ann, which first applies v0");
+    assert_eq!(manual, "revision v1 -> v0; sync requested by ann");
+}
+
+#[test]
 fn the_rollback_of_a_failed_sync_is_listed() {
     let own = ApplicationRules::default();
     let mut failed = site(automated("v2"), own.clone());
