@@ -1,5 +1,7 @@
 //! Runs the real `argocd` CLI against a hub, over gRPC and over gRPC-web.
 
+mod workflows;
+
 use std::{fs, path::Path, process::Stdio};
 
 use anyhow::{Context as _, Result, ensure};
@@ -45,13 +47,13 @@ async fn run_script(name: &str, flags: &[&str], script: &str) -> Result<()> {
     let Some(argocd) = skip::peer("WINDLASS_ARGOCD") else { return Ok(()) };
     let fleet = Box::pin(Fleet::start(["east"])).await?;
     let files = Workdir::new("argocd-cli")?;
-    let repository = Box::pin(prepare(&fleet, &files)).await?;
-    let kubeconfig: Value = serde_json::from_slice(&fs::read(&fleet.hub.kubeconfig)?)?;
-    let text = |pointer: &str| kubeconfig.pointer(pointer).and_then(Value::as_str).context("incomplete kubeconfig");
+    let (repository, older) = Box::pin(prepare(&fleet, &files)).await?;
+    let (server, password) = credentials(&fleet)?;
     let folder = files.path().display().to_string();
     let variables = [
-        ("$SERVER", text("/clusters/0/cluster/server")?.trim_start_matches("https://")),
-        ("$PASSWORD", text("/users/0/user/token")?),
+        ("$SERVER", server.as_str()),
+        ("$PASSWORD", password.as_str()),
+        ("$OLDER", older.as_str()),
         ("$REPO", repository.as_str()),
         ("$FILES", folder.as_str()),
         ("$NAME", name),
@@ -72,14 +74,24 @@ async fn run_script(name: &str, flags: &[&str], script: &str) -> Result<()> {
     Ok(())
 }
 
-/// Creates the repository, the account and the files that the script uses. Returns the repository's URL.
-async fn prepare(fleet: &Fleet, files: &Workdir) -> Result<String> {
+/// Returns the hub's address and the password of its administrator.
+fn credentials(fleet: &Fleet) -> Result<(String, String)> {
+    let kubeconfig: Value = serde_json::from_slice(&fs::read(&fleet.hub.kubeconfig)?)?;
+    let text = |pointer: &str| kubeconfig.pointer(pointer).and_then(Value::as_str).context("incomplete kubeconfig");
+    let server = text("/clusters/0/cluster/server")?.trim_start_matches("https://");
+    Ok((server.to_owned(), text("/users/0/user/token")?.to_owned()))
+}
+
+/// Creates the repository, the account and the files that the script uses. Returns the repository's URL and an older commit.
+async fn prepare(fleet: &Fleet, files: &Workdir) -> Result<(String, String)> {
     let repository = fleet.repository("shop")?;
     fs::create_dir_all(files.join("local/chart/templates"))?;
     for (path, content) in [("chart/Chart.yaml", CHART), ("chart/templates/web.yaml", DEPLOYMENT)] {
         repository.write(path, content)?;
         fs::write(files.join("local").join(path), content)?;
     }
+    repository.write("chart/values.yaml", "tag: older")?;
+    let older = repository.commit("older")?;
     repository.write("chart/values.yaml", "tag: 1")?;
     repository.commit_and_push("first")?;
     files.write("local/chart/values.yaml", "tag: local")?;
@@ -97,7 +109,7 @@ async fn prepare(fleet: &Fleet, files: &Workdir) -> Result<String> {
         "data": {"accounts.robot": "apiKey"},
     });
     fleet.hub.apply(&settings).await?;
-    Ok(repository.url().to_owned())
+    Ok((repository.url().to_owned(), older))
 }
 
 /// Runs the CLI with its configuration in `home`. Returns its exit code and everything that it printed.

@@ -1,5 +1,6 @@
 //! Tests that run commands against a fake hub API on a loopback port.
 
+mod agreement;
 mod api;
 mod commands;
 mod failover;

@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use windlass_lint::{Finding, Limits, apply_fixes, lint, rules};
+use windlass_lint::{Finding, Limits, Severity, apply_fixes, lint, rules};
 use windlass_render::MemoryTree;
 
 use crate::clock;
@@ -307,5 +307,21 @@ fn an_application_that_cannot_be_deployed_is_an_error() {
     ] {
         let found = errors(&[("web.yaml", &application(&spec))]);
         assert!(found.iter().any(|error| error.contains(expected)), "{spec}: {found:?}");
+    }
+}
+
+#[test]
+fn an_undefined_cluster_may_have_the_url_that_its_project_lists() {
+    for (server, severity) in
+        [("https://east.example.com", Severity::Info), ("https://kubernetes.default.svc", Severity::Error)]
+    {
+        let text = format!(
+            "{{apiVersion: argoproj.io/v1alpha1, kind: AppProject, metadata: {{name: shop}}, \
+             spec: {{sourceRepos: ['*'], destinations: [{{server: '{server}', namespace: web}}]}}}}\n---\n\
+             {{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {{name: web}}, \
+             spec: {{project: shop, source: {{repoURL: r, path: web}}, destination: {{name: east, namespace: web}}}}}}"
+        );
+        let found = findings_for(&[("a.yaml".to_owned(), text)].into(), "project/destination");
+        assert_eq!(found.iter().map(|finding| finding.severity).collect::<Vec<_>>(), [severity]);
     }
 }

@@ -91,3 +91,43 @@ async fn an_unreadable_export_has_its_own_exit_code() {
         assert_eq!(check(export).await.code, 20, "{export}");
     }
 }
+
+fn config_map(name: &str, data: &Value) -> String {
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data}).to_string()
+}
+
+#[tokio::test]
+async fn settings_that_cannot_matter_are_one_note() {
+    let data = json!({"server.log.level": "debug", "redis.server": "redis:6379", "server.disable.auth": "false"});
+    let ended = check(&config_map("argocd-cmd-params-cm", &data)).await;
+    assert!(ended.code == 0 && ended.stdout.lines().count() == 2 && ended.stdout.contains("redis.server"), "{ended:?}");
+    for (key, code, advice) in [("server.insecure", 0, "listen_http"), ("server.disable.auth", 1, "authentication")] {
+        let ended = check(&config_map("argocd-cmd-params-cm", &json!({key: "true"}))).await;
+        assert!(ended.code == code && ended.stdout.contains(advice), "{ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_export_that_is_cut_off_is_an_error() {
+    let names = ["argocd-cm", "argocd-rbac-cm", "argocd-ssh-known-hosts-cm", "argocd-tls-certs-cm"];
+    let settings = names.map(|name| format!("{}\n---\n", config_map(name, &json!({})))).concat();
+    let last = windlass_formats::yaml::to_yaml(&application(&["status", "sourceType"], json!("Helm")));
+    assert_eq!(check(&format!("{settings}{last}---\n")).await.code, 0);
+    for length in (1..=last.len()).step_by(7) {
+        assert_eq!(check(&format!("{settings}{}", last.get(..length).unwrap())).await.code, 20, "{length}");
+    }
+}
+
+#[tokio::test]
+async fn applications_that_rely_on_the_image_updater_are_named() {
+    let annotation = ["metadata", "annotations", "argocd-image-updater.argoproj.io/image-list"];
+    assert!(check(&application(&annotation, json!("web")).to_string()).await.stdout.contains("Image Updater"));
+    for (pattern, is_named) in [("w*", true), ("shop", false)] {
+        let updater = json!({
+            "apiVersion": "argocd-image-updater.argoproj.io/v1alpha1", "kind": "ImageUpdater", "metadata": {"name": "all"},
+            "spec": {"applicationRefs": [{"namePattern": pattern}]},
+        });
+        let ended = check(&format!("{}\n---\n{updater}", application(&["spec", "project"], json!("a")))).await;
+        assert_eq!(ended.stdout.contains("Image Updater"), is_named, "{ended:?}");
+    }
+}

@@ -13,13 +13,15 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     ids::{NamespacedName, RequestId},
-    resource::{APPROVED_ANNOTATION, ApplicationSetSpec, Kind, WITHHELD_ANNOTATION},
+    manifest,
+    resource::{APPROVED_ANNOTATION, ApplicationSetSpec, ClusterSecret, Kind, WITHHELD_ANNOTATION},
 };
 
 use super::{Finding, ProblemType};
 use crate::{
-    planner::{owners, regeneration, sets},
+    planner::{cluster_secrets, owners, regeneration, sets},
     removal_gate::{Dependents, RemovalGate},
+    settings::kind_of,
     validate::{Scope, prune, validate},
     wording,
 };
@@ -79,6 +81,52 @@ impl Draft {
     pub fn of(live: &State) -> Self {
         let (claims, gated_drops) = Default::default();
         Self { state: live.clone(), serial: 0, changed: BTreeSet::new(), claims, gated_drops }
+    }
+
+    /// Returns the state of a new hub to which an administrator has applied `objects`, for checks that have no hub. An object
+    /// without a namespace is in the control namespace.
+    ///
+    /// # Errors
+    /// Returns the reason for which the state rejects an object.
+    pub fn of_objects(control_namespace: &str, objects: &[Value]) -> Result<Self, String> {
+        let mut draft = Self::of(&State::default());
+        let uids = ["a", "b", "c"].map(str::to_owned).to_vec();
+        draft.apply(Command::Bootstrap { cluster_id: "draft".to_owned(), trust_domain: "draft".to_owned(), uids })?;
+        draft.apply(Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION })?;
+        if control_namespace != draft.state.control_namespace() {
+            let (name, uids) = (control_namespace.to_owned(), ["d", "e"].map(str::to_owned));
+            draft.apply(Command::SetControlNamespace { name, uids })?;
+        }
+        for (kind, object) in objects.iter().filter_map(|object| Some((kind_of(object)?, object))) {
+            let namespace = match manifest::namespace(object) {
+                _ if !kind.info().namespaced => "",
+                "" => control_namespace,
+                own => own,
+            };
+            let mut object = object.clone();
+            if !namespace.is_empty() {
+                let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
+                draft.put(ObjectKey::new(Kind::Namespace, "", namespace), &body)?;
+                json::set(&mut object, &["metadata", "namespace"], json!(namespace));
+            }
+            let key = ObjectKey::new(kind, namespace, manifest::name(&object));
+            draft.put(key.clone(), &object)?;
+            let secret =
+                ClusterSecret::read(&object).filter(|_| kind == Kind::Secret && namespace == control_namespace);
+            if let Some((secret, record)) = secret.zip(draft.state.object(&key).cloned()) {
+                let uid = format!("cluster-{}", draft.serial);
+                draft.write(cluster_secrets::plan(&draft.state, &key, &record, &secret, uid))?;
+            }
+        }
+        Ok(draft)
+    }
+
+    fn put(&mut self, key: ObjectKey, object: &Value) -> Result<(), String> {
+        let body = object.to_string();
+        self.write(vec![match self.state.object(&key) {
+            Some(_) => Write::Replace { key, part: Part::Main, body, sealed: None },
+            None => Write::Create { key, uid: format!("planned-{}", self.serial), body, sealed: None },
+        }])
     }
 
     #[must_use]
