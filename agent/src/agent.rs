@@ -23,7 +23,7 @@ use crate::{
     limits::Limits,
     liveness,
     metrics::AgentExporter,
-    site::{RunningAgent, Site, import::StagedIndex, open_checkpoint, remember_storage},
+    site::{RunningAgent, Site, import::StagedIndex, open_checkpoint, registry::BuiltInRegistry, remember_storage},
     term::TermRunner,
     uplink::{Uplink, UplinkPause},
     writer::{GatedCluster, LeaseKeeper, SharedWriter, holder_name, readiness},
@@ -91,6 +91,7 @@ async fn assemble(
         return Ok(());
     };
     remember_storage(&config);
+    let registry = BuiltInRegistry::bind(&config)?;
     let place = Arc::new(place);
     let writer = initial_writer(&config, &checkpoint, lease_port.is_some()).await?;
     let mut lease = lease_port.map(|port| LeaseKeeper::new(port, config.namespace.clone(), writer.clone()));
@@ -134,6 +135,7 @@ async fn assemble(
         Err(error) = terms.checkpoint.keep_writable() => Err(error.into()),
         never = control::serve(&site) => match never {},
         never = readiness::publish(&terms.config.data, &writer, terms.checkpoint.disk_error()) => match never {},
+        never = Box::pin(registry.serve()) => match never {},
         never = metrics.serve(listener) => match never {},
     };
     if let Some(lease) = &lease {

@@ -3,6 +3,8 @@
 mod hold;
 mod images;
 mod import;
+mod install;
+mod registry;
 mod report;
 mod rollback;
 mod status;
@@ -24,6 +26,13 @@ Examples:
 pub enum Subcommand {
     /// Import an export from `windlass airgap export`, either completely or not at all.
     Import(import::ImportArgs),
+    /// Install the agent on this host from a kit of `windlass airgap kit`, and import the kit's export.
+    ///
+    /// With systemd, the agent runs as the service windlass-agent. You can repeat the command.
+    Install(Box<install::InstallArgs>),
+    /// Print the settings with which nodes pull images from the agent's built-in registry.
+    #[command(after_help = registry::EXAMPLES)]
+    Registry,
     /// Pause updates at this site until `resume` is run.
     ///
     /// Syncs and deletions wait, and imports are refused. Self-heal continues.
@@ -62,6 +71,8 @@ pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyh
     let control = async || Client::open(config.clone(), via).await;
     match command {
         Subcommand::Import(args) => import::run(args, &config, &mut control().await?).await,
+        Subcommand::Install(args) => Box::pin(install::run(*args, config.clone(), via)).await,
+        Subcommand::Registry => registry::node_settings(&mut control().await?).await,
         Subcommand::Hold(args) => hold::hold(args, &mut control().await?).await,
         Subcommand::Resume => hold::resume(&mut control().await?).await,
         Subcommand::Recipient => control().await?.call(Request::Recipient).await,

@@ -48,6 +48,8 @@ pub struct Config {
     pub log_format: LogFormat,
     /// The TCP address to serve metrics on, or `None` if they are off.
     pub listen_metrics: Option<SocketAddr>,
+    /// The TCP address to serve imported images on, or `None` if the built-in registry is off.
+    pub listen_registry: Option<SocketAddr>,
     /// The HTTP endpoints that rollout checks may query, by name.
     pub endpoints: BTreeMap<String, EndpointConfig>,
     /// Whether users of the hub may open terminals in the Pods of Applications.
@@ -152,6 +154,7 @@ impl Config {
             pod_template_hash: None,
             log_format: LogFormat::default(),
             listen_metrics: None,
+            listen_registry: None,
             endpoints: BTreeMap::new(),
             allow_exec: false,
             limits: Limits::default(),

@@ -17,18 +17,19 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use windlass_airgap::export::ExportOrder;
+use windlass_airgap::{export::ExportOrder, kit::KitSecrets};
 use windlass_engine::sync::SiteRequest;
 use windlass_images::Inventory;
 use windlass_model::ids::{Digest, NamespacedName};
 
 pub(crate) use self::{
     client::Client,
-    server::{relay, serve},
+    server::{is_served, relay, serve},
 };
 use crate::site::{
     Site, actions,
     import::{self, OfferedIndex},
+    registry::{self, RegistryRequest},
     rollback, status,
 };
 
@@ -75,6 +76,12 @@ pub(crate) enum Request {
     ImageInventory,
     /// Replaces the record of the image layers in the site's registry.
     SaveImageInventory(Inventory),
+    /// Adopts the keys of a kit whose export has this index, and returns the digest of the agent's public key.
+    InstallKit { secrets: Box<KitSecrets>, index: String },
+    /// Returns the ID of the kit that the agent was installed from, if any.
+    KitId,
+    /// Reads or changes the built-in registry.
+    Registry(RegistryRequest),
 }
 
 /// The result of a request, or its error message.
@@ -89,6 +96,9 @@ async fn dispatch(site: &Site, request: Request) -> Response {
         Request::Act { application, request } => reply(Box::pin(actions::handle(site, application, request)).await),
         Request::ImageInventory => reply(Inventory::load(&site.config.data).map_err(Into::into)),
         Request::SaveImageInventory(inventory) => reply(inventory.save(&site.config.data).map_err(Into::into)),
+        Request::InstallKit { secrets, index } => reply(Box::pin(import::kit::adopt(site, *secrets, index)).await),
+        Request::KitId => reply(site.identity.kit().map(|kit| kit.map(|kit| kit.id)).map_err(Into::into)),
+        Request::Registry(request) => reply(Box::pin(registry::handle(site, request)).await),
         Request::AgentKey => reply(import::agent_key(site).await),
         Request::BeginImport { index, dry_run } => reply(import::begin(site, &index, dry_run).await),
         Request::ImportBlobs { order, blobs } => reply(import::store_blobs(site, order, blobs).await),

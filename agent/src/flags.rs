@@ -135,6 +135,9 @@ pub struct Flags {
     /// Address to serve Prometheus metrics on, over plain HTTP (default: off).
     #[arg(long, env = "WINDLASS_AGENT_LISTEN_METRICS", value_name = "ADDR")]
     pub listen_metrics: Option<SocketAddr>,
+    /// Address to serve imported container images on, over plain HTTP and only with a password (default: off).
+    #[arg(long, env = "WINDLASS_AGENT_LISTEN_REGISTRY", value_name = "ADDR")]
+    pub listen_registry: Option<SocketAddr>,
     /// HTTP endpoint that rollout checks may query, such as a Prometheus server (repeatable).
     #[arg(long = "endpoint", env = "WINDLASS_AGENT_ENDPOINTS", value_name = "NAME=URL", value_delimiter = ',')]
     pub endpoints: Vec<String>,
@@ -182,6 +185,7 @@ struct File {
     namespace: Option<String>,
     log_format: Option<LogFormat>,
     listen_metrics: Option<SocketAddr>,
+    listen_registry: Option<SocketAddr>,
     endpoints: BTreeMap<String, EndpointConfig>,
     allow_exec: bool,
     limits: BTreeMap<String, u64>,
@@ -255,6 +259,7 @@ impl Config {
             pod_template_hash: flags.pod_template_hash.filter(|hash| !hash.is_empty()),
             log_format: flags.log_format.or(file.log_format).unwrap_or_default(),
             listen_metrics: flags.listen_metrics.or(file.listen_metrics),
+            listen_registry: flags.listen_registry.or(file.listen_registry),
             endpoints,
             allow_exec: flags.allow_exec || file.allow_exec,
             limits,

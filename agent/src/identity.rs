@@ -4,6 +4,7 @@
 //! The record contains a private key, so it is never logged, and only the agent's user can read the file.
 
 mod age_key;
+mod kit;
 
 use std::{
     fmt,
@@ -18,6 +19,7 @@ use windlass_model::ids::{Digest, Incarnation};
 use windlass_protocol::message::AgentEnrolment;
 use windlass_transport::identity::{Identity, IdentityError, KeyMaterial, TrustBundle};
 
+pub(crate) use self::kit::InstalledKit;
 use crate::{
     clock,
     cluster::{ClusterError, SecretStore},
@@ -333,7 +335,7 @@ fn path(folder: &Path) -> PathBuf {
 }
 
 /// Writes a private file atomically, by syncing and renaming a temporary file.
-fn write_file(folder: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
+pub(crate) fn write_file(folder: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     fs::create_dir_all(folder)?;
     let temporary = folder.join(name).with_extension("new");
     let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;

@@ -3,6 +3,7 @@
 pub(crate) mod actions;
 mod hold;
 pub(crate) mod import;
+pub(crate) mod registry;
 pub(crate) mod report;
 pub(crate) mod rollback;
 pub(crate) mod status;

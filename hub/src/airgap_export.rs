@@ -172,9 +172,15 @@ impl Exporter {
         let agent_key = site.state.cluster(&site.uid).and_then(|record| record.key).ok_or_else(|| {
             BackendError::Invalid(format!(
                 "cluster {name:?} has no agent yet: run `windlass-agent report` at the site, and import that report \
-                 with `windlass airgap import`"
+                 with `windlass airgap import`; or start the site with `windlass airgap kit`"
             ))
         })?;
+        if site.state.has_restored_kit(&site.uid) {
+            return Err(BackendError::Invalid(format!(
+                "the kit of cluster {name:?} predates a restore of the hub, so it may have been revoked since: import \
+                 the site's report with --key first, or run `windlass airgap revoke-kit`"
+            )));
+        }
         if request.generation.is_some_and(|generation| generation != site.desired.to) {
             return Err(BackendError::Invalid(format!(
                 "the desired state of cluster {name:?} changed while its images were pulled: run the export again"

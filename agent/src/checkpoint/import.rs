@@ -89,6 +89,19 @@ impl Checkpoint {
         Ok(intact)
     }
 
+    /// Passes each blob of the stored releases to `visit`, including the releases that a rollback restores. Returns whether
+    /// all of them could be read.
+    pub(crate) fn visit_manifests(&self, mut visit: impl FnMut(&[u8])) -> Result<bool, CheckpointError> {
+        let mut is_complete = true;
+        for digest in self.referenced_blobs(BTreeSet::new())? {
+            match self.blob(digest)? {
+                Some(content) => visit(&content),
+                None => is_complete = false,
+            }
+        }
+        Ok(is_complete)
+    }
+
     /// Returns those of `digests` whose blobs are missing or damaged. It reads each blob.
     pub(crate) fn unreadable(
         &self,

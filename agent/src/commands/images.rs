@@ -1,4 +1,5 @@
-//! The container images of `windlass-agent import`. The command's own process pushes them to the site's registry.
+//! The container images of `windlass-agent import`. The command's own process pushes them to the site's registry,
+//! or sends them to the agent's built-in one.
 
 use std::{
     collections::BTreeSet,
@@ -6,10 +7,15 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use windlass_airgap::export::ExportOrder;
 use windlass_formats::glob::{Dialect, Glob, GlobError};
 use windlass_images::{Delivery, DeliverySummary, Inventory, Pins, RegistryOptions, SiteRegistry};
 
-use crate::control::{Client, Request};
+use super::registry;
+use crate::{
+    control::{Client, Request},
+    site::registry::RegistryRequest,
+};
 
 /// The flags that select the site's registry.
 #[derive(Clone, Debug, clap::Args)]
@@ -35,9 +41,9 @@ fn parse_glob(pattern: &str) -> Result<Glob, GlobError> {
 }
 
 impl RegistryArgs {
-    /// Returns whether the flags request a push.
-    pub(super) const fn pushes(&self) -> bool {
-        self.registry.is_some() && !self.skip_images
+    /// Returns whether the flags leave the images to the agent's built-in registry, if it has one.
+    pub(super) const fn is_unset(&self) -> bool {
+        self.registry.is_none() && !self.skip_images
     }
 
     fn connection(&self) -> Result<(SiteRegistry, RegistryOptions)> {
@@ -45,27 +51,13 @@ impl RegistryArgs {
         let site: SiteRegistry = self
             .registry
             .as_deref()
-            .context("the export contains images: name the site's registry with --registry, or pass --skip-images")?
+            .context(
+                "the export contains images: name the site's registry with --registry, or pass --skip-images, or start the \
+                 agent with --listen-registry",
+            )?
             .parse()?;
         let docker_config = RegistryOptions::default_docker_config();
         Ok((site, RegistryOptions { docker_config, ca_file: self.registry_ca.clone(), plain_http: Vec::new() }))
-    }
-
-    /// Checks that the export or the site's registry has each `needed` image.
-    pub(super) async fn check(&self, mut needed: BTreeSet<String>, pins: &Pins) -> Result<()> {
-        needed.retain(|name| !self.unchecked.iter().any(|glob| glob.matches(name)));
-        if !self.pushes() || needed.is_empty() {
-            return Ok(());
-        }
-        let (site, options) = self.connection()?;
-        let missing = Vec::from_iter(Box::pin(site.missing_images(needed, pins, options)).await?).join(", ");
-        ensure!(
-            missing.is_empty(),
-            "the export changes workloads whose images are neither in it nor in the site's registry: {missing}. Nothing \
-             was imported. First import an export that has these images, even an older one. If they reach the nodes in \
-             another way, name them with --skip-image, or pass --skip-images"
-        );
-        Ok(())
     }
 }
 
@@ -74,9 +66,48 @@ pub(super) struct ImagePush<'a> {
     pub(super) args: &'a RegistryArgs,
     pub(super) export: &'a Path,
     pub(super) is_dry_run: bool,
+    /// Whether the images go to the agent's built-in registry.
+    pub(super) is_built_in: bool,
 }
 
 impl ImagePush<'_> {
+    /// Returns whether the site has a registry to push to.
+    pub(super) const fn has_registry(&self) -> bool {
+        self.is_built_in || (self.args.registry.is_some() && !self.args.skip_images)
+    }
+
+    /// Checks that the export or the site's registry has each `needed` image. The built-in registry keeps the images of
+    /// the export from then on.
+    pub(super) async fn check(
+        &self,
+        (order, pins): (ExportOrder, &Pins),
+        mut needed: BTreeSet<String>,
+        control: &mut Client,
+    ) -> Result<()> {
+        if self.is_built_in && !self.is_dry_run {
+            let request = RegistryRequest::Begin { order, needed: needed.clone(), pins: pins.clone() };
+            registry::call::<()>(control, request).await?;
+        }
+        needed.retain(|name| !self.args.unchecked.iter().any(|glob| glob.matches(name)));
+        if !self.has_registry() || needed.is_empty() {
+            return Ok(());
+        }
+        let missing: BTreeSet<String> = if self.is_built_in {
+            registry::call(control, RegistryRequest::Missing { needed, pins: pins.clone() }).await?
+        } else {
+            let (site, options) = self.args.connection()?;
+            Box::pin(site.missing_images(needed, pins, options)).await?
+        };
+        let missing = Vec::from_iter(missing).join(", ");
+        ensure!(
+            missing.is_empty(),
+            "the export changes workloads whose images are neither in it nor in the site's registry: {missing}. Nothing \
+             was imported. First import an export that has these images, even an older one. If they reach the nodes in \
+             another way, name them with --skip-image, or pass --skip-images"
+        );
+        Ok(())
+    }
+
     /// Verifies the images that a signed index pins and, except in a dry run, pushes them. Returns the text for the user.
     pub(super) async fn run(&self, pins: &Pins, keeps_tags: bool, control: &mut Client) -> Result<String> {
         if pins.is_empty() {
@@ -85,6 +116,9 @@ impl ImagePush<'_> {
         }
         if self.args.skip_images {
             return Ok(format!("Skipped the export's images ({}).\n", pins.len()));
+        }
+        if self.is_built_in {
+            return Box::pin(registry::deliver(control, (self.export, pins), keeps_tags, self.is_dry_run)).await;
         }
         let (site, options) = self.args.connection()?;
         let inventory: Inventory = control.call(Request::ImageInventory).await?;

@@ -1,13 +1,16 @@
 //! `windlass-agent import`: reads an export, and sends its index and blobs to the agent, which verifies them.
 
-use std::path::PathBuf;
+use std::{collections::BTreeSet, path::PathBuf};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use windlass_airgap::export::{Export, ExportOrder};
+use windlass_airgap::export::{Export, ExportOrder, Refusal};
 use windlass_images::Pins;
 use windlass_model::ids::Digest;
 
-use super::images::{ImagePush, RegistryArgs};
+use super::{
+    images::{ImagePush, RegistryArgs},
+    registry,
+};
 use crate::{
     config::Config,
     control::{Client, Request},
@@ -43,23 +46,34 @@ pub struct ImportArgs {
     trust_root: Option<String>,
     #[command(flatten)]
     registry: RegistryArgs,
+    /// Whether it is no error if the site already has the export.
+    #[arg(skip)]
+    may_repeat: bool,
+}
+
+impl ImportArgs {
+    /// Returns the arguments that import the export in a kit.
+    pub(super) const fn of_kit(directory: PathBuf, registry: RegistryArgs) -> Self {
+        Self { directory, dry_run: false, trust_root: None, registry, may_repeat: true }
+    }
 }
 
 pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client) -> anyhow::Result<String> {
     let export = Export::open(&args.directory)?;
-    let key: Digest = control.call(Request::AgentKey).await?;
     // An agent of the previous Windlass version knows neither this request nor those that check an import.
     let name: Option<Option<String>> = control.call(Request::ClusterName).await.ok();
     let index = OfferedIndex {
-        text: export.index_for(&key, name.as_ref().and_then(Option::as_deref))?,
+        text: find_index(&export, name.as_ref().and_then(Option::as_deref), control).await?,
         root_pin: config.root_pin.clone(),
         new_root: args.trust_root.clone(),
     };
-    let push = ImagePush { args: &args.registry, export: &args.directory, is_dry_run: args.dry_run };
-    if name.is_some() && args.registry.pushes() {
+    let is_built_in = name.is_some() && args.registry.is_unset() && registry::is_on(control).await?;
+    let push = ImagePush { args: &args.registry, export: &args.directory, is_dry_run: args.dry_run, is_built_in };
+    if name.is_some() && (push.has_registry() || args.may_repeat) {
         let outdated: Option<(ExportOrder, Pins)> =
             control.call(Request::OutdatedImages { index: index.clone() }).await?;
-        if let Some((order, pins)) = outdated.filter(|(_, pins)| !pins.is_empty()) {
+        if let Some((order, pins)) = outdated.filter(|(_, pins)| !pins.is_empty() || args.may_repeat) {
+            Box::pin(push.check((order, &pins), BTreeSet::new(), control)).await?;
             let images = Box::pin(push.run(&pins, true, control)).await?;
             return Ok(format!(
                 "{images}The site already has export {order} or a newer one, so its desired state and the existing tags \
@@ -74,7 +88,7 @@ pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client)
         Some(_) => control.call(Request::PlanImport { order: *order }).await?,
         None => ImportNeeds::default(),
     };
-    Box::pin(args.registry.check(needs.images, &plan.images)).await?;
+    Box::pin(push.check((*order, &plan.images), needs.images, control)).await?;
     let too_old = name.is_none().then(|| "the agent is too old to check the export's images and keys".to_owned());
     let mut warnings = Vec::from_iter(too_old);
     let failing = needs.problems.len();
@@ -92,12 +106,25 @@ pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client)
             "{images}{diff}\n{warnings}Export {order} for cluster {cluster} {result}. Nothing was imported (dry run)."
         ));
     }
-    let ImportOutcome { changes, is_agent_running } = control.call(Request::CommitImport { index }).await?;
+    let ImportOutcome { changes, is_agent_running, kit_note } = control.call(Request::CommitImport { index }).await?;
+    let removed = if is_built_in && is_agent_running { registry::remove_unused(control).await } else { String::new() };
     let next = if is_agent_running { "The agent is applying it" } else { "Start the agent to apply it" };
     Ok(format!(
-        "{images}{changes}\n{warnings}Imported export {order} for cluster {cluster}. {next}; then run `windlass-agent \
-         report`."
+        "{images}{changes}\n{warnings}{kit_note}{removed}Imported export {order} for cluster {cluster}. {next}; then \
+         run `windlass-agent report`."
     ))
+}
+
+/// Returns the index for the agent's own key, or else the one for the kit that it was installed from.
+async fn find_index(export: &Export, name: Option<&str>, control: &mut Client) -> anyhow::Result<String> {
+    let key: Digest = control.call(Request::AgentKey).await?;
+    match export.index_for(&key, name) {
+        Err(foreign @ Refusal::Foreign { .. }) if name.is_some() => {
+            let kit: Option<Digest> = control.call(Request::KitId).await?;
+            Ok(export.index_for(&kit.ok_or(foreign)?, name)?)
+        }
+        index => Ok(index?),
+    }
 }
 
 async fn send_blobs(export: &Export, plan: &ImportPlan, control: &mut Client) -> anyhow::Result<()> {

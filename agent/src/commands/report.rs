@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 use anyhow::Context as _;
 use windlass_images::Inventory;
 
+use super::registry;
 use crate::{
     control::{Client, Request},
     site::report::SignedReport,
@@ -32,8 +33,15 @@ pub struct ReportArgs {
 
 pub(super) async fn run(args: ReportArgs, root_pin: Option<String>, control: &mut Client) -> anyhow::Result<String> {
     let ReportArgs { output, cluster } = args;
-    let inventory: Inventory = control.call(Request::ImageInventory).await?;
-    let (layers, warning) = match Box::pin(inventory.present_layers()).await {
+    // An agent of the previous Windlass version has no built-in registry, and refuses the request.
+    let is_built_in = registry::is_on(control).await.unwrap_or(false);
+    let layers = if is_built_in {
+        Box::pin(registry::present_layers(control)).await.map(Some)
+    } else {
+        let inventory: Inventory = control.call(Request::ImageInventory).await?;
+        Box::pin(inventory.present_layers()).await.map_err(anyhow::Error::from)
+    };
+    let (layers, warning) = match layers {
         Ok(layers) => (layers, String::new()),
         Err(error) => (
             Some(BTreeSet::new()),
@@ -41,6 +49,7 @@ pub(super) async fn run(args: ReportArgs, root_pin: Option<String>, control: &mu
         ),
     };
     let SignedReport { text, summary } = control.call(Request::Report { cluster, root_pin, layers }).await?;
+    let removed = if is_built_in { registry::remove_unused(control).await } else { String::new() };
     if output.as_os_str() == "-" {
         return Ok(text);
     }
@@ -53,5 +62,5 @@ pub(super) async fn run(args: ReportArgs, root_pin: Option<String>, control: &mu
     };
     let file = output.display();
     tokio::task::spawn_blocking(write).await?.with_context(|| format!("cannot write the report to {file}"))?;
-    Ok(format!("{summary}{warning}\nCarry {file} to the hub, and run `windlass airgap import` with it."))
+    Ok(format!("{summary}{warning}{removed}\nCarry {file} to the hub, and run `windlass airgap import` with it."))
 }

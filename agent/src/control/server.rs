@@ -79,6 +79,11 @@ pub(crate) async fn relay(config: Config) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns whether an agent is running with a data directory.
+pub(crate) async fn is_served(data: &Path) -> anyhow::Result<bool> {
+    Ok(connect(data).await?.is_some())
+}
+
 /// Connects to the agent that uses a data directory. Returns `None` if no agent is running.
 pub(super) async fn connect(data: &Path) -> anyhow::Result<Option<UnixStream>> {
     let connected = match SocketPath::in_directory(data) {

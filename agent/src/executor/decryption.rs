@@ -9,7 +9,7 @@ use std::{
 };
 
 use tokio::time::timeout;
-use windlass_encryption::{AgeKey, Keyring};
+use windlass_encryption::Keyring;
 use windlass_engine::{Metadata as _, Packed};
 use windlass_formats::time::Millis;
 use windlass_model::{
@@ -69,13 +69,13 @@ pub(crate) struct Decrypter {
     /// `None` if no agent is running.
     port: Option<Arc<dyn ClusterPort>>,
     identity: Arc<IdentityStorage>,
-    age_key: Option<Result<AgeKey, String>>,
+    own_keys: Option<Result<Keyring, String>>,
     keyrings: BTreeMap<KeySource, Result<Arc<Keyring>, String>>,
 }
 
 impl Decrypter {
     pub(crate) const fn new(port: Option<Arc<dyn ClusterPort>>, identity: Arc<IdentityStorage>) -> Self {
-        Self { port, identity, age_key: None, keyrings: BTreeMap::new() }
+        Self { port, identity, own_keys: None, keyrings: BTreeMap::new() }
     }
 
     /// Returns the manifests with their decrypted values, or the message for the Application's condition.
@@ -108,14 +108,14 @@ impl Decrypter {
 
     async fn read(&mut self, source: &KeySource, context: &DecryptionContext) -> Result<Keyring, String> {
         match source {
-            KeySource::Cluster => self.age_key().await.map(Keyring::from),
+            KeySource::Cluster => self.own_keys().await,
             KeySource::Group(name) => {
                 let advice = format!("run `windlass key-group add {name}` for this cluster");
                 let wrapped = context.groups.get(name);
                 let wrapped = wrapped.ok_or_else(|| {
                     format!("the cluster is not a member of the group, or must be confirmed; {advice}")
                 })?;
-                let keys = self.age_key().await?.decrypt(wrapped.as_bytes());
+                let keys = self.own_keys().await?.decrypt(wrapped.as_bytes());
                 let keys = keys.map_err(|error| format!("{error}; {advice}"))?;
                 Keyring::from_identity_file(&String::from_utf8_lossy(&keys)).map_err(|error| error.to_string())
             }
@@ -133,12 +133,12 @@ impl Decrypter {
         }
     }
 
-    async fn age_key(&mut self) -> Result<AgeKey, String> {
-        let key = match self.age_key.take() {
+    async fn own_keys(&mut self) -> Result<Keyring, String> {
+        let key = match self.own_keys.take() {
             Some(known) => known,
-            None => self.identity.age_key().await.map_err(|error| format!("{:#}", anyhow::Error::from(error))),
+            None => self.identity.keyring().await.map_err(|error| format!("{:#}", anyhow::Error::from(error))),
         };
-        self.age_key.insert(key).clone()
+        self.own_keys.insert(key).clone()
     }
 }
 

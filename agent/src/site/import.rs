@@ -5,6 +5,7 @@
 //! references, so an import that stops at any point can simply be repeated.
 
 mod changes;
+pub(crate) mod kit;
 mod needs;
 
 use std::{
@@ -55,6 +56,9 @@ pub(crate) struct ImportOutcome {
     /// One line for each Application that changes.
     pub(crate) changes: String,
     pub(crate) is_agent_running: bool,
+    /// A line about the keys of the site's kit, if it still had them.
+    #[serde(default)]
+    pub(crate) kit_note: String,
 }
 
 /// The verified index of the import in progress.
@@ -109,10 +113,13 @@ pub(crate) async fn begin(site: &Site, offered: &OfferedIndex, is_dry_run: bool)
 /// Checks blobs against the verified index, and stores them. Each is the Base64 of the bytes in the export.
 pub(crate) async fn store_blobs(site: &Site, order: ExportOrder, blobs: Vec<(Digest, String)>) -> anyhow::Result<()> {
     let (index, key) = (site.staged.of_export(order)?, site.age_key().await?);
+    let kit_keys = site.identity.kit()?.map(|kit| kit.age_keys()).unwrap_or_default();
     let store = move |disk: &Checkpoint| -> anyhow::Result<()> {
         for (digest, encoded) in blobs {
             let entry = index.blobs.get(&digest).with_context(|| format!("export {order} has no blob {digest}"))?;
-            disk.put_blob(digest, &entry.open(&STANDARD.decode(encoded)?, &key)?)?;
+            let stored = STANDARD.decode(encoded)?;
+            let with_kit = |refusal| kit_keys.iter().find_map(|key| entry.open(&stored, key).ok()).ok_or(refusal);
+            disk.put_blob(digest, &entry.open(&stored, &key).or_else(with_kit)?)?;
         }
         Ok(())
     };
@@ -197,7 +204,7 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
     site.identity.write(&record).await?;
 
     let import = ImportRecord { cluster_uid: index.cluster_uid.clone(), order: index.order, report: index.report };
-    let order = index.order;
+    let (order, addressee) = (index.order, index.agent_key);
     let mark = index.history.as_ref().and_then(|history| history.newest(index.desired.epoch));
     let change = desired_change(index);
     let position = Position { epoch: change.epoch, generation: change.to };
@@ -215,7 +222,8 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
             term.commands.send(command).await.ok().with_context(stopped)?;
         }
     }
-    Ok(ImportOutcome { changes, is_agent_running: site.running.is_some() })
+    let kit_note = Box::pin(kit::retire_keys(site, addressee)).await;
+    Ok(ImportOutcome { changes, is_agent_running: site.running.is_some(), kit_note })
 }
 
 impl RunningAgent {
@@ -244,6 +252,17 @@ async fn authenticate(
     record: &IdentityRecord,
     offered: &OfferedIndex,
 ) -> anyhow::Result<(SiteIndex, Result<(), Refusal>)> {
+    let kit = site.identity.kit()?.map(|kit| kit.id);
+    Box::pin(authenticate_with_kit(site, record, offered, kit)).await
+}
+
+/// Does the same as [`authenticate`], and also accepts an index for the kit with this ID.
+async fn authenticate_with_kit(
+    site: &Site,
+    record: &IdentityRecord,
+    offered: &OfferedIndex,
+    kit: Option<Digest>,
+) -> anyhow::Result<(SiteIndex, Result<(), Refusal>)> {
     if let Some(revocation) = record.revocation {
         bail!("cannot import: {revocation}");
     }
@@ -269,7 +288,12 @@ async fn authenticate(
     let (agent_key, desired) = (Digest(record.key()?.public().digest()), (position.epoch, position.generation));
     let name = cluster_name(site, record);
     let own = export::Site { anchor, agent_key, cluster: name.as_deref(), cluster_uid, imported, desired };
-    let index = SiteIndex::authenticate(&offered.text, &own)?;
+    let index = match (SiteIndex::authenticate(&offered.text, &own), kit) {
+        (Err(Refusal::Foreign { .. }), Some(agent_key)) => {
+            SiteIndex::authenticate(&offered.text, &export::Site { agent_key, ..own })?
+        }
+        (index, _) => index?,
+    };
     let in_order = index.check_order(&own);
     Ok((index, in_order))
 }

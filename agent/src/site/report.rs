@@ -66,6 +66,8 @@ pub(crate) async fn write(
     site.checkpoint.run(move |disk| disk.save_last_report(&last)).await?;
 
     let blobs = site.checkpoint.run(move |disk| disk.confirm_blobs(number)).await?;
+    let present_layers = Box::pin(super::registry::confirm_layers(site, number, present_layers)).await;
+    let fingerprint = Digest(key.public().digest());
     let data = site.config.data.clone();
     let images = tokio::task::spawn_blocking(move || windlass_images::Inventory::load(&data)).await?;
     let layers = images.context("cannot read the list of imported image layers")?.layers();
@@ -80,6 +82,7 @@ pub(crate) async fn write(
         export: Some(imported.map(|import| import.order).unwrap_or_default()),
         recipient,
         actions: site.checkpoint.run(Checkpoint::site_actions).await?,
+        kit: site.identity.kit()?.map(|kit| kit.claim).filter(|claim| claim.verify(&fingerprint).is_some()),
         ..SiteReport::default()
     };
     if let Some(Term { shared, .. }) = &term {
@@ -91,7 +94,7 @@ pub(crate) async fn write(
         add_applications(&mut report, &mut journal, &site.checkpoint, acknowledged).await?;
     }
     Box::pin(add_contents(&mut report, site)).await?;
-    Ok(SignedReport { text: report.sign(&key)?, summary: report.summary(&Digest(key.public().digest())) })
+    Ok(SignedReport { text: report.sign(&key)?, summary: report.summary(&fingerprint) })
 }
 
 /// Adds the site's key groups, the syncs of its users, and the state from which the hub plans the next import.

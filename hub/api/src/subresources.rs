@@ -15,6 +15,7 @@ pub(crate) mod plan;
 mod recovery;
 mod repository_check;
 pub(crate) mod rollout_diff;
+pub(crate) mod site_kit;
 pub(crate) mod site_report;
 pub(crate) mod tree;
 pub(crate) mod undelete;

@@ -5,6 +5,7 @@
 
 mod actions;
 mod description;
+mod kit;
 mod progress;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use windlass_protocol::{
 use windlass_rollout::Named;
 
 pub use self::description::{DeliveryChange, ExportNumber, IN_TRANSIT_MAX, KeyRefusal, SiteDelivery, SiteDescription};
+pub use self::kit::{KitChange, KitRecord, KitStatus};
 use crate::{
     Command, State,
     command::{ENVELOPE_BYTES_MAX, ENVELOPE_OBJECTS_MAX},
@@ -153,6 +155,10 @@ impl AirGapCommand {
     pub(crate) fn describe(&self, state: &State) -> Option<(&'static str, String, String)> {
         let object = format!("Cluster {}", state.cluster(self.cluster())?.name);
         match self {
+            Self::Delivery { change: Named(DeliveryChange::Kit(change)), .. } => {
+                let (verb, detail) = change.describe();
+                Some((verb, object, detail))
+            }
             Self::Exported { .. } | Self::Statuses { .. } | Self::Delivery { .. } => None,
             Self::Enrol { key, .. } => Some(("join", object, format!("agent key sha256:{key}"))),
             Self::Reported { report, .. } => Some(("import-report", object, format!("report {}", report.number))),

@@ -19,6 +19,7 @@ mod text;
 mod transfer;
 mod writer;
 
+pub(crate) use self::reader::locate;
 pub use self::{
     blob::{BlobEntry, PackError},
     index::{Anchor, ExportOrder, INDEX_BYTES_MAX, Site, SiteIndex},

@@ -22,4 +22,5 @@
 //! in place of the hub's clock (`hub/rollout/src/pass/sites.rs`).
 
 pub mod export;
+pub mod kit;
 pub mod report;

@@ -28,7 +28,7 @@ use windlass_protocol::{
 };
 use windlass_transport::identity::{IdentityError, KeyMaterial, SubjectKey};
 
-use crate::export::ExportOrder;
+use crate::{export::ExportOrder, kit::KitClaim};
 
 /// The maximum size of a report file in bytes.
 pub const REPORT_BYTES_MAX: usize = 48 * 1024 * 1024;
@@ -85,6 +85,9 @@ pub struct SiteReport {
     /// The newest actions of users at the site, oldest first, including those that earlier reports listed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub actions: Vec<SiteAction>,
+    /// The evidence that the agent was installed from a kit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kit: Option<KitClaim>,
     /// The Application and the start time of the newest syncs that users at the site requested.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub user_syncs: Vec<(NamespacedName, Millis)>,
@@ -188,10 +191,16 @@ impl SiteReport {
             ("applications", self.applications.len() <= STATUSES_MAX && self.applications.iter().all(is_within_limits)),
             ("releases", self.releases.len() <= STATUSES_MAX),
             ("inventory", self.inventory.is_within_limits()),
-            ("recipient", self.recipient.parse::<Recipient>().is_ok()),
+            ("recipient", is_recipient(&self.recipient)),
         ];
         fields.into_iter().find(|(_, is_valid)| !is_valid).map_or(Ok(()), |(name, _)| Err(ReportError::Invalid(name)))
     }
+}
+
+/// Returns whether a string is a public age key to which an export can be encrypted.
+#[must_use]
+pub fn is_recipient(text: &str) -> bool {
+    text.parse::<Recipient>().is_ok()
 }
 
 /// Returns whether a status is small enough for the hub's log.

@@ -4,12 +4,16 @@
 //! A ciphertext is a binary age file. age does not authenticate the sender, so callers sign the ciphertext or its digest.
 
 mod keyring;
+mod passphrase;
 
 use std::{fmt, str::FromStr};
 
 use age::secrecy::ExposeSecret as _;
 
-pub use crate::keyring::{Keyring, KeyringError, encrypt_armored};
+pub use crate::{
+    keyring::{Keyring, KeyringError, encrypt_armored},
+    passphrase::{PASSPHRASE_CHARS, Passphrase},
+};
 
 /// An error in parsing a key, or in encrypting or decrypting. It never contains a key or plaintext.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

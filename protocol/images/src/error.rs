@@ -22,6 +22,16 @@ pub enum ImageError {
         "{digest} is neither in the export nor in the site's registry. Copy the export again, or create one with --full"
     )]
     Missing { digest: String },
+    #[error(
+        "the images need {needed} bytes of free space at {}, but the disk has {free}. Free some space, and run the \
+         command again",
+        path.display()
+    )]
+    NoSpace { path: PathBuf, needed: u64, free: u64 },
+    #[error("{digest} changed while it was stored. Run one command at a time, and run this one again")]
+    Upload { digest: String },
+    #[error("{} is damaged. Delete it, and import an export that was made with --images and --full", path.display())]
+    Catalog { path: PathBuf },
     #[error("failed to get the credentials for {registry}: {reason}")]
     Credentials { registry: String, reason: String },
     #[error("failed to create the registry client: {0}")]

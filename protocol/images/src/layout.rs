@@ -59,7 +59,7 @@ impl Layout {
         if self.accepts_upper_case && !written.exists() && upper.exists() { upper } else { written }
     }
 
-    fn blobs(&self) -> PathBuf {
+    pub(crate) fn blobs(&self) -> PathBuf {
         self.child(&self.child(&self.root, "blobs"), "sha256")
     }
 
@@ -75,19 +75,17 @@ impl Layout {
 
     /// Returns whether the layout contains the blob. Fails if the content does not match the digest.
     pub(crate) fn verify(&self, blob: &Descriptor) -> Result<bool, ImageError> {
-        let path = self.part(&blob.digest, 0);
+        self.verify_sized(&blob.digest, blob.size)
+    }
+
+    /// Does the same as [`Self::verify`], for the blob with this digest and size.
+    pub(crate) fn verify_sized(&self, digest: &Digest, size: u64) -> Result<bool, ImageError> {
+        let path = self.part(digest, 0);
         if !path.try_exists().map_err(ImageError::file(&path))? {
             return Ok(false);
         }
-        let mut reader = self.reader(&blob.digest).take(blob.size);
-        let (mut hasher, mut buffer) = (Hasher::new(), vec![0; CHUNK_BYTES]);
-        loop {
-            let count = reader.read(&mut buffer).map_err(ImageError::file(&path))?;
-            let Some(chunk) = buffer.get(..count).filter(|chunk| !chunk.is_empty()) else { break };
-            hasher.update(chunk);
-        }
-        let is_intact = hasher.length() == blob.size && hasher.digest() == blob.digest;
-        if is_intact { Ok(true) } else { Err(damage(path, &blob.digest)) }
+        let is_intact = is_intact(self.reader(digest), digest, size).map_err(ImageError::file(&path))?;
+        if is_intact { Ok(true) } else { Err(damage(path, digest)) }
     }
 
     pub(crate) fn read_manifest(&self, digest: &Digest) -> Result<Manifest, ImageError> {
@@ -126,6 +124,17 @@ impl Layout {
         replace_file(&self.root.join("oci-layout"), br#"{"imageLayoutVersion":"1.0.0"}"#)?;
         replace_file(&self.root.join("index.json"), format!("{index:#}\n").as_bytes())
     }
+}
+
+/// Returns whether the first `size` bytes of a reader have this digest.
+pub(crate) fn is_intact(reader: impl Read, digest: &Digest, size: u64) -> io::Result<bool> {
+    let (mut reader, mut hasher, mut buffer) = (reader.take(size), Hasher::new(), vec![0; CHUNK_BYTES]);
+    loop {
+        let count = reader.read(&mut buffer)?;
+        let Some(chunk) = buffer.get(..count).filter(|chunk| !chunk.is_empty()) else { break };
+        hasher.update(chunk);
+    }
+    Ok(hasher.length() == size && hasher.digest() == *digest)
 }
 
 fn temporary(path: &Path) -> PathBuf {

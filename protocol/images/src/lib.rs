@@ -7,6 +7,7 @@
 //! - [`Packer`] resolves names and writes the layout. It omits the layers that a site has confirmed.
 //! - [`Delivery`] verifies the layout and pushes it. It moves no tag before all content is in the registry.
 //! - [`Inventory`] records which layers the site's registry has, for the site's reports.
+//! - [`ImageStore`] keeps the images of a site that has no registry, and [`RegistryListener`] serves them.
 //!
 //! Layers are streamed, so memory use does not depend on their size.
 
@@ -22,6 +23,8 @@ mod mirror;
 mod name;
 mod packer;
 mod registry;
+mod server;
+mod store;
 #[cfg(test)]
 mod tests;
 
@@ -35,6 +38,8 @@ pub use self::{
     mirror::SiteRegistry,
     packer::{PackSummary, Packer},
     registry::RegistryOptions,
+    server::RegistryListener,
+    store::{Blob, CarriedImages, ExportNumber, ImageStore, LastImport, Removal},
 };
 
 /// The directory of the OCI layout inside an export.

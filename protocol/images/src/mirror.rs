@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeSet, str::FromStr};
 
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use reqwest::Url;
 
 use crate::{
@@ -11,6 +12,14 @@ use crate::{
     name::{ImageName, is_repository},
     registry::Registry,
 };
+
+/// The user name in the credential of a built-in registry.
+const USER: &str = "node";
+
+/// Returns the value of the `Authorization` header for a password.
+pub(crate) fn authorization(password: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{USER}:{password}")))
+}
 
 /// The registry of a site, such as `https://registry.plant:5000/mirror`.
 #[derive(Clone, Debug)]
@@ -46,6 +55,12 @@ impl FromStr for SiteRegistry {
 }
 
 impl SiteRegistry {
+    /// Returns an agent's built-in registry, which nodes reach at `HOST:PORT`.
+    #[must_use]
+    pub const fn built_in(host: String) -> Self {
+        Self { is_plain: true, host, prefix: String::new() }
+    }
+
     /// Returns a client for the registry.
     pub(crate) fn connect(&self, mut options: RegistryOptions) -> Result<Registry, ImageError> {
         options.plain_http.extend(self.is_plain.then(|| self.host.clone()));
@@ -92,17 +107,30 @@ impl SiteRegistry {
     #[must_use]
     pub fn mirror_settings(&self, pins: &Pins) -> String {
         let names = pins.keys().filter_map(|name| name.parse::<ImageName>().ok());
-        let registries: BTreeSet<String> = names.map(|name| name.registry).collect();
+        self.node_settings(&names.map(|name| name.registry).collect(), None)
+    }
+
+    /// Returns the mirror settings for these original registries, with the password of a built-in registry.
+    #[must_use]
+    pub fn node_settings(&self, registries: &BTreeSet<String>, password: Option<&str>) -> String {
         let origin = format!("{}://{}", if self.is_plain { "http" } else { "https" }, self.host);
         let mut containerd = String::new();
         let mut k3s = "# k3s and RKE2, instead: /etc/rancher/{k3s,rke2}/registries.yaml\nmirrors:\n".to_owned();
         for registry in registries {
-            let endpoint = format!("{origin}/v2/{}", self.namespace(&registry));
+            let endpoint = format!("{origin}/v2/{}", self.namespace(registry));
             containerd += &format!(
                 "# /etc/containerd/certs.d/{registry}/hosts.toml\n[host.\"{endpoint}\"]\n  \
-                 capabilities = [\"pull\", \"resolve\"]\n  override_path = true\n\n"
+                 capabilities = [\"pull\", \"resolve\"]\n  override_path = true\n"
             );
+            if let Some(value) = password.map(authorization) {
+                containerd += &format!("  [host.\"{endpoint}\".header]\n    authorization = \"{value}\"\n");
+            }
+            containerd += "\n";
             k3s += &format!("  \"{registry}\":\n    endpoint: [\"{endpoint}\"]\n");
+        }
+        if let Some(password) = password {
+            let host = &self.host;
+            k3s += &format!("configs:\n  \"{host}\":\n    auth: {{username: {USER}, password: \"{password}\"}}\n");
         }
         containerd + &k3s
     }

@@ -36,7 +36,7 @@ pub fn tcp_listener(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Waits for the next TCP connection. Cancel-safe.
-pub(crate) async fn accept_tcp(listener: &TcpListener) -> (TcpStream, SocketAddr) {
+pub async fn accept_tcp(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok((tcp, remote)) => return (tune(tcp), canonical(remote)),

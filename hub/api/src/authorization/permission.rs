@@ -65,7 +65,7 @@ impl Route {
             Self::Fleet(route) => fleet_tokens::permission(route, input.method, objects),
             Self::Freezes(_) => freezes::permission(input.method, objects),
             // A report can enrol an agent, as a join token does.
-            Self::SiteReport { cluster } => objects.on_join_token(cluster),
+            Self::SiteReport { cluster } | Self::SiteKit { cluster } => objects.on_join_token(cluster),
             Self::Confirmation { namespace, name } => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } if is_read => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } => {
@@ -126,7 +126,7 @@ impl Route {
             Self::Explanation { namespace, name } | Self::RolloutDiff { namespace, name } => {
                 ObjectKey::new(Kind::Rollout, namespace, name)
             }
-            Self::SiteReport { cluster } => ObjectKey::new(Kind::Cluster, "", cluster),
+            Self::SiteReport { cluster } | Self::SiteKit { cluster } => ObjectKey::new(Kind::Cluster, "", cluster),
             Self::Undelete { namespace, name } => ObjectKey::new(Kind::ApplicationSet, namespace, name),
             _ => return None,
         })

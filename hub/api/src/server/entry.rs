@@ -298,6 +298,7 @@ impl ApiServer {
             Route::Export { cluster } => self.export(&request, cluster, body).await,
             Route::Fleet(route) => self.fleet(&request, route, body).await,
             Route::Freezes(id) => Box::pin(self.freezes(&request, id.as_deref(), body)).await,
+            Route::SiteKit { cluster } => self.site_kit(&request, cluster, body).await,
             Route::SiteReport { cluster } => self.import_report(&request, cluster, body).await,
             Route::Manifests { namespace, name } => self.manifests(&request, namespace, name, body).await,
             Route::Live { namespace, name, part } => self.handle_live(&request, namespace, name, *part, body).await,

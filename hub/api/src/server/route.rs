@@ -55,6 +55,10 @@ pub(crate) enum Route {
     SiteReport {
         cluster: String,
     },
+    /// The kit of an air-gapped Cluster.
+    SiteKit {
+        cluster: String,
+    },
     Manifests {
         namespace: String,
         name: String,
@@ -225,6 +229,16 @@ pub(crate) enum HubAction {
 const CORE: (&str, &str) = ("", "v1");
 
 impl Route {
+    /// Returns the route for one of the subresources of a Cluster that have handlers of their own.
+    fn of_cluster(cluster: String, subresource: &str) -> Self {
+        match subresource {
+            "export" => Self::Export { cluster },
+            "kit" => Self::SiteKit { cluster },
+            "report" => Self::SiteReport { cluster },
+            _ => Self::JoinToken { cluster },
+        }
+    }
+
     /// Parses a URL path. Returns `None` if it matches no route.
     pub(crate) fn of(path: &str) -> Option<Self> {
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
@@ -275,15 +289,14 @@ impl Route {
             }
             ["apis", "authorization.k8s.io", "v1", "selfsubjectrulesreviews"] => Some(Self::Review(Review::Rules)),
             ["apis", "authentication.k8s.io", "v1", "selfsubjectreviews"] => Some(Self::Review(Review::Identity)),
-            ["apis", "windlass.io", "v1alpha1", "clusters", cluster, "report"] => {
-                Some(Self::SiteReport { cluster: (*cluster).to_owned() })
-            }
-            ["apis", "windlass.io", "v1alpha1", "clusters", cluster, "token"] => {
-                Some(Self::JoinToken { cluster: (*cluster).to_owned() })
-            }
-            ["apis", "windlass.io", "v1alpha1", "clusters", cluster, "export"] => {
-                Some(Self::Export { cluster: (*cluster).to_owned() })
-            }
+            [
+                "apis",
+                "windlass.io",
+                "v1alpha1",
+                "clusters",
+                cluster,
+                name @ ("export" | "kit" | "report" | "token"),
+            ] => Some(Self::of_cluster((*cluster).to_owned(), name)),
             ["apis", "apiextensions.k8s.io", "v1", "customresourcedefinitions", name @ ..] if name.len() < 2 => {
                 Some(Self::Definitions(name.first().map(|name| (*name).to_owned())))
             }

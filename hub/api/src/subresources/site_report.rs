@@ -8,7 +8,7 @@ use windlass_airgap::report::{REPORT_BYTES_MAX, SiteReport};
 use windlass_formats::{json::Json, time::Millis};
 use windlass_hub_core::{
     Command, ObjectKey,
-    air_gap::{AirGapCommand, DeliveryChange, ReportHeader, ReportRefusal, split_statuses},
+    air_gap::{AirGapCommand, DeliveryChange, KitChange, ReportHeader, ReportRefusal, split_statuses},
     feature::Feature,
     holds::HoldCommand,
 };
@@ -19,6 +19,7 @@ use windlass_protocol::{
     message::{AssignmentReceipt, Receipt},
 };
 
+use super::site_kit::check_enrolment;
 use crate::server::{
     body,
     entry::{ApiRequest, ApiServer, require_method},
@@ -39,6 +40,15 @@ struct ImportRequest {
     /// Whether the report's key replaces that of an agent that has enrolled before.
     #[serde(default)]
     replace_agent: bool,
+    /// The fingerprint of the agent's key, which the user has confirmed with the site.
+    key: Option<Digest>,
+}
+
+/// The enrolments that the user permits with an import.
+#[derive(Clone, Copy)]
+struct Consent {
+    replaces_agent: bool,
+    is_key_approved: bool,
 }
 
 impl ApiServer {
@@ -52,11 +62,11 @@ impl ApiServer {
         require_method(request, &Method::POST)?;
         let bytes = body::read(body, BODY_BYTES_MAX, self.context.limits.body_timeout).await?;
         let parsed = tokio::task::spawn_blocking(move || parse(&bytes)).await;
-        let (report, key, replaces_agent) = parsed.map_err(|error| ApiError::internal(error.to_string()))??;
+        let (report, key, consent) = parsed.map_err(|error| ApiError::internal(error.to_string()))??;
         if report.cluster != cluster {
             return Err(invalid(format!("the report is from cluster {:?}, not from {cluster:?}", report.cluster)));
         }
-        let (header, has_enrolled) = self.identify_site(request, &report, key, replaces_agent).await?;
+        let (header, has_enrolled) = self.identify_site(request, &report, key, consent).await?;
         let number = report.number;
         let (outcome, newest) = match self.context.replica.state().report_refusal(&header) {
             Some(ReportRefusal::Known { newest }) => ("Known", newest),
@@ -85,7 +95,7 @@ impl ApiServer {
         request: &ApiRequest,
         report: &SiteReport,
         key: Digest,
-        replaces_agent: bool,
+        Consent { replaces_agent, is_key_approved }: Consent,
     ) -> Result<(ReportHeader, bool), ApiError> {
         let (state, _) = self.read_state(None).await?;
         let object = ObjectKey::new(Kind::Cluster, "", report.cluster.as_str());
@@ -102,6 +112,15 @@ impl ApiServer {
         }
         let replaces = state.cluster(&uid).and_then(|record| record.key);
         let is_new = replaces != Some(key);
+        let (number, epoch, generation) = (report.number, report.epoch, report.generation);
+        let header = ReportHeader { cluster: uid.clone(), key, number, epoch, generation };
+        if let Some(claim) = report.kit.as_ref().filter(|_| is_new) {
+            let id = claim.verify(&key).ok_or_else(|| invalid("the report's field kit is invalid".to_owned()))?;
+            if check_enrolment(&state, (&uid, id), is_key_approved, replaces_agent)? {
+                self.propose_kit_change(request, &uid, KitChange::Enrol { id, key }).await?;
+                return Ok((header, true));
+            }
+        }
         if let Some(refusal) = is_new.then(|| state.key_refusal(&uid, key)).flatten() {
             return Err(conflict(refusal.to_string()));
         }
@@ -114,10 +133,9 @@ impl ApiServer {
             )));
         }
         if is_new {
-            self.propose_for_site(request, AirGapCommand::Enrol { cluster: uid.clone(), key, replaces }).await?;
+            self.propose_for_site(request, AirGapCommand::Enrol { cluster: uid, key, replaces }).await?;
         }
-        let (number, epoch, generation) = (report.number, report.epoch, report.generation);
-        Ok((ReportHeader { cluster: uid, key, number, epoch, generation }, is_new))
+        Ok((header, is_new))
     }
 
     async fn store_report(
@@ -190,12 +208,15 @@ impl ApiServer {
     }
 }
 
-/// Returns the report in a request, the key that has signed it, and whether that key may replace another.
-fn parse(bytes: &[u8]) -> Result<(SiteReport, Digest, bool), ApiError> {
+/// Returns the report in a request, the key that has signed it, and the enrolments that the user permits.
+fn parse(bytes: &[u8]) -> Result<(SiteReport, Digest, Consent), ApiError> {
     let input: ImportRequest = serde_json::from_slice(bytes)
         .map_err(|error| ApiError::bad_request(format!("the body must be JSON with the field report: {error}")))?;
     let (report, key) = SiteReport::verify(&input.report).map_err(|error| invalid(error.to_string()))?;
-    Ok((report, key, input.replace_agent))
+    if input.key.is_some_and(|expected| expected != key) {
+        return Err(invalid(format!("the report is signed by the key {key}, and not by the key in the request")));
+    }
+    Ok((report, key, Consent { replaces_agent: input.replace_agent, is_key_approved: input.key.is_some() }))
 }
 
 /// Links each status to its details, and returns the details to store.
@@ -221,10 +242,10 @@ fn assignment_of(receipt: &mut Receipt) -> Option<&mut AssignmentReceipt> {
     if let Receipt::V1(receipt) | Receipt::V2(receipt, _) = receipt { Some(receipt) } else { None }
 }
 
-fn invalid(message: String) -> ApiError {
+pub(super) fn invalid(message: String) -> ApiError {
     ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", message)
 }
 
-fn conflict(message: String) -> ApiError {
+pub(super) fn conflict(message: String) -> ApiError {
     ApiError::new(StatusCode::CONFLICT, "Conflict", message)
 }

@@ -62,6 +62,7 @@ routes! {
         "/apis/windlass.io/v1alpha1/hubs/1/remove",
         "/apis/windlass.io/v1alpha1/hubs/1/lead",
     ],
+    Route::SiteKit { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/kit"],
     Route::SiteReport { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/report"],
     Route::JoinToken { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/token"],
     Route::Export { .. } => Admin ["/apis/windlass.io/v1alpha1/clusters/c/export"],

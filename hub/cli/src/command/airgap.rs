@@ -3,6 +3,7 @@
 pub(crate) mod export;
 mod images;
 mod import;
+mod kit;
 mod status;
 
 use anyhow::Result;
@@ -23,6 +24,15 @@ pub(crate) enum AirgapCommand {
     /// A report updates the statuses of the site's Applications, and lets rollouts continue. The first report of a site
     /// enrols its agent. Importing a report twice, or after a newer one, changes nothing.
     Import(import::Import),
+    /// Write the drive that starts a site which has only an empty Kubernetes cluster
+    ///
+    /// The kit has the agent's binary, its systemd unit, a full export with its images, and an enrolment that needs no round
+    /// trip. The command prints a checksum and a passphrase, which must travel separately from the drive.
+    Kit(Box<kit::CreateKit>),
+    /// Revoke the newest kit of a cluster, and mark its key groups for rotation
+    ///
+    /// No agent can enrol with the kit afterwards. An agent that has already enrolled keeps working.
+    RevokeKit(kit::RevokeKit),
     /// Show which air-gapped clusters need an export, and the age of their reports
     Status(status::Status),
 }
@@ -31,6 +41,8 @@ pub(crate) async fn run(client: &Client, command: AirgapCommand, output: &mut Ou
     match command {
         AirgapCommand::Import(options) => import::run(client, &options, output).await,
         AirgapCommand::Export(options) => export::run(client, *options, output).await,
+        AirgapCommand::Kit(options) => Box::pin(kit::create(client, *options, output)).await,
+        AirgapCommand::RevokeKit(options) => kit::revoke(client, &options, output).await,
         AirgapCommand::Status(options) => status::run(client, options, output).await,
     }
 }

@@ -6,6 +6,7 @@
 mod delivery;
 mod entitlement;
 mod key_file;
+pub(super) mod kits;
 
 use std::{
     collections::BTreeSet,
@@ -149,13 +150,7 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
             print_rule(&[(recipient.to_string(), format!("group:{}", group.name))], output)
         }
         KeyGroupCommand::Add(Members { group, clusters }) => {
-            let mut keys = group.keys(client).await?;
-            let members = selected(client, &clusters).await?;
-            if members.iter().filter(|cluster| keys.removed.remove(manifest::name(cluster))).count() > 0 {
-                keys.save(&group.key_file)?;
-            }
-            group.group.add(client, &keys, &members, output).await?;
-            group.group.record_holders(client, &members).await
+            add_members(client, &group, &selected(client, &clusters).await?, output).await
         }
         KeyGroupCommand::Remove { group, clusters, key_file } => {
             remove(client, group, &clusters, key_file, output).await
@@ -181,6 +176,15 @@ async fn epoch(client: &Client) -> Result<HubEpoch> {
     let version = number("stateVersion").and_then(|it| u32::try_from(it).ok()).unwrap_or_default();
     let epoch = Epoch(number("epoch").context("the hub's status has no epoch")?);
     Ok(HubEpoch { epoch, has_empty_entries: !Feature::BoundKeyGroups.is_in(version) })
+}
+
+async fn add_members(client: &Client, group: &GroupWithKeys, members: &[Value], output: &mut Output) -> Result<()> {
+    let mut keys = group.keys(client).await?;
+    if members.iter().filter(|cluster| keys.removed.remove(manifest::name(cluster))).count() > 0 {
+        keys.save(&group.key_file)?;
+    }
+    group.group.add(client, &keys, members, output).await?;
+    group.group.record_holders(client, members).await
 }
 
 async fn rotate(client: &Client, options: &GroupWithKeys, output: &mut Output) -> Result<()> {

@@ -13,7 +13,7 @@ use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
 use windlass_protocol::{message::BundleRef, site_status::SiteAction};
 use windlass_rollout::Named;
 
-use super::{AirGapCommand, ReportHeader};
+use super::{AirGapCommand, KitChange, KitRecord, ReportHeader};
 use crate::{Command, ObjectKey, State, status_inputs::StatusInputs};
 
 /// The maximum number of releases in transit that are recorded for one site. The oldest are forgotten first.
@@ -58,6 +58,8 @@ pub struct SiteDelivery {
     /// The Application and the start time of each sync that the last report attributes to a user at the site.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) user_syncs: BTreeSet<(NamespacedName, Millis)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) kit: Option<KitRecord>,
 }
 
 /// A release that the site may still import.
@@ -93,6 +95,8 @@ pub enum DeliveryChange {
     Acted { report: ReportHeader, actions: Vec<SiteAction> },
     /// Records the snapshot and the users' syncs in a report. It precedes the report's statuses.
     Listed { report: ReportHeader, snapshot: Option<Digest>, syncs: BTreeSet<(NamespacedName, Millis)> },
+    /// Creates or revokes the site's kit, or enrols its agent.
+    Kit(KitChange),
 }
 
 impl DeliveryChange {
@@ -125,7 +129,8 @@ impl SiteDelivery {
         description: &SiteDescription,
         releases: &[(NamespacedName, BundleRef)],
     ) {
-        if self.sent.as_ref().is_none_or(|sent| description.changes_since(sent).next().is_some()) {
+        let has_new_keys = self.kit.as_mut().is_some_and(|kit| std::mem::take(&mut kit.needs_export));
+        if has_new_keys || self.sent.as_ref().is_none_or(|sent| description.changes_since(sent).next().is_some()) {
             self.unconfirmed = self.unconfirmed.max(Some(number));
         }
         (self.wanted, self.sent) = (Some(description.clone()), Some(description.clone()));
@@ -167,7 +172,16 @@ impl SiteDelivery {
         Self {
             replaced_keys: keys.take(REPLACED_KEYS_MAX).collect(),
             audited_actions: self.audited_actions.clone(),
+            kit: self.kit.map(|kit| KitRecord { needs_export: false, ..kit }),
             ..Self::default()
+        }
+    }
+
+    /// Adds the ID of a kit to the replaced keys.
+    pub(crate) fn note_replaced(&mut self, id: Digest) {
+        if !self.replaced_keys.contains(&id) {
+            self.replaced_keys.insert(0, id);
+            self.replaced_keys.truncate(REPLACED_KEYS_MAX);
         }
     }
 

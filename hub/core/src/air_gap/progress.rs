@@ -122,11 +122,12 @@ impl State {
 
     /// Returns why a site needs an export: the parts of its description that differ from the last one that was sent.
     fn needed_export(&self, uid: &str, site: &AirGapRecord, cluster: &ClusterRecord) -> Option<String> {
-        cluster.key?;
+        cluster.key.filter(|_| !self.has_restored_kit(uid))?;
         let has_due_deletion = self.has(Feature::DeletionRecords) && self.due_deletions(uid).next().is_some();
         let mut parts = Vec::new();
         parts.extend(site.needs_export(cluster, self.meta.epoch).then_some("releases"));
         parts.extend(has_due_deletion.then_some("deletions"));
+        parts.extend(self.newest_kit(uid).filter(|kit| kit.needs_export).map(|_| "the agent's own keys"));
         match self.site_delivery(uid).map(|record| (&record.wanted, &record.sent)) {
             Some((Some(wanted), Some(sent))) => parts.extend(wanted.changes_since(sent).take(NAMED_PARTS_MAX)),
             Some((Some(_), None)) => return Some(UNRECORDED.to_owned()),
@@ -138,6 +139,12 @@ impl State {
     /// Returns the first reason why the hub needs another report from a site.
     fn awaited_report(&self, uid: &str, site: &AirGapRecord, cluster: &ClusterRecord) -> Option<String> {
         let epoch = self.meta.epoch;
+        if let Some(kit) = self.pending_kit(uid) {
+            return Some(format!(
+                "no agent has enrolled with the kit {}; import its report with --key",
+                kit.id.short()
+            ));
+        }
         if !site.is_delivered(cluster, epoch) {
             let is_unconfirmed = site.export.is_some_and(|it| {
                 it.epoch == epoch && (it.generation > cluster.acknowledged || it.generation == cluster.generation)

@@ -97,7 +97,7 @@ impl Export {
 }
 
 /// Returns the path of a file of the export. Some file systems and transfer stations change names to upper case.
-fn locate(directory: &Path, file: &str) -> PathBuf {
+pub(crate) fn locate(directory: &Path, file: &str) -> PathBuf {
     file.split('/').fold(directory.to_owned(), |parent, name| {
         let (written, upper) = (parent.join(name), parent.join(name.to_ascii_uppercase()));
         if !written.exists() && upper.exists() { upper } else { written }

@@ -1,6 +1,9 @@
 //! `airgap export`: writes the desired state of air-gapped clusters to a directory.
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result, bail};
 use clap::{ArgGroup, Args};
@@ -15,7 +18,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::{Cascade, Tombstone};
 
-use super::images::{ImageExport, ImageOptions};
+use super::images::{ImageExport, ImageOptions, PullOptions};
 use crate::{
     client::{Client, Query, path},
     failure::Failure,
@@ -47,7 +50,31 @@ pub(crate) struct Export {
     images: ImageOptions,
 }
 
+impl Export {
+    /// Returns the options for the export in a kit.
+    pub(super) fn for_kit(cluster: &str, directory: &Path, pull: PullOptions) -> Self {
+        let (clusters, images) = (vec![cluster.to_owned()], ImageOptions { images: true, pull });
+        Self { clusters, selector: None, output: directory.to_owned(), full: true, part_size: None, images }
+    }
+}
+
 pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -> Result<()> {
+    let directory = options.output.clone();
+    let (bytes, failed) = Box::pin(write(client, options, output)).await?;
+    output.print_message(format!(
+        "wrote the export to {}, with {bytes} bytes of manifests; carry the directory to each site, and run \
+         `windlass-agent import DIR --data DATA` there",
+        directory.display()
+    ));
+    if !failed.is_empty() {
+        let message = format!("the export omits these clusters, because of the errors above: {}", failed.join(", "));
+        return Err(Failure::new(message).into());
+    }
+    Ok(())
+}
+
+/// Writes an export with at least one site. Returns the size of its manifests, and the clusters that it omits.
+pub(super) async fn write(client: &Client, options: Export, output: &mut Output) -> Result<(u64, Vec<String>)> {
     let clusters = match &options.selector {
         Some(selector) => select(client, selector, output).await?,
         None => options.clusters.iter().cloned().collect(),
@@ -71,7 +98,7 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
             Err(error) if failed.len() + 1 == clusters.len() || error.is::<WriteError>() => return Err(error),
             Err(error) => {
                 output.print_message(clean(&format!("{error:#}")));
-                failed.push(cluster.as_str());
+                failed.push(cluster.clone());
             }
         }
     }
@@ -86,16 +113,7 @@ pub(super) async fn run(client: &Client, options: Export, output: &mut Output) -
     for note in notes {
         output.print_message(note);
     }
-    output.print_message(format!(
-        "wrote the export to {}, with {bytes} bytes of manifests; carry the directory to each site, and run \
-         `windlass-agent import DIR --data DATA` there",
-        options.output.display()
-    ));
-    if !failed.is_empty() {
-        let message = format!("the export omits these clusters, because of the errors above: {}", failed.join(", "));
-        return Err(Failure::new(message).into());
-    }
-    Ok(())
+    Ok((bytes, failed))
 }
 
 /// The export of one site.

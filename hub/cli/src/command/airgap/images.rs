@@ -1,31 +1,44 @@
 //! The container images of `airgap export`. The CLI pulls them, so the hub needs no access to image registries.
 
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Result;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use windlass_airgap::export::{ExportPreview, ExportRequest};
 use windlass_formats::glob::{Dialect, Glob, GlobError};
-use windlass_images::{Packer, Platform, RegistryOptions};
+use windlass_images::{Packer, Pins, Platform, RegistryOptions};
 
 use crate::output::{Output, clean};
 
+/// The fields of [`PullOptions`].
+const PULL_FLAGS: [&str; 4] = ["platforms", "skipped", "plain_http", "registry_ca"];
+
 #[derive(Args, Debug)]
+#[command(group(ArgGroup::new("pull").multiple(true).requires("images").args(PULL_FLAGS)))]
 pub(super) struct ImageOptions {
     /// Add the container images of the manifests, with the credentials of `docker login`
     #[arg(long)]
-    images: bool,
+    pub(super) images: bool,
+    #[command(flatten)]
+    pub(super) pull: PullOptions,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(super) struct PullOptions {
     /// Add only this platform of images that are named by tag, such as linux/amd64; can be repeated [default: all]
-    #[arg(long = "platform", value_name = "OS/ARCH", requires = "images")]
+    #[arg(long = "platform", value_name = "OS/ARCH")]
     platforms: Vec<Platform>,
     /// Omit the images whose name in the manifests matches this glob; can be repeated
-    #[arg(long = "skip-image", value_name = "GLOB", requires = "images", value_parser = parse_glob)]
+    #[arg(long = "skip-image", value_name = "GLOB", value_parser = parse_glob)]
     skipped: Vec<Glob>,
     /// Connect to this registry without TLS; can be repeated
-    #[arg(long, value_name = "HOST[:PORT]", requires = "images")]
+    #[arg(long, value_name = "HOST[:PORT]")]
     plain_http: Vec<String>,
     /// PEM file with additional CA certificates for registries
-    #[arg(long, value_name = "FILE", requires = "images")]
+    #[arg(long, value_name = "FILE")]
     registry_ca: Option<PathBuf>,
 }
 
@@ -42,13 +55,23 @@ pub(super) struct ImageExport {
 impl ImageExport {
     /// Returns `None` without `--images`.
     pub(super) fn new(options: ImageOptions, directory: &Path) -> Result<Option<Self>> {
-        let ImageOptions { images, platforms, skipped, plain_http, registry_ca: ca_file } = options;
-        if !images {
-            return Ok(None);
-        }
+        options.images.then(|| Self::of(options.pull, directory)).transpose()
+    }
+
+    pub(super) fn of(options: PullOptions, directory: &Path) -> Result<Self> {
+        let PullOptions { platforms, skipped, plain_http, registry_ca: ca_file } = options;
         let registries =
             RegistryOptions { docker_config: RegistryOptions::default_docker_config(), ca_file, plain_http };
-        Ok(Some(Self { packer: Packer::new(directory, registries, platforms)?, skipped }))
+        Ok(Self { packer: Packer::new(directory, registries, platforms)?, skipped })
+    }
+
+    /// Downloads all layers of a site's images, which a later export to the same directory then reuses.
+    pub(super) async fn download(&mut self, site: &ExportPreview, output: &mut Output) -> Result<()> {
+        for name in site.images.iter().filter(|name| !self.skipped.iter().any(|glob| glob.matches(name))) {
+            output.print_message(format!("downloading image {}", clean(name)));
+            self.packer.pack(name, &BTreeSet::new(), &mut Pins::new()).await?;
+        }
+        Ok(())
     }
 
     /// Packs the images of one site, and adds their digests to the request, for the hub to sign.

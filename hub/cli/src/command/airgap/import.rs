@@ -25,7 +25,7 @@ pub(crate) struct Import {
     /// Files that `windlass-agent report` wrote
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Fail unless the report is signed by the agent key with this fingerprint
+    /// Fail unless the report is signed by the agent key with this fingerprint; required to enrol an agent from a kit
     #[arg(long, value_name = "FINGERPRINT", value_parser = fingerprint)]
     key: Option<String>,
     /// Enrol the report's agent in place of the cluster's current agent, whose reports are then refused
@@ -70,7 +70,12 @@ async fn import(client: &Client, file: &Path, options: &Import) -> Result<String
         ReportError::Invalid("cluster")
     );
     let path = format!("{}/report", client::path(Kind::Cluster, None, Some(&cluster)));
-    let answer = client.create(&path, &json!({"report": text, "replaceAgent": options.replace_agent})).await?;
+    let mut request = json!({"report": text, "replaceAgent": options.replace_agent});
+    // Hubs that know no kits refuse the field.
+    if report.kit.is_some() && options.key.is_some() {
+        json::set(&mut request, &["key"], json!(key));
+    }
+    let answer = client.create(&path, &request).await?;
     let number = report.number;
     let newest = json::at(&answer, &["status", "newestNumber"]).and_then(Value::as_u64).unwrap_or(number);
     let message = describe(&answer, &cluster, (number, newest), &key.short());

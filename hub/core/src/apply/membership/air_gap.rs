@@ -1,5 +1,7 @@
 //! Keeps the record of air-gapped Clusters, and applies their reports. See [`crate::air_gap`].
 
+mod kit;
+
 use std::sync::Arc;
 
 use windlass_model::{
@@ -133,6 +135,7 @@ impl Transaction {
                 self.record_export(uid, *generation);
                 self.edit_delivery(uid, |record| record.note_export((*number, *generation), description, releases));
             }
+            DeliveryChange::Kit(change) => self.change_kit(uid, change)?,
             DeliveryChange::Acted { report, actions } => {
                 within_limit(actions.len())?;
                 self.stored_parts(report)?;

@@ -2,6 +2,7 @@
 
 mod actions;
 pub(super) mod description;
+mod kit;
 mod progress;
 
 use proptest::{prelude::*, test_runner::RngSeed};

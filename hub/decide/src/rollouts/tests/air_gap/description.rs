@@ -10,7 +10,7 @@ fn shown(site: &Site) -> Value {
     cluster(site)["status"]["airGap"].clone()
 }
 
-fn flags(site: &Site) -> [bool; 2] {
+pub(super) fn flags(site: &Site) -> [bool; 2] {
     ["needsExport", "awaitsReport"].map(|flag| shown(site)[flag] == true)
 }
 
@@ -22,7 +22,7 @@ fn describe(site: &mut Site, roots: &str) {
     assert!(site_description::changes(site.state(), roots).is_empty());
 }
 
-fn export(site: &mut Site, roots: &str) -> ExportNumber {
+pub(super) fn export(site: &mut Site, roots: &str) -> ExportNumber {
     let state = site.state();
     let number = (state.meta().epoch, state.meta().applied);
     let change = DeliveryChange::Exported {
@@ -35,7 +35,7 @@ fn export(site: &mut Site, roots: &str) -> ExportNumber {
     number
 }
 
-fn confirm(site: &mut Site, export: Option<ExportNumber>) {
+pub(super) fn confirm(site: &mut Site, export: Option<ExportNumber>) {
     let next = header(site, site.state().air_gap("a").unwrap().report + 1);
     site.hub.apply(DeliveryChange::Imported { report: next, export }.command("a")).unwrap();
     report(site, Healthy, 60);

@@ -1,0 +1,135 @@
+//! `windlass-agent install`: installs the agent from a kit, and imports the kit's export like any other.
+//!
+//! Invariant: the kit, the kubeconfig and the host are checked before the first change. Every step can be repeated.
+
+mod host;
+mod kubeconfig;
+
+use std::{
+    fs,
+    io::{self, IsTerminal as _, Write as _},
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+use windlass_airgap::{export::Export, kit::Kit};
+use windlass_encryption::Passphrase;
+use windlass_model::ids::Digest;
+
+use self::host::Host;
+use super::{
+    images::RegistryArgs,
+    import::{self, ImportArgs},
+};
+use crate::{
+    config::Config,
+    control::{self, Client, Request},
+};
+
+const EXAMPLES: &str = "\
+Examples:
+  # Install the agent on the only node of a k3s cluster
+  windlass-agent install /media/usb --kubeconfig /etc/rancher/k3s/k3s.yaml
+
+  # Serve the images to other nodes too
+  windlass-agent install /media/usb --kubeconfig admin.conf --listen-registry 10.0.0.10:7445
+
+  # Push the images to the site's own registry instead
+  windlass-agent install /media/usb --kubeconfig admin.conf --registry registry.plant-7.example:5000";
+
+/// The arguments of `windlass-agent install`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct InstallArgs {
+    /// Directory that `windlass airgap kit` wrote.
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Kubeconfig of the site's cluster; the agent gets a copy.
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: PathBuf,
+    /// Kubeconfig context to use (default: the current context).
+    #[arg(long)]
+    context: Option<String>,
+    /// Read the kit's passphrase from this file instead of standard input.
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+    /// Address on which the agent serves the images to the nodes, over plain HTTP (default: 127.0.0.1:7445).
+    #[arg(long, value_name = "ADDR", conflicts_with_all = ["registry", "skip_images"])]
+    listen_registry: Option<SocketAddr>,
+    /// Install all files below this directory, and neither create nor start a service.
+    #[arg(long, value_name = "DIR")]
+    prefix: Option<PathBuf>,
+    #[command(flatten)]
+    images: RegistryArgs,
+}
+
+pub(super) async fn run(args: InstallArgs, config: Config, via: Option<&str>) -> Result<String> {
+    ensure!(via.is_none(), "`install` changes the host that it runs on, so it cannot be combined with --via");
+    let checked = Box::pin(check(&args, config)).await;
+    let (kit, index, host) = checked.context("nothing was installed")?;
+    let mut done = Vec::new();
+    match Box::pin(install(args, (kit, index), &host, &mut done)).await {
+        Ok(text) => Ok(format!("{}\n\n{text}", done.join("\n"))),
+        Err(error) => {
+            let _ = done.iter().try_for_each(|step| writeln!(io::stderr(), "{step}"));
+            Err(error.context("the installation is unfinished; fix the cause, and run the command again"))
+        }
+    }
+}
+
+/// Returns the verified kit, the index of its export, and the plan for this host.
+async fn check(args: &InstallArgs, config: Config) -> Result<(Kit, String, Host)> {
+    Kit::check_present(&args.directory)?;
+    let kit = Kit::open(&args.directory, &read_passphrase(args.passphrase_file.as_deref())?)?;
+    let index = Export::open(&args.directory)?.index_for(&kit.secrets.keys.id()?, Some(&kit.secrets.cluster))?;
+    let kubeconfig = Box::pin(kubeconfig::load(&args.kubeconfig, args.context.as_deref(), &config.limits)).await?;
+    let host = Box::pin(Host::inspect(args, config, &kit.secrets, kubeconfig)).await?;
+    Ok((kit, index, host))
+}
+
+async fn install(
+    args: InstallArgs,
+    (kit, index): (Kit, String),
+    host: &Host,
+    done: &mut Vec<String>,
+) -> Result<String> {
+    let is_changed = host.write_files(&kit, done)?;
+    let mut next = Vec::from_iter(Box::pin(host.start(is_changed, done)).await?);
+    let (config, cluster) = (&host.config, kit.secrets.cluster.clone());
+    let mut control = Box::pin(Client::open(config.clone(), None)).await?;
+    let key: Digest = control.call(Request::InstallKit { secrets: Box::new(kit.secrets), index }).await?;
+    let imported = Box::pin(import::run(ImportArgs::of_kit(args.directory, args.images), config, &mut control)).await?;
+    if control::is_served(&config.data).await? {
+        control
+            .call::<Value>(Request::Status)
+            .await
+            .context("the export is stored, but the agent is not applying it")?;
+    }
+    let (binary, settings) = (host.binary.display(), host.settings.display());
+    next.push(format!(
+        "When the Applications run, write a report: {binary} report --config {settings} -o {cluster}.report"
+    ));
+    next.push(format!(
+        "Send the agent's key separately from the report. The hub needs it once: windlass airgap import \
+         {cluster}.report --key {}",
+        key.short()
+    ));
+    let next: Vec<String> = next.iter().map(|step| format!("- {step}\n")).collect();
+    Ok(format!("{imported}\n\nAgent key: {key}\n\nNext steps:\n{}", next.concat()))
+}
+
+fn read_passphrase(file: Option<&Path>) -> Result<Passphrase> {
+    let mut text = String::new();
+    if let Some(file) = file {
+        text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    } else {
+        if io::stdin().is_terminal() {
+            write!(io::stderr(), "Passphrase of the kit: ")?;
+        }
+        io::stdin().read_line(&mut text).context("cannot read the passphrase from standard input")?;
+    }
+    ensure!(!text.trim().is_empty(), "the kit needs its passphrase, on standard input or in --passphrase-file");
+    Ok(Passphrase::typed(&text))
+}

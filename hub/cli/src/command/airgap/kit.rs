@@ -1,0 +1,177 @@
+//! `airgap kit` and `airgap revoke-kit`: create and revoke the drive that starts a site without an agent.
+//!
+//! The hub is changed only after everything that can be checked has been checked, and the images are on the drive. The
+//! kit's private keys are written last, so a failed command leaves none.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use clap::Args;
+use ring::rand::{SecureRandom as _, SystemRandom};
+use serde_json::{Value, json};
+use windlass_airgap::{
+    export::{Export, ExportWriter, PART_BYTES_MAX, SiteIndex},
+    kit::{BINARY_FILE, CHECKSUMS_FILE, Kit, KitKeys, KitSecrets},
+};
+use windlass_encryption::{PASSPHRASE_CHARS, Passphrase};
+use windlass_formats::json;
+use windlass_model::{ids::Digest, resource::Kind};
+
+use super::{
+    export,
+    images::{ImageExport, PullOptions},
+};
+use crate::{
+    client::{Client, path},
+    command::key_group::kits::{self, KitGroup},
+    output::{Output, clean},
+};
+
+const UNIT: &str = include_str!("../../../../../deploy/agent/windlass-agent.service");
+/// The first bytes of a Linux executable.
+const ELF_MAGIC: &[u8] = b"\x7fELF";
+
+#[derive(Args, Debug)]
+pub(crate) struct CreateKit {
+    /// Name of the air-gapped cluster, from `windlass cluster add NAME --air-gapped`
+    #[arg(long, value_name = "NAME")]
+    cluster: String,
+    /// Binary of windlass-agent for the architecture of the site's host
+    #[arg(long, value_name = "FILE")]
+    agent_binary: PathBuf,
+    /// Directory to write to; it must not contain a finished export or kit
+    #[arg(short, long, value_name = "DIR")]
+    output: PathBuf,
+    /// Add the cluster to this key group, whose private keys are in the file; can be repeated
+    #[arg(long = "key-group", value_name = "NAME=KEYFILE", value_parser = KitGroup::parse)]
+    groups: Vec<KitGroup>,
+    /// Replace the cluster's agent or its earlier kit, whose reports are then refused
+    #[arg(long)]
+    replace_agent: bool,
+    #[command(flatten)]
+    images: PullOptions,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RevokeKit {
+    /// Name of the cluster whose kit is lost
+    #[arg(long, value_name = "NAME")]
+    cluster: String,
+}
+
+fn kit_path(cluster: &str) -> String {
+    format!("{}/kit", path(Kind::Cluster, None, Some(cluster)))
+}
+
+pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Output) -> Result<()> {
+    let (cluster, file) = (&options.cluster, options.agent_binary.display());
+    let binary = fs::read(&options.agent_binary).with_context(|| format!("cannot read the agent's binary {file}"))?;
+    ensure!(binary.starts_with(ELF_MAGIC), "{file} is not a Linux executable; pass the unpacked file windlass-agent");
+    let keys = KitKeys::generate()?;
+    let (id, recipient) = (keys.id()?, keys.age_key()?.recipient().to_string());
+    let request = |is_dry_run: bool| json!({"id": id, "recipient": recipient, "replaceAgent": options.replace_agent, "dryRun": is_dry_run});
+    let (endpoint, refused) = (kit_path(cluster), || format!("cannot create a kit for cluster '{cluster}'"));
+    client.create(&endpoint, &request(true)).await.with_context(refused)?;
+    for group in &options.groups {
+        Box::pin(group.check(client)).await?;
+    }
+    ExportWriter::create(&options.output, PART_BYTES_MAX)?;
+    let site = export::preview(client, cluster).await?;
+    let mut images = ImageExport::of(options.images.clone(), &options.output)?;
+    Box::pin(images.download(&site, output)).await?;
+    client.create(&endpoint, &request(false)).await.with_context(refused)?;
+
+    let written = Box::pin(write(client, &options, (keys, binary), site.root_pin, output)).await;
+    let (checksum, passphrase) = written.with_context(|| {
+        format!(
+            "the hub has registered the kit, but {} is unfinished; fix the cause, and run the command again with \
+             --replace-agent",
+            options.output.display()
+        )
+    })?;
+    output.line(format!("Kit:        {}", id.short()))?;
+    output.line(format!("Checksum:   {checksum}"))?;
+    output.line(format!("Passphrase: {}", passphrase.expose()))?;
+    output.print_message(format!(
+        "Wrote the kit to {}. Send the checksum and the passphrase separately from the drive; the passphrase is not \
+         stored anywhere. At the site, run as root in that directory:",
+        options.output.display()
+    ));
+    output.print_message(format!(
+        "  echo 'CHECKSUM  {CHECKSUMS_FILE}' | sha256sum --check && sha256sum --check --quiet {CHECKSUMS_FILE}"
+    ));
+    output.print_message(format!("  ./{BINARY_FILE} install . --kubeconfig FILE"));
+    Ok(())
+}
+
+/// Writes the export for a registered kit and then its other files. Returns the checksum and the passphrase.
+async fn write(
+    client: &Client,
+    options: &CreateKit,
+    (keys, binary): (KitKeys, Vec<u8>),
+    root_pin: String,
+    output: &mut Output,
+) -> Result<(String, Passphrase)> {
+    let (cluster, directory) = (&options.cluster, &options.output);
+    for group in &options.groups {
+        Box::pin(group.add(client, cluster, output)).await?;
+    }
+    let export = export::Export::for_kit(cluster, directory, options.images.clone());
+    Box::pin(export::write(client, export, output)).await?;
+    let index = read_index(directory, cluster, keys.id()?)?;
+    warn_about_releases(&index, output);
+    let mut random = [0; PASSPHRASE_CHARS];
+    SystemRandom::new().fill(&mut random).map_err(|_| anyhow!("the system's random source has failed"))?;
+    let secrets = KitSecrets {
+        cluster: index.cluster,
+        cluster_uid: index.cluster_uid,
+        root_pin,
+        keys,
+        binary: Digest::of(&binary),
+        unit: Digest::of(UNIT.as_bytes()),
+    };
+    let passphrase = Passphrase::from_random(random);
+    Ok((Kit { secrets, binary, unit: UNIT.to_owned() }.write(directory, &passphrase)?, passphrase))
+}
+
+fn read_index(directory: &Path, cluster: &str, id: Digest) -> Result<SiteIndex> {
+    let text = Export::open(directory)?.index_for(&id, Some(cluster)).ok();
+    Ok(SiteIndex::unverified(&text.context("the kit was revoked or replaced while it was written")?)?)
+}
+
+/// Warns about Applications that the kit will not deploy, because finding that out at the site costs a journey.
+fn warn_about_releases(index: &SiteIndex, output: &mut Output) {
+    let assignments = &index.desired.assignments;
+    if assignments.is_empty() {
+        output.print_message("warning: the kit deploys nothing, because no Application is assigned to the cluster");
+    }
+    for assignment in assignments.iter().filter(|assignment| assignment.operation.is_none()) {
+        let name = &assignment.application;
+        if assignment.released.is_none() {
+            output.print_message(format!(
+                "warning: the kit does not deploy {name}, which has no released revision; see `windlass app get {name}`"
+            ));
+        }
+    }
+}
+
+pub(super) async fn revoke(client: &Client, options: &RevokeKit, output: &mut Output) -> Result<()> {
+    let cluster = &options.cluster;
+    let answer = client.delete(&kit_path(cluster), &json!({})).await?;
+    let id: Digest = json::text(&answer, &["status", "id"]).parse().context("the hub's response names no kit")?;
+    let has_agent = json::at(&answer, &["status", "hasAgent"]) == Some(&Value::Bool(true));
+    let effect = if has_agent { "its enrolled agent keeps working" } else { "it needs a new kit" };
+    output.line(format!("cluster '{cluster}': revoked the kit {}; {effect}", id.short()))?;
+    let groups = Box::pin(kits::mark_for_rotation(client, cluster, has_agent)).await;
+    for group in groups.context("the kit's key groups are not marked for rotation; run the command again")? {
+        let group = clean(&group);
+        output.line(format!("key group '{group}' is due for rotation; run `windlass key-group rotate {group}`"))?;
+    }
+    output.print_message(
+        "With the passphrase, the kit still reveals its Secrets and the SOPS files of its key groups. Change those secrets.",
+    );
+    Ok(())
+}

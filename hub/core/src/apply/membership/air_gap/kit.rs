@@ -1,0 +1,69 @@
+//! Creates and revokes the kit of an air-gapped Cluster, and enrols the agent that was installed from it.
+
+use windlass_formats::json;
+use windlass_model::{ids::Digest, resource::Kind, status::RECIPIENT};
+
+use crate::{
+    air_gap::{KeyRefusal, KitChange, KitRecord, KitStatus},
+    apply::Transaction,
+    command::Rejection,
+    state::{ClusterRecord, ObjectKey},
+};
+
+impl Transaction {
+    pub(super) fn change_kit(&mut self, uid: &str, change: &KitChange) -> Result<(), Rejection> {
+        let changed = || Rejection::Precondition("the cluster's kit has changed; run the command again".to_owned());
+        match change {
+            KitChange::Create { id, recipient, replaces } => {
+                if self.state.kit_status(uid, *id) != KitStatus::Unknown {
+                    return Err(changed());
+                }
+                let earlier = self.state.newest_kit(uid);
+                self.enrol_site(uid, *id, *replaces)?;
+                self.edit_air_gap(uid, |site| site.recipient.clone_from(recipient));
+                let kit = KitRecord { id: *id, epoch: self.state.meta.epoch, needs_export: false };
+                self.edit_delivery(uid, |record| {
+                    earlier.into_iter().for_each(|earlier| record.note_replaced(earlier.id));
+                    record.kit = Some(kit);
+                });
+            }
+            KitChange::Enrol { id, key } => {
+                let kit = self.state.pending_kit(uid).filter(|kit| kit.id == *id).ok_or_else(changed)?;
+                // A site that had an agent before the kit keeps that agent's key, so a replaced key is accepted here.
+                if self.state.clusters().any(|(_, record)| record.key == Some(*key)) {
+                    return Err(Rejection::Precondition(KeyRefusal::OtherCluster.to_string()));
+                }
+                self.set_site_key(uid, Some(*key));
+                self.edit_delivery(uid, |record| {
+                    record.replaced_keys.retain(|replaced| replaced != key);
+                    record.kit = Some(KitRecord { needs_export: true, ..kit });
+                });
+            }
+            KitChange::Revoke { id } => {
+                self.state.newest_kit(uid).filter(|kit| kit.id == *id).ok_or_else(changed)?;
+                if self.state.pending_kit(uid).is_some() {
+                    self.reset_site(uid);
+                    self.set_site_key(uid, None);
+                    self.remove_recipient(uid);
+                }
+                self.edit_delivery(uid, |record| record.note_replaced(*id));
+            }
+        }
+        Ok(())
+    }
+
+    fn set_site_key(&mut self, uid: &str, key: Option<Digest>) {
+        if let Some(record) = self.state.cluster(uid).cloned() {
+            self.put_cluster(uid, ClusterRecord { key, ..(*record).clone() });
+        }
+    }
+
+    /// Removes `status.recipient`, so that nothing more is encrypted to a lost key.
+    fn remove_recipient(&mut self, uid: &str) {
+        if let Some(record) = self.state.cluster(uid).cloned() {
+            self.edit_status(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()), |status| {
+                json::remove(status, &[RECIPIENT]);
+            });
+        }
+    }
+}
