@@ -228,6 +228,7 @@ impl RequestHandler {
                 lines(&nodes)
             }
             AskRequest::MirroredSecrets { namespace } => lines(&self.mirrored_secrets(&namespace).await?),
+            AskRequest::NamedSecrets { namespace, names } => lines(&self.named_secrets(&namespace, &names).await?),
             AskRequest::Scope { .. } => Err(AskError::new(
                 AskFailure::Invalid,
                 "invalid request from the hub: it contains the AppProject's restrictions twice",

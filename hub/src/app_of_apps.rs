@@ -8,6 +8,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `children` | The view of a child Application that decides whether its parent waits for it |
 //! | `compare` | Read-only comparison of desired and live objects, for API requests |
 //! | `deletions` | The deletions of children that wait, or that their parent takes back |
 //! | `denials` | The condition of a parent that lacks the right to write one of its objects |
@@ -17,6 +18,7 @@
 //! | `removals` | The prunes that wait for a rollout, because they delete Applications under a RolloutPolicy |
 //! | `part` | The resources of the same Application that the `in-cluster` agent applies, wave by wave |
 
+mod children;
 mod compare;
 mod deletions;
 mod denials;

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::{
     access::Rights,
-    secret_mirror::{MIRRORED_SECRETS_MAX, MirrorChange, MirrorSource, is_reserved},
+    secret_mirror::{MIRRORED_SECRETS_MAX, MirrorChange, MirrorSource, is_reserved, listed_names},
     validate::{Scope, validate},
 };
 use windlass_hub_api::ScopedRequest;
@@ -62,21 +62,32 @@ impl SecretMirror {
 
     /// Updates the copies, and returns the problems of single Secrets.
     async fn mirror(&self, source: &MirrorSource) -> anyhow::Result<BTreeSet<String>> {
-        let found = self.request(source).await?;
+        let (namespace, mut problems) = (source.namespace.clone(), BTreeSet::new());
+        let found = self.request(source, AskRequest::MirroredSecrets { namespace: namespace.clone() }).await?;
+        let (names, mut named) = (Vec::from_iter(listed_names(&self.replica.state())), Vec::new());
+        if !names.is_empty() {
+            match self.request(source, AskRequest::NamedSecrets { namespace, names }).await {
+                Ok(secrets) => named = secrets,
+                Err(error) => problems.extend([format!("the Secrets that are listed by name: {error:#}")]),
+            }
+        }
         let state = self.replica.state();
-        let mut problems = BTreeSet::new();
+        let (control, listed) = (state.control_namespace(), listed_names(&state));
         if MirrorSource::of(&state).as_ref() != Some(source) {
             return Ok(problems);
         }
         let mut stored = BTreeMap::new();
         for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
             let mut secret = record.value();
-            if let Some(sealed) = record.sealed.as_ref().filter(|_| source.owns(&secret)) {
+            if let Some(sealed) =
+                record.sealed.as_ref().filter(|_| source.owns(&secret) || listed.contains(&key.name.name))
+            {
                 self.sealer.join_secret(&mut secret, sealed).with_context(|| format!("cannot decrypt {key}"))?;
             }
             stored.insert(key.name.name.clone(), secret);
         }
-        for change in source.plan(state.control_namespace(), &stored, &found) {
+        let changes = [source.plan(control, &stored, &found), source.plan_named(control, &listed, &stored, &named)];
+        for change in changes.into_iter().flatten() {
             let (MirrorChange::Store(name, _)
             | MirrorChange::Delete(name)
             | MirrorChange::Conflict(name)
@@ -90,13 +101,12 @@ impl SecretMirror {
         Ok(problems)
     }
 
-    async fn request(&self, source: &MirrorSource) -> anyhow::Result<Vec<Value>> {
+    async fn request(&self, source: &MirrorSource, request: AskRequest) -> anyhow::Result<Vec<Value>> {
         let key = ObjectKey::new(Kind::Cluster, "", source.cluster.as_str());
         let cluster = self.replica.state().object(&key).map(|record| (record.uid.clone(), record.value()));
         let (uid, cluster) =
             cluster.context("the Cluster is not registered; check windlass.mirrorSecrets in argocd-cm")?;
         ensure!(!AgentFeature::SecretMirror.is_missing_in(&cluster), "its agent is too old; upgrade the agent");
-        let request = AskRequest::MirroredSecrets { namespace: source.namespace.clone() };
         let request = ScopedRequest { request, scope: AskScope::default(), must_be_enforced: false };
         let (mut parts, mut text) = (self.agents.ask(&uid, request).await?, Vec::new());
         while let Some(part) = parts.next().await {
@@ -129,6 +139,9 @@ impl SecretMirror {
         let write = match change {
             MirrorChange::Conflict(name) if is_reserved(&name) => {
                 anyhow::bail!("the name is reserved for the hub's own Secrets; rename the Secret in the cluster")
+            }
+            MirrorChange::Conflict(name) if listed_names(state).contains(&name) => {
+                anyhow::bail!("the hub has a repository or cluster Secret with this name; delete that Secret")
             }
             MirrorChange::Conflict(_) => anyhow::bail!(
                 "the hub has another Secret with this name. To replace that Secret, give it the annotation \

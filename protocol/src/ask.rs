@@ -32,6 +32,10 @@ pub const CAPABILITY: &str = "ask";
 pub const SCOPE_CAPABILITY: &str = "ask-scope";
 /// The handshake capability of agents that accept [`AskRequest::MirroredSecrets`].
 pub const MIRROR_CAPABILITY: &str = "ask-mirror";
+/// The handshake capability of agents that accept [`AskRequest::NamedSecrets`].
+pub const NAMED_SECRETS_CAPABILITY: &str = "ask-named-secrets";
+/// The maximum number of Secrets that the mirror copies by name.
+pub const NAMED_SECRETS_MAX: usize = 100;
 /// The handshake capability of agents that accept [`AskRequest::SearchLogs`].
 pub const SEARCH_CAPABILITY: &str = "ask-search";
 /// The handshake capability of agents that accept [`AskRequest::Predict`].
@@ -104,6 +108,16 @@ pub enum AskRequest {
     /// Requests the result of a dry-run apply of `manifest`, which is JSON, to a resource of the Application. The response is
     /// one [`LiveObject`], or empty if the resource does not exist or has secret values.
     Predict { of: RequestedApplication, object: ResourceKey, manifest: String },
+    /// Like [`Self::MirroredSecrets`], for the existing Secrets with these names, with the keys that [`is_mirrored_key`] accepts.
+    NamedSecrets { namespace: String, names: Vec<String> },
+}
+
+/// Returns whether the mirror may copy a key of the Secret `name`. It never copies Argo CD's signing keys, passwords and
+/// account tokens.
+#[must_use]
+pub fn is_mirrored_key(name: &str, key: &str) -> bool {
+    let is_credential = ["accounts.", "admin.", "server.", "tls."].iter().any(|prefix| key.starts_with(prefix));
+    name != "argocd-initial-admin-secret" && !(name == "argocd-secret" && is_credential)
 }
 
 /// The limits that an Application's project puts on one request.
@@ -320,7 +334,7 @@ impl AskRequest {
             | Self::Terminal { of, .. }
             | Self::TerminalInput { of, .. }
             | Self::Scope { of, .. } => Some(of),
-            Self::MirroredSecrets { .. } => None,
+            Self::MirroredSecrets { .. } | Self::NamedSecrets { .. } => None,
         }
     }
 
@@ -358,6 +372,7 @@ impl AskRequest {
             | Self::Change { .. } => CAPABILITY,
             Self::Scope { .. } => SCOPE_CAPABILITY,
             Self::MirroredSecrets { .. } => MIRROR_CAPABILITY,
+            Self::NamedSecrets { .. } => NAMED_SECRETS_CAPABILITY,
             Self::SearchLogs { .. } => SEARCH_CAPABILITY,
             Self::Predict { .. } => PREDICT_CAPABILITY,
             Self::Terminal { .. } | Self::TerminalInput { .. } => TERMINAL_CAPABILITY,
@@ -376,7 +391,7 @@ impl AskRequest {
             Self::Tree { .. } => "tree",
             Self::Change { .. } => "change",
             Self::Scope { .. } => "scope",
-            Self::MirroredSecrets { .. } => "mirror",
+            Self::MirroredSecrets { .. } | Self::NamedSecrets { .. } => "mirror",
             Self::SearchLogs { .. } => "search",
             Self::Predict { .. } => "predict",
             Self::Terminal { .. } => "terminal",

@@ -339,6 +339,60 @@ async fn end(setting: &Fixture) -> Result<()> {
     .await
 }
 
+#[test]
+fn a_root_that_contains_itself_follows_git_and_prunes_itself_only_after_an_approval() -> Result<()> {
+    scenario(async {
+        let setting = Fixture::start().await?;
+        let (group, git) = (&setting.group, &setting.repository);
+        let data = json!({"windlass.trustedProjects": "default", "windlass.waitForChildren": "automated"});
+        let settings =
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": data});
+        group.request_until_accepted(Method::POST, "/api/v1/namespaces/argocd/configmaps", Some(&settings)).await?;
+        let mut root = parent(&setting.url());
+        for (name, wave) in [("manual", "1"), ("later", "2")] {
+            let mut child = root.clone();
+            child["metadata"] = json!({"name": name, "annotations": {"argocd.argoproj.io/sync-wave": wave}});
+            (child["spec"]["source"]["path"], child["spec"]["syncPolicy"]) = (json!("web"), json!({}));
+            git.write(&format!("apps/{name}.yaml"), &child.to_string())?;
+        }
+        git.write("web/map.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: web}}")?;
+        git.write("apps/root.yaml", &root.to_string())?;
+        git.commit("the root and two children")?;
+        group.request_until_accepted(Method::POST, APPLICATIONS, Some(&root)).await?;
+        setting.until("platform", |it| is(it, "/status/operationState/phase", "Succeeded")).await?;
+        ensure!(setting.application("later").await?.is_some(), "the second wave is missing");
+
+        let path = format!("{APPLICATIONS}/platform");
+        let refresh = |it: &mut Value| {
+            json::set(it, &["metadata", "annotations", "argocd.argoproj.io/refresh"], json!("normal"));
+        };
+        root["metadata"]["labels"] = json!({"edited": "yes"});
+        git.write("apps/root.yaml", &root.to_string())?;
+        git.commit("a label")?;
+        setting.edit(&path, refresh).await?;
+        setting.until("platform", |it| is(it, "/metadata/labels/edited", "yes")).await?;
+
+        git.remove("apps/root.yaml")?;
+        git.commit("no root")?;
+        setting.edit(&path, refresh).await?;
+        let waits = |it: &Value| {
+            let mut conditions = it["status"]["conditions"].as_array().into_iter().flatten();
+            ensure!(conditions.any(|it| text(it, "/message").contains("--approve-prune")), "no approval is pending");
+            is(it, "/metadata/deletionTimestamp", "")
+        };
+        setting.until("platform", waits).await?;
+        let approval =
+            json!({"sync": {"prune": true, "syncOptions": [windlass_model::resource::APPROVE_PRUNE_OPTION]}});
+        setting.edit(&path, |it| json::set(it, &["operation"], approval.clone())).await?;
+        wait_until(WAIT_DEADLINE, "the root to be deleted", async || {
+            Ok(setting.application("platform").await?.is_none().then_some(()))
+        })
+        .await?;
+        ensure!(setting.application("later").await?.is_none(), "a child has outlived the root");
+        Ok(())
+    })
+}
+
 /// Checks that the showcase app-of-apps is denied by its project, and deploys once the project permits it.
 #[test]
 fn the_guides_platform_is_deployed() -> Result<()> {

@@ -21,6 +21,9 @@ use crate::{extension::Extension, metadata::Metadata, tracking};
 pub const IGNORE_ANNOTATION: &str = "argocd.argoproj.io/ignore-healthcheck";
 /// The annotation that makes a sync wave wait for the `Ready` condition of a resource without a health check.
 pub const WAIT_READY_ANNOTATION: &str = "windlass.io/wait-ready";
+/// The annotation with which the hub presents a child Application to its parent's reconciler. With `false`, no sync wave waits
+/// for the child. With `ignored`, the child has no health at all.
+pub const AWAITED_ANNOTATION: &str = "windlass.io/awaited";
 
 /// The source of a health result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +46,9 @@ pub fn assess(live: &Value, extension: &dyn Extension) -> Option<(Health, Health
     }
     let (group, _) = manifest::group_version(live);
     let health = match (group, manifest::kind(live)) {
+        ("argoproj.io", "Application") if manifest::annotation(live, AWAITED_ANNOTATION) == Some("ignored") => {
+            return None;
+        }
         ("", "Pod") => workload::pod(live),
         ("apps" | "extensions", "Deployment") => workload::deployment(live),
         ("apps", "StatefulSet") => workload::stateful_set(live),

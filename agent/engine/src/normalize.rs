@@ -18,6 +18,7 @@ pub fn desired(manifest: &Value) -> Value {
 
 /// Normalizes a manifest in place; see [`desired`].
 pub(crate) fn into_desired(mut object: Value) -> Value {
+    json::remove(&mut object, &["metadata", "annotations", manifest::ROUTE_ANNOTATION]);
     if let Value::Object(map) = &mut object {
         map.remove("status");
     }

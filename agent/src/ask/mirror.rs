@@ -1,11 +1,12 @@
-//! Returns the repository and cluster Secrets of one namespace, which the hub mirrors. This is the only response that
-//! contains the values of Secrets.
+//! Returns the Secrets of one namespace that the hub mirrors. These are the only responses that
+//! contain the values of Secrets.
 
 use serde_json::{Value, json};
 use windlass_model::resource::{MIRRORED_SECRET_TYPES, SECRET_TYPE_LABEL};
-use windlass_protocol::ask::{AskError, AskFailure};
+use windlass_protocol::ask::{AskError, AskFailure, NAMED_SECRETS_MAX, is_mirrored_key};
 
 use super::{RequestHandler, failure};
+use crate::cluster::Target;
 
 impl RequestHandler {
     pub(super) async fn mirrored_secrets(&self, namespace: &str) -> Result<Vec<Value>, AskError> {
@@ -17,12 +18,30 @@ impl RequestHandler {
         let resource = discovery.find("", "Secret", None).map_err(|error| failure(&error))?;
         let selector = format!("{SECRET_TYPE_LABEL} in ({})", MIRRORED_SECRET_TYPES.join(","));
         let secrets = self.port.list(resource, namespace, &selector).await.map_err(|error| failure(&error))?;
-        let reduce = |secret: &Value| {
-            let field = |name: &str| secret.get("metadata").and_then(|metadata| metadata.get(name));
-            let metadata =
-                json!({"name": field("name"), "labels": field("labels"), "annotations": field("annotations")});
-            json!({"metadata": metadata, "data": secret.get("data")})
-        };
         Ok(secrets.iter().map(reduce).collect())
     }
+
+    pub(super) async fn named_secrets(&self, namespace: &str, names: &[String]) -> Result<Vec<Value>, AskError> {
+        let discovery = self.discovery().await?;
+        let resource = discovery.find("", "Secret", None).map_err(|error| failure(&error))?;
+        let mut secrets = Vec::new();
+        for name in names.iter().take(NAMED_SECRETS_MAX) {
+            let target = Target { resource: resource.clone(), namespace: namespace.to_owned(), name: name.clone() };
+            let found = self.port.get(&target).await.map_err(|error| failure(&error))?;
+            let Some(mut secret) = found.as_ref().map(reduce) else { continue };
+            if let Some(data) = secret.get_mut("data").and_then(Value::as_object_mut) {
+                data.retain(|key, _| is_mirrored_key(name, key));
+            }
+            // `kubectl apply` copies the values into an annotation.
+            windlass_formats::json::remove(&mut secret, &["metadata", "annotations"]);
+            secrets.push(secret);
+        }
+        Ok(secrets)
+    }
+}
+
+fn reduce(secret: &Value) -> Value {
+    let field = |name: &str| secret.get("metadata").and_then(|metadata| metadata.get(name));
+    let metadata = json!({"name": field("name"), "labels": field("labels"), "annotations": field("annotations")});
+    json!({"metadata": metadata, "data": secret.get("data")})
 }

@@ -4,8 +4,13 @@
 //! The hub syncs these objects with the same engine that agents use. Its assignments belong to the pseudo-cluster
 //! [`CLUSTER`], which has a record in the state but no Cluster object.
 
+mod cycles;
 mod installation;
 mod ownership;
+mod references;
+mod route;
+mod routing;
+mod settings;
 mod trust;
 
 use serde::{Deserialize, Serialize};
@@ -14,20 +19,27 @@ use windlass_model::{
     application_status::ApplicationStatus,
     ids::NamespacedName,
     manifest::{self, TRACKING_ANNOTATION},
-    resource::{ApplicationSpec, Kind, SECRET_TYPE_LABEL, parse},
+    resource::{ApplicationSpec, Kind, parse},
     status::{Health, HealthStatus, OperationPhase},
 };
 
 pub use self::{
+    cycles::{encloses, is_back_edge},
     installation::installs_argo_cd,
     ownership::{
         AUTHOR_ANNOTATION, Author, BOUND_KINDS, HUB_DATA_PREFIX, HUB_SETTINGS, KEPT_SETTINGS, PARENT_ANNOTATION,
         PARENT_PROJECT_ANNOTATION, binding, binding_of, bound_parent, is_hub_setting, limiting_project,
     },
+    route::{Route, Shares},
+    routing::{Placement, Routing, SETTINGS_SECRETS, hub_object_grants},
+    settings::{
+        AwaitedChildren, MIRRORED_NAMES_SETTING, PARENT_DEFAULTS_ANNOTATION, ROUTING_SETTING, SKIP_ARGO_CD_SETTING,
+        WAIT_SETTING, imported_settings,
+    },
     trust::{TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, is_revoked, is_trusted, trusted_in},
 };
 use crate::{
-    applications::parameters,
+    applications::{has_automated_sync, parameters},
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
     status,
 };
@@ -72,24 +84,16 @@ impl ApplyTargets {
     /// Classifies `manifests`. `namespace` is the default for those without a namespace.
     #[must_use]
     pub fn of(manifests: &[Value], namespace: &str, control_namespace: &str) -> Self {
-        let hub = manifests.iter().filter(|manifest| is_hub_object(manifest, namespace, control_namespace)).count();
-        Self { hub: hub > 0, agent: hub < manifests.len() }
+        let mut routes = manifests.iter().map(|manifest| Route::of(manifest, namespace, control_namespace));
+        let hub = routes.clone().any(Route::reaches_hub);
+        Self { hub, agent: routes.any(|route| route.reaches_cluster() || !hub) }
     }
 }
 
-/// Returns whether a manifest for `in-cluster` is applied to the hub's own API instead of by the agent.
+/// Returns whether a manifest of a bundle for `in-cluster` is applied to the hub's own API.
 #[must_use]
 pub fn is_hub_object(object: &Value, namespace: &str, control_namespace: &str) -> bool {
-    let control = || match manifest::namespace(object) {
-        "" => namespace == control_namespace,
-        own => own == control_namespace,
-    };
-    match Kind::of(manifest::api_version(object), manifest::kind(object)) {
-        Some(Kind::Application | Kind::ApplicationSet | Kind::AppProject | Kind::RolloutPolicy) => true,
-        Some(Kind::ConfigMap) => manifest::name(object).starts_with("argocd-") && control(),
-        Some(Kind::Secret) => manifest::label(object, SECRET_TYPE_LABEL).is_some() && control(),
-        _ => false,
-    }
+    Route::of(object, namespace, control_namespace).reaches_hub()
 }
 
 /// Returns the parent Applications of an Application, nearest first. The search continues through ApplicationSets.
@@ -165,6 +169,7 @@ pub fn awaited_children<'a>(state: &'a State, parent: &'a NamespacedName) -> imp
         let record = state.object(&ObjectKey::application(name));
         let record = record.filter(|record| record.has_annotation_where(TRACKING_ANNOTATION, names_parent));
         record.is_some_and(|record| tracker(state.control_namespace(), &record.value()).as_ref() == Some(parent))
+            && !is_back_edge(state, parent, &ObjectKey::application(name))
     };
     let members = state.gated().flat_map(|(_, _, rollout)| rollout.spec.steps.iter().flat_map(|step| &step.members));
     let tracks =
@@ -177,6 +182,19 @@ pub fn awaited_children<'a>(state: &'a State, parent: &'a NamespacedName) -> imp
         .chain(members.map(|member| &member.application))
         .chain(rolling)
         .filter(is_child)
+}
+
+/// Returns whether a sync wave waits for the health of a child Application.
+#[must_use]
+pub fn is_awaited(state: &State, awaited: AwaitedChildren, name: &NamespacedName, record: &ObjectRecord) -> bool {
+    if awaited != AwaitedChildren::Automated {
+        return awaited == AwaitedChildren::All;
+    }
+    let value = record.value();
+    let has_target = state.assignment(name).is_some_and(|it| it.uid == record.uid && it.target.is_some());
+    let throttled = windlass_model::status::conditions::THROTTLED;
+    let is_blocked = !has_target && ApplicationStatus::of(&value).conditions().any(|it| it.kind() != throttled);
+    !is_blocked && (has_automated_sync(&value) || record.has_operation())
 }
 
 /// Returns the health of a child Application as its parent should see it. An automated child is Progressing until it

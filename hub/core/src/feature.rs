@@ -119,6 +119,8 @@ pub enum Feature {
     DeletionRecords,
     /// The decision annotation of a Rollout can request the rollback of a step.
     StepRollbacks,
+    /// Parents can contain themselves, and the settings for their routes and sync waves apply.
+    ParentSettings,
     /// The report of a clock that the other hubs outvote does not move the replicated wall-clock time.
     OutvotedClocks,
     /// A parent owns a hub object through a binding to its UID, and a setting only through a grant of its project.
@@ -217,6 +219,7 @@ impl Feature {
             | Self::WatchedSetStatuses
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
+            | Self::ParentSettings
             | Self::StepRollbacks => 8,
         }
     }

@@ -39,6 +39,7 @@ mod rerendering;
 mod restored_release;
 pub mod reviewed;
 mod revision_sweep;
+mod routes;
 pub mod sets;
 pub mod tracker;
 mod tried;
@@ -63,6 +64,7 @@ pub use self::{
     renders::{ApplicationRender, Renders, SetOutcome, SetRender},
     rerendering::{OutdatedTarget, rollback_version},
     revision_sweep::RevisionSweep,
+    routes::ApplicationRoutes,
     tried::{SourceResolution, refreshed_revision, tried},
 };
 pub use crate::legacy::{Comparison, begin, comparisons};

@@ -1,7 +1,10 @@
 //! Decides which repository and cluster Secrets the hub copies from one namespace of one cluster.
 //!
-//! Invariant: the mirror replaces or deletes only Secrets whose annotation [`MIRRORED_FROM_ANNOTATION`] names its source.
+//! Invariant: the mirror replaces or deletes only Secrets whose annotation [`MIRRORED_FROM_ANNOTATION`] names its source, and
+//! updates those that an administrator lists by name.
 //! A copy takes no annotation that would tie it to a Cluster or an Application of the hub.
+
+mod named;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,6 +26,7 @@ use windlass_model::{
     },
 };
 
+pub use self::named::listed_names;
 use crate::planner::cluster_secrets;
 
 /// The key of `argocd-cm` that names the source, as `CLUSTER/NAMESPACE`.
@@ -114,7 +118,7 @@ impl MirrorSource {
                 changes.push(MirrorChange::Store(name.to_owned(), copy));
             }
         }
-        let copies = stored.iter().filter(|(name, old)| !is_reserved(name) && self.owns(old));
+        let copies = stored.iter().filter(|(name, old)| !is_reserved(name) && self.owns(old) && is_mirrored(old));
         let gone = copies.filter(|(name, _)| !names.contains(name.as_str()));
         changes.extend(gone.map(|(name, _)| MirrorChange::Delete(name.clone())));
         changes
@@ -140,7 +144,7 @@ impl MirrorSource {
     }
 }
 
-/// Returns whether a name belongs to the hub's own Secrets, which the mirror never changes, whatever their annotations.
+/// Returns whether a name belongs to the hub's own Secrets, which no repository or cluster Secret replaces.
 #[must_use]
 pub fn is_reserved(name: &str) -> bool {
     is_hub_setting(name) || name.starts_with(RESERVED_PREFIX)

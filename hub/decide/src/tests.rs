@@ -4,4 +4,5 @@ mod app_of_apps;
 pub(crate) mod apply;
 pub(crate) mod legacy;
 mod migration;
+mod routing;
 mod write_gate;

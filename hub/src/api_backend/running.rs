@@ -71,7 +71,8 @@ impl NodeBackend {
         let mut lease = rendering.lease;
         if assignment.cluster == CLUSTER {
             let whole = self.bundles.manifests(&digest).await.map_err(unavailable)?;
-            let share = store_share(&self.bundles, whole, &assignment.namespace, state.control_namespace()).await;
+            let namespaces = (assignment.namespace.as_str(), state.control_namespace());
+            let share = store_share(&self.bundles, whole, namespaces, Some(running.digest)).await;
             (digest, lease) = share.map(|(digest, lease)| (digest, Some(lease))).map_err(unavailable)?;
         }
         if digest != running.digest {

@@ -38,8 +38,9 @@ pub(crate) async fn compare(
     let record = state.assignment(application).filter(|record| record.cluster == app_of_apps::CLUSTER);
     let Some(record) = record else { return Ok(Vec::new()) };
     let Some(target) = &record.target else { return Ok(Vec::new()) };
-    let mut manifests = bundles.manifests(&target.digest).await?;
-    manifests.retain(|manifest| app_of_apps::is_hub_object(manifest, &record.namespace, state.control_namespace()));
+    let all = bundles.manifests(&target.digest).await?;
+    let shares = app_of_apps::Shares::of(all, &record.namespace, state.control_namespace(), &[]);
+    let manifests = [shares.hub, shares.kept_by_hub].concat();
     let assignment = record.assignment(application);
     let label = owner_label(&assignment.tracking_name);
     let resume = state.parent(application).filter(|parent| parent.uid == record.uid);

@@ -110,7 +110,8 @@ impl Syncer {
             return Ok(true);
         }
         let Some((running, cluster)) = running.zip(cluster) else { return Ok(false) };
-        let (share, lease) = part::store_share(bundles, manifests, &record.namespace, control).await?;
+        let digest = running.released.as_ref().map(|bundle| bundle.digest);
+        let (share, lease) = part::store_share(bundles, manifests, (&record.namespace, control), digest).await?;
         let bundle = running.released.clone().filter(|it| it.digest == share && running.namespace == record.namespace);
         let Some(bundle) = bundle else { return Ok(false) };
         bundles.replicate([&lease]).await?;

@@ -17,7 +17,7 @@ use windlass_engine::{
     prepare,
 };
 use windlass_formats::{json as fields, time::Millis};
-use windlass_hub_core::{Command, ObjectKey, State, app_of_apps, state::AssignmentRecord};
+use windlass_hub_core::{Command, ObjectKey, State, app_of_apps::Shares, state::AssignmentRecord};
 use windlass_hub_state::blobs::{BundleError, Bundles};
 use windlass_model::{
     ids::{Digest, Incarnation},
@@ -110,15 +110,29 @@ fn waves(manifests: &[Value], hubs: impl Iterator<Item = i64>) -> Vec<(i64, Vec<
     at.into_iter().map(|now| (now, up_to(now))).collect()
 }
 
+/// Divides a parent's manifests. `running` is the bundle that the agent has, which a restored hub may lack.
+async fn divide(
+    bundles: &Bundles,
+    manifests: Vec<Value>,
+    (namespace, control): (&str, &str),
+    running: Option<Digest>,
+) -> Shares {
+    let running = match running {
+        Some(digest) => bundles.manifests(&digest).await.unwrap_or_default(),
+        None => Vec::new(),
+    };
+    Shares::of(manifests, namespace, control, &running)
+}
+
 /// Stores the bundle that the agent has after a complete sync of a parent's manifests.
 pub(crate) async fn store_share(
     bundles: &Bundles,
     manifests: Vec<Value>,
-    namespace: &str,
-    control: &str,
+    namespaces: (&str, &str),
+    running: Option<Digest>,
 ) -> Result<(Digest, BlobLease), BundleError> {
-    let (own, rest): (Vec<Value>, Vec<Value>) =
-        manifests.into_iter().partition(|manifest| app_of_apps::is_hub_object(manifest, namespace, control));
+    let Shares { hub: own, agent, kept_by_agent, .. } = divide(bundles, manifests, namespaces, running).await;
+    let rest = [agent, kept_by_agent].concat();
     let (bundles, (_, last)) = (bundles.clone(), waves(&rest, own.iter().map(order::wave)).pop().unwrap_or_default());
     let storing = tokio::task::spawn_blocking(move || bundles.put(&last));
     storing.await.map_err(|error| BundleError::Worker(error.to_string()))?
@@ -127,25 +141,26 @@ pub(crate) async fn store_share(
 impl AgentWaves {
     /// Returns the manifests that the hub's engine applies: objects of the hub's API, plus one `Part` per wave of the
     /// agent.
-    ///
-    /// `shared` is true if the agent already runs resources of this Application.
     pub(super) async fn split(
         &mut self,
         port: &HubApiAdapter,
         bundle: &Digest,
         manifests: Vec<Value>,
-        namespace: &str,
-        shared: bool,
+        parent: &Assignment,
     ) -> Result<Vec<Value>, BundleError> {
-        let is_empty = manifests.is_empty();
-        let control = port.replica.state().control_namespace().to_owned();
-        let (mut own, rest): (Vec<Value>, Vec<Value>) =
-            manifests.into_iter().partition(|manifest| app_of_apps::is_hub_object(manifest, namespace, &control));
-        if is_empty || (rest.is_empty() && !shared) {
+        let (state, is_empty) = (port.replica.state(), manifests.is_empty());
+        let part = state.parent(&parent.application).and_then(|record| record.part.as_ref());
+        let running = part.and_then(|part| part.released.as_ref().or(part.target.as_ref())).map(|it| it.digest);
+        let namespaces = (parent.namespace.as_str(), state.control_namespace());
+        let Shares { hub: mut own, agent, kept_by_hub, kept_by_agent } =
+            divide(&port.bundles, manifests, namespaces, running).await;
+        let hub_waves: Vec<i64> = own.iter().map(order::wave).collect();
+        own.extend(kept_by_hub);
+        if is_empty || (agent.is_empty() && part.is_none()) {
             return Ok(own);
         }
         let bundles = port.bundles.clone();
-        let waves = waves(&rest, own.iter().map(order::wave));
+        let waves = waves(&[agent, kept_by_agent].concat(), hub_waves.into_iter());
         let storing = tokio::task::spawn_blocking(move || {
             let store = |(wave, manifests): (i64, Vec<Value>)| bundles.put(&manifests).map(|stored| (wave, stored));
             waves.into_iter().map(store).collect::<Result<Vec<_>, _>>()
@@ -345,7 +360,9 @@ pub(super) async fn merge(view: &mut StatusView, port: &HubApiAdapter) {
     let Some(detail) = reading.await.ok().flatten() else { return };
     let Ok(detail) = serde_json::from_value::<Detail>(detail) else { return };
     view.resources.extend(detail.resources);
-    view.resources.sort_by_key(|line| line.key());
+    // Of an object on the hub and in the cluster, a copy that is not in sync is shown.
+    view.resources.sort_by_key(|line| (line.key(), line.status == SyncStatus::Synced));
+    view.resources.dedup_by_key(|line| line.key());
     view.sync_result.extend(detail.sync_result);
     view.conditions.extend(detail.conditions);
     view.conditions.sort();

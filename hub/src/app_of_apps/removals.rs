@@ -9,7 +9,7 @@ use windlass_engine::{
     hook::{self, Role},
 };
 use windlass_formats::time::Millis;
-use windlass_hub_core::State;
+use windlass_hub_core::{ObjectKey, State, app_of_apps};
 use windlass_model::{
     deletion_cause::{DeletionCause, DeletionOrigin, DeletionReason},
     manifest::ResourceKey,
@@ -35,6 +35,14 @@ pub(super) fn refusal(
         let is_living = state.object(&key).is_some_and(|child| !child.deleting);
         return is_living.then(|| Failure::new(FailureReason::Rejected, format!("cannot delete {key} yet: {why}")));
     }
+    let is_prune = matches!(reason, DeletionReason::Prune | DeletionReason::Rollback);
+    if !is_prune && app_of_apps::encloses(state, &parent.assignment().application, &key) {
+        let message = format!("cannot delete {key}, which contains this Application: remove its hook or Force option");
+        return Some(Failure::new(FailureReason::Rejected, message));
+    }
+    if let Some(message) = missing_approval(state, parent, &key) {
+        return Some(Failure::new(FailureReason::Postponed, message));
+    }
     let dependents = if propagation == Propagation::Orphan { Dependents::Kept } else { Dependents::Deleted };
     let obstacle = RemovalGate::new(state).obstacle(&key, dependents)?;
     let message = if reason == DeletionReason::HookReplacement && state.restraint(&obstacle).is_none() {
@@ -49,21 +57,40 @@ pub(super) fn refusal(
         .then(|| Failure::new(FailureReason::Postponed, message))
 }
 
+/// Returns why a parent may not prune itself or an object above it yet. That one prune can delete all of its children.
+fn missing_approval(state: &State, parent: &Reconciler, key: &ObjectKey) -> Option<String> {
+    let (assignment, name) = (parent.assignment(), &parent.assignment().application);
+    let target = assignment.target.as_ref().map(|bundle| bundle.digest.to_string());
+    let is_approved = target.is_some() && assignment.policy.prune_approval == target;
+    (!is_approved && app_of_apps::encloses(state, name, key)).then(|| {
+        format!(
+            "pruning {key} can delete this Application and all of its children: restore the manifest in Git, or run \
+             `windlass app sync {name} --prune --approve-prune`"
+        )
+    })
+}
+
 /// Carries out the postponed prunes that are released. Returns the parent's condition for the others.
 pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now: Millis) -> Option<Condition> {
     let state = port.replica.state();
-    let (mut due, mut waiting) = (Vec::new(), Vec::new());
+    let (mut due, mut waiting, mut unapproved) = (Vec::new(), Vec::new(), None);
     {
         let gate = RemovalGate::new(&state);
         for prune in parent.postponed_prunes().iter().filter(|_| !parent.is_ending()) {
-            match port::object_key(&prune.key).ok().and_then(|key| gate.obstacle(&key, prune.into())) {
+            let key = port::object_key(&prune.key).ok();
+            if let Some(message) = key.as_ref().and_then(|key| missing_approval(&state, parent, key)) {
+                unapproved = Some(message);
+                continue;
+            }
+            match key.and_then(|key| gate.obstacle(&key, prune.into())) {
                 Some(obstacle) => waiting.push(obstacle),
                 None if parent.may_resume_prune(prune, now) => due.push(prune),
                 None => {}
             }
         }
     }
-    let mut message = waiting.first().map(|first| waiting_message(&state, first, waiting.len() - 1));
+    let mut message =
+        unapproved.or_else(|| waiting.first().map(|first| waiting_message(&state, first, waiting.len() - 1)));
     for prune in due {
         if let Outcome::Failed(failure) = carry_out(port, &state, parent, prune).await {
             message = Some(format!("failed to prune {}: {}", prune.key, failure.message));

@@ -8,7 +8,11 @@ use windlass_engine::{
     hook::finalizer_removal_patch, prepare::owner_label, sync::TimeOfDay, tracking::untracking_patch,
 };
 use windlass_formats::time::Millis;
-use windlass_hub_core::{Change, ChangeType, ObjectKey, State, feature::Feature};
+use windlass_hub_core::{
+    Change, ChangeType, ObjectKey, State,
+    app_of_apps::{self, AwaitedChildren},
+    feature::Feature,
+};
 use windlass_interpreter::{JqScheduler, ScheduledScripts, Scripts};
 use windlass_model::{
     ids::{Digest, Incarnation},
@@ -23,9 +27,9 @@ use windlass_protocol::{
 use windlass_store::blobs::BlobLease;
 
 use super::{
-    Clock, denials,
+    Clock, children, denials,
     part::{self, AgentWaves},
-    port::{self, HubApiAdapter},
+    port::{self, HubApiAdapter, LiveHubObject},
     removals,
 };
 
@@ -56,6 +60,8 @@ pub(super) struct ParentSync {
     failed: BTreeSet<Digest>,
     /// Child Applications and ApplicationSets whose status does not reflect their latest spec yet. They are polled.
     unready: BTreeSet<ObjectKey>,
+    /// The setting with which the reconciler's children were read.
+    awaited: AwaitedChildren,
     /// The condition about prunes that wait for a rollout. They are polled.
     postponed: Option<Condition>,
     /// The condition about a write that the parent would be denied.
@@ -93,6 +99,7 @@ impl ParentSync {
             parts: AgentWaves::default(),
             failed: BTreeSet::new(),
             unready: BTreeSet::new(),
+            awaited: AwaitedChildren::All,
             postponed: None,
             denial: None,
             denial_prunes: None,
@@ -130,6 +137,10 @@ impl ParentSync {
     }
 
     pub(super) fn end(&mut self, cascade: Cascade) {
+        if !self.reconciler.is_ending() {
+            // The deletion must not see the top of a cycle.
+            self.reconciler.handle_refresh();
+        }
         self.reconciler.end(cascade);
         self.dirty = true;
     }
@@ -163,10 +174,21 @@ impl ParentSync {
 
     fn reload_object(&mut self, port: &HubApiAdapter, state: &State, key: &ObjectKey) {
         // If the object was deleted in the meantime, a separate event reports that.
-        if let Some(live) = port::live(&port.sealer, state, key) {
-            self.note_unready(key, live.is_unready);
-            self.reconciler.handle_live(LiveChange::Present(live.object));
+        if let Some(object) = port::live(&port.sealer, state, key).and_then(|live| self.present(state, key, live)) {
+            self.reconciler.handle_live(LiveChange::Present(object));
         }
+    }
+
+    /// Returns a live object for the reconciler, or `None` if the parent's deletion must neither delete it nor wait for it.
+    fn present(&mut self, state: &State, key: &ObjectKey, live: LiveHubObject) -> Option<Arc<serde_json::Value>> {
+        self.note_unready(key, live.is_unready);
+        let parent = (&self.reconciler.assignment().application, self.awaited);
+        (!self.is_spared(state, key)).then(|| children::as_seen_by(state, parent, key, live.object))
+    }
+
+    /// Returns whether the parent is being deleted, and the object is the top of a cycle.
+    fn is_spared(&self, state: &State, key: &ObjectKey) -> bool {
+        self.reconciler.is_ending() && app_of_apps::is_back_edge(state, &self.reconciler.assignment().application, key)
     }
 
     fn note_unready(&mut self, key: &ObjectKey, is_unready: bool) {
@@ -212,6 +234,10 @@ impl ParentSync {
 
     /// Performs the reconciler's actions in order, until it is idle or reaches `ACTIONS_PER_TURN`.
     pub(super) async fn drive(&mut self, port: &HubApiAdapter, clock: Clock, incarnation: Incarnation) {
+        let awaited = AwaitedChildren::of(&port.replica.state());
+        if std::mem::replace(&mut self.awaited, awaited) != awaited {
+            self.reconciler.handle_refresh();
+        }
         self.report_at = Some(Millis(0));
         self.scripts.begin_turn(&self.reconciler.assignment().policy.permitted.project);
         for _ in 0..ACTIONS_PER_TURN {
@@ -235,10 +261,8 @@ impl ParentSync {
                 continue;
             }
             let assignment = self.reconciler.assignment();
-            let shared =
-                port.replica.state().parent(&assignment.application).is_some_and(|record| record.part.is_some());
             let manifests = match port.bundles.manifests(&digest).await {
-                Ok(manifests) => self.parts.split(port, &digest, manifests, &assignment.namespace, shared).await,
+                Ok(manifests) => self.parts.split(port, &digest, manifests, assignment).await,
                 Err(error) => Err(error),
             };
             let manifests = manifests.map_err(|error| {
@@ -264,7 +288,18 @@ impl ParentSync {
             Work::Delete { key, .. } | Work::Untrack { key, .. } | Work::LetGo { key, .. } if part::is_part(&key) => {
                 Outcome::Gone
             }
-            Work::Apply(apply) => port.apply(&application, &apply).await,
+            Work::Apply(apply) => match (port.apply(&application, &apply).await, port::object_key(&apply.key)) {
+                (Outcome::Applied(object), Ok(key)) => {
+                    let state = port.replica.state();
+                    Outcome::Applied(children::as_seen_by(&state, (&application, self.awaited), &key, object))
+                }
+                (outcome, _) => outcome,
+            },
+            Work::Delete { ref key, .. }
+                if port::object_key(key).is_ok_and(|key| self.is_spared(&port.replica.state(), &key)) =>
+            {
+                Outcome::Gone
+            }
             Work::Delete { ref key, propagation, ref cause, .. }
                 if let Some(failure) =
                     removals::refusal(&port.replica.state(), &self.reconciler, key, propagation, cause.reason) =>
@@ -294,8 +329,7 @@ impl ParentSync {
         }
         let mut found = Vec::new();
         for (key, live) in port::observe(&port.sealer, &state, kind, &self.label, keys) {
-            self.note_unready(&key, live.is_unready);
-            found.push(live.object);
+            found.extend(self.present(&state, &key, live));
         }
         found
     }

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_formats::json;
 
+/// The annotation with which the hub records where a manifest for `in-cluster` is applied. It is never applied itself.
+pub const ROUTE_ANNOTATION: &str = "windlass.io/route";
 /// Argo CD's tracking annotation, which names the Application that applied a resource.
 pub const TRACKING_ANNOTATION: &str = "argocd.argoproj.io/tracking-id";
 /// The label that lets agents filter their watches cheaply. It never proves that an Application owns a resource.

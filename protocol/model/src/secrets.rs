@@ -200,5 +200,14 @@ fn skip_value(text: &str) -> &str {
     ""
 }
 
+/// Returns the values of a Secret manifest that are text.
+pub fn texts(secret: &Value) -> impl Iterator<Item = String> {
+    let values = move |field: &str| {
+        secret.get(field).and_then(Value::as_object).into_iter().flatten().filter_map(|(_, value)| value.as_str())
+    };
+    let decoded = values("data").filter_map(|text| String::from_utf8(STANDARD.decode(text).ok()?).ok());
+    decoded.chain(values("stringData").map(str::to_owned))
+}
+
 #[cfg(test)]
 mod tests;

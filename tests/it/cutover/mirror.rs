@@ -1,4 +1,4 @@
-//! Tests that the hub mirrors the repository and cluster Secrets of one namespace, and no other Secret.
+//! Tests that the hub mirrors the repository and cluster Secrets of one namespace, and only the other Secrets that are listed.
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
@@ -22,7 +22,10 @@ fn mirrored_secrets_follow_their_source_and_replace_nothing_else() -> Result<()>
         let repository = |password: &str| json!({"url": "http://127.0.0.1:1/shop.git", "password": password});
         let mut relabelling = secret("default", "east", "cluster", &json!({"name": "east", "server": plane.url()}));
         relabelling["metadata"]["annotations"] = json!({"windlass.io/cluster": east["metadata"]["uid"]});
+        let metadata = json!({"name": "argocd-secret", "namespace": "default"});
+        let values = json!({"webhook.github.secret": "one", "accounts.ci.tokens": "[]"});
         let secrets = [
+            json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": values}),
             relabelling,
             secret("default", "west", "cluster", &json!({"name": "west", "server": "https://127.0.0.1:1"})),
             secret("default", "shop", "repository", &repository("one")),
@@ -31,10 +34,16 @@ fn mirrored_secrets_follow_their_source_and_replace_nothing_else() -> Result<()>
             secret("kube-public", "elsewhere", "repository", &repository("one")),
         ];
         plane.apply(&json!({"apiVersion": "v1", "kind": "List", "items": secrets}).to_string()).await?;
-        let (metadata, data) =
-            (json!({"name": "argocd-cm", "namespace": "argocd"}), json!({"windlass.mirrorSecrets": "east/default"}));
+        let (metadata, data) = (
+            json!({"name": "argocd-cm", "namespace": "argocd"}),
+            json!({"windlass.mirrorSecrets": "east/default", "windlass.mirrorSecretNames": "argocd-secret"}),
+        );
         hub.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data})).await?;
         hub.look.until("secrets", "argocd", "shop", |copy| same(copy, "/data/password", "b25l")).await?;
+        let has_webhook = |copy: &Value| same(copy, "/data/webhook.github.secret", "b25l");
+        hub.look.until("secrets", "argocd", "argocd-secret", has_webhook).await?;
+        let listed = hub.look.get("secrets", "argocd", "argocd-secret").await?;
+        ensure!(listed.pointer("/data/accounts.ci.tokens").is_none(), "an account's tokens were mirrored");
         hub.look.until("clusters", "", "west", |west| same(west, "/metadata/labels/env", "mirrored")).await?;
 
         plane.apply(&secret("default", "shop", "repository", &repository("two")).to_string()).await?;

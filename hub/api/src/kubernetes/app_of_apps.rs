@@ -6,11 +6,11 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, Uri, header};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
-use windlass_decide::access::{Identity, Rights, check_manifest};
+use windlass_decide::access::{Identity, Rights, check_manifest, replacement};
 use windlass_engine::{Apply, ApplyMode, DryRun, Failure, FailureReason, Propagation, action::Validation};
 use windlass_formats::json as fields;
-use windlass_hub_core::{ObjectKey, State};
-use windlass_model::{ids::NamespacedName, manifest::FIELD_MANAGER};
+use windlass_hub_core::{ObjectKey, State, app_of_apps::SETTINGS_SECRETS};
+use windlass_model::{ids::NamespacedName, manifest::FIELD_MANAGER, resource::Kind};
 
 use super::query::Query;
 use crate::server::{
@@ -39,7 +39,9 @@ impl ApiServer {
         query.push_str(if apply.validation == Validation::Strict { "&fieldValidation=Strict" } else { "" });
         query.push_str(if apply.dry_run == DryRun::Server { "&dryRun=All" } else { "" });
         let bytes = Bytes::from(apply.manifest.to_string());
-        let written = match apply.mode {
+        let is_merged =
+            SETTINGS_SECRETS.iter().any(|name| *key == self.context.replica.state().control_key(Kind::Secret, *name));
+        let written = match if is_merged { &ApplyMode::ServerSide } else { &apply.mode } {
             ApplyMode::ServerSide | ApplyMode::ClientSide => {
                 let request = internal_request(
                     &self.context.replica.state(),
@@ -54,8 +56,9 @@ impl ApiServer {
             ApplyMode::Replace | ApplyMode::Recreate(_) => {
                 match self.create_for(application, key, &query, &bytes).await {
                     Err(error) if error.reason == "AlreadyExists" => {
-                        let request =
-                            internal_request(&self.context.replica.state(), application, Method::PUT, &query, "")?;
+                        let state = self.context.replica.state();
+                        let request = internal_request(&state, application, Method::PUT, &query, "")?;
+                        let bytes = Bytes::from(replacement(&state, key, &apply.manifest).to_string());
                         self.replace(&request, key, TargetPart::Whole, &bytes).await
                     }
                     created => created,

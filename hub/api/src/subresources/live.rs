@@ -248,7 +248,9 @@ impl ApiServer {
             let response =
                 self.request_from_agent(api_request, namespace, name, only, |of| AskRequest::Live { of, keys }).await?;
             objects.extend(response.live_objects().await?);
-            objects.sort_by(|a, b| a.key.cmp(&b.key));
+            // Of an object on the hub and in the cluster, a copy that differs is shown.
+            objects.sort_by(|a, b| (&a.key, b.modified).cmp(&(&b.key, a.modified)));
+            objects.dedup_by(|a, b| a.key == b.key);
         }
         let fits = |pattern: &str, field: &str| pattern.is_empty() || pattern == field;
         let chosen = objects.into_iter().filter(|object| {

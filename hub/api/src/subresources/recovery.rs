@@ -202,7 +202,7 @@ impl ApiServer {
         // The agent gets a parent's hooks only with their sync wave.
         let is_compared = |manifest: &Value| {
             parent.is_none_or(|parent| {
-                !app_of_apps::is_hub_object(manifest, &parent.namespace, state.control_namespace())
+                app_of_apps::Route::of(manifest, &parent.namespace, state.control_namespace()).reaches_cluster()
                     && hook::role(manifest) == Role::Resource
             })
         };

@@ -70,7 +70,10 @@ impl ParentWaves {
         *self.0.borrow_mut().entry(parent.clone()).or_insert_with(|| {
             let all = state.objects(Kind::Application, None);
             let children = all.filter(|(_, it)| it.parent(state.control_namespace()) == Some(parent));
+            let awaited = app_of_apps::AwaitedChildren::of(state);
             let unready = children
+                .filter(|(key, it)| app_of_apps::is_awaited(state, awaited, &key.name, it))
+                .filter(|(key, _)| !app_of_apps::is_back_edge(state, parent, key))
                 .filter(|(key, it)| app_of_apps::readiness(state, &key.name, it).status != HealthStatus::Healthy);
             unready.map(|(_, it)| wave(&it.value())).min()
         })

@@ -9,7 +9,7 @@ use windlass_formats::json;
 use windlass_generate::normalize;
 use windlass_hub_core::{
     ObjectKey,
-    app_of_apps::{TRUSTED_PROJECTS, patterns, trusted_in},
+    app_of_apps::{MIRRORED_NAMES_SETTING, TRUSTED_PROJECTS, patterns, trusted_in},
 };
 use windlass_model::{
     manifest,
@@ -106,13 +106,15 @@ pub(super) fn on_grants(old: &Value, new: &Value) -> Permission {
     Permission::All(each.collect())
 }
 
-/// Requires administrator access to add a trusted project to `argocd-cm`, so that no narrower grant leads to trust.
+/// Requires administrator access to add a trusted project or a mirrored Secret to `argocd-cm`, so that no narrower grant leads to trust.
 pub(super) fn on_trust(old: &Value, new: &Value) -> Permission {
-    let path = ["data", TRUSTED_PROJECTS];
-    if trusted_in(json::text(new, &path)).is_subset(&trusted_in(json::text(old, &path))) {
-        return Permission::NONE;
-    }
-    Permission::administrators().because(format!("the write adds a project to {TRUSTED_PROJECTS}"))
+    let adds = |key: &&str| {
+        let path = ["data", *key];
+        !trusted_in(json::text(new, &path)).is_subset(&trusted_in(json::text(old, &path)))
+    };
+    let Some(key) = [TRUSTED_PROJECTS, MIRRORED_NAMES_SETTING].into_iter().find(adds) else { return Permission::NONE };
+    let entry = if key == TRUSTED_PROJECTS { "project" } else { "Secret" };
+    Permission::administrators().because(format!("the write adds a {entry} to {key}"))
 }
 
 /// Requires administrator access if a project's spec gains source namespaces or its access to `in-cluster` changes. A parent

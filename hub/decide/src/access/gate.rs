@@ -7,12 +7,18 @@
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_hub_core::{
-    app_of_apps::{CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, is_hub_setting, tracker},
+    app_of_apps::{CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, is_hub_setting, is_trusted, tracker},
     command::Part,
+    feature::Feature,
     fleet_tokens::FleetEnrolment,
     state::{ObjectKey, ObjectRecord, State},
 };
-use windlass_model::{application, ids::NamespacedName, resource::Kind};
+use windlass_model::{
+    application,
+    ids::NamespacedName,
+    manifest,
+    resource::{Kind, SECRET_TYPE_LABEL},
+};
 
 use super::{
     grants::{Delegate, ProjectGrant},
@@ -72,9 +78,15 @@ pub enum WriteDenied {
     /// The parent has been deleted, so it has no project.
     #[error("cannot write {0}, because its parent Application no longer exists")]
     ParentGone(ObjectKey),
-    /// The Application would be its own child or descendant.
-    #[error("application {0} cannot contain itself")]
-    Itself(NamespacedName),
+    /// The Application would be its own child or descendant, through a parent in the untrusted project `ours`.
+    #[error(
+        "application {application} can contain itself only through a trusted project: run `windlass proj trust {ours}`, or \
+         remove its manifest from the source"
+    )]
+    Itself { application: NamespacedName, ours: String },
+    /// A Secret for the hub's settings or generators would be merged into one that a tenant may be able to read.
+    #[error("{0} exists on the hub as a repository or cluster Secret: delete that Secret, or use another name")]
+    TypedSecret(ObjectKey),
     /// The nesting of Applications would exceed [`DEPTH_MAX`]. `path` starts with the topmost parent.
     #[error("{child} would be nested more than {DEPTH_MAX} levels deep in the app-of-apps: {path}")]
     TooDeep { child: NamespacedName, path: String },
@@ -185,16 +197,15 @@ pub fn check_manifest(
     key: &ObjectKey,
     manifest: &Value,
 ) -> Result<(), WriteDenied> {
-    if *key == ObjectKey::application(parent) {
-        return Err(WriteDenied::Itself(parent.clone()));
-    }
     if matches!(key.kind, Kind::Application | Kind::ApplicationSet) {
         let above = ancestors(state, parent);
-        if above.contains(&key.name) && key.kind == Kind::Application {
-            return Err(WriteDenied::Itself(key.name.clone()));
+        let is_cycle = key.kind == Kind::Application && (key.name == *parent || above.contains(&key.name));
+        let ours = state.object(&ObjectKey::application(parent)).map_or("", |record| record.project());
+        if is_cycle && !(state.has(Feature::ParentSettings) && is_trusted(state, ours)) {
+            return Err(WriteDenied::Itself { application: key.name.clone(), ours: ours.to_owned() });
         }
         // An ApplicationSet does not add a level: its Applications are as deep as direct children.
-        if above.len() + 2 > DEPTH_MAX {
+        if !is_cycle && above.len() + 2 > DEPTH_MAX {
             let path: Vec<String> = above.iter().rev().chain([parent]).map(ToString::to_string).collect();
             return Err(WriteDenied::TooDeep { child: key.name.clone(), path: path.join(" > ") });
         }
@@ -207,6 +218,11 @@ pub fn check_manifest(
         return Err(WriteDenied::Revoked { object: key.clone(), project });
     }
     let Some(live) = live else { return Ok(()) };
+    let has_type = |secret: &Value| manifest::label(secret, SECRET_TYPE_LABEL).is_some();
+    let is_foreign = || tracker(state.control_namespace(), &live).as_ref() != Some(parent);
+    if key.kind == Kind::Secret && has_type(&live) && !manifest.is_null() && !has_type(manifest) && is_foreign() {
+        return Err(WriteDenied::TypedSecret(key.clone()));
+    }
     let rights = Rights::of_parent(state, parent);
     let is_known = |project: &str| {
         tracker(state.control_namespace(), &live).as_ref() == Some(parent)

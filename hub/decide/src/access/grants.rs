@@ -3,7 +3,7 @@
 //! A parent has the RBAC permissions for the Applications, ApplicationSets and AppProjects that its project may contain.
 //! Everything else is a [`ProjectGrant`], which a rule offers as an alternative to the permission that a user needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -64,8 +64,9 @@ pub enum ProjectGrant {
 #[derive(Debug, PartialEq)]
 pub(super) enum Delegate {
     Parent(Box<ParentGrants>),
-    /// The mirror of the repository and cluster Secrets in the namespace that an administrator has chosen.
-    Mirror,
+    /// The mirror of the repository and cluster Secrets in the namespace that an administrator has chosen, and of the
+    /// Secrets with these names.
+    Mirror(BTreeSet<String>),
     /// An ApplicationSet. Its author had the permission to generate Applications in these projects and this namespace.
     Set {
         projects: Vec<String>,
@@ -158,8 +159,8 @@ impl Delegate {
     pub(super) fn has(&self, grant: &ProjectGrant) -> bool {
         match (self, grant) {
             (Self::Parent(parent), _) => parent.has(grant),
-            (Self::Mirror, ProjectGrant::HubObject(name)) => !is_hub_setting(name),
-            (Self::Mirror, _) => *grant == ProjectGrant::Always,
+            (Self::Mirror(listed), ProjectGrant::HubObject(name)) => !is_hub_setting(name) || listed.contains(name),
+            (Self::Mirror(_), _) => *grant == ProjectGrant::Always,
             (Self::Set { namespace, .. }, _) => matches!(grant, ProjectGrant::Namespace(name) if name == namespace),
             (Self::FleetToken { .. }, _) => false,
         }
@@ -172,7 +173,7 @@ impl Delegate {
                 (*resource == Resource::Namespaces && action == "get" && *object == parent.name.namespace)
                     || grant_for(need).is_some_and(|grant| parent.has(&grant))
             }
-            Self::Mirror => false,
+            Self::Mirror(_) => false,
             Self::Set { projects, may_adopt, .. } => {
                 *resource == Resource::Applications
                     && (action == "create" || (*may_adopt && (action == "update" || action == "delete")))

@@ -9,8 +9,8 @@ use windlass_formats::{
 };
 use windlass_hub_core::{
     app_of_apps::{
-        HUB_DATA_PREFIX, HUB_OBJECTS, HUB_SETTINGS, KEPT_SETTINGS, TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, is_revoked,
-        is_trusted, patterns, trusted_in,
+        HUB_DATA_PREFIX, HUB_OBJECTS, HUB_SETTINGS, KEPT_SETTINGS, ROUTING_SETTING, SKIP_ARGO_CD_SETTING,
+        TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, WAIT_SETTING, is_revoked, is_trusted, patterns, trusted_in,
     },
     state::{ObjectKey, State},
 };
@@ -49,4 +49,22 @@ pub(super) fn keep_revocations(state: &State, key: &ObjectKey, old: &Value, new:
         let all = Vec::from_iter(&stored | &written).join(",");
         json::set(new, &path, json!(all));
     }
+}
+
+/// Returns the manifest with which a parent replaces an object. For `argocd-cm`, it keeps the stored trust and the settings for
+/// parents unless it has these keys, and fails if they change in the meantime.
+#[must_use]
+pub fn replacement(state: &State, key: &ObjectKey, manifest: &Value) -> Value {
+    let mut result = manifest.clone();
+    let record = state.object(key).filter(|_| *key == state.control_key(Kind::ConfigMap, SETTINGS_CONFIG_MAP));
+    let Some(record) = record else { return result };
+    let stored = record.value();
+    for setting in [TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, ROUTING_SETTING, SKIP_ARGO_CD_SETTING, WAIT_SETTING] {
+        let path = ["data", setting];
+        if let (None, Some(value)) = (json::at(manifest, &path), json::at(&stored, &path)) {
+            json::set(&mut result, &path, value.clone());
+        }
+    }
+    json::set(&mut result, &["metadata", "resourceVersion"], json!(record.revision.0.to_string()));
+    result
 }

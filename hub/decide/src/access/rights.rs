@@ -90,7 +90,7 @@ impl Rights {
     /// Returns the rights of the Secret mirror.
     #[must_use]
     pub fn of_mirror(state: &State) -> Self {
-        Self::of_delegate(state, Delegate::Mirror, false)
+        Self::of_delegate(state, Delegate::Mirror(crate::secret_mirror::listed_names(state)), false)
     }
 
     pub(super) fn of_delegate(state: &State, delegate: Delegate, is_admin: bool) -> Self {
@@ -102,7 +102,7 @@ impl Rights {
     pub(super) fn parent(&self) -> Option<&ParentGrants> {
         match self.given.delegate.as_ref()? {
             Delegate::Parent(parent) => Some(parent),
-            Delegate::Mirror | Delegate::Set { .. } | Delegate::FleetToken { .. } => None,
+            Delegate::Mirror(_) | Delegate::Set { .. } | Delegate::FleetToken { .. } => None,
         }
     }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 use windlass_formats::json::{self, Json};
 use windlass_generate::ClusterView;
 use windlass_hub_core::{
-    app_of_apps::{self, ApplyTargets},
+    app_of_apps::{self, ApplyTargets, Routing},
     command::{PlannedChange, TargetChange},
     feature::Feature,
     gating::Rolling,
@@ -32,7 +32,7 @@ use windlass_model::{
 };
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef, tracking_name};
 
-use super::{Admission, AdmissionResult, receivers::Reach, resource_denial};
+use super::{Admission, AdmissionResult, receivers::Reach, resource_denial, routes::ApplicationRoutes};
 use crate::projects::{self, SourceRules};
 
 /// The maximum length of a condition message. It is enough for files and line numbers, and keeps log entries small.
@@ -56,6 +56,9 @@ pub struct Applications {
     rules: BTreeMap<String, Arc<SourceRules>>,
     /// For each project that has any, the other projects in which its Applications may create child Applications.
     child_projects: BTreeMap<String, Vec<String>>,
+    /// For each project that has any, the ConfigMaps and Secrets that it may write on the hub.
+    hub_objects: BTreeMap<String, Vec<String>>,
+    routing: Arc<Routing>,
     /// The app-of-apps parents, which the hub syncs itself.
     by_hub: BTreeSet<NamespacedName>,
     /// The UIDs of the ApplicationSets that use RollingSync.
@@ -106,6 +109,7 @@ struct InCluster {
     no_agent: Option<String>,
     /// The value of `policy.parameters` if the hub syncs the Application itself.
     parameters: u64,
+    routes: ApplicationRoutes,
 }
 
 /// The result of successfully rendering an Application's sources.
@@ -137,6 +141,8 @@ impl Applications {
             rules.map(|(key, record)| (key.name.name.clone(), Arc::new(SourceRules::of(&record.value())))).collect();
         let children = admission.projects.keys().map(|name| (name.clone(), app_of_apps::child_projects(state, name)));
         let child_projects = children.filter(|(_, allowed)| !allowed.is_empty()).collect();
+        let grants = admission.projects.keys().map(|name| (name.clone(), app_of_apps::hub_object_grants(state, name)));
+        let hub_objects = grants.filter(|(_, grants)| !grants.is_empty()).collect();
         let by_hub = state.assignments_of(app_of_apps::CLUSTER).map(|(name, _)| name.clone()).collect();
         let rolling = state.objects(Kind::ApplicationSet, None).filter(|(_, set)| Rolling::governs(state, set));
         let rolling = rolling.map(|(_, set)| set.uid.clone()).collect();
@@ -147,6 +153,8 @@ impl Applications {
             uids,
             rules,
             child_projects,
+            hub_objects,
+            routing: Arc::new(Routing::of(state)),
             by_hub,
             rolling,
             build_options,
@@ -194,7 +202,10 @@ impl Applications {
         change.cluster = self.uids.get(&destination.name).cloned();
         change.policy = assignment_policy(&spec, permitted);
         let children = self.child_projects.get(project_name).map(Vec::as_slice).unwrap_or_default();
-        let in_cluster = shares.then(|| InCluster { no_agent, parameters: source_parameters(&sources, children) });
+        let in_cluster = shares.then(|| {
+            let routes = self.routes(project_name, &change.namespace, no_agent.is_none());
+            InCluster { no_agent, parameters: source_parameters(&sources, children), routes }
+        });
         let Some(rules) = self.rules.get(project_name).cloned() else { return blocked(change, problems) };
         let (project, build_options) = (project_name.to_owned(), Arc::clone(&self.build_options));
         let mut render = RenderableApplication {
@@ -214,6 +225,11 @@ impl Applications {
             render.by_hub();
         }
         PreparedApplication::Render(Box::new(render))
+    }
+
+    fn routes(&self, project: &str, namespace: &str, has_agent: bool) -> ApplicationRoutes {
+        let grants = self.hub_objects.get(project).cloned().unwrap_or_default();
+        ApplicationRoutes { routing: Arc::clone(&self.routing), namespace: namespace.to_owned(), grants, has_agent }
     }
 
     /// Returns whether an Application still has the permissions with which an earlier change was computed.
@@ -304,10 +320,10 @@ impl RenderableApplication {
         self.change.cluster.as_deref()
     }
 
-    /// Returns whether the destination is `in-cluster`, where the hub applies some manifests to its own API.
+    /// Returns the inputs for routing the manifests, if the destination is `in-cluster`.
     #[must_use]
-    pub const fn is_in_cluster(&self) -> bool {
-        self.in_cluster.is_some()
+    pub fn routes(&self) -> Option<&ApplicationRoutes> {
+        self.in_cluster.as_ref().map(|in_cluster| &in_cluster.routes)
     }
 
     pub(crate) const fn change(&self) -> &TargetChange {

@@ -114,12 +114,16 @@ impl ClusterCache {
             if crate::rules::sops::has_any(record) {
                 text.push_str(&format!("{:?}\n", windlass_model::sops::SopsPolicy::of_project(&record.value())));
             }
+            if record.has_annotation(app_of_apps::HUB_OBJECTS) {
+                text.push_str(&format!("{:?}\n", app_of_apps::patterns(&record.value(), app_of_apps::HUB_OBJECTS)));
+            }
             if record.has_annotation(crate::projects::PLUGINS_ANNOTATION) {
                 text.push_str(&format!("{:?}\n", crate::projects::PermittedPlugins::of(&record.value())));
             }
         }
         let trusted = state.argo_setting(app_of_apps::TRUSTED_PROJECTS);
         text.push_str(&format!("{trusted:?} {:?} {:?}\n", GlobalProjects::of(state), Parameters::of(state)));
+        text.push_str(&format!("{:?}\n", app_of_apps::Routing::of(state)));
         let sets = state.objects(Kind::ApplicationSet, None);
         sets.filter(|(_, set)| Rolling::governs(state, set)).for_each(|(_, set)| text.push_str(&set.uid));
         text.push_str(&credentials.to_string());

@@ -96,6 +96,7 @@ impl ProjectAccess {
             AskRequest::TerminalInput { .. }
             | AskRequest::Tree { .. }
             | AskRequest::Scope { .. }
+            | AskRequest::NamedSecrets { .. }
             | AskRequest::MirroredSecrets { .. } => {}
         }
         let user = match &self.acts_as {
@@ -136,6 +137,7 @@ impl ProjectAccess {
             | AskRequest::Scope { .. }
             | AskRequest::Terminal { .. }
             | AskRequest::TerminalInput { .. }
+            | AskRequest::NamedSecrets { .. }
             | AskRequest::MirroredSecrets { .. } => false,
         };
         cannot_be_filtered || self.acts_as.is_some()

@@ -7,6 +7,7 @@ use serde_json::json;
 use windlass_formats::json;
 use windlass_hub_core::{
     ObjectKey, State,
+    app_of_apps::PARENT_DEFAULTS_ANNOTATION,
     command::{Part, Write},
 };
 use windlass_model::resource::{Kind, SETTINGS_CONFIG_MAP};
@@ -29,10 +30,11 @@ pub fn cascades_by_default(state: &State) -> Option<bool> {
     })
 }
 
-/// Returns the write that gives a new hub cluster Argo CD's default.
+/// Returns the write that gives a new hub cluster Argo CD's default, and the newer defaults for parents.
 #[must_use]
 pub fn enable_cascade_by_default() -> Write {
-    let metadata = json!({"name": NAMESPACE, "annotations": {CASCADE_ANNOTATION: "true"}});
+    let metadata =
+        json!({"name": NAMESPACE, "annotations": {CASCADE_ANNOTATION: "true", PARENT_DEFAULTS_ANNOTATION: "true"}});
     let body = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}).to_string();
     Write::Replace { key: ObjectKey::new(Kind::Namespace, "", NAMESPACE), part: Part::Main, body, sealed: None }
 }

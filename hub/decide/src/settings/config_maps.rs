@@ -3,7 +3,10 @@
 use serde_json::Value;
 use windlass_formats::{json, yaml};
 use windlass_hub_core::{
-    app_of_apps::{TRUSTED_PROJECTS, UNTRUSTED_PROJECTS},
+    app_of_apps::{
+        MIRRORED_NAMES_SETTING, ROUTING_SETTING, SKIP_ARGO_CD_SETTING, TRUSTED_PROJECTS, UNTRUSTED_PROJECTS,
+        WAIT_SETTING,
+    },
     audit::{POLICY_CONFIG_MAP, RETENTION_SETTING},
 };
 use windlass_model::{
@@ -78,11 +81,15 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     (super::CASCADE_SETTING, BOOLEANS),
     (DELETION_BUDGET_SETTING, &[]),
     (MIRROR_SETTING, &[]),
+    (MIRRORED_NAMES_SETTING, &[]),
     (QUOTAS_SETTING, &[]),
     (RETENTION_SETTING, &[]),
+    (ROUTING_SETTING, &["references", "prefix"]),
+    (SKIP_ARGO_CD_SETTING, BOOLEANS),
     (TRUSTED_PROJECTS, &[]),
     (UNDELETE_HOLD_SETTING, &[]),
     (UNTRUSTED_PROJECTS, &[]),
+    (WAIT_SETTING, &["all", "automated", "none"]),
 ];
 /// The implemented prefixes of the keys that end in `.GROUP_KIND`.
 const CUSTOMIZATIONS: [&str; 3] =

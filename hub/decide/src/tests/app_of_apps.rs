@@ -14,7 +14,7 @@ use windlass_model::{
     resource::Kind,
 };
 
-fn state(objects: &[Value]) -> State {
+pub(super) fn state(objects: &[Value]) -> State {
     let mut state = State::default();
     let uids = ["1", "2", "3"].map(str::to_owned).to_vec();
     let bootstrap =
@@ -40,7 +40,7 @@ fn state(objects: &[Value]) -> State {
     state
 }
 
-fn application(name: &str, project: &str, parent: &str) -> Value {
+pub(super) fn application(name: &str, project: &str, parent: &str) -> Value {
     let tracking = format!("{parent}:argoproj.io/Application:argocd/{name}");
     let annotations = if parent.is_empty() { json!({}) } else { json!({TRACKING_ANNOTATION: tracking}) };
     json!({
@@ -56,7 +56,7 @@ fn project(name: &str, children: &str) -> Value {
     })
 }
 
-fn check(state: &State, parent: &str, object: &Value) -> Result<(), WriteDenied> {
+pub(super) fn check(state: &State, parent: &str, object: &Value) -> Result<(), WriteDenied> {
     let kind = Kind::of(manifest::api_version(object), manifest::kind(object)).unwrap();
     let key = ObjectKey::new(kind, CONTROL_NAMESPACE, manifest::name(object));
     let (parent, old) = (NamespacedName::new(CONTROL_NAMESPACE, parent), state.object(&key).map(|it| it.value()));
@@ -206,8 +206,9 @@ fn depth_is_limited_and_cycles_are_rejected() {
     let new = application("new", "default", "");
     assert_eq!(check(&state, "d", &new), Ok(()));
     assert!(matches!(check(&state, "e", &new), Err(WriteDenied::TooDeep { .. })));
-    assert_eq!(check(&state, "a", &application("a", "default", "")), Err(WriteDenied::Itself(name("a"))));
-    assert_eq!(check(&state, "c", &application("a", "default", "")), Err(WriteDenied::Itself(name("a"))));
+    let itself = Err(WriteDenied::Itself { application: name("a"), ours: "default".to_owned() });
+    assert_eq!(check(&state, "a", &application("a", "default", "")), itself);
+    assert_eq!(check(&state, "c", &application("a", "default", "")), itself);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{
 
 use serde_json::Value;
 use windlass_decide::{
-    planner::{RenderableApplication, RenderedSources},
+    planner::{ApplicationRoutes, RenderableApplication, RenderedSources},
     settings,
 };
 use windlass_hub_core::app_of_apps::ApplyTargets;
@@ -34,7 +34,8 @@ pub(super) struct Work {
     /// For each source, whether its spec names `ARGOCD_APP_REVISION`.
     names_commit: Vec<bool>,
     revision: String,
-    is_in_cluster: bool,
+    /// Set if the destination is `in-cluster`.
+    routes: Option<ApplicationRoutes>,
     given_up: Arc<AtomicBool>,
 }
 
@@ -71,11 +72,12 @@ impl Work {
         revision: &str,
         given_up: &Arc<AtomicBool>,
     ) -> Self {
-        let (state, is_in_cluster) = ((renderer.surroundings.now.0)(), application.is_in_cluster());
+        let (state, routes) = ((renderer.surroundings.now.0)(), application.routes().cloned());
+        let routing = routes.as_ref().map(ApplicationRoutes::fingerprint);
         // With a different key for blob names, the same manifests have a different bundle digest.
         let naming = renderer.bundles.digest_key_fingerprint().map(|naming| naming.0);
         let control = state.control_namespace();
-        let (mut all, mut names_commit) = (format!("{naming:?} {is_in_cluster} {control:?}"), Vec::new());
+        let (mut all, mut names_commit) = (format!("{naming:?} {routing:?} {control:?}"), Vec::new());
         for SourceInput { source, environment, .. } in parts.iter() {
             let source = serde_json::to_string(source).unwrap_or_default();
             let is_named = source.contains("ARGOCD_APP_REVISION");
@@ -86,7 +88,7 @@ impl Work {
             names_commit.push(is_named);
         }
         let (renderer, revision, given_up) = (renderer.clone(), revision.to_owned(), Arc::clone(given_up));
-        Self { renderer, parts, common: Digest::of(all.as_bytes()), names_commit, revision, is_in_cluster, given_up }
+        Self { renderer, parts, common: Digest::of(all.as_bytes()), names_commit, revision, routes, given_up }
     }
 
     pub(super) fn run(self) -> Result<Attempt, AttemptError> {
@@ -119,12 +121,13 @@ impl Work {
             unreadable.push(files);
         }
         let namespace = self.parts.first().map_or("", |part| &part.environment.app_namespace);
-        if self.is_in_cluster {
+        warnings.extend(settings::manifest_warnings(&manifests));
+        if let Some(routes) = &self.routes {
+            warnings.extend(routes.mark(&mut manifests));
             let state = (self.renderer.surroundings.now.0)();
             let checked = sops::check_hub_objects(&manifests, namespace, state.control_namespace());
             checked.map_err(|problem| AttemptError::Problems(vec![problem]))?;
         }
-        warnings.extend(settings::manifest_warnings(&manifests));
         warnings.extend(windlass_hub_core::app_of_apps::installs_argo_cd(&manifests));
         let encoded = self.renderer.bundles.encode(&manifests);
         let bundle = encoded.map_err(|error| AttemptError::Problems(vec![error.to_string()]))?;

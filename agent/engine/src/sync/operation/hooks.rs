@@ -331,7 +331,9 @@ fn evaluate_resource(task: &mut Task, live: &Live) {
         return;
     };
     let waits_for_ready = live.object.control_annotation(health::WAIT_READY_ANNOTATION) == Some("true");
-    if *basis == HealthSource::Conditions && !live.was_ready && !waits_for_ready {
+    let is_unawaited =
+        is_application(&task.key) && live.object.control_annotation(health::AWAITED_ANNOTATION) == Some("false");
+    if is_unawaited || (*basis == HealthSource::Conditions && !live.was_ready && !waits_for_ready) {
         task.state = TaskState::Done;
         return;
     }

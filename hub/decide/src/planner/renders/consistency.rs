@@ -70,7 +70,10 @@ impl Renders {
             if !self.current(name, record).is_some_and(|known| !known.is_waiting && commits.add(&known.revisions)) {
                 return false;
             }
-            parents.extend(record.parent(state.control_namespace()).map(|parent| (parent, Kind::Application)));
+            let is_above =
+                |parent: &&NamespacedName| !windlass_hub_core::app_of_apps::is_back_edge(state, parent, &key);
+            let parent = record.parent(state.control_namespace()).filter(is_above);
+            parents.extend(parent.map(|parent| (parent, Kind::Application)));
         }
         parents.into_iter().all(|parent| !self.has_ancestor_behind(state, parent, &commits))
     }

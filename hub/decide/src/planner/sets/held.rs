@@ -67,6 +67,7 @@ pub fn awaits_owner(state: &State, key: &ObjectKey) -> bool {
         return state.hold(owner).is_some() || all.any(|it| json::text(it, &["reason"]) == conditions::HELD);
     }
     let parent = record.parent(state.control_namespace()).filter(|it| ObjectKey::application(it) != *key);
+    let parent = parent.filter(|it| !windlass_hub_core::app_of_apps::is_back_edge(state, it, key));
     let Some((parent, assignment)) = parent.and_then(|it| Some((it, state.assignment(it)?))) else { return false };
     let target = assignment.target.as_ref().map(|bundle| bundle.digest);
     let receipt = assignment.receipt.as_ref().filter(|receipt| receipt.ordinal == assignment.ordinal);
