@@ -162,6 +162,13 @@ fn an_argo_cd_installation_is_checked_and_imported() -> Result<()> {
         .await?;
         ensure!(site.look.find("configmaps", "kube-public", "web").await?.is_none(), "deployed outside the limit");
 
+        let before = hub.until("web", |web| same(web, "/status/operationState/phase", "Succeeded")).await?;
+        hub.until("web", |web| {
+            ensure!(web["status"]["reconciledAt"] != before["status"]["reconciledAt"], "reconciledAt has not advanced");
+            Ok(())
+        })
+        .await?;
+
         ensure!(hub.windlass(&["proj", "untrust", "default"]).await?.0 == 0, "cannot revoke the trust");
         let repeated = import(&hub, &[&live[..], &["--observe"][..]].concat()).await?;
         ensure!(repeated.contains("argocd/argocd-cmd-params-cm created"), "{repeated}");

@@ -9,7 +9,7 @@ use windlass_model::resource::{CLUSTER_ALIAS_ANNOTATION, ClusterSecret, Kind};
 use super::{
     cluster_update, clusters,
     error::ArgoError,
-    request::{ArgoRequest, collection, object},
+    request::{ArgoRequest, collection},
 };
 
 /// Creates the Cluster for a cluster in Argo CD's format, and returns the Cluster object. As in Argo CD, the server's
@@ -19,7 +19,8 @@ pub(super) async fn create(gate: &ArgoRequest<'_>, wanted: &Value) -> Result<Val
     if server.is_empty() {
         return Err(ArgoError::invalid("the field `server` of a cluster is required"));
     }
-    if let Some(existing) = clusters::all(gate).await?.iter().find(|cluster| clusters::is_at(cluster, server)) {
+    if let Some(existing) = clusters::stored(gate).await?.iter().find(|cluster| clusters::matches(cluster, server, ""))
+    {
         return replace(gate, existing, wanted).await;
     }
     let given = Some(json::text(wanted, &["name"])).filter(|name| !name.is_empty()).unwrap_or(server);
@@ -33,12 +34,22 @@ pub(super) async fn create(gate: &ArgoRequest<'_>, wanted: &Value) -> Result<Val
             json::set(&mut cluster, &[parent, field], value);
         }
     }
-    if given != name && given != server {
+    let settings = clusters::public_settings(wanted);
+    if settings != json!({}) {
+        json::set(
+            &mut cluster,
+            &["metadata", "annotations", clusters::SETTINGS_ANNOTATION],
+            json!(settings.to_string()),
+        );
+    }
+    if given == server {
+        json::set(&mut cluster, &["metadata", "annotations", clusters::UNNAMED_ANNOTATION], json!("true"));
+    } else if given != name {
         json::set(&mut cluster, &["metadata", "annotations", CLUSTER_ALIAS_ANNOTATION], json!(given));
     }
     let created = gate.post(&collection(Kind::Cluster, ""), &cluster).await?;
     gate.warn(format!(
-        "the fields `config` and `shard` are not stored, and Cluster {name} waits for its agent: run `windlass cluster \
+        "the fields `config` and `shard` have no effect, and Cluster {name} waits for its agent: run `windlass cluster \
          token {name} --manifest` and apply the output to the cluster"
     ));
     Ok(created)
@@ -53,10 +64,12 @@ const FIELDS: [(&str, &str); 5] = [
     ("spec", "clusterResources"),
 ];
 
-/// Returns a field of a cluster unless it is empty. The alias is left out, because the hub adds it.
+/// Returns a field of a cluster unless it is empty. The keys that the hub manages are left out.
 fn field_of(cluster: &Value, field: &str) -> Option<Value> {
     let mut value = cluster.get(field)?.clone();
-    json::remove(&mut value, &[CLUSTER_ALIAS_ANNOTATION]);
+    if let Some(entries) = value.as_object_mut() {
+        entries.retain(|key, _| !clusters::is_managed_key(key));
+    }
     (![Value::Null, json!(""), json!(false), json!([]), json!({})].contains(&value)).then_some(value)
 }
 
@@ -65,12 +78,11 @@ async fn replace(gate: &ArgoRequest<'_>, existing: &Value, wanted: &Value) -> Re
     if gate.flag("upsert") == Some(true) {
         return cluster_update::update(gate, existing, &cluster_update::with_all_fields(wanted)).await;
     }
-    let name = json::text(existing, &["name"]);
-    let names = ["", name, json::text(existing, &["annotations", CLUSTER_ALIAS_ANNOTATION])];
-    let is_same = names.contains(&json::text(wanted, &["name"]))
-        && FIELDS.iter().all(|(_, field)| field_of(existing, field) == field_of(wanted, field));
+    let shown = clusters::to_argo_cluster(existing);
+    let is_same = clusters::matches(existing, "", json::text(wanted, &["name"]))
+        && FIELDS.iter().all(|(_, field)| field_of(&shown, field) == field_of(wanted, field));
     if !is_same {
         return Err(ArgoError::invalid("existing cluster spec is different; use upsert flag to force update"));
     }
-    gate.get(&object(Kind::Cluster, "", name)).await
+    Ok(existing.clone())
 }

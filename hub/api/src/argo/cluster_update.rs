@@ -7,9 +7,13 @@ use windlass_decide::{
 };
 use windlass_formats::json;
 use windlass_hub_core::ObjectKey;
-use windlass_model::resource::{CLUSTER_ALIAS_ANNOTATION, Kind, SECRET_TYPE_LABEL};
+use windlass_model::{
+    manifest,
+    resource::{CLUSTER_ALIAS_ANNOTATION, Kind},
+};
 
 use super::{
+    clusters,
     error::ArgoError,
     request::{ArgoRequest, object},
 };
@@ -17,28 +21,35 @@ use super::{
 /// The values that Argo CD accepts in `updatedFields`.
 const FIELDS: [&str; 8] =
     ["annotations", "clusterResources", "config", "labels", "name", "namespaces", "project", "shard"];
-/// A cluster's metadata maps, each with the key that the hub manages and that an update must preserve.
-const MAPS: [(&str, &str); 2] = [("labels", SECRET_TYPE_LABEL), ("annotations", CLUSTER_ALIAS_ANNOTATION)];
+const MAPS: [&str; 2] = ["labels", "annotations"];
 
-/// Applies an update in Argo CD's cluster format and returns the updated Cluster object.
-pub(super) async fn update(gate: &ArgoRequest<'_>, current: &Value, body: &Value) -> Result<Value, ArgoError> {
+/// Applies an update in Argo CD's cluster format to the Cluster object `stored`, and returns the updated object.
+pub(super) async fn update(gate: &ArgoRequest<'_>, stored: &Value, body: &Value) -> Result<Value, ArgoError> {
+    let (name, current) = (manifest::name(stored), clusters::to_argo_cluster(stored));
     let changes = select_changes(&gate.all("updatedFields"), body)?;
-    refuse_unsupported(current, &changes)?;
+    let server = changes.get("server").and_then(Value::as_str).unwrap_or_default();
+    if !clusters::matches(stored, server, "") {
+        return Err(ArgoError::invalid(format!(
+            "cannot update cluster {name}: the field `server` differs from the cluster's URL. Change URLs with `windlass \
+             cluster set --server-url`"
+        )));
+    }
     for field in ["config", "shard"] {
         if changes.get(field).is_some_and(|value| !is_unset(value)) {
             gate.warn(format!("the field {field} of a cluster is not supported and has no effect"));
         }
     }
-    let name = json::text(current, &["name"]);
-    update_secret(gate, current, &changes).await?;
+    let metadata = metadata_patch(name, &current, &changes);
+    update_secret(gate, name, &current, &changes, &metadata).await?;
     let path = object(Kind::Cluster, "", name);
     let changed = gate.change(&path, |cluster| {
-        for (field, own_key) in MAPS {
-            let Some(mut map) = changes.get(field).and_then(Value::as_object).cloned() else { continue };
-            if let Some(own) = json::at(cluster, &["metadata", field, own_key]) {
-                map.entry(own_key).or_insert_with(|| own.clone());
+        for field in MAPS {
+            for (key, value) in metadata.get(field).and_then(Value::as_object).into_iter().flatten() {
+                match value {
+                    Value::Null => drop(json::remove(cluster, &["metadata", field, key.as_str()])),
+                    value => json::set(cluster, &["metadata", field, key.as_str()], value.clone()),
+                }
             }
-            json::set(cluster, &["metadata", field], Value::Object(map));
         }
         for field in ["project", "namespaces", "clusterResources"] {
             match changes.get(field) {
@@ -89,39 +100,57 @@ fn select_changes(updated_fields: &[&str], body: &Value) -> Result<Map<String, V
         changes.insert(field.to_owned(), given(field).unwrap_or_else(|| empty_value(field)));
     }
     let is_string_map = |value: &Value| value.as_object().is_some_and(|map| map.values().all(Value::is_string));
-    match MAPS.iter().find(|(field, _)| changes.get(*field).is_some_and(|value| !is_string_map(value))) {
-        Some((field, _)) => Err(ArgoError::invalid(format!("the body field `{field}` must be a map of strings"))),
+    match MAPS.into_iter().find(|field| changes.get(*field).is_some_and(|value| !is_string_map(value))) {
+        Some(field) => Err(ArgoError::invalid(format!("the body field `{field}` must be a map of strings"))),
         None => Ok(changes),
     }
 }
 
-/// Rejects changes that Windlass cannot make and that are unsafe to ignore: name and server URL.
-fn refuse_unsupported(current: &Value, changes: &Map<String, Value>) -> Result<(), ArgoError> {
-    let text = |field: &str| changes.get(field).and_then(Value::as_str).unwrap_or_default().trim_end_matches('/');
-    let own = |path: &[&str]| json::text(current, path).trim_end_matches('/');
-    let problem = if !["", own(&["name"]), own(&["annotations", CLUSTER_ALIAS_ANNOTATION])].contains(&text("name")) {
-        "a cluster cannot be renamed, because its agent's certificate contains the name. Add it again under the new name"
-    } else if !["", own(&["server"])].contains(&text("server")) {
-        "the field `server` differs from the cluster's URL. Change URLs with `windlass cluster set --server-url`"
-    } else {
-        return Ok(());
-    };
-    Err(ArgoError::invalid(format!("cannot update cluster {}: {problem}", own(&["name"]))))
+/// Returns the merge patch for the labels and annotations of the Cluster `name`. A new name becomes the Cluster's alias,
+/// because its agent's certificate contains the object's name.
+fn metadata_patch(name: &str, current: &Value, changes: &Map<String, Value>) -> Value {
+    let mut patch = json!({});
+    for field in MAPS {
+        let Some(wanted) = changes.get(field).and_then(Value::as_object) else { continue };
+        let old_keys = current.get(field).and_then(Value::as_object).into_iter().flat_map(Map::keys);
+        for key in old_keys.chain(wanted.keys()).filter(|key| !clusters::is_managed_key(key)) {
+            json::set(&mut patch, &[field, key.as_str()], wanted.get(key).cloned().unwrap_or_default());
+        }
+    }
+    let given = changes.get("name").and_then(Value::as_str).unwrap_or_default();
+    if !given.is_empty() && given != json::text(current, &["name"]) {
+        json::set(&mut patch, &["annotations", CLUSTER_ALIAS_ANNOTATION], json!((given != name).then_some(given)));
+        json::set(&mut patch, &["annotations", clusters::UNNAMED_ANNOTATION], Value::Null);
+    }
+    let mut wanted = current.clone();
+    for field in ["config", "shard"] {
+        if let Some(value) = changes.get(field) {
+            json::set(&mut wanted, &[field], value.clone());
+        }
+    }
+    let settings = clusters::public_settings(&wanted);
+    if settings != clusters::public_settings(current) {
+        let text = (settings != json!({})).then(|| settings.to_string());
+        json::set(&mut patch, &["annotations", clusters::SETTINGS_ANNOTATION], json!(text));
+    }
+    patch
 }
 
 /// Applies the changes to the cluster's Secret, if it has one. The Cluster is derived from that Secret, which would
 /// otherwise revert the changes.
-async fn update_secret(gate: &ArgoRequest<'_>, current: &Value, changes: &Map<String, Value>) -> Result<(), ArgoError> {
+async fn update_secret(
+    gate: &ArgoRequest<'_>,
+    name: &str,
+    current: &Value,
+    changes: &Map<String, Value>,
+    metadata: &Value,
+) -> Result<(), ArgoError> {
     let state = gate.api.context.replica.state();
-    let cluster = state.object(&ObjectKey::new(Kind::Cluster, "", json::text(current, &["name"])));
+    let cluster = state.object(&ObjectKey::new(Kind::Cluster, "", name));
     let Some(secret) = cluster.and_then(|cluster| cluster_secrets::secret_of(&state, cluster)) else { return Ok(()) };
-    let mut patch = json!({});
-    for (field, own_key) in MAPS {
-        let Some(wanted) = changes.get(field).and_then(Value::as_object) else { continue };
-        let old_keys = current.get(field).and_then(Value::as_object).into_iter().flat_map(Map::keys);
-        for key in old_keys.chain(wanted.keys()).filter(|key| *key != own_key) {
-            json::set(&mut patch, &["metadata", field, key], wanted.get(key).cloned().unwrap_or_default());
-        }
+    let mut patch = json!({"metadata": metadata});
+    if let Some(alias) = json::remove(&mut patch, &["metadata", "annotations", CLUSTER_ALIAS_ANNOTATION]) {
+        json::set(&mut patch, &["stringData", "name"], json!(alias.as_str().unwrap_or(name)));
     }
     if let Some(project) = changes.get("project").filter(|project| current.get("project") != Some(*project)) {
         json::set(&mut patch, &["stringData", "project"], project.clone());

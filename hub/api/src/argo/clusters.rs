@@ -2,9 +2,12 @@
 
 use axum::body::Body;
 use serde_json::{Value, json};
+use windlass_decide::secret_mirror::MIRRORED_FROM_ANNOTATION;
 use windlass_formats::json;
 use windlass_model::{
-    resource::{ClusterPhase, Kind, own_server},
+    manifest,
+    resource::{CLUSTER_ALIAS_ANNOTATION, ClusterPhase, Kind, SECRET_TYPE_LABEL, own_server},
+    sops::GROUP_ANNOTATION_PREFIX,
     views::{ClusterRef, FactsRef},
 };
 
@@ -18,6 +21,23 @@ use super::{
 const ADD_CLUSTER_HINT: &str = "Windlass stores no cluster credentials, because each cluster's agent connects to the hub. To add a cluster, \
      run `windlass cluster add`";
 
+/// The Cluster annotation with the [`public_settings`] that a client has sent. They have no effect, but Terraform and
+/// Crossplane compare them.
+pub(super) const SETTINGS_ANNOTATION: &str = "windlass.io/argocd-settings";
+/// The annotation of a Cluster that was created without a name, so that its name is its URL. Unlike an alias, it needs no
+/// administrator.
+pub(super) const UNNAMED_ANNOTATION: &str = "windlass.io/argocd-unnamed";
+/// The settings that Argo CD returns (`Cluster.Sanitized`).
+const PUBLIC_SETTINGS: [&[&str]; 7] = [
+    &["config", "awsAuthConfig", "clusterName"],
+    &["config", "awsAuthConfig", "profile"],
+    &["config", "awsAuthConfig", "roleARN"],
+    &["config", "disableCompression"],
+    &["config", "proxyUrl"],
+    &["config", "tlsClientConfig", "insecure"],
+    &["shard"],
+];
+
 /// Dispatches requests under `/api/v1/clusters`.
 pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     match (gate.method.as_str(), path) {
@@ -27,22 +47,16 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
                 "name" | "name_escaped" => ("", gate.query("id.value")),
                 _ => (gate.query("id.value"), ""),
             };
-            let fits = |cluster: &Value, server: &str, name: &str| {
-                (server.is_empty() || is_at(cluster, server))
-                    && (name.is_empty() || json::text(cluster, &["name"]) == name)
-            };
-            let items: Vec<Value> = all(gate)
-                .await?
-                .into_iter()
-                .filter(|cluster| fits(cluster, server, name) && fits(cluster, named.0, named.1))
-                .collect();
+            let clusters = stored(gate).await?;
+            let found = clusters.iter().filter(|it| matches(it, server, name) && matches(it, named.0, named.1));
+            let items: Vec<Value> = found.map(to_argo_cluster).collect();
             Ok(request::json(&json!({"metadata": {}, "items": items})))
         }
         ("POST", []) => {
             Ok(request::json(&to_argo_cluster(&cluster_create::create(gate, &gate.body(body).await?).await?)))
         }
         ("POST", [_, "rotate-auth"]) => Err(ArgoError::precondition(ADD_CLUSTER_HINT)),
-        ("GET", [id]) => find(gate, id).await.map(|cluster| request::json(&cluster)),
+        ("GET", [id]) => find(gate, id).await.map(|cluster| request::json(&to_argo_cluster(&cluster))),
         ("PUT", [id]) => {
             let (body, current) = (gate.body(body).await?, find(gate, id).await?);
             // Protobuf cannot distinguish an empty field from an absent one.
@@ -51,30 +65,36 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
         }
         ("DELETE", [id]) => {
             let cluster = find(gate, id).await?;
-            gate.delete(&object(Kind::Cluster, "", json::text(&cluster, &["name"])), &json!({})).await?;
+            gate.delete(&object(Kind::Cluster, "", manifest::name(&cluster)), &json!({})).await?;
             Ok(request::json(&json!({})))
         }
         // The agent watches its cluster, so the hub has no cache to invalidate.
-        ("POST", [id, "invalidate-cache"]) => find(gate, id).await.map(|cluster| request::json(&cluster)),
+        ("POST", [id, "invalidate-cache"]) => {
+            find(gate, id).await.map(|cluster| request::json(&to_argo_cluster(&cluster)))
+        }
         _ => Err(ArgoError::no_such_path()),
     }
 }
 
 /// Returns all clusters that the caller may read, in Argo CD's format.
 pub(super) async fn all(gate: &ArgoRequest<'_>) -> Result<Vec<Value>, ArgoError> {
-    let mut list = gate.get(&collection(Kind::Cluster, "")).await?;
-    Ok(request::items(&mut list).iter().map(to_argo_cluster).collect())
+    Ok(stored(gate).await?.iter().map(to_argo_cluster).collect())
 }
 
+/// Returns the Cluster objects that the caller may read.
+pub(super) async fn stored(gate: &ArgoRequest<'_>) -> Result<Vec<Value>, ArgoError> {
+    let mut list = gate.get(&collection(Kind::Cluster, "")).await?;
+    Ok(request::items(&mut list))
+}
+
+/// Returns the Cluster object with an ID. An object's name takes precedence over an alias.
 async fn find(gate: &ArgoRequest<'_>, id: &str) -> Result<Value, ArgoError> {
     let by_name = matches!(gate.query("id.type"), "name" | "name_escaped");
-    let found = all(gate)
-        .await?
-        .into_iter()
-        .find(|cluster| if by_name { json::text(cluster, &["name"]) == id } else { is_at(cluster, id) });
+    let (server, name) = if by_name { ("", id) } else { (id, "") };
+    let found = stored(gate).await?.into_iter().filter(|cluster| !id.is_empty() && matches(cluster, server, name));
+    let found = found.min_by_key(|cluster| manifest::name(cluster) != name);
     let found = found.ok_or_else(|| ArgoError::new(Code::NotFound, format!("cluster {id:?} not found")))?;
-    let (server, name) = (gate.query("server"), gate.query("name"));
-    if (!server.is_empty() && !is_at(&found, server)) || (!name.is_empty() && json::text(&found, &["name"]) != name) {
+    if !matches(&found, gate.query("server"), gate.query("name")) {
         return Err(ArgoError::invalid(format!(
             "the query parameter `name` or `server` does not match cluster {id:?}"
         )));
@@ -82,15 +102,52 @@ async fn find(gate: &ArgoRequest<'_>, id: &str) -> Result<Value, ArgoError> {
     Ok(found)
 }
 
-pub(super) fn is_at(cluster: &Value, server: &str) -> bool {
-    json::text(cluster, &["server"]).trim_end_matches('/') == server.trim_end_matches('/')
+/// Returns whether a Cluster object has this URL, and this name or alias. An empty argument matches every Cluster.
+pub(super) fn matches(cluster: &Value, server: &str, name: &str) -> bool {
+    (server.is_empty() || server_of(cluster).trim_end_matches('/') == server.trim_end_matches('/'))
+        && ["", manifest::name(cluster), given_name(cluster)].contains(&name)
+}
+
+fn server_of(cluster: &Value) -> String {
+    let servers = ClusterRef::new(cluster).spec().servers();
+    servers.first().map_or_else(|| own_server(manifest::name(cluster)), |server| (*server).to_owned())
+}
+
+/// Returns the name that a cluster has in Argo CD's API.
+fn given_name(cluster: &Value) -> &str {
+    let alias = manifest::annotation(cluster, CLUSTER_ALIAS_ANNOTATION).filter(|alias| !alias.is_empty());
+    let server = manifest::annotation(cluster, UNNAMED_ANNOTATION)
+        .and_then(|_| json::at(cluster, &["spec", "servers"])?.get(0)?.as_str());
+    alias.or(server).unwrap_or_else(|| manifest::name(cluster))
+}
+
+/// Returns whether the hub or Argo CD writes a label or annotation. Responses omit those, and updates keep them, so that a
+/// client reads exactly the metadata that it wrote.
+pub(super) fn is_managed_key(key: &str) -> bool {
+    [CLUSTER_ALIAS_ANNOTATION, MIRRORED_FROM_ANNOTATION, SECRET_TYPE_LABEL, SETTINGS_ANNOTATION, UNNAMED_ANNOTATION]
+        .contains(&key)
+        || key.starts_with(GROUP_ANNOTATION_PREFIX)
+}
+
+/// Returns the `config` and `shard` of a cluster in Argo CD's format, without empty fields and credentials.
+pub(super) fn public_settings(cluster: &Value) -> Value {
+    let mut settings = json!({});
+    for path in PUBLIC_SETTINGS {
+        let is_empty = |value: &Value| [Value::Null, json!(""), json!(false)].contains(value);
+        // A proxy's URL can contain a password.
+        let has_password =
+            |value: &Value| path.ends_with(&["proxyUrl"]) && value.as_str().is_none_or(|url| url.contains('@'));
+        if let Some(value) = json::at(cluster, path).filter(|value| !is_empty(value) && !has_password(value)) {
+            json::set(&mut settings, path, value.clone());
+        }
+    }
+    settings
 }
 
 pub(super) fn to_argo_cluster(object: &Value) -> Value {
     let cluster = ClusterRef::new(object);
     let (metadata, spec, status) = (cluster.metadata(), cluster.spec(), cluster.status());
-    let (name, phase, is_stale) = (metadata.name(), status.phase(), status.is_stale());
-    let server = spec.servers().first().map_or_else(|| own_server(name), |server| (*server).to_owned());
+    let (phase, is_stale) = (status.phase(), status.is_stale());
     let connection = match phase.known().filter(|_| !is_stale) {
         Some(ClusterPhase::Connected | ClusterPhase::Scheduled) => "Successful",
         Some(ClusterPhase::Disconnected | ClusterPhase::Revoked) => "Failed",
@@ -112,9 +169,13 @@ pub(super) fn to_argo_cluster(object: &Value) -> Value {
         "attemptedAt": status.last_transition_time(),
     });
     let version = status.facts().kubernetes_version();
-    let map = |field: Option<&Value>| field.cloned().unwrap_or_else(|| json!({}));
-    json!({
-        "name": name, "server": server, "project": spec.project(),
+    let map = |field: Option<&Value>| {
+        let mut entries = field.and_then(Value::as_object).cloned().unwrap_or_default();
+        entries.retain(|key, value| !is_managed_key(key) && (key != "managed-by" || *value != "argocd.argoproj.io"));
+        entries
+    };
+    let mut shown = json!({
+        "name": given_name(object), "server": server_of(object), "project": spec.project(),
         "namespaces": spec.namespaces(), "clusterResources": spec.allows_cluster_resources(),
         "labels": map(metadata.labels()), "annotations": map(metadata.annotations()),
         "config": {"tlsClientConfig": {"insecure": false}},
@@ -123,7 +184,15 @@ pub(super) fn to_argo_cluster(object: &Value) -> Value {
             "connectionState": connection, "serverVersion": version, "cacheInfo": {}, "apiVersions": api_versions(status.facts()),
             "applicationsCount": status.assignments().unwrap_or_default(),
         },
-    })
+    });
+    let text = manifest::annotation(object, SETTINGS_ANNOTATION).unwrap_or_default();
+    let settings: Value = serde_json::from_str(text).unwrap_or_default();
+    for path in PUBLIC_SETTINGS {
+        if let Some(value) = json::at(&settings, path) {
+            json::set(&mut shown, path, value.clone());
+        }
+    }
+    shown
 }
 
 /// Returns the APIs that a cluster's agent has reported, each as `GROUP/VERSION` and as `GROUP/VERSION/KIND`.

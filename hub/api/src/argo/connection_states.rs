@@ -11,9 +11,12 @@ use futures::StreamExt as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use windlass_formats::json;
-use windlass_model::repository_settings::RepositoryEntry;
+use windlass_model::{
+    repository_settings::{RepositoryEntry, SecretType},
+    repository_url::RepositoryUrl,
+};
 
-use super::request::ArgoRequest;
+use super::{request::ArgoRequest, secrets};
 use crate::server::backend::RepositoryFields;
 
 /// How long the result of a connection test is reused.
@@ -32,13 +35,24 @@ pub(super) async fn with_states(gate: &ArgoRequest<'_>, repositories: Vec<Reposi
     let cache = &gate.api.connection_states.0;
     cache.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, (_, at, _)| at.elapsed() < CACHED_TIME);
     let until = Instant::now() + TEST_TIME_MAX;
-    let tests: Vec<_> = repositories.into_iter().map(|repository| with_state(gate, repository, until)).collect();
+    let templates = secrets::list(gate, SecretType::CredentialTemplate).await.unwrap_or_default();
+    let tests: Vec<_> = repositories.into_iter().map(|it| with_state(gate, it, &templates, until)).collect();
     futures::stream::iter(tests).buffered(TESTS_MAX).collect().await
 }
 
-async fn with_state(gate: &ArgoRequest<'_>, repository: RepositoryEntry, until: Instant) -> Value {
+async fn with_state(
+    gate: &ArgoRequest<'_>,
+    repository: RepositoryEntry,
+    templates: &[RepositoryEntry],
+    until: Instant,
+) -> Value {
     let (name, version) = (repository.secret_name.clone(), repository.resource_version.clone());
     let mut shown = repository.to_argo();
+    let url = RepositoryUrl::new(repository.url()).normalized();
+    let is_inherited = |template: &RepositoryEntry| url.starts_with(&RepositoryUrl::new(template.url()).normalized());
+    if !repository.has_credentials() && templates.iter().any(is_inherited) {
+        json::set(&mut shown, &["inheritedCreds"], json!(true));
+    }
     let cache = &gate.api.connection_states.0;
     let cached = cache.lock().unwrap_or_else(PoisonError::into_inner).get(&name).cloned();
     if let Some((_, _, state)) = cached.filter(|(of, ..)| *of == version && gate.flag("forceRefresh") != Some(true)) {

@@ -180,7 +180,10 @@ impl View {
                     mask_credentials(&mut value, self.masked());
                 }
             }
-            Kind::Application => complete_status(&mut value, &self.state, key, record, detail, corrections),
+            Kind::Application => {
+                complete_status(&mut value, &self.state, key, record, detail, corrections);
+                super::reconciled_at::advance(&mut value, &self.state, &key.name, record);
+            }
             Kind::ApplicationSet => {
                 status::application_set(&mut value, &self.state, key, record);
                 status::derived::add_set_health(&mut value);

@@ -37,8 +37,8 @@ async fn secrets_with_any_name_are_updated_and_removed_and_keep_the_fields_of_th
         assert_eq!(secret_names(&hub, secret_type).await, [name]);
         let stored = hub.get(&format!("{SECRETS}/{name}")).await.body;
         let keys: Vec<&String> = stored["data"].as_object().unwrap().keys().collect();
-        assert_eq!(keys, ["password", "type", "url", "useAwsIdentity", "username"]);
-        assert_eq!(stored["data"]["password"], STANDARD.encode("old"));
+        assert_eq!(keys, ["type", "url", "useAwsIdentity", "username"]);
+        assert_eq!(stored["data"]["username"], STANDARD.encode("ci"));
 
         let removed = hub.delete(&format!("{route}/{}", percent::encode(&format!("{URL}/"))), &json!({})).await;
         assert_eq!(removed.code, 200, "{}", removed.body);

@@ -85,8 +85,7 @@ async fn a_cluster_update_changes_only_the_named_fields() {
     for (query, body) in [
         ("&updatedFields=label", json!({"labels": {}})),
         ("&updateFields=annotations", json!({"labels": {}})),
-        ("&updatedFields=labels&updatedFields=name", json!({"name": "west"})),
-        ("", json!({"labels": {}, "name": "west"})),
+        ("", json!({"labels": {}, "server": "https://west"})),
         ("&name=west", json!({"labels": {}})),
     ] {
         assert_eq!(put(query, body).await.code, 400, "{query}");
@@ -96,6 +95,25 @@ async fn a_cluster_update_changes_only_the_named_fields() {
     assert_warns(&put("", json!({"shard": 2})).await, "shard");
     let cleared = put("&updatedFields=labels&updatedFields=project", json!({})).await;
     assert_eq!(state(cleared), json!([{}, {"a": "b"}, ""]));
+}
+
+#[tokio::test]
+async fn a_cluster_is_returned_as_it_was_written_except_for_its_credentials() {
+    let hub = Hub::start().await;
+    let config = json!({"awsAuthConfig": {"clusterName": "prod"}, "tlsClientConfig": {"insecure": true}});
+    for (request, name) in [("POST clusters", "gke_acme_eu"), ("PUT clusters/gke_acme_eu?id.type=name", "gke_acme_us")]
+    {
+        let wanted =
+            json!({"server": "https://eks", "name": name, "annotations": {"a": "b"}, "shard": 1, "config": config});
+        let mut sent = wanted.clone();
+        sent["config"]["bearerToken"] = json!("not-to-be-stored");
+        let written = rest(&hub, request, sent).await;
+        assert_eq!(written.code, 200, "{}", written.body);
+        let read = rest(&hub, &format!("GET clusters/{name}?id.type=name"), Value::Null).await.body;
+        assert!(wanted.as_object().unwrap().iter().all(|(field, value)| read[field] == *value), "{read}");
+        let stored = hub.get(&format!("{CLUSTERS}/gke-acme-eu")).await;
+        assert!(stored.code == 200 && !stored.body.to_string().contains("not-to-be-stored"));
+    }
 }
 
 #[tokio::test]
@@ -114,7 +132,8 @@ async fn a_cluster_and_its_secret_stay_linked() {
     let updated = rest(&hub, "PUT clusters/east?id.type=name", json!({"labels": {"zone": "a"}})).await;
     assert_eq!(warnings(&updated), [""; 0]);
     let expected = json!({"argocd.argoproj.io/secret-type": "cluster", "zone": "a"});
-    assert_eq!((&updated.body["labels"], &hub.get(&path).await.body["metadata"]["labels"]), (&expected, &expected));
+    assert_eq!(updated.body["labels"], json!({"zone": "a"}));
+    assert_eq!(hub.get(&path).await.body["metadata"]["labels"], expected);
     let direct = hub.merge(&format!("{CLUSTERS}/east"), &json!({"metadata": {"labels": {"zone": "b"}}})).await;
     assert_warns(&direct, "come from the Secret argocd/s");
 }

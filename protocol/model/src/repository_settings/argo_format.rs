@@ -74,12 +74,12 @@ impl RepositoryEntry {
     }
 
     /// Returns the JSON merge patch that updates a Secret from an object of Argo CD's API. As in Argo CD, missing
-    /// options are cleared. Missing credentials keep their values, because no client can read them back.
+    /// options and credentials are cleared. The project and the type stay.
     #[must_use]
     pub fn patch_from_argo(object: &Value) -> Value {
         let specified = specified_fields(object);
-        let flags = fields::of_argo_api().filter(|field| field.value_type == ValueType::Flag).map(|field| field.key);
-        let missing = flags.chain(["proxy", "noProxy"]).filter(|key| !specified.contains_key(*key));
+        let keys = fields::of_argo_api().map(|field| field.key);
+        let missing = keys.filter(|key| !["project", "type"].contains(key) && !specified.contains_key(*key));
         let cleared: Map<String, Value> = missing.map(|key| (key.to_owned(), Value::Null)).collect();
         json!({"data": cleared, "stringData": specified})
     }

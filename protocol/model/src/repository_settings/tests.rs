@@ -102,7 +102,10 @@ fn an_update_through_the_argo_api_clears_only_the_options_that_it_has() {
     let object = json!({"username": "ci", "insecure": false, "enableLfs": true, "useAwsIdentity": true});
     let cleared = json!({
         "proxy": null, "noProxy": null, "insecureIgnoreHostKey": null, "enableOCI": null, "forceHttpBasicAuth": null,
-        "useAzureWorkloadIdentity": null, "insecureOCIForceHttp": null,
+        "useAzureWorkloadIdentity": null, "insecureOCIForceHttp": null, "name": null, "password": null, "bearerToken": null,
+        "tlsClientCertData": null, "tlsClientCertKey": null, "sshPrivateKey": null, "githubAppID": null,
+        "githubAppInstallationID": null, "githubAppPrivateKey": null, "githubAppEnterpriseBaseUrl": null,
+        "gcpServiceAccountKey": null,
     });
     let specified = json!({"username": "ci", "insecure": "false", "enableLfs": "true"});
     assert_eq!(RepositoryEntry::patch_from_argo(&object), json!({"data": cleared, "stringData": specified}));
