@@ -9,6 +9,7 @@
 //! | decision | file |
 //! |---|---|
 //! | whether a cluster can be cut over from Argo CD | `command/migrate/readiness.rs` |
+//! | what an import changes | `command/admin/import/plan.rs` |
 //! | in which clusters `cluster add` installs an agent | `command/cluster/install/plan.rs` |
 //! | which hub the CLI uses | `client/failover.rs`, among the members that it has learned (`client/members.rs`) |
 //!

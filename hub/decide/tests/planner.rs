@@ -352,6 +352,21 @@ fn write_cluster_secret(hub: &mut Hub, key: &ObjectKey, [name, server, ring]: [&
 }
 
 #[test]
+fn a_cluster_from_a_secret_starts_in_observe_mode_during_a_migration() {
+    let mut hub = Hub::new();
+    let key = |name: &str| ObjectKey::new(Kind::Secret, "argocd", name);
+    write_cluster_secret(&mut hub, &key("one"), ["east", "https://east", "a"]);
+    let data = json!({cluster_secrets::OBSERVE_NEW_CLUSTERS_SETTING: "true"});
+    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": data});
+    hub.create(Kind::ConfigMap, "argocd", &settings);
+    write_cluster_secret(&mut hub, &key("one"), ["east", "https://east", "b"]);
+    write_cluster_secret(&mut hub, &key("two"), ["west", "https://west", "a"]);
+    let modes =
+        ["east", "west"].map(|name| hub.value(&ObjectKey::new(Kind::Cluster, "", name))["spec"]["mode"].clone());
+    assert_eq!(json!(modes), json!([null, "Observe"]));
+}
+
+#[test]
 fn a_cluster_keeps_its_group_keys_when_its_secret_changes() {
     let mut hub = Hub::new();
     let (secret, east) = (ObjectKey::new(Kind::Secret, "argocd", "one"), ObjectKey::new(Kind::Cluster, "", "east"));

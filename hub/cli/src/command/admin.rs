@@ -37,6 +37,8 @@ pub(crate) enum Admin {
     /// An import from Argo CD also carries over sync histories and tokens, creates the Namespaces of Applications and the
     /// Cluster in-cluster, and trusts the projects of Applications that manage projects or settings. It prints a warning
     /// for everything that needs an action. To see those first, run `windlass migrate check`.
+    ///
+    /// A repeated import from Argo CD applies only what has changed there, and leaves cut-over clusters alone.
     Import(import::Import),
     /// Show and test notification triggers and templates
     ///

@@ -5,7 +5,7 @@ mod compare;
 mod cutover;
 mod differences;
 pub(crate) mod findings;
-mod fleet;
+pub(crate) mod fleet;
 mod image_updater;
 pub(crate) mod installation;
 pub(crate) mod live;

@@ -18,13 +18,16 @@ use windlass_hub_core::{
 use windlass_model::{
     manifest,
     resource::{
-        AUTO_LABEL_CLUSTER_INFO_LABEL, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, ClusterSecret,
-        IN_CLUSTER_NAME, IN_CLUSTER_SERVER, KUBERNETES_VERSION_LABEL, Kind, SECRET_TYPE_LABEL,
+        AUTO_LABEL_CLUSTER_INFO_LABEL, CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, ClusterMode, ClusterSecret,
+        IN_CLUSTER_NAME, IN_CLUSTER_SERVER, KUBERNETES_VERSION_LABEL, Kind, SECRET_TYPE_LABEL, SETTINGS_CONFIG_MAP,
     },
 };
 
 use crate::secret_mirror::MIRRORED_FROM_ANNOTATION;
 
+/// The key of `argocd-cm` that makes each Cluster that is created from a Secret start in observe mode. During a migration,
+/// Argo CD reads the same Secrets.
+pub const OBSERVE_NEW_CLUSTERS_SETTING: &str = "windlass.observeNewClusters";
 /// The maximum length of a Cluster name, which is an RFC 1123 label.
 const NAME_BYTES_MAX: usize = 63;
 /// Path of the annotation that links a Secret to its Cluster by uid.
@@ -117,7 +120,14 @@ pub fn plan(state: &State, key: &ObjectKey, record: &ObjectRecord, secret: &Clus
         Link::Lost(name, cluster) => (update(name, cluster), cluster.uid.clone()),
         Link::New => {
             let name = object_name(secret);
-            let body = new_cluster(secret).to_string();
+            let mut cluster = new_cluster(secret);
+            let settings = state.object(&state.control_key(Kind::ConfigMap, SETTINGS_CONFIG_MAP));
+            if settings
+                .is_some_and(|it| json::text(&it.value(), &["data", OBSERVE_NEW_CLUSTERS_SETTING]).trim() == "true")
+            {
+                json::set(&mut cluster, &["spec", "mode"], json!(ClusterMode::Observe));
+            }
+            let body = cluster.to_string();
             (Some(Write::Create { key: cluster_key(&name), uid: uid.clone(), body, sealed: None }), uid)
         }
     };

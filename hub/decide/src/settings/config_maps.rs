@@ -82,6 +82,7 @@ pub(super) const KEYS: &[(&str, &[&str])] = &[
     (DELETION_BUDGET_SETTING, &[]),
     (MIRROR_SETTING, &[]),
     (MIRRORED_NAMES_SETTING, &[]),
+    (crate::planner::cluster_secrets::OBSERVE_NEW_CLUSTERS_SETTING, BOOLEANS),
     (QUOTAS_SETTING, &[]),
     (RETENTION_SETTING, &[]),
     (ROUTING_SETTING, &["references", "prefix"]),

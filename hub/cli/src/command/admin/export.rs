@@ -30,6 +30,8 @@ pub(crate) struct Export {
 /// The name of the accounts Secret. It is never exported or imported, because importing it would lock out the importing
 /// user.
 const ACCOUNTS: &str = "windlass-accounts";
+/// The type of the Secrets in which a hub records the imports from Argo CD.
+pub(super) const IMPORT_RECORD_TYPE: &str = "windlass.io/import-record";
 /// The paths of the fields that the hub manages, which are removed from exported objects.
 const HUB_MANAGED_FIELDS: &[&[&str]] = &[
     &["status"],
@@ -88,8 +90,8 @@ pub(super) fn strip(object: &mut Value) {
 }
 
 pub(super) fn is_accounts(object: &Value) -> bool {
-    // Issued tokens and sessions are not valid on any other hub cluster.
-    let is_issued = json::text(object, &["type"]) == "windlass.io/credentials";
+    // Issued tokens and sessions are not valid on any other hub cluster, and neither is the record of imports.
+    let is_issued = ["windlass.io/credentials", IMPORT_RECORD_TYPE].contains(&json::text(object, &["type"]));
     json::text(object, &["kind"]) == Kind::Secret.info().name
         && (is_issued || json::text(object, &["metadata", "name"]) == ACCOUNTS)
 }

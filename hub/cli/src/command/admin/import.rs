@@ -1,33 +1,50 @@
 //! `admin import`: writes the objects of a hub's export, an Argo CD export or a running Argo CD to the hub.
 //!
-//! Invariant: everything in the input is imported, or a warning or an error names it. Repeating an import is harmless.
+//! `plan` decides what happens, and this module carries it out. Invariant: everything in the input is imported, or the output
+//! names it.
 
-mod argo_cd;
+mod clusters;
+mod merge;
 mod objects;
 mod parents;
+mod plan;
+mod record;
+mod rules;
+#[cfg(test)]
+mod tests;
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::Args;
 use serde_json::{Value, json};
-use windlass_decide::settings::kind_of;
-use windlass_formats::json;
 use windlass_model::{manifest, resource::Kind};
 
+use self::{
+    plan::{HubObjects, ImportPlan, ImportRequest, ORDER, SkipReason},
+    record::ImportRecord,
+    rules::{ImportStep, Outcome, shown},
+};
 use super::{
     export::is_accounts,
-    tokens::{ArgoTokens, ImportedTokens},
+    tokens::{ArgoTokens, ImportedTokens, signing_key},
 };
 use crate::{
     args::Global,
     client::{Client, Query, path},
     command::{
         key_group::is_key_group,
-        migrate::{self, installation::Installation, live::ArgoCdFlags},
+        migrate::{
+            self,
+            findings::{self, Support},
+            installation::Installation,
+            live::ArgoCdFlags,
+        },
     },
     failure::Failure,
-    manifest::Manifest,
     output::{Output, clean},
 };
 
@@ -42,12 +59,15 @@ pub(crate) struct Import {
     /// Validate the objects on the hub without storing them
     #[arg(long)]
     dry_run: bool,
-    /// Put the imported Clusters into observe mode, in which their agents do not write
+    /// Put the clusters that the objects can deploy to into observe mode, unless they were cut over
     #[arg(long)]
     observe: bool,
     /// Add the tokens of Argo CD that the hub lacks, even if this installation was imported before
     #[arg(long)]
     add_tokens: bool,
+    /// Discard the changes that were made on the hub to the specs and data of the imported objects, and create deleted ones again
+    #[arg(long)]
+    overwrite: bool,
     /// Delete Applications, ApplicationSets, AppProjects, Rollouts and RolloutPolicies that are not in the file; their
     /// deployed resources stay in the clusters
     #[arg(long)]
@@ -59,35 +79,18 @@ pub(crate) struct Import {
     argocd: ArgoCdFlags,
 }
 
-const PRUNED: [Kind; 5] =
-    [Kind::Application, Kind::ApplicationSet, Kind::AppProject, Kind::Rollout, Kind::RolloutPolicy];
-/// The kinds in the order in which they are imported. Each may depend on those before it, and an ApplicationSet adopts
-/// the Applications that exist.
-const ORDER: [Kind; 10] = [
-    Kind::Namespace,
-    Kind::AppProject,
-    Kind::Secret,
-    Kind::ConfigMap,
-    Kind::Cluster,
-    Kind::PlacementDecision,
-    Kind::RolloutPolicy,
-    Kind::Application,
-    Kind::ApplicationSet,
-    Kind::Rollout,
-];
-
 /// The progress of one import.
 struct Importer<'a> {
     client: &'a Client,
     options: &'a Import,
     /// The namespace of the objects that specify none.
-    namespace: String,
+    namespace: &'a str,
+    hub: &'a HubObjects,
+    plan: &'a ImportPlan,
+    /// The record, unless nothing is recorded.
+    record: Option<ImportRecord>,
     /// The Namespaces that a dry run did not create. The hub cannot validate the objects in them.
     absent_namespaces: BTreeSet<String>,
-    /// The objects in the input, as [`shown`] formats them.
-    kept: BTreeSet<String>,
-    /// The projects whose trust was revoked on the hub.
-    revoked: BTreeSet<String>,
     failures: Vec<String>,
 }
 
@@ -98,55 +101,136 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
     if installation.manifests.is_empty() {
         return Err(Failure::new("the file contains no objects to import").into());
     }
+    let hub = read_hub(&client).await?;
     let is_argo_cd = installation.is_argo_cd();
-    let namespace = match &global.namespace {
-        None if is_argo_cd => client.control_namespace().await?.to_owned(),
-        _ => client.namespace().to_owned(),
+    let namespace =
+        if is_argo_cd && global.namespace.is_none() { hub.control_namespace.as_str() } else { client.namespace() };
+    let mut record = ImportRecord::read(|name| hub.control_object(Kind::Secret, name))?;
+    let request = ImportRequest {
+        installation: &installation,
+        namespace,
+        observe: options.observe,
+        overwrite: options.overwrite,
     };
+    let plan = plan::plan(request, &hub, &record);
+    let is_known = |(step, _): &(ImportStep, Result<Outcome, SkipReason>)| {
+        step.kind == Kind::Application && hub.objects.contains_key(&step.id)
+    };
+    let is_same_installation = plan.steps.iter().any(is_known);
+    record.start(plan.rules.is_unrecorded);
     let mut importer = Importer {
         client: &client,
         options,
         namespace,
+        hub: &hub,
+        plan: &plan,
+        record: (is_argo_cd && !options.dry_run).then_some(record),
         absent_namespaces: BTreeSet::new(),
-        kept: BTreeSet::new(),
-        revoked: parents::revoked_projects(&client).await?,
-        failures: Vec::new(),
-    };
-    let mut manifests = installation.manifests.clone();
-    let tokens = is_argo_cd.then(|| installation.tokens());
-    // The import stores the signing key, so only now can it tell whether an earlier one did.
-    let is_repeated = match &tokens {
-        Some(tokens) => !options.add_tokens && tokens.were_imported(&client).await?,
-        None => false,
+        failures: plan.unknown.clone(),
     };
     if is_argo_cd {
-        argo_cd::add_hub_objects(&importer, &installation, &mut manifests, output).await?;
+        importer.print_settings(&installation, output);
+        // The import replaces the hub's copy of the signing key, which identifies the earlier tokens.
+        if is_same_installation {
+            importer.revoke_tokens_of_replaced_key(&installation, output).await?;
+        }
     }
-    importer.write_all(&installation, manifests, output).await?;
+    Box::pin(importer.write_all(output)).await?;
     if installation.manifests.iter().any(|it| is_key_group(&it.object)) {
         output.print_message("An import adds no cluster to a key group: use `windlass key-group add`.");
     }
-    if let Some(tokens) = tokens {
-        importer.write_tokens(tokens, is_repeated, output).await?;
-        argo_cd::print_findings(&installation, output);
+    if is_argo_cd {
+        importer.write_tokens(&installation, output).await?;
+        print_findings(&installation, output);
+    }
+    for id in &plan.missing {
+        output.line(clean(&format!("{id} is not in the input")))?;
     }
     if !importer.failures.is_empty() {
         return Err(Failure::new(importer.failures.join("\n")).into());
     }
-    if options.prune { prune(&client, options, &importer.kept, output).await } else { Ok(()) }
+    if options.prune { importer.prune(output).await } else { Ok(()) }
+}
+
+/// Reads the objects that the user may list, as the leader has them.
+async fn read_hub(client: &Client) -> Result<HubObjects> {
+    let mut hub =
+        HubObjects { control_namespace: client.control_namespace().await?.to_owned(), ..HubObjects::default() };
+    let strict = client.strict();
+    for kind in ORDER {
+        let objects = match strict.list(kind, None, &Query::default()).await {
+            Err(error) if error.is_forbidden() || error.is_not_found() => Vec::new(),
+            listed => listed?,
+        };
+        hub.objects.extend(objects.into_iter().map(|object| (shown(kind, &object), object)));
+    }
+    Ok(hub)
 }
 
 impl Importer<'_> {
-    /// Imports Argo CD's tokens. If `is_repeated`, it adds none, because the hub may have no record of a token's deletion.
-    async fn write_tokens(&mut self, tokens: ArgoTokens, is_repeated: bool, output: &mut Output) -> Result<()> {
+    fn print_settings(&self, installation: &Installation, output: &mut Output) {
+        let (namespace, rules) = (self.namespace, &self.plan.rules);
+        if let Some(theirs) = installation.namespace.as_deref().filter(|theirs| *theirs != namespace) {
+            output.print_message(format!(
+                "Warning: the objects of Argo CD's namespace {theirs} are imported into {namespace}, but manifests in Git \
+                 may still name {theirs}. To keep them working, import into a new hub with the control namespace {theirs}"
+            ));
+        }
+        for project in installation.projects_to_trust().intersection(&rules.revoked) {
+            output.print_message(format!(
+                "Warning: the project {0} stays untrusted, so its Applications cannot manage projects or settings; to allow \
+                 that again, run `windlass proj trust {0}`",
+                clean(project)
+            ));
+        }
+        for project in &rules.trusted {
+            output.print_message(format!(
+                "the project {0} is trusted to manage projects and settings, as its Applications do in Argo CD; undo this \
+                 with `windlass proj untrust {0}`{1}",
+                clean(project),
+                note(self.options.dry_run)
+            ));
+        }
+    }
+
+    fn stored_signing_key(&self) -> Option<Vec<u8>> {
+        self.hub.control_object(Kind::Secret, "argocd-secret").and_then(signing_key)
+    }
+
+    /// Revokes the imported tokens if Argo CD has another signing key now, because Argo CD rejects them too.
+    async fn revoke_tokens_of_replaced_key(&self, installation: &Installation, output: &mut Output) -> Result<()> {
+        let theirs = installation.find(Kind::Secret, "argocd-secret").and_then(signing_key);
+        let Some(ours) = self.stored_signing_key().filter(|ours| theirs.is_some_and(|theirs| theirs != *ours)) else {
+            return Ok(());
+        };
+        if !self.options.dry_run {
+            let projects = self.hub.of_kind(Kind::AppProject).map(|(_, project)| project);
+            let result = ArgoTokens::revoking_all(ours, projects).import(self.client, self.namespace, true).await;
+            if !result.failures.is_empty() {
+                return Err(Failure::new(result.failures.join("\n")).into());
+            }
+        }
+        output.line(format!("the tokens of Argo CD's previous signing key are revoked{}", note(self.options.dry_run)))
+    }
+
+    /// Imports Argo CD's tokens. A repeated import adds none, because the hub may have no record of a token's deletion.
+    async fn write_tokens(&mut self, installation: &Installation, output: &mut Output) -> Result<()> {
+        let (mut tokens, stored_key) = (installation.tokens(), self.stored_signing_key());
+        if let Some(key) = stored_key.clone().filter(|_| tokens.signing_key().is_none()) {
+            tokens = ArgoTokens::of_roles(key, installation.of_kind(Kind::AppProject));
+        }
+        let is_repeated = !self.options.add_tokens && tokens.signing_key() == stored_key.as_deref();
         let (count, is_dry) = (tokens.count(), self.options.dry_run);
-        let result = if tokens.has_signing_key() && !is_dry {
-            tokens.import(self.client, &self.namespace, is_repeated).await
+        let result = if tokens.signing_key().is_some() && !is_dry {
+            tokens.import(self.client, self.namespace, is_repeated).await
         } else {
             ImportedTokens::default()
         };
-        if count > 0 && is_dry && is_repeated {
-            output.line(format!("{count} tokens listed; none is added without --add-tokens{}", note(is_dry)))?;
+        if is_dry && is_repeated && stored_key.is_some() {
+            output.line(format!(
+                "{count} tokens listed; others are revoked, and none is added without --add-tokens{}",
+                note(is_dry)
+            ))?;
         } else if count > 0 && result.failures.is_empty() {
             let imported = count.saturating_sub(result.skipped + result.withheld.len());
             output.line(format!("{imported} tokens imported{}", note(is_dry)))?;
@@ -168,128 +252,141 @@ impl Importer<'_> {
         Ok(())
     }
 
-    async fn write_all(&mut self, source: &Installation, mut all: Vec<Manifest>, output: &mut Output) -> Result<()> {
-        for Manifest { object, .. } in &mut all {
-            if kind_of(object).is_some_and(|kind| kind.info().namespaced) && manifest::namespace(object).is_empty() {
-                json::set(object, &["metadata", "namespace"], json!(self.namespace));
-            }
+    async fn write_all(&mut self, output: &mut Output) -> Result<()> {
+        let plan = self.plan;
+        let first = plan
+            .steps
+            .iter()
+            .position(|(step, _)| matches!(step.kind, Kind::Application | Kind::ApplicationSet | Kind::Rollout));
+        let (settings, applications) = plan.steps.split_at(first.unwrap_or(plan.steps.len()));
+        // Without a record, the next import would take an interrupted one for that of an earlier Windlass version.
+        self.save_record(output).await?;
+        for (step, effect) in settings {
+            self.write(step, effect, output).await?;
         }
-        if source.is_argo_cd() {
-            argo_cd::keep_reconciling(self, &mut all).await?;
-        }
-        parents::keep_revocations(self, &mut all).await?;
-        let bindable = all.iter().map(|it| &it.object).filter(|it| !self.options.dry_run && parents::is_bindable(it));
-        let bindable: Vec<Value> = bindable.cloned().collect();
-        let namespaces = self.missing_namespaces(&all).await?;
-        all.extend(namespaces);
-        let rank = |kind: Option<Kind>| ORDER.iter().position(|known| Some(*known) == kind);
-        all.sort_by_key(|manifest| rank(kind_of(&manifest.object)));
-        let (settings, applications): (Vec<Manifest>, Vec<Manifest>) =
-            all.into_iter().partition(|manifest| rank(kind_of(&manifest.object)) < rank(Some(Kind::Application)));
-        for manifest in settings {
-            self.write(manifest, output).await?;
-        }
-        if !self.options.dry_run && !argo_cd::prepare_clusters(self, source, output).await? && self.options.observe {
+        self.save_record(output).await?;
+        let problems = if self.options.dry_run { Vec::new() } else { clusters::prepare(self.client, plan).await? };
+        let is_blocked = self.options.observe && !problems.is_empty();
+        self.failures.extend(problems);
+        if is_blocked {
             self.failures.push("no Application was imported, because a cluster is not in observe mode".to_owned());
             return Ok(());
         }
-        for manifest in applications {
-            self.write(manifest, output).await?;
+        for name in &plan.observed {
+            output
+                .line(clean(&format!("windlass.io/Cluster {name} is in observe mode{}", note(self.options.dry_run))))?;
         }
-        parents::bind(self, &bindable).await;
-        Ok(())
+        for (step, effect) in applications {
+            self.write(step, effect, output).await?;
+        }
+        if !self.options.dry_run {
+            self.failures.extend(parents::bind(self.client, plan).await);
+        }
+        self.save_record(output).await
     }
 
-    /// Returns the Namespaces that the objects need, and that neither the input nor the hub has.
-    async fn missing_namespaces(&self, all: &[Manifest]) -> Result<Vec<Manifest>> {
-        let objects = || all.iter().map(|manifest| &manifest.object).filter(|object| kind_of(object).is_some());
-        let mut needed: BTreeSet<&str> = objects().map(manifest::namespace).collect();
-        needed.retain(|name| !name.is_empty() && *name != self.client.namespace());
-        for object in objects().filter(|object| kind_of(object) == Some(Kind::Namespace)) {
-            needed.remove(manifest::name(object));
-        }
-        let mut missing = Vec::new();
-        for name in needed {
-            if self.client.find(&path(Kind::Namespace, None, Some(name))).await?.is_none() {
-                missing.push(added(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})));
+    async fn save_record(&mut self, output: &mut Output) -> Result<()> {
+        let Some(record) = &mut self.record else { return Ok(()) };
+        match record.save(self.client, &self.hub.control_namespace).await {
+            Err(error) if error.is_forbidden() => {
+                output.print_message("Warning: this import is not recorded, because you are not an administrator");
+                self.record = None;
+                Ok(())
             }
+            saved => saved.context("cannot record the import; repeat it when no other import is running"),
         }
-        Ok(missing)
     }
 
-    /// Writes one object. A failure is recorded, and does not stop the import.
-    async fn write(&mut self, Manifest { object, location }: Manifest, output: &mut Output) -> Result<()> {
-        let Some(kind) = kind_of(&object) else {
-            let kind = manifest::kind(&object);
-            self.failures.push(format!("{location}: the hub does not store objects of kind {kind}"));
+    /// Carries out one step. A failure is noted, and does not stop the import.
+    async fn write(
+        &mut self,
+        step: &ImportStep,
+        effect: &Result<Outcome, SkipReason>,
+        output: &mut Output,
+    ) -> Result<()> {
+        let (id, is_dry, rules) = (&step.id, self.options.dry_run, &self.plan.rules);
+        let written = match effect {
+            Err(reason @ SkipReason::Unobserved) => Err(reason.to_string()),
+            Err(reason) => return output.line(clean(&format!("{id} skipped: {reason}"))),
+            Ok(Outcome::Unchanged) => Ok((Outcome::Unchanged, rules.merge(step, self.hub.objects.get(id)).notes)),
+            Ok(outcome) if self.absent_namespaces.contains(manifest::namespace(&step.object)) => {
+                Ok((*outcome, Vec::new()))
+            }
+            Ok(Outcome::Created | Outcome::Updated) => {
+                objects::put(self.client, rules, step, is_dry).await.map_err(|error| format!("{error:#}"))
+            }
+        };
+        let (outcome, notes) = match written {
+            Ok(written) => written,
+            Err(error) => {
+                self.failures.push(format!("{}: {id}: {error}", step.location));
+                return Ok(());
+            }
+        };
+        if is_dry && step.kind == Kind::Namespace && outcome == Outcome::Created {
+            self.absent_namespaces.insert(manifest::name(&step.object).to_owned());
+        }
+        if let Some(record) = &mut self.record {
+            rules.record(step, record);
+        }
+        output.line(format!("{id} {}{}", outcome.verb(), note(is_dry)))?;
+        notes.iter().try_for_each(|it| output.line(clean(&format!("  {} {}", it.field, it.decision.explanation()))))
+    }
+
+    /// Deletes the objects that are not in the input. Their finalizers are removed first, so their deployed resources are kept.
+    async fn prune(&mut self, output: &mut Output) -> Result<()> {
+        let (plan, options) = (self.plan, self.options);
+        let gone = prunable_now(self.client, plan).await?;
+        let question = format!("Are you sure you want to delete {} objects that are not in the file?", gone.len());
+        if !gone.is_empty() && !options.dry_run && !options.yes && !output.confirm(&question)? {
+            output.print_message("cancelled: no objects were deleted");
             return Ok(());
-        };
-        let (shown, is_dry) = (shown(kind, &object), self.options.dry_run);
-        if json::at(&object, &["metadata", "deletionTimestamp"]).is_some_and(|time| !time.is_null()) {
-            return output.line(format!("{shown} skipped: it was being deleted"));
         }
-        let outcome = if self.absent_namespaces.contains(manifest::namespace(&object)) {
-            Ok(objects::Outcome::Created)
-        } else {
-            objects::put(self.client, kind, &object, is_dry).await
-        };
-        match outcome {
-            Ok(outcome) => {
-                if is_dry && kind == Kind::Namespace && outcome == objects::Outcome::Created {
-                    self.absent_namespaces.insert(manifest::name(&object).to_owned());
-                }
-                output.line(format!("{shown} {}{}", outcome.verb(), note(is_dry)))?;
+        for (kind, object) in gone {
+            let address = path(*kind, Some(manifest::namespace(object)), Some(manifest::name(object)));
+            if !options.dry_run {
+                self.client.patch(&address, &json!({"metadata": {"finalizers": null}})).await?;
+                let body = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Orphan"});
+                self.client.delete(&address, &body).await?;
             }
-            Err(error) => self.failures.push(format!("{location}: {shown}: {error:#}")),
+            let id = shown(*kind, object);
+            if let Some(record) = &mut self.record {
+                record.remove(&id);
+            }
+            output.line(format!("{id} pruned{}", note(options.dry_run)))?;
         }
-        self.kept.insert(shown);
-        Ok(())
+        self.save_record(output).await
     }
 }
 
-/// Returns the manifest of an object that is not in the input.
-fn added(object: Value) -> Manifest {
-    Manifest { object, location: "added by the import".to_owned() }
+/// Returns the objects to prune that still exist. The hub deletes Rollouts and generated Applications itself.
+async fn prunable_now<'a>(client: &Client, plan: &'a ImportPlan) -> Result<Vec<&'a (Kind, Value)>> {
+    let mut found = Vec::new();
+    for entry in &plan.prunable {
+        let (kind, object) = entry;
+        if client.find(&path(*kind, Some(manifest::namespace(object)), Some(manifest::name(object)))).await?.is_some() {
+            found.push(entry);
+        }
+    }
+    Ok(found)
 }
 
-/// Deletes the objects that are not in the imported file. Their finalizers are removed first, so their deployed
-/// resources are kept.
-async fn prune(client: &Client, options: &Import, kept: &BTreeSet<String>, output: &mut Output) -> Result<()> {
-    let mut gone = Vec::new();
-    for kind in PRUNED {
-        for object in client.list(kind, None, &Query::default()).await? {
-            let is_default = kind == Kind::AppProject && json::text(&object, &["metadata", "name"]) == "default";
-            if !is_default && !kept.contains(&shown(kind, &object)) {
-                gone.push((kind, object));
-            }
+/// Prints what the user still has to do. Objects with the same finding share one warning.
+fn print_findings(installation: &Installation, output: &mut Output) {
+    let reports = findings::assess(installation);
+    let mut by_message: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for report in &reports {
+        for finding in report.findings.iter().filter(|it| it.result != Support::Works && !it.is_reported_by_hub) {
+            by_message.entry(&finding.message).or_default().push(format!("{} {}", report.kind, report.name));
         }
     }
-    let question = format!("Are you sure you want to delete {} objects that are not in the file?", gone.len());
-    if !gone.is_empty() && !options.dry_run && !options.yes && !output.confirm(&question)? {
-        output.print_message("cancelled: no objects were deleted");
-        return Ok(());
+    for (message, objects) in by_message {
+        let Some((first, others)) = objects.split_first() else { continue };
+        let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        output.print_message(clean(&format!("Warning: {first}{others}: {message}")));
     }
-    for (kind, object) in gone {
-        let text = |field: &str| json::text(&object, &["metadata", field]);
-        let address = path(kind, Some(text("namespace")), Some(text("name")));
-        if !options.dry_run {
-            client.patch(&address, &json!({"metadata": {"finalizers": null}})).await?;
-            let body = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Orphan"});
-            client.delete(&address, &body).await?;
-        }
-        output.line(format!("{} pruned{}", shown(kind, &object), note(options.dry_run)))?;
-    }
-    Ok(())
 }
 
 fn note(dry: bool) -> &'static str {
     if dry { " (dry run)" } else { "" }
-}
-
-/// Formats an object's kind and name as argocd does, such as `argoproj.io/AppProject argocd/p`.
-fn shown(kind: Kind, object: &Value) -> String {
-    let info = kind.info();
-    let text = |field: &str| json::text(object, &["metadata", field]);
-    let place = if text("namespace").is_empty() { text("name").to_owned() } else { crate::view::qualified(object) };
-    format!("{}/{} {place}", info.group, info.name)
 }

@@ -22,6 +22,8 @@ pub(crate) struct ArgoTokens {
     listed: BTreeMap<TokenHolder, BTreeMap<String, Value>>,
     /// The accounts whose tokens the export does not list in a readable form. Their tokens are left as they are.
     unreadable: BTreeSet<String>,
+    /// Whether the export lacks `argocd-secret`, so that the tokens of all accounts are left as they are.
+    omits_accounts: bool,
     /// One message for each group of tokens that cannot be carried over.
     pub(crate) notes: Vec<String>,
 }
@@ -67,20 +69,26 @@ impl ArgoTokens {
         tokens
     }
 
-    pub(crate) const fn has_signing_key(&self) -> bool {
-        !self.signing_key.is_empty()
+    /// Collects the tokens of AppProjects from an export without `argocd-secret`. `signing_key` was imported earlier.
+    pub(crate) fn of_roles<'a>(signing_key: Vec<u8>, projects: impl Iterator<Item = &'a Value>) -> Self {
+        let mut tokens = Self { signing_key, omits_accounts: true, ..Self::default() };
+        projects.for_each(|project| tokens.add_roles(json::text(project, &["metadata", "name"]), project));
+        tokens
+    }
+
+    /// Returns empty lists for all accounts and the roles of `projects`. Importing them revokes the tokens of `signing_key`.
+    pub(crate) fn revoking_all<'a>(signing_key: Vec<u8>, projects: impl Iterator<Item = &'a Value>) -> Self {
+        let mut tokens = Self { omits_accounts: false, ..Self::of_roles(signing_key, projects) };
+        tokens.listed.values_mut().for_each(BTreeMap::clear);
+        tokens
+    }
+
+    pub(crate) fn signing_key(&self) -> Option<&[u8]> {
+        Some(self.signing_key.as_slice()).filter(|key| !key.is_empty())
     }
 
     pub(crate) fn count(&self) -> usize {
         self.listed.values().map(BTreeMap::len).sum()
-    }
-
-    /// Returns whether an earlier import may have registered tokens of this installation, because the hub has its signing key.
-    pub(crate) async fn were_imported(&self, client: &Client) -> anyhow::Result<bool> {
-        match client.find(&client.control_path(Kind::Secret, Some("argocd-secret")).await?).await {
-            Err(error) if error.is_forbidden() => Ok(true),
-            found => Ok(found?.is_some_and(|live| secret_data(&live).get(KEY) == Some(&self.signing_key))),
-        }
     }
 
     /// Makes the hub's imported tokens equal to those of the export, but adds none if `is_repeated`. The hub's projects are in
@@ -89,6 +97,7 @@ impl ArgoTokens {
         let mut result = ImportedTokens::default();
         // The export may not mention an account whose last token was revoked.
         match client.get("/apis/windlass.io/v1alpha1/accounts").await {
+            _ if self.omits_accounts => {}
             Ok(accounts) => {
                 let accounts = accounts.get("items").and_then(Value::as_array).into_iter().flatten();
                 for name in accounts.map(|it| json::text(it, &["name"])).filter(|it| !self.unreadable.contains(*it)) {
@@ -119,7 +128,10 @@ impl ArgoTokens {
                     let ids = counts.get("withheld").and_then(Value::as_array).into_iter().flatten();
                     result.withheld.extend(ids.filter_map(Value::as_str).map(|id| format!("{id} of {name}")));
                 }
-                Err(error) if error.is_not_found() && tokens.is_empty() => {}
+                // The account or role was removed on the hub.
+                Err(error) if error.is_not_found() && (is_repeated || tokens.is_empty()) => {
+                    result.skipped += tokens.len()
+                }
                 Err(error) => result.failures.push(format!("cannot import the tokens of {name}: {error}")),
             }
         }
@@ -168,6 +180,11 @@ impl ArgoTokens {
         let item = json!({"id": id, "issuedAt": issued_at, "expiresAt": expires_at});
         self.listed.entry(holder).or_default().insert(id, item);
     }
+}
+
+/// Returns the key in an `argocd-secret` with which Argo CD signs tokens.
+pub(super) fn signing_key(secret: &Value) -> Option<Vec<u8>> {
+    secret_data(secret).remove(KEY).filter(|key| !key.is_empty())
 }
 
 /// Keeps the passwords that were changed on the hub after an earlier import of the same `argocd-secret`. Both Secrets then

@@ -36,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Cutover {
     #[command(flatten)]
     clusters: ClusterSelection,
-    /// Cut over although Windlass will then sync Applications, or lacks some of Argo CD's
+    /// Cut over although Windlass will then sync Applications or restart Pods, or its Applications differ from Argo CD's
     #[arg(long)]
     allow_differences: bool,
     /// Run the checks without changing anything

@@ -38,6 +38,35 @@ pub(super) fn of_manifests(application: &Value, argo: Vec<Value>, hub: Vec<Value
     keys.into_iter().filter_map(describe).collect()
 }
 
+/// Returns the fields in which the specs of two Applications differ, or `None` if they have the same meaning.
+pub(super) fn of_specs(argo: &Value, hub: &Value) -> Option<String> {
+    let [theirs, ours] = [argo, hub].map(|application| {
+        let mut spec = application.get("spec").cloned().unwrap_or_default();
+        json::set(&mut spec, &["project"], json!(windlass_model::application::project(application)));
+        drop_defaults(&mut spec);
+        spec
+    });
+    let mut fields = Vec::new();
+    differing_fields("spec", &theirs, &ours, &mut fields);
+    fields.truncate(FIELDS_SHOWN_MAX);
+    (!fields.is_empty()).then(|| fields.join(", "))
+}
+
+/// Removes the empty and false fields that Argo CD omits when it writes a spec, except where they have a meaning.
+fn drop_defaults(value: &mut Value) {
+    if let Value::Array(items) = value {
+        items.iter_mut().for_each(drop_defaults);
+    } else if let Value::Object(fields) = value {
+        fields.retain(|name, value| {
+            if name != "valuesObject" {
+                drop_defaults(value);
+            }
+            let is_empty = [json!(false), json!(""), json!([]), json!({})].contains(value);
+            !value.is_null() && (!is_empty || ["automated", "enabled", "plugin"].contains(&name.as_str()))
+        });
+    }
+}
+
 fn by_key(manifests: Vec<Value>, namespace: &str) -> BTreeMap<ResourceKey, Value> {
     let mut found = BTreeMap::new();
     for mut object in manifests.into_iter().filter(Value::is_object) {
@@ -104,6 +133,16 @@ mod tests {
         assert!(compare(argo.clone(), hub.clone()).ends_with("differs in .data.key"));
         json::set(&mut hub, &["stringData", "key"], json!("++++++++"));
         assert_eq!(compare(argo, hub), "");
+    }
+
+    #[test]
+    fn specs_differ_only_in_fields_that_have_an_effect() {
+        let compare = |theirs: Value, ours: Value| of_specs(&json!({"spec": theirs}), &json!({"spec": ours}));
+        let automated = |fields: Value| json!({"syncPolicy": {"automated": fields}});
+        assert_eq!(compare(json!({"project": "default"}), json!({"source": {"directory": {"recurse": false}}})), None);
+        assert_eq!(compare(automated(json!({})), automated(json!({"prune": false}))), None);
+        assert_eq!(compare(json!({}), automated(json!({}))).as_deref(), Some("spec.syncPolicy"));
+        assert!(compare(automated(json!({"enabled": false})), automated(json!({}))).is_some());
     }
 
     #[test]

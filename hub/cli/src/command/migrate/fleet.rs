@@ -30,8 +30,8 @@ pub(super) struct ClusterSelection {
 }
 
 /// The selected Clusters, and all Applications of the hub.
-pub(super) struct Fleet {
-    pub(super) clusters: BTreeMap<String, Value>,
+pub(crate) struct Fleet {
+    pub(crate) clusters: BTreeMap<String, Value>,
     pub(super) applications: Vec<Value>,
     destinations: Destinations,
 }
@@ -64,17 +64,17 @@ impl Fleet {
         Ok(fleet)
     }
 
-    pub(super) fn new(clusters: Vec<Value>, applications: Vec<Value>) -> Self {
+    pub(crate) fn new(clusters: Vec<Value>, applications: Vec<Value>) -> Self {
         let destinations = Destinations::new(clusters.iter().map(ClusterEntry::of_object));
         Self { clusters: by_name(clusters), applications, destinations }
     }
 
     /// Returns the name of the Cluster that an Application deploys to, if the hub has that Cluster.
-    pub(super) fn cluster_of(&self, application: &Value) -> Option<String> {
+    pub(crate) fn cluster_of(&self, application: &Value) -> Option<String> {
         self.resolve(&Destination::deserialize(json::at(application, &["spec", "destination"])?).ok()?)
     }
 
-    pub(super) fn resolve(&self, destination: &Destination) -> Option<String> {
+    pub(crate) fn resolve(&self, destination: &Destination) -> Option<String> {
         self.destinations.resolve(destination).ok().map(|resolved| resolved.name)
     }
 

@@ -57,10 +57,22 @@ pub(crate) struct Installation {
 }
 
 impl Installation {
+    /// Creates an installation. The objects of Argo CD get the form of its export, however they were saved.
     pub(crate) fn new(manifests: Vec<Manifest>, namespace: Option<&str>) -> Self {
-        let mut reported = manifests.iter().map(|it| json::text(&it.object, &["status", "controllerNamespace"]));
-        let namespace = namespace.or_else(|| reported.find(|namespace| !namespace.is_empty())).map(str::to_owned);
-        Self { manifests, namespace, ..Self::default() }
+        let objects = || manifests.iter().map(|it| &it.object);
+        let reported = objects().map(|it| json::text(it, &["status", "controllerNamespace"]));
+        let settings = objects().filter(|it| manifest::name(it) == SETTINGS_CONFIG_MAP).map(manifest::namespace);
+        let namespace = namespace.or_else(|| reported.chain(settings).find(|it| !it.is_empty())).map(str::to_owned);
+        let mut installation = Self { manifests, namespace, ..Self::default() };
+        if installation.is_argo_cd() {
+            let own = installation.control_namespace().to_owned();
+            for Manifest { object, .. } in &mut installation.manifests {
+                if manifest::namespace(object) == own {
+                    json::remove(object, &["metadata", "namespace"]);
+                }
+            }
+        }
+        installation
     }
 
     /// Reads an export from a file, or from standard input for `-`.
@@ -105,10 +117,16 @@ impl Installation {
         self.of_kind(kind).find(|object| manifest::name(object) == name && self.is_own(manifest::namespace(object)))
     }
 
-    /// Returns whether the objects come from Argo CD. A hub's export specifies the namespace of every object.
+    /// Returns whether the objects come from Argo CD. A hub's export specifies the namespace of every object, contains
+    /// its Namespaces, and has no field that a server manages.
     pub(crate) fn is_argo_cd(&self) -> bool {
         let is_namespaced = |object: &Value| kind_of(object).is_some_and(|kind| kind.info().namespaced);
+        let is_native = |object: &Value| kind_of(object).is_some_and(|kind| kind.info().group == "windlass.io");
+        let is_served = |it: &Value| it.get("status").is_some() || json::at(it, &["metadata", "uid"]).is_some();
+        let has_secret = || self.find(Kind::Secret, "argocd-secret").is_some();
         self.objects().any(|object| is_namespaced(object) && manifest::namespace(object).is_empty())
+            || (!self.objects().any(is_native)
+                && (self.objects().any(is_served) || (has_secret() && self.of_kind(Kind::Namespace).next().is_none())))
     }
 
     pub(crate) fn control_namespace(&self) -> &str {
@@ -151,7 +169,14 @@ impl Installation {
                             && manifest::kind(child) == kind
                             && manifest::namespace(child) == namespace
                     });
-                    children.any(|child| projects_of(child) != [application::project(parent)])
+                    let is_parent = |it: &Value| {
+                        json::text(it, &["kind"]) == "Application"
+                            && json::text(it, &["name"]) == manifest::name(parent)
+                    };
+                    // A parent that contains itself, directly or through its child, needs trust too.
+                    children.any(|child| {
+                        projects_of(child) != [application::project(parent)] || resources(child).any(is_parent)
+                    })
                 }
                 _ => false,
             }
@@ -191,7 +216,7 @@ impl Installation {
 }
 
 /// Returns the resources that Argo CD lists in an Application's status.
-pub(super) fn resources(application: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn resources(application: &Value) -> impl Iterator<Item = &Value> {
     view::items(application, &["status", "resources"])
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: a cluster is ready only if Argo CD reconciles none of its Applications, and the agent would start no sync.
 //! A sync is the only thing that runs a hook or changes a workload.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_formats::{json, semver::Version};
@@ -16,6 +16,7 @@ use windlass_model::{
     views::ClusterRef,
 };
 
+use super::{differences::of_specs, installation::resources};
 use crate::view::{self, Policy};
 
 /// The first version of Argo CD that obeys `skip-reconcile` on a cluster Secret.
@@ -114,9 +115,23 @@ impl ClusterView<'_> {
 
     /// Returns the reasons why the cutover would change the cluster, or leave an Application unmanaged.
     pub(super) fn differences(&self) -> Vec<String> {
-        let names: BTreeSet<String> = self.on_hub.iter().map(|it| view::qualified(it)).collect();
-        let missing = self.in_argo.iter().map(|it| view::qualified(it)).filter(|name| !names.contains(name));
-        let mut found: Vec<String> = missing.map(|name| format!("only Argo CD deploys {name} to it")).collect();
+        let on_hub: BTreeMap<String, &Value> = self.on_hub.iter().map(|it| (view::qualified(it), *it)).collect();
+        let mut found = Vec::new();
+        for theirs in self.in_argo {
+            let name = view::qualified(theirs);
+            let Some(ours) = on_hub.get(&name) else {
+                found.push(format!("only Argo CD deploys {name} to it"));
+                continue;
+            };
+            found.extend(of_specs(theirs, ours).map(|fields| {
+                format!(
+                    "{name}: {fields} differs from Argo CD; repeat the import, or change the Application on the hub"
+                )
+            }));
+            found.extend(renamed_secret(theirs, ours).map(|secret| {
+                format!("{name}: the Secret {secret} gets another hash suffix, so the next sync restarts the Pods that use it")
+            }));
+        }
         for application in self.on_hub {
             found.extend(pending_change(application).map(|why| format!("{}: {why}", view::qualified(application))));
         }
@@ -127,6 +142,25 @@ impl ClusterView<'_> {
 /// Returns whether the agent of a Cluster has reported that it only observes.
 pub(super) fn is_observing(cluster: &Value) -> bool {
     ClusterRef::new(cluster).status().facts().is_observing()
+}
+
+/// Returns a name without the hash that Kustomize has appended, or `None` if it has none.
+pub(super) fn without_hash(name: &str) -> Option<&str> {
+    let (stem, hash) = name.rsplit_once('-')?;
+    (hash.len() == 10 && hash.chars().all(|it| "2456789bcdfghkmt".contains(it))).then_some(stem)
+}
+
+/// Returns a Secret of Argo CD that the hub renders with another hash. The hub computes the hash of a ksops Secret from its
+/// encrypted values.
+fn renamed_secret<'a>(theirs: &'a Value, ours: &'a Value) -> Option<&'a str> {
+    let [theirs, ours] = [theirs, ours].map(|application| {
+        let is_wanted = |it: &&Value| {
+            json::text(it, &["kind"]) == "Secret" && it.get("requiresPruning") != Some(&Value::Bool(true))
+        };
+        resources(application).filter(is_wanted).map(|it| json::text(it, &["name"])).collect::<BTreeSet<&str>>()
+    });
+    let new: BTreeSet<&str> = ours.difference(&theirs).copied().filter_map(without_hash).collect();
+    theirs.difference(&ours).copied().find(|name| without_hash(name).is_some_and(|stem| new.contains(stem)))
 }
 
 fn pending_change(application: &Value) -> Option<String> {
@@ -170,13 +204,35 @@ mod tests {
     }
 
     #[test]
+    fn another_spec_or_a_renamed_secret_is_a_difference_without_automated_sync() {
+        let application = |path: &str, secret: &str| {
+            json!({"metadata": {"name": "a"}, "spec": {"source": {"path": path}},
+                "status": {"resources": [{"kind": "Secret", "name": secret}]}})
+        };
+        let argo = application("web", "db-2456789bcd");
+        for (path, secret, count) in
+            [("web", "db-2456789bcd", 0), ("old", "db-2456789bcd", 1), ("web", "db-fghkmt2456", 1)]
+        {
+            let (hub, controllers) = (application(path, secret), Controllers::Stopped);
+            let view = ClusterView {
+                cluster: &Value::Null,
+                on_hub: &[&hub],
+                in_argo: &[&argo],
+                is_paused_in_argo: true,
+                controllers,
+            };
+            assert_eq!(view.differences().len(), count, "{path} {secret}");
+        }
+    }
+
+    #[test]
     fn a_cluster_is_ready_only_if_argo_cd_has_stopped_and_no_sync_would_start() {
         let cluster = json!({"status": {"phase": "Connected", "facts": {OBSERVING_FACT: true}}});
         for case in 0..32_u8 {
             let [is_skipped, is_paused_in_argo, is_old, is_synced, is_automated] =
                 [0, 1, 2, 3, 4].map(|bit| (case >> bit) & 1 == 1);
-            let argo =
-                json!({"metadata": {"name": "a", "annotations": {SKIP_RECONCILE_ANNOTATION: is_skipped.to_string()}}});
+            let argo = json!({"metadata": {"name": "a", "annotations": {SKIP_RECONCILE_ANNOTATION: is_skipped.to_string()}},
+                "spec": {"syncPolicy": {"automated": {"enabled": is_automated}}}});
             let hub = json!({"metadata": {"name": "a"}, "spec": {"syncPolicy": {"automated": {"enabled": is_automated}}},
                 "status": {"sync": {"status": if is_synced { "Synced" } else { "OutOfSync" }}}});
             let controllers = if is_old { Controllers::Old } else { Controllers::Current };

@@ -1,53 +1,32 @@
 //! Writes one imported object to the hub, with the sync history of an Application.
 
 use serde_json::{Value, json};
-use windlass_decide::{access::ADOPTION_ANNOTATION, adoption::ADMINISTRATOR_SPEC};
 use windlass_formats::json;
-use windlass_hub_core::app_of_apps::{PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION};
-use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
+use windlass_model::{application_status::ApplicationStatus, manifest};
 
-use crate::{
-    client::{ApiError, Client, path},
-    command::{
-        admin::{export::strip, tokens::keep_newer_passwords},
-        key_group::keep_membership,
-    },
-    view,
+use super::{
+    merge::FieldNote,
+    rules::{HubRules, ImportStep, MergedObject, Outcome},
 };
+use crate::client::{ApiError, Client, path};
 
 /// The number of attempts to write an object that the hub changes at the same time.
 const ATTEMPTS_MAX: usize = 10;
-const OWNERS: [&str; 2] = ["metadata", "ownerReferences"];
-const BINDING: [&str; 3] = ["metadata", "annotations", PARENT_ANNOTATION];
 
-/// The effect of importing an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
-    Created,
-    Updated,
-    Unchanged,
-}
-
-impl Outcome {
-    pub(super) const fn verb(self) -> &'static str {
-        match self {
-            Self::Created => "created",
-            Self::Updated => "updated",
-            Self::Unchanged => "unchanged",
-        }
+/// Merges a step into the hub's current object, which may be newer than the one in the plan.
+pub(super) async fn put(
+    client: &Client,
+    rules: &HubRules,
+    step: &ImportStep,
+    is_dry: bool,
+) -> Result<(Outcome, Vec<FieldNote>), ApiError> {
+    let address = path(step.kind, Some(manifest::namespace(&step.object)), Some(manifest::name(&step.object)));
+    let (outcome, notes) = with_retries(|| put_once(client, rules, step, &address, is_dry)).await?;
+    if step.history().is_empty() || (is_dry && outcome == Outcome::Created) {
+        return Ok((outcome, notes));
     }
-}
-
-/// Creates the object, or replaces the hub's object if it differs.
-pub(super) async fn put(client: &Client, kind: Kind, object: &Value, is_dry: bool) -> Result<Outcome, ApiError> {
-    let address = path(kind, Some(manifest::namespace(object)), Some(manifest::name(object)));
-    let outcome = with_retries(|| put_once(client, kind, &address, object, is_dry)).await?;
-    let history = ApplicationStatus::of(object).history();
-    if kind != Kind::Application || history.is_empty() || is_dry {
-        return Ok(outcome);
-    }
-    let is_written = with_retries(|| put_history(client, &address, history)).await?;
-    Ok(if is_written && outcome == Outcome::Unchanged { Outcome::Updated } else { outcome })
+    let is_written = with_retries(|| put_history(client, &address, step.history(), is_dry)).await?;
+    Ok((if is_written && outcome == Outcome::Unchanged { Outcome::Updated } else { outcome }, notes))
 }
 
 async fn with_retries<T, F: Future<Output = Result<T, ApiError>>>(attempt: impl Fn() -> F) -> Result<T, ApiError> {
@@ -62,54 +41,39 @@ async fn with_retries<T, F: Future<Output = Result<T, ApiError>>>(attempt: impl 
 
 async fn put_once(
     client: &Client,
-    kind: Kind,
+    rules: &HubRules,
+    step: &ImportStep,
     address: &str,
-    exported: &Value,
     is_dry: bool,
-) -> Result<Outcome, ApiError> {
-    let mut object = exported.clone();
-    strip(&mut object);
-    // A binding names a UID, which differs on each hub.
-    json::remove(&mut object, &BINDING);
-    // The UID of an ApplicationSet differs on each hub, and the hub deletes an object whose owner does not exist.
-    if view::items(&object, &OWNERS).any(|owner| json::text(owner, &["kind"]) == "ApplicationSet") {
-        json::remove(&mut object, &OWNERS);
-    }
+) -> Result<(Outcome, Vec<FieldNote>), ApiError> {
     let query = if is_dry { "?dryRun=All" } else { "" };
     let live = client.find(address).await?;
-    keep_membership(kind, &mut object, live.as_ref());
-    let Some(live) = live else {
-        client.create(&format!("{}{query}", path(kind, Some(manifest::namespace(&object)), None)), &object).await?;
-        return Ok(Outcome::Created);
-    };
-    let limits = [ADMINISTRATOR_SPEC, ADOPTION_ANNOTATION, PARENT_PROJECT_ANNOTATION];
-    let limits = limits.map(|annotation| ["metadata", "annotations", annotation]);
-    for field in [&OWNERS[..], &BINDING[..]].into_iter().chain(limits.iter().map(|field| &field[..])) {
-        if let (None, Some(value)) = (json::at(&object, field), json::at(&live, field)) {
-            json::set(&mut object, field, value.clone());
+    let MergedObject { mut object, outcome, notes } = rules.merge(step, live.as_ref());
+    match live {
+        None => {
+            let collection = path(step.kind, Some(manifest::namespace(&object)), None);
+            client.create(&format!("{collection}{query}"), &object).await?;
+        }
+        Some(_) if outcome == Outcome::Unchanged => {}
+        Some(live) => {
+            for field in [&["metadata", "resourceVersion"][..], &["status"][..], &["operation"][..]] {
+                if let Some(value) = json::at(&live, field) {
+                    json::set(&mut object, field, value.clone());
+                }
+            }
+            client.replace(&format!("{address}{query}"), &object).await?;
         }
     }
-    if kind == Kind::Secret && manifest::name(&object) == "argocd-secret" {
-        keep_newer_passwords(&mut object, &live);
-    }
-    let mut bare = live.clone();
-    strip(&mut bare);
-    if bare == object {
-        return Ok(Outcome::Unchanged);
-    }
-    for field in [&["metadata", "resourceVersion"][..], &["status"][..], &["operation"][..]] {
-        if let Some(value) = json::at(&live, field) {
-            json::set(&mut object, field, value.clone());
-        }
-    }
-    client.replace(&format!("{address}{query}"), &object).await?;
-    Ok(Outcome::Updated)
+    Ok((outcome, notes))
 }
 
 /// Adds imported entries to an Application's history. Returns whether the history has changed.
-async fn put_history(client: &Client, address: &str, imported: &[Value]) -> Result<bool, ApiError> {
+async fn put_history(client: &Client, address: &str, imported: &[Value], is_dry: bool) -> Result<bool, ApiError> {
     let live = client.get(address).await?;
     let Some(history) = merged_history(imported, ApplicationStatus::of(&live).history()) else { return Ok(false) };
+    if is_dry {
+        return Ok(true);
+    }
     let version = json::text(&live, &["metadata", "resourceVersion"]);
     let patch = json!({"metadata": {"resourceVersion": version}, "status": {"history": history}});
     client.patch_without_response(&format!("{address}/status"), &patch).await.map(|()| true)
@@ -117,7 +81,7 @@ async fn put_history(client: &Client, address: &str, imported: &[Value]) -> Resu
 
 /// Returns the entries of both histories in the order of their deployment, with increasing IDs. Returns `None` if the
 /// hub already has the newest imported entry.
-fn merged_history(imported: &[Value], live: &[Value]) -> Option<Vec<Value>> {
+pub(super) fn merged_history(imported: &[Value], live: &[Value]) -> Option<Vec<Value>> {
     let is_in = |list: &[Value], entry: &Value| {
         let is_same = |other: &Value| ["deployedAt", "revision"].iter().all(|it| other.get(it) == entry.get(it));
         list.iter().any(is_same)

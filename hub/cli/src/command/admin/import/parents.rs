@@ -6,63 +6,31 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use windlass_decide::{access::GRANT_ANNOTATIONS, settings::kind_of};
 use windlass_formats::json;
 use windlass_hub_core::app_of_apps::{
     BOUND_KINDS, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION, TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, binding,
     is_hub_setting, tracker, trusted_in,
 };
-use windlass_model::{
-    application, manifest,
-    resource::{Kind, SETTINGS_CONFIG_MAP},
-};
+use windlass_model::{application, manifest, resource::Kind};
 
-use super::{Importer, shown};
-use crate::{
-    client::{Client, path},
-    manifest::Manifest,
+use super::{
+    plan::ImportPlan,
+    rules::{ImportStep, shown_name},
 };
+use crate::client::{Client, path};
 
 /// Returns the projects whose trust was revoked on the hub and has not been granted again.
-pub(super) async fn revoked_projects(client: &Client) -> Result<BTreeSet<String>> {
-    let settings = match client.find(&client.control_path(Kind::ConfigMap, Some(SETTINGS_CONFIG_MAP)).await?).await {
-        // A user who may not read the settings cannot grant anything either.
-        Err(error) if error.is_forbidden() => None,
-        found => found?,
-    };
-    let settings = settings.unwrap_or_default();
-    let [revoked, trusted] = [UNTRUSTED_PROJECTS, TRUSTED_PROJECTS].map(|key| listed(&settings, key));
-    Ok(&revoked - &trusted)
+pub(super) fn revoked_projects(settings: &Value) -> BTreeSet<String> {
+    &listed(settings, UNTRUSTED_PROJECTS) - &listed(settings, TRUSTED_PROJECTS)
 }
 
-fn listed(settings: &Value, key: &str) -> BTreeSet<String> {
+pub(super) fn listed(settings: &Value, key: &str) -> BTreeSet<String> {
     trusted_in(json::text(settings, &["data", key])).into_iter().map(str::to_owned).collect()
 }
 
-/// Removes the revoked projects from the imported `argocd-cm`, and keeps the grants that they have on the hub.
-pub(super) async fn keep_revocations(importer: &Importer<'_>, manifests: &mut [Manifest]) -> Result<()> {
-    let (client, revoked) = (importer.client, &importer.revoked);
-    let control = client.control_namespace().await?;
-    for Manifest { object, .. } in manifests.iter_mut().filter(|it| manifest::namespace(&it.object) == control) {
-        let (kind, name) = (kind_of(object), manifest::name(object).to_owned());
-        if kind == Some(Kind::ConfigMap) && name == SETTINGS_CONFIG_MAP {
-            revoke_in(object, revoked);
-        } else if kind == Some(Kind::AppProject) && revoked.contains(&name) {
-            let live = client.find(&path(Kind::AppProject, Some(control), Some(&name))).await?.unwrap_or_default();
-            for annotation in GRANT_ANNOTATIONS {
-                let field = ["metadata", "annotations", annotation];
-                match json::at(&live, &field) {
-                    Some(value) => json::set(object, &field, value.clone()),
-                    None => drop(json::remove(object, &field)),
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-fn revoke_in(settings: &mut Value, revoked: &BTreeSet<String>) {
-    if revoked.is_empty() {
+/// Makes an `argocd-cm` list the revoked projects as untrusted.
+pub(super) fn revoke_in(settings: &mut Value, revoked: &BTreeSet<String>) {
+    if revoked.is_subset(&revoked_projects(settings)) {
         return;
     }
     let trusted = &listed(settings, TRUSTED_PROJECTS) - revoked;
@@ -76,38 +44,37 @@ fn revoke_in(settings: &mut Value, revoked: &BTreeSet<String>) {
 }
 
 /// Binds the imported objects to the imported parents that track them. An object that is already bound keeps its parent.
-pub(super) async fn bind(importer: &mut Importer<'_>, objects: &[Value]) {
-    for object in objects {
-        if let Err(error) = bind_one(importer, object).await {
-            let name = manifest::name(object);
-            importer.failures.push(format!("cannot bind {name} to its parent Application: {error:#}"));
+/// Returns one message for each failure.
+pub(super) async fn bind(client: &Client, plan: &ImportPlan) -> Vec<String> {
+    let steps: Vec<&ImportStep> =
+        plan.steps.iter().filter(|(_, effect)| effect.is_ok()).map(|(step, _)| step).collect();
+    let imported: BTreeSet<&str> = steps.iter().map(|step| step.id.as_str()).collect();
+    let mut failures = Vec::new();
+    for step in steps.into_iter().filter(|step| is_bindable(step)) {
+        if let Err(error) = bind_one(client, plan, &imported, step).await {
+            let name = manifest::name(&step.object);
+            failures.push(format!("cannot bind {name} to its parent Application: {error:#}"));
         }
     }
+    failures
 }
 
-/// Returns whether an imported object may need a binding.
-pub(super) fn is_bindable(object: &Value) -> bool {
-    kind_of(object).is_some_and(|kind| {
-        BOUND_KINDS.contains(&kind)
-            && manifest::annotation(object, manifest::TRACKING_ANNOTATION).is_some()
-            && !(matches!(kind, Kind::ConfigMap | Kind::Secret) && is_hub_setting(manifest::name(object)))
-    })
+fn is_bindable(step: &ImportStep) -> bool {
+    BOUND_KINDS.contains(&step.kind)
+        && !(matches!(step.kind, Kind::ConfigMap | Kind::Secret) && is_hub_setting(manifest::name(&step.object)))
 }
 
-async fn bind_one(importer: &Importer<'_>, object: &Value) -> Result<()> {
-    let client = importer.client;
-    let (Some(kind), Some(name)) = (kind_of(object), tracker(client.control_namespace().await?, object)) else {
-        return Ok(());
-    };
-    let stub = json!({"metadata": {"namespace": name.namespace, "name": name.name}});
-    if !importer.kept.contains(&shown(Kind::Application, &stub)) {
+async fn bind_one(client: &Client, plan: &ImportPlan, imported: &BTreeSet<&str>, step: &ImportStep) -> Result<()> {
+    let (kind, object) = (step.kind, &step.object);
+    let Some(name) = tracker(client.control_namespace().await?, object) else { return Ok(()) };
+    if !imported.contains(shown_name(Kind::Application, &name.namespace, &name.name).as_str()) {
         return Ok(());
     }
     let address = path(kind, Some(manifest::namespace(object)), Some(manifest::name(object)));
     let parent = client.find(&path(Kind::Application, Some(&name.namespace), Some(&name.name))).await?;
     let (Some(parent), Some(live)) = (parent, client.find(&address).await?) else { return Ok(()) };
     // The binding of an ApplicationSet only restricts it.
-    let is_revoked = kind != Kind::ApplicationSet && importer.revoked.contains(application::project(&parent));
+    let is_revoked = kind != Kind::ApplicationSet && plan.rules.revoked.contains(application::project(&parent));
     if is_revoked || manifest::annotation(&live, PARENT_ANNOTATION).is_some() {
         return Ok(());
     }

@@ -1,0 +1,218 @@
+//! Tests of the import's plan, with generated changes on both sides.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use windlass_decide::settings::kind_of;
+use windlass_formats::json;
+use windlass_test_support::Random;
+
+use super::{
+    plan::{HubObjects, ImportPlan, ImportRequest, SkipReason, plan},
+    record::ImportRecord,
+    rules::{Outcome, shown},
+};
+use crate::{command::migrate::installation::Installation, manifest::Manifest};
+
+const PROJECT: &str = "argoproj.io/AppProject argocd/shop";
+const SETTINGS: &str = "/ConfigMap argocd/argocd-cm";
+/// The number of places in which [`objects`] stores an entry.
+const PLACES: usize = 6;
+
+/// A place, and the name of an entry in it.
+type Entries = BTreeSet<(usize, String)>;
+
+fn object(kind: &str, name: &str, field: &str, content: Value) -> Value {
+    let version = match kind {
+        "ConfigMap" | "Secret" => "v1",
+        "Cluster" => "windlass.io/v1alpha1",
+        _ => "argoproj.io/v1alpha1",
+    };
+    json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, field: content})
+}
+
+fn application(name: &str, cluster: &str, path: &str) -> Value {
+    object("Application", name, "spec", json!({"destination": {"name": cluster}, "source": {"path": path}}))
+}
+
+/// Returns an installation that has each entry as a role, a repository, an annotation, a policy, an account or a group.
+fn objects(entries: &Entries) -> Vec<Value> {
+    let names = |place: usize| entries.iter().filter(move |it| it.0 == place).map(|it| it.1.clone());
+    let fixed = json!({"name": "fixed", "groups": Vec::from_iter(names(5))});
+    let roles: Vec<Value> = names(0).map(|name| json!({"name": name})).chain([fixed]).collect();
+    let mut project =
+        object("AppProject", "shop", "spec", json!({"roles": roles, "sourceRepos": Vec::from_iter(names(1))}));
+    names(2).for_each(|name| json::set(&mut project, &["metadata", "annotations", name.as_str()], json!("yes")));
+    let policy: String = names(3).map(|name| ["g, ", name.as_str(), ", role:admin\n"].concat()).collect();
+    let accounts = Value::Object(names(4).map(|name| (format!("accounts.{name}"), json!("apiKey"))).collect());
+    vec![
+        project,
+        object("ConfigMap", "argocd-rbac-cm", "data", json!({"policy.csv": policy})),
+        object("ConfigMap", "argocd-cm", "data", accounts),
+        object("Secret", "argocd-secret", "data", json!({"server.secretkey": "a2V5"})),
+    ]
+}
+
+#[derive(Clone)]
+struct FakeHub {
+    hub: HubObjects,
+    record: ImportRecord,
+}
+
+impl FakeHub {
+    fn new(objects: Vec<Value>) -> Self {
+        let hub = HubObjects { control_namespace: "argocd".to_owned(), ..HubObjects::default() };
+        let mut fake = Self { hub, record: ImportRecord::default() };
+        fake.store(objects);
+        fake
+    }
+
+    fn store(&mut self, objects: Vec<Value>) {
+        for mut object in objects {
+            let kind = kind_of(&object).unwrap();
+            if kind.info().namespaced {
+                json::set(&mut object, &["metadata", "namespace"], json!("argocd"));
+            }
+            self.hub.objects.insert(shown(kind, &object), object);
+        }
+    }
+
+    fn import(&mut self, objects: Vec<Value>, observe: bool) -> ImportPlan {
+        let manifests = objects.into_iter().map(|object| Manifest { object, location: String::new() }).collect();
+        let installation = Installation::new(manifests, None);
+        let request = ImportRequest { installation: &installation, namespace: "argocd", observe, overwrite: false };
+        let plan = plan(request, &self.hub, &self.record);
+        self.record.start(plan.rules.is_unrecorded);
+        for (step, effect) in plan.steps.iter().filter(|(_, effect)| effect.is_ok()) {
+            let merged = plan.rules.merge(step, self.hub.objects.get(&step.id));
+            assert_eq!(*effect, Ok(merged.outcome), "the plan differs from the write of {}", step.id);
+            self.hub.objects.insert(step.id.clone(), merged.object);
+            plan.rules.record(step, &mut self.record);
+        }
+        plan
+    }
+
+    /// Returns the entries among `all` that the hub has. Each name belongs to one place.
+    fn entries(&self, all: &Entries) -> Entries {
+        let text = json!(self.hub.objects).to_string();
+        all.iter().filter(|(_, name)| text.contains(name.as_str())).cloned().collect()
+    }
+}
+
+fn all_entries() -> Entries {
+    (0..PLACES).flat_map(|place| (0..4).map(move |number| (place, format!("entry-{place}-{number}")))).collect()
+}
+
+fn toggled(entries: &Entries, random: &mut Random, percent: usize) -> Entries {
+    entries ^ &all_entries().into_iter().filter(|_| random.chance(percent)).collect::<Entries>()
+}
+
+fn effect_on(plan: &ImportPlan, name: &str) -> Result<Outcome, SkipReason> {
+    plan.steps.iter().find(|(step, _)| step.id.ends_with(name)).unwrap().1.clone()
+}
+
+#[test]
+fn each_side_keeps_its_additions_and_removals_and_a_repetition_changes_nothing() {
+    for seed in 0..100 {
+        let (mut random, mut fake) = (Random::new(seed), FakeHub::new(Vec::new()));
+        let (mut last, mut expected) = (Entries::new(), Entries::new());
+        for round in 0..4 {
+            let input = toggled(&last, &mut random, 30);
+            fake.import(objects(&input), true);
+            expected = &(&expected - &(&last - &input)) | &(&input - &last);
+            assert_eq!(fake.entries(&all_entries()), expected, "seed {seed}, round {round}");
+
+            expected = toggled(&expected, &mut random, 20);
+            fake.store(objects(&expected));
+            let before = fake.hub.clone();
+            let repeated = fake.import(objects(&input), true);
+            assert!(repeated.steps.iter().all(|(_, effect)| *effect == Ok(Outcome::Unchanged)), "seed {seed}");
+            assert_eq!(fake.hub, before, "seed {seed}, round {round}");
+            last = input;
+        }
+    }
+}
+
+#[test]
+fn without_a_record_only_the_permissions_of_both_sides_remain() {
+    for seed in 0..100 {
+        let mut random = Random::new(seed);
+        let [on_hub, input] = [(); 2].map(|()| toggled(&Entries::new(), &mut random, 60));
+        let mut fake = FakeHub::new(objects(&on_hub));
+        let annotations = (&on_hub | &input).into_iter().filter(|(place, _)| *place == 2);
+        let expected: Entries = (&on_hub & &input).into_iter().chain(annotations).collect();
+        for _ in 0..2 {
+            fake.import(objects(&input), false);
+            assert_eq!(fake.entries(&all_entries()), expected, "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn without_a_record_the_denials_of_both_sides_remain() {
+    let project = |repository: &str| {
+        let mut all = objects(&Entries::new());
+        all.push(object("AppProject", "bank", "spec", json!({"sourceRepos": ["*", repository]})));
+        all
+    };
+    let mut fake = FakeHub::new(project("!ours"));
+    fake.import(project("!theirs"), false);
+    let stored = &fake.hub.objects["argoproj.io/AppProject argocd/bank"];
+    assert_eq!(stored["spec"]["sourceRepos"], json!(["*", "!ours", "!theirs"]));
+}
+
+#[test]
+fn a_first_import_replaces_a_spec_and_keeps_the_other_settings() {
+    let project = |repository: &str| object("AppProject", "shop", "spec", json!({"sourceRepos": [repository]}));
+    let settings = |key: &str| object("ConfigMap", "argocd-cm", "data", json!({key: "x"}));
+    let mut fake = FakeHub::new(vec![project("*"), settings("url")]);
+    fake.import(vec![project("one"), settings("theirs")], false);
+    assert_eq!(fake.hub.objects[PROJECT]["spec"], json!({"sourceRepos": ["one"]}));
+    assert!(["url", "theirs"].iter().all(|key| fake.hub.objects[SETTINGS]["data"][key] == "x"));
+}
+
+#[test]
+fn missing_objects_are_listed_and_deleted_objects_stay_deleted() {
+    let mut fake = FakeHub::new(vec![application("native", "east", "a")]);
+    fake.import(vec![application("one", "east", "a"), application("two", "east", "a")], false);
+    fake.hub.objects.remove("argoproj.io/Application argocd/one");
+    let plan = fake.import(vec![application("one", "east", "b")], false);
+    assert_eq!(effect_on(&plan, "/one"), Err(SkipReason::DeletedOnHub));
+    assert_eq!(plan.missing, ["argoproj.io/Application argocd/two"]);
+}
+
+#[test]
+fn every_form_of_input_observes_its_destinations_and_leaves_cut_over_clusters_alone() {
+    for (has_namespace, has_status) in [(false, false), (true, false), (true, true)] {
+        let cluster = |name: &str, spec: Value| object("Cluster", name, "spec", spec);
+        let input = |path: &str| {
+            let mut all = ["east", "west", "unknown"].map(|name| application(name, name, path)).to_vec();
+            for object in &mut all {
+                if has_namespace {
+                    json::set(object, &["metadata", "namespace"], json!("argocd"));
+                }
+                if has_status {
+                    json::set(object, &["status", "controllerNamespace"], json!("argocd"));
+                }
+            }
+            all
+        };
+        let mut fake = FakeHub::new(["east", "west", "native"].map(|name| cluster(name, json!({}))).to_vec());
+        let first = fake.import(input("a"), true);
+        assert_eq!(first.rules.is_argo_cd, !has_namespace || has_status);
+        assert_eq!(Vec::from_iter(&first.observed), ["east", "west"]);
+        assert_eq!(effect_on(&first, "/unknown"), Err(SkipReason::Unobserved));
+
+        fake.store(vec![cluster("east", json!({"mode": "Manage"}))]);
+        let mut set = object("ApplicationSet", "all", "status", json!({"resources": [{"name": "east"}]}));
+        json::set(&mut set, &["metadata", "namespace"], json!("argocd"));
+        let second = fake.import([input("b"), vec![set]].concat(), true);
+        assert_eq!(Vec::from_iter(&second.observed), ["native", "west"]);
+        for name in ["/east", "/all"] {
+            assert_eq!(effect_on(&second, name), Err(SkipReason::CutOver("east".to_owned())));
+        }
+        assert_eq!(effect_on(&second, "/west"), Ok(Outcome::Updated));
+        let pruned = fake.import(vec![application("other", "west", "a")], true).prunable;
+        assert_eq!(Vec::from_iter(pruned.iter().map(|it| it.1["metadata"]["name"].clone())), [json!("west")]);
+    }
+}
