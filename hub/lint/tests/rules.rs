@@ -268,7 +268,7 @@ fn a_good_repository_has_no_findings() {
 
 fn errors(files: &[(&str, &str)]) -> Vec<String> {
     let report = lint(&MemoryTree::new(files.iter().copied()), &Limits::default(), clock::moment());
-    let errors = report.findings.into_iter().filter(|finding| finding.severity == windlass_lint::Severity::Error);
+    let errors = report.findings.into_iter().filter(|finding| finding.severity == Severity::Error);
     errors.map(|finding| format!("{}: {}", finding.file, finding.message)).collect()
 }
 
@@ -324,4 +324,20 @@ fn an_undefined_cluster_may_have_the_url_that_its_project_lists() {
         let found = findings_for(&[("a.yaml".to_owned(), text)].into(), "project/destination");
         assert_eq!(found.iter().map(|finding| finding.severity).collect::<Vec<_>>(), [severity]);
     }
+}
+
+#[test]
+fn a_root_that_contains_itself_needs_trust() {
+    let root = "{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: root}, spec: {project: default, \
+        source: {repoURL: r, path: apps}, destination: {name: in-cluster, namespace: argocd}}}";
+    let found = |files: &[(&str, &str)]| {
+        let files: Files = files.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned())).collect();
+        findings_for(&files, "application/needs-trust").len()
+    };
+    let trust =
+        "{apiVersion: v1, kind: ConfigMap, metadata: {name: argocd-cm}, data: {windlass.trustedProjects: default}}";
+    let child = root.replace("name: root", "name: child").replace("path: apps", "path: web");
+    assert_eq!(found(&[("root.yaml", root), ("apps/child.yaml", &child)]), 0);
+    assert_eq!(found(&[("apps/root.yaml", root)]), 1);
+    assert_eq!(found(&[("apps/root.yaml", root), ("settings.yaml", trust)]), 0);
 }

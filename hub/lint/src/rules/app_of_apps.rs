@@ -1,19 +1,15 @@
 //! Rules for Applications that create projects, hub settings or Argo CD itself.
 
-use serde_json::Value;
-use windlass_decide::{access::sets, settings::kind_of};
-use windlass_formats::{
-    glob::{self, Dialect},
-    json,
+use serde_json::{Value, json};
+use windlass_decide::{access::check_sync, change_plan::Draft, settings::kind_of};
+use windlass_formats::json;
+use windlass_hub_core::{
+    ObjectKey, State,
+    app_of_apps::{
+        Placement, Routing, SKIP_ARGO_CD_SETTING, hub_object_grants, installs_argo_cd, is_hub_object, is_trusted,
+    },
 };
-use windlass_hub_core::app_of_apps::{
-    CHILD_PROJECTS, HUB_OBJECTS, TRUSTED_PROJECTS, installs_argo_cd, is_hub_object, is_hub_setting, patterns,
-    trusted_in,
-};
-use windlass_model::{
-    application, manifest,
-    resource::{IN_CLUSTER_SERVER, Kind},
-};
+use windlass_model::{manifest, resource::AppProjectSpec};
 
 use crate::{
     finding::{Finding, Findings, Rule, Severity},
@@ -24,7 +20,7 @@ use crate::{
 static NEEDS_TRUST: Rule = Rule::new(
     "application/needs-trust",
     Severity::Warning,
-    "An Application creates AppProjects, Applications of other projects or hub settings. Its sync fails unless an \
+    "An Application creates itself, AppProjects, Applications of other projects or hub settings. Its sync fails unless an \
      administrator trusts its project, or the project's annotations list these objects.",
 );
 static INSTALLS_ARGO_CD: Rule = Rule::new(
@@ -35,20 +31,26 @@ static INSTALLS_ARGO_CD: Rule = Rule::new(
 pub(super) static RULES: &[&Rule] = &[&NEEDS_TRUST, &INSTALLS_ARGO_CD];
 
 pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
-    let trusted = trusted_in(fleet::settings(repository).map_or("", |it| it.text(&["data", TRUSTED_PROJECTS])));
+    let settings = fleet::settings(repository).map(|document| document.value);
+    let routing = Routing::of_objects(fleet.control_namespace, fleet::hub_objects(repository));
+    let skips_argo_cd = settings.is_some_and(|it| json::text(it, &["data", SKIP_ARGO_CD_SETTING]).trim() == "true");
     for parent in &fleet.applications {
         let (file, project) = (parent.document.file, parent.spec.project_name());
-        if let Some((field, warning)) = argo_cd_source(parent) {
+        let is_in_cluster = parent.destination.is_in_cluster();
+        if let Some((field, warning)) = argo_cd_source(parent).filter(|_| !(skips_argo_cd && is_in_cluster)) {
             let (place, message) =
                 (parent.at_source_field(&field, &[]).place(), format!("{}: {warning}", parent.title()));
             findings.push_for(parent, Finding::new(&INSTALLS_ARGO_CD, file, place, message));
         }
-        if parent.cluster() != IN_CLUSTER_SERVER || trusted.contains(project) {
+        if !is_in_cluster || parent.objects().all(|(_, object, _)| kind_of(object).is_none()) {
             continue;
         }
-        let mut objects = parent.objects().map(|(_, object, _)| object);
-        if let Some(object) = objects.find(|object| needs_trust(fleet, parent, object)) {
-            let (kind, name) = (manifest::kind(object), manifest::name(object));
+        // The schema rules report an Application or a project that the state rejects.
+        let Ok(hub) = Draft::of_objects(fleet.control_namespace, &objects_before(fleet, settings, parent)) else {
+            continue;
+        };
+        if let Some(denied) = first_denied_write(hub.state(), &routing, parent) {
+            let (kind, name) = (denied.kind.info().name, denied.name.name);
             let message =
                 format!("{} creates {kind} {name}, so its project '{project}' must be trusted", parent.title());
             let finding = Finding::new(&NEEDS_TRUST, file, parent.at(&["spec", "project"]).place(), message);
@@ -73,25 +75,39 @@ fn argo_cd_source(parent: &Application<'_>) -> Option<(Vec<String>, String)> {
     })
 }
 
-/// Returns whether the annotations of the parent's project do not permit an object that it creates on the hub.
-fn needs_trust(fleet: &Fleet<'_>, parent: &Application<'_>, object: &Value) -> bool {
-    let ours = parent.spec.project_name();
-    let is_listed = |annotation: &str, name: &str| {
-        let listed = fleet.projects.get(ours).map(|project| patterns(project.document.value, annotation));
-        listed.into_iter().flatten().any(|pattern| glob::matches(&pattern, name, Dialect::Text))
-    };
-    let is_foreign = |theirs: &str| theirs != ours && !is_listed(CHILD_PROJECTS, theirs);
-    let name = manifest::name(object);
-    is_hub_object(object, &parent.spec.destination.namespace, fleet.control_namespace)
-        && match kind_of(object) {
-            Some(Kind::Application) => is_foreign(application::project(object)),
-            Some(Kind::ApplicationSet) => sets::projects(object).iter().any(|theirs| is_foreign(theirs)),
-            Some(Kind::AppProject) => !is_listed(CHILD_PROJECTS, name),
-            Some(Kind::ConfigMap) => !is_listed(HUB_OBJECTS, name),
-            Some(Kind::Secret) => {
-                let has_project = ["data", "stringData"].iter().any(|it| json::at(object, &[it, "project"]).is_some());
-                (is_hub_setting(name) || !has_project) && !is_listed(HUB_OBJECTS, name)
-            }
-            _ => false,
+/// Returns the objects that decide a parent's rights on the hub: the settings, its project and the parent itself.
+fn objects_before(fleet: &Fleet<'_>, settings: Option<&Value>, parent: &Application<'_>) -> Vec<Value> {
+    let (name, version) = (parent.spec.project_name(), "argoproj.io/v1alpha1");
+    let annotations = fleet.projects.get(name).and_then(|it| json::at(it.document.value, &["metadata", "annotations"]));
+    let project = json!({
+        "apiVersion": version, "kind": "AppProject", "metadata": {"name": name, "annotations": annotations.cloned().unwrap_or_else(|| json!({}))},
+        "spec": fleet.admission.project(name).cloned().unwrap_or_else(AppProjectSpec::allow_all),
+    });
+    let application = json!({
+        "apiVersion": version, "kind": "Application", "metadata": {"name": parent.name.name, "namespace": parent.name.namespace},
+        "spec": {"project": name},
+    });
+    settings.cloned().into_iter().chain([project, application]).collect()
+}
+
+/// Returns the first object that the hub's write gate denies to a parent whose project is not trusted.
+fn first_denied_write(hub: &State, routing: &Routing, parent: &Application<'_>) -> Option<ObjectKey> {
+    let (project, namespace) = (parent.spec.project_name(), parent.spec.destination.namespace.as_str());
+    if is_trusted(hub, project) {
+        return None;
+    }
+    let mut manifests: Vec<Value> = parent.objects().map(|(_, object, _)| object.clone()).collect();
+    routing.mark(&mut manifests, &Placement { namespace, grants: &hub_object_grants(hub, project), has_agent: true });
+    let own = manifests.into_iter().filter(|object| is_hub_object(object, namespace, hub.control_namespace()));
+    let mut writes = own.filter_map(|mut object| {
+        let kind = kind_of(&object)?;
+        if kind.info().namespaced && manifest::namespace(&object).is_empty() {
+            let default = if namespace.is_empty() { hub.control_namespace() } else { namespace };
+            json::set(&mut object, &["metadata", "namespace"], json!(default));
         }
+        Some((ObjectKey::new(kind, manifest::namespace(&object), manifest::name(&object)), object))
+    });
+    let live = |key: &ObjectKey| hub.object(key).map(|record| record.value());
+    let denied = writes.find(|write| check_sync(hub, &parent.name, (std::slice::from_ref(write), &[]), live).is_err());
+    denied.map(|(key, _)| key)
 }

@@ -36,4 +36,4 @@ metadata:
   name: platform
   namespace: gitops
   annotations: {windlass.io/child-projects: 'sh*'}
-spec: {sourceRepos: ['*']}
+spec: {sourceRepos: ['*'], destinations: [{server: '*', namespace: '*'}]}
