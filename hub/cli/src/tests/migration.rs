@@ -131,3 +131,13 @@ async fn applications_that_rely_on_the_image_updater_are_named() {
         assert_eq!(ended.stdout.contains("Image Updater"), is_named, "{ended:?}");
     }
 }
+
+#[tokio::test]
+async fn a_secret_that_ksops_may_have_named_is_reported() {
+    let web = application(&["status", "resources"], json!([{"kind": "Secret", "name": "keys-5h7k9m2b4c"}]));
+    for (options, is_named) in [("--enable-alpha-plugins --enable-exec", true), ("--enable-helm", false)] {
+        let settings = config_map("argocd-cm", &json!({"kustomize.buildOptions": options}));
+        let ended = check(&format!("{settings}\n---\n{web}")).await;
+        assert_eq!(ended.stdout.contains("keys-5h7k9m2b4c"), is_named, "{ended:?}");
+    }
+}

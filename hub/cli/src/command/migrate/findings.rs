@@ -30,6 +30,7 @@ use windlass_model::{
 use super::{
     image_updater,
     installation::{Installation, NEVER_EXPORTED, generator_fields, resources},
+    readiness::without_hash,
 };
 use crate::view;
 
@@ -160,6 +161,7 @@ fn of_object(installation: &Installation, admission: &Admission, object: &Value)
             findings.extend(of_sources(object));
             findings.extend(of_admission(installation, admission, object));
             findings.extend(of_status(installation, object));
+            findings.extend(of_hashed_secrets(installation, object));
         }
         Kind::ApplicationSet => {
             findings.extend(json::at(object, &["spec", "template"]).into_iter().flat_map(of_sources));
@@ -329,9 +331,9 @@ fn of_status(installation: &Installation, application: &Value) -> Vec<Finding> {
         resources(application).any(is_it) && installation.deploys_next_to_argo_cd(application)
     };
     if has(&["StatefulSet", "Deployment"], "application-controller") || has(&["ArgoCD"], "") {
-        findings.push(action(
-            "installs Argo CD itself, so Windlass would keep Argo CD running: remove Argo CD's workloads from the \
-             source before you cut over in-cluster",
+        findings.push(finding(
+            Support::Works,
+            "installs Argo CD itself: Windlass takes its settings, and neither applies nor prunes Argo CD's workloads and CRDs",
         ));
     }
     if has(&["ExternalSecret", "SealedSecret"], "") {
@@ -341,6 +343,23 @@ fn of_status(installation: &Installation, application: &Value) -> Vec<Finding> {
         )));
     }
     findings
+}
+
+/// Reports a Secret with a hash suffix that ksops may have generated. The hub computes that suffix from the encrypted values.
+fn of_hashed_secrets(installation: &Installation, application: &Value) -> Option<Finding> {
+    let is_hashed =
+        |it: &&Value| json::text(it, &["kind"]) == "Secret" && without_hash(json::text(it, &["name"])).is_some();
+    let name = json::text(resources(application).find(is_hashed)?, &["name"]);
+    let settings = installation.find(Kind::ConfigMap, SETTINGS_CONFIG_MAP).unwrap_or(&Value::Null);
+    let sources = application.get("spec").map(view::sources).unwrap_or_default();
+    let may_use_ksops = json::text(settings, &["data", "kustomize.buildOptions"]).contains("--enable-alpha-plugins")
+        || sources.iter().any(|source| json::text(source, &["plugin", "name"]).contains("sops"));
+    may_use_ksops.then(|| {
+        action(format!(
+            "if ksops generates the Secret {name}, it gets another hash suffix on the hub, so the first sync restarts the Pods \
+             that use it: `windlass migrate cutover` then needs --allow-differences"
+        ))
+    })
 }
 
 /// Returns the findings about `argocd-cm`, which include those about the whole installation.
