@@ -36,7 +36,7 @@ pub(crate) struct Plant {
 }
 
 /// Runs a command, and returns its output, or an error with its standard error.
-async fn output(mut command: tokio::process::Command) -> Result<String> {
+pub(crate) async fn output(mut command: tokio::process::Command) -> Result<String> {
     command.stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(WAIT_DEADLINE, command.output()).await;
     let output = output.with_context(|| format!("{:?} hangs", command.as_std()))??;
@@ -64,10 +64,19 @@ impl Centre {
 
     /// Adds a Cluster, and imports the first report of its site. The Application `name` deploys `web/` to it.
     pub(crate) async fn enrol(&self, name: &str) -> Result<Plant> {
-        let printed = self.run(&["cluster", "add", name, "--air-gapped", "--label", "ring=plants"]).await?;
+        let printed = self.add_cluster(name).await?;
         let pin = printed.split_whitespace().find(|word| word.starts_with("sha256:")).context("no root pin")?;
         let plant = Plant { name: name.to_owned(), agent: None, folder: Workdir::new(name)? };
         self.carry_report(&plant, &["--cluster", name, "--root-pin", pin]).await?;
+        self.deploy(name).await.map(|()| plant)
+    }
+
+    pub(crate) async fn add_cluster(&self, name: &str) -> Result<String> {
+        self.run(&["cluster", "add", name, "--air-gapped", "--label", "ring=plants"]).await
+    }
+
+    /// Creates the Application `name`, which deploys `web/` to the Cluster with that name.
+    pub(crate) async fn deploy(&self, name: &str) -> Result<()> {
         let source = json!({"repoURL": self.repository.url(), "path": "web", "targetRevision": "main"});
         let application = json!({
             "apiVersion": "argoproj.io/v1alpha1", "kind": "Application",
@@ -77,8 +86,7 @@ impl Centre {
                 "destination": {"name": name, "namespace": "web"}, "syncPolicy": automated(true, true),
             },
         });
-        self.hub.apply(&application).await?;
-        Ok(plant)
+        self.hub.apply(&application).await
     }
 
     /// Commits the ConfigMap `web` with this version, and the Secret `db`, which never changes.

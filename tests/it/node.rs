@@ -81,3 +81,8 @@ fn a_user_reads_logs_and_opens_a_terminal_in_the_browser() -> Result<()> {
 fn an_air_gapped_site_runs_imported_images_and_rolls_back() -> Result<()> {
     run_on_node("air-gap")
 }
+
+#[test]
+fn a_kit_starts_an_empty_node_without_a_registry() -> Result<()> {
+    run_on_node("air-gap-kit")
+}

@@ -83,5 +83,7 @@ runs() {
   prints "$(printf "$image:%s=true " "$@")" in_namespace get pods --output "jsonpath=$each"
 }
 
-load_binary "$image:1" "$binaries/windlass-agent"
-node_ctr images tag "$image:1" "$image:2" >/dev/null
+if [ -z "${WITHOUT_AGENT_IMAGE:-}" ]; then
+  load_binary "$image:1" "$binaries/windlass-agent"
+  node_ctr images tag "$image:1" "$image:2" >/dev/null
+fi

@@ -1,5 +1,7 @@
 //! Tests SOPS with a hub, agents and real API servers.
 
+mod kit;
+
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, ensure};

@@ -65,7 +65,9 @@ impl Route {
             Self::Fleet(route) => fleet_tokens::permission(route, input.method, objects),
             Self::Freezes(_) => freezes::permission(input.method, objects),
             // A report can enrol an agent, as a join token does.
-            Self::SiteReport { cluster } | Self::SiteKit { cluster } => objects.on_join_token(cluster),
+            Self::SiteReport { cluster } => objects.on_join_token(cluster),
+            // The export of a kit needs this, because the cluster has a key by then.
+            Self::SiteKit { cluster } => named(Verb::Update, Kind::Cluster, "", cluster),
             Self::Confirmation { namespace, name } => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } if is_read => named(Verb::Get, Kind::Application, namespace, name),
             Self::Manifests { namespace, name } => {

@@ -1,0 +1,87 @@
+//! Tests the keys of a kit: from its installation, through the enrolment of the agent's own keys, to its revocation.
+
+use windlass_tests::{Binaries, WAIT_DEADLINE, Workdir, wait_until};
+
+use super::*;
+use crate::airgap::{Plant, output};
+
+fn field<'a>(printed: &'a str, name: &str) -> Result<&'a str> {
+    printed.lines().find_map(|line| line.strip_prefix(name)).map(str::trim).with_context(|| format!("no {name}"))
+}
+
+fn ensure_refused(result: Result<String>, reason: &str) -> Result<()> {
+    let message = result.map_err(|error| format!("{error:#}"));
+    ensure!(message.as_ref().is_err_and(|message| message.contains(reason)), "expected {reason:?}: {message:?}");
+    Ok(())
+}
+
+/// Installs the kit in `drive` on a new host. Returns the site and its agent's key.
+async fn install(centre: &Centre, plane: &ControlPlane, host: &str) -> Result<(Plant, String)> {
+    let plant = Plant { name: "north".to_owned(), agent: None, folder: Workdir::new(host)? };
+    let mut command = tokio::process::Command::new(Binaries::locate()?.path("windlass-agent")?);
+    command.args(["install", "drive", "--passphrase-file", "passphrase", "--listen-registry", "127.0.0.1:0"]);
+    command.arg("--kubeconfig").arg(plane.kubeconfig()).arg("--prefix").arg(plant.folder.path());
+    command.arg("--data").arg(plant.folder.join("data")).current_dir(centre.files.path());
+    let printed = output(command).await?;
+    ensure!(printed.contains("No service was installed or started"), "{printed}");
+    Ok((plant, field(&printed, "Agent key:")?.to_owned()))
+}
+
+async fn enrol(centre: &Centre, plant: &Plant, flags: &[&str]) -> Result<String> {
+    plant.run(&["report", "-o", text(&centre.files.join("report"))?]).await?;
+    centre.run(&[&["airgap", "import", "report"][..], flags].concat()).await
+}
+
+/// Creates the Cluster, an Application with a SOPS file of the group `plants`, and the kit. Returns the commit.
+async fn create_kit(centre: &Centre, sops: &Sops) -> Result<String> {
+    centre.add_cluster("north").await?;
+    centre.run(&["key-group", "create", "plants", "--key-file", "plants.key"]).await?;
+    set_project(&centre.hub, "default", json!({"windlass.io/sops-keys": "group:plants"})).await?;
+    let config = centre.run(&["key-group", "recipients", "plants"]).await?;
+    centre.repository.write("web/sops.yaml", &sops.encrypt_with(&config, "a.enc.yaml", secret("db", "one", ""))?)?;
+    let plain = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "plain"}, "stringData": {"a": "b"}});
+    centre.repository.write("web/plain.yaml", &plain.to_string())?;
+    let commit = centre.repository.commit_and_push("encrypt")?;
+    centre.deploy("north").await?;
+    wait_until(WAIT_DEADLINE, "the rendered commit", async || {
+        let application = centre.hub.look.get("applications", "argocd", "north").await?;
+        Ok(application["status"].to_string().contains(&commit).then_some(()))
+    })
+    .await?;
+    // The command copies the binary and never runs it.
+    fs::write(centre.files.join("binary"), b"\x7fELF")?;
+    let kit = ["airgap", "kit", "--cluster", "north", "--agent-binary", "binary", "--key-group", "plants=plants.key"];
+    let printed = centre.run(&[&kit[..], &["-o", "drive"]].concat()).await?;
+    fs::write(centre.files.join("passphrase"), field(&printed, "Passphrase:")?)?;
+    ensure_refused(centre.run(&[&kit[..], &["-o", "second"]].concat()).await, "already has the kit")?;
+    Ok(commit)
+}
+
+#[test]
+fn a_kit_enrols_one_agent_which_keeps_its_key_only_while_it_is_needed() -> Result<()> {
+    let Some(sops) = Sops::locate()? else { return Ok(()) };
+    scenario(async {
+        let (plane, centre) = tokio::try_join!(Box::pin(ControlPlane::start("north")), Box::pin(Centre::start()))?;
+        let commit = Box::pin(create_kit(&centre, &sops)).await?;
+        let (mut plant, key) = install(&centre, &plane, "first").await?;
+        let (copy, copied_key) = install(&centre, &plane, "copy").await?;
+        plant.start(&["--config", text(&plant.folder.join("etc/windlass/agent.toml"))?]).await?;
+        has_password(&ObjectReader::new(plane.client()), "web", "one").await?;
+
+        ensure_refused(enrol(&centre, &plant, &[]).await, "--key")?;
+        enrol(&centre, &plant, &["--key", &key]).await?;
+        ensure_refused(enrol(&centre, &copy, &["--key", &copied_key]).await, "already enrolled with the kit")?;
+
+        let has_kit_key = || fs::read_to_string(plant.folder.join("data/kit.json")).map(|it| it.contains("AGE-SECRET"));
+        plant.import(&centre.export(&plant, "early", &commit).await?.0, &[]).await?;
+        ensure!(has_kit_key()?, "the group's keys are still encrypted to the kit");
+        centre.run(&["key-group", "add", "plants", "north", "--key-file", "plants.key"]).await?;
+        plant.import(&centre.export(&plant, "own", &commit).await?.0, &[]).await?;
+        ensure!(!has_kit_key()?, "the agent has kept the kit's key");
+
+        centre.run(&["airgap", "revoke-kit", "--cluster", "north"]).await?;
+        ensure!(centre.run(&["key-group", "list"]).await?.contains("RotationDue"));
+        ensure_refused(enrol(&centre, &copy, &["--key", &copied_key, "--replace-agent"]).await, "revoked")?;
+        centre.await_synced(&plant, &commit).await
+    })
+}
