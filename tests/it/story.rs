@@ -2,27 +2,50 @@
 //!
 //! A failure prints the history of the affected Applications, and the command that repeats its episode.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use windlass_story::{Options, play};
+use windlass_story::{Options, Report, play};
 use windlass_test_support::short_or_long;
 use windlass_tests::Binaries;
 
-#[test]
-fn random_play_breaks_no_promise() -> Result<()> {
+/// The kinds of actions that get an episode of their own, because a short story ends before it would choose them.
+const LATE_KINDS: [&str; 10] = [
+    "site-release",
+    "late-drive",
+    "late-report",
+    "rollback-at-site",
+    "reinstall-site",
+    "rotate-site-key",
+    "rotate-root",
+    "trespass",
+    "trespass-by-object",
+    "trespass-by-parent",
+];
+/// A seed with which each of those kinds has something to do in its first turn.
+const LATE_SEED: u64 = 9;
+
+fn play_story(seed: u64, kinds: &[&str], duration: Duration) -> Result<Report> {
     let report = play(&Options {
         programs: Binaries::locate()?.programs(),
-        seed: 1,
-        duration: Duration::from_secs(short_or_long(180, 720)),
+        seed,
+        duration,
         episode: None,
         hubs: 1,
         keeps_going: false,
-        kinds: Vec::new(),
+        kinds: kinds.iter().map(|&name| name.to_owned()).collect(),
         ignored: Vec::new(),
         is_verbose: false,
     })?;
     println!("{report}");
     ensure!(report.failures.is_empty(), "{}", report.failures.join("\n"));
-    Ok(())
+    Ok(report)
+}
+
+#[test]
+fn random_play_breaks_no_promise() -> Result<()> {
+    let (start, duration) = (Instant::now(), Duration::from_secs(short_or_long(180, 720)));
+    let played = play_story(LATE_SEED, &LATE_KINDS, Duration::ZERO)?.played;
+    ensure!(LATE_KINDS.iter().all(|kind| played.contains(kind)), "the episode played only {played:?}");
+    play_story(1, &[], duration.saturating_sub(start.elapsed())).map(drop)
 }

@@ -1,5 +1,6 @@
 //! The kinds of things that users and failures do. Each file lists its own kinds.
 
+mod air_gap;
 mod applications;
 mod clusters;
 mod commits;
@@ -81,13 +82,21 @@ impl Kind {
         Self { need: Some(need), ..self }
     }
 
-    /// Returns whether the kind is a failure of a machine, a response to one, or a trespass.
+    /// Returns whether the kind is a failure of a machine, a response to one, a trespass, or about the air-gapped site.
     pub(crate) fn is_incident(&self) -> bool {
         INCIDENTS.into_iter().flatten().any(|kind| kind.name == self.name)
     }
+
+    /// Returns whether one episode can have both kinds. The promises about the air-gapped site assume that the hubs
+    /// keep their state, accept every change and freeze nothing.
+    pub(crate) fn goes_with(&self, other: &Self) -> bool {
+        let disturbs = |kind: &Self| DISTURBANCES.into_iter().flatten().any(|it| it.name == kind.name);
+        [(self, other), (other, self)].into_iter().all(|(one, two)| one.need != Some(Need::Plant) || !disturbs(two))
+    }
 }
 
-const INCIDENTS: [&[Kind]; 4] = [recovery::KINDS, freezes::KINDS, outages::KINDS, trespasses::KINDS];
+const DISTURBANCES: [&[Kind]; 3] = [recovery::KINDS, freezes::KINDS, outages::KINDS];
+const INCIDENTS: [&[Kind]; 5] = [recovery::KINDS, freezes::KINDS, outages::KINDS, trespasses::KINDS, air_gap::KINDS];
 
 pub(crate) fn kinds() -> impl Iterator<Item = &'static Kind> {
     [commits::KINDS, specs::KINDS, rollouts::KINDS, applications::KINDS, policies::KINDS, clusters::KINDS]

@@ -15,15 +15,13 @@ use crate::{
     blueprint::Blueprint,
     history::{Condition, Event, REPAIR},
     manifests::Policy,
-    promises::{PROMISES, Promise, Record, Timing, Violation, is_converged},
+    plant::Plant,
+    promises::{OBLIGATION_DEADLINE, PROMISES, Promise, Record, Timing, Violation, is_converged},
     script::Script,
     teams::Teams,
     world::World,
 };
 
-/// The time that the system has to keep a promise of the kind [`Timing::Eventually`]. It covers an agent's longest
-/// delay between two attempts to reconnect, on a busy machine.
-const OBLIGATION_DEADLINE: Duration = Duration::from_secs(90);
 /// The time that the fleet has to converge, at the start and at the end of an episode.
 const CONVERGENCE_DEADLINE: Duration = Duration::from_secs(240);
 /// The longest waits after an action, in seconds. Short waits let actions overlap, and long ones let rollouts fail.
@@ -52,7 +50,7 @@ struct Failures {
     moment: usize,
 }
 
-/// Plays `script`, but starts no action after `end`.
+/// Plays `script`, but starts no optional action after `end`.
 pub(crate) fn play(options: &Options, script: &Script, end: Option<Instant>) -> Result<Outcome> {
     let mut random = Random::new(script.seed);
     let mut first = Blueprint::first();
@@ -89,6 +87,9 @@ fn install(world: &mut World, script: &Script, random: &mut Random) -> Result<()
         world.record(teams.inspect(world)?);
         world.teams = Some(teams);
     }
+    if script.needs(Need::Plant) {
+        world.plant = Some(Plant::start(world)?);
+    }
     if script.needs(Need::Snapshot) {
         actions::take_snapshot(world)?;
     }
@@ -106,7 +107,8 @@ fn act(
     played: &mut Vec<&'static str>,
 ) -> Result<Failures> {
     let mut failures = Failures::default();
-    for (kind, seed) in script.actions.iter().take_while(|_| end.is_none_or(|end| Instant::now() < end)) {
+    let is_due = |index| index < script.required || end.is_none_or(|end| Instant::now() < end);
+    for (_, (kind, seed)) in script.actions.iter().enumerate().take_while(|(index, _)| is_due(*index)) {
         if world.unplayed.contains_key(kind.name) {
             continue;
         }

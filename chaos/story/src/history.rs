@@ -4,13 +4,16 @@
 //! write before the agent gets the response. A *moment* is an index into the history.
 
 mod display;
+mod plant;
 
 use std::{
     collections::BTreeMap,
+    process::Output,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
+pub(crate) use self::plant::{Desired, Drive, PlantEvent, Release, SiteReport, SiteState, SiteView};
 use crate::{
     blueprint::{Blueprint, Field, Layout, STAGING, Slot, tenant_of},
     views::{ApplicationView, RolloutView},
@@ -68,8 +71,20 @@ pub(crate) enum Event {
     LostCheckpoint(String),
     /// The content of each object that the trespassing team may not change.
     Inspected(BTreeMap<String, String>),
+    /// An event of the air-gapped site.
+    Plant(Box<PlantEvent>),
     /// A detail of an action that no promise reads.
     Noted(String),
+}
+
+impl Event {
+    /// Returns the end of a command, which has no result if it hung.
+    pub(crate) fn ended(result: Option<Output>) -> Self {
+        let code = result.as_ref().and_then(|result| result.status.code());
+        let streams = result.map(|result| [result.stdout, result.stderr]).unwrap_or_default();
+        let [output, errors] = streams.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        Self::Ended { code, output, errors }
+    }
 }
 
 /// A return of the hubs to an earlier state.

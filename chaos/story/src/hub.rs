@@ -25,12 +25,14 @@ pub(crate) const ROLLOUTS: &str = "/apis/windlass.io/v1alpha1/namespaces/argocd/
 pub(crate) const CLUSTERS: &str = "/apis/windlass.io/v1alpha1/clusters";
 
 /// The time after which a request or a command counts as hanging. Commands that wait get shorter timeouts of their own.
-const HANG_DEADLINE: Duration = Duration::from_secs(120);
+pub(crate) const HANG_DEADLINE: Duration = Duration::from_secs(120);
 
 /// The name of a hub's data directory on its disk.
 const DATA: &str = "data";
 /// The name of the administrator's kubeconfig, in the data directory and in the story's own directory.
 const KUBECONFIG: &str = "admin.kubeconfig";
+/// The field of a kubeconfig that has the root certificates.
+const ROOTS: &str = "certificate-authority-data:";
 
 /// The hubs. All requests of the story go to the first one.
 #[derive(Debug)]
@@ -103,15 +105,10 @@ impl Hub {
             wait_until(START_DEADLINE, "the hub's kubeconfig", async || Ok(Some(fs::read_to_string(&original)?)))
                 .await?;
         fs::copy(&original, directory.join(KUBECONFIG))?;
-        let field = |name: &str| {
-            let value = kubeconfig.lines().find_map(|line| line.trim().strip_prefix(name));
-            value.map(str::trim).with_context(|| format!("the hub's kubeconfig has no {name}"))
-        };
         // This fails only if a provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let roots = Certificate::from_pem_bundle(&STANDARD.decode(field("certificate-authority-data:")?)?)?;
-        let client = Client::builder().tls_certs_only(roots).no_proxy().timeout(HANG_DEADLINE).build()?;
-        let (token, cli, home) = (field("token:")?.to_owned(), programs.path("windlass")?, directory.path().to_owned());
+        let (client, token) = (client(&kubeconfig)?, field(&kubeconfig, "token:")?.to_owned());
+        let (cli, home) = (programs.path("windlass")?, directory.path().to_owned());
         let mut hub = Self { members, address, token, client, cli, home };
         hub.wait_for_leader().await?;
         for number in 2..=count {
@@ -127,6 +124,20 @@ impl Hub {
         let token = output.split_whitespace().last().context("windlass hub token printed nothing")?;
         let member = settings.serve(&["--join", &first.peer_address, "--token", token])?;
         self.members.push(member);
+        self.wait_for_leader().await.map(drop)
+    }
+
+    /// Copies the administrator's kubeconfig again, once the hub has written other root certificates into it.
+    pub(crate) async fn reload_roots(&mut self) -> Result<()> {
+        let (original, copy) = (self.machine(0)?.outside_path(DATA).join(KUBECONFIG), self.home.join(KUBECONFIG));
+        let old = fs::read_to_string(&copy)?;
+        let new = wait_until(START_DEADLINE, "new root certificates in the hub's kubeconfig", async || {
+            let new = fs::read_to_string(&original)?;
+            Ok((field(&new, ROOTS)? != field(&old, ROOTS)?).then_some(new))
+        })
+        .await?;
+        self.client = client(&new)?;
+        fs::write(copy, new)?;
         self.wait_for_leader().await.map(drop)
     }
 
@@ -226,6 +237,16 @@ impl Hub {
         let output = tokio::time::timeout(HANG_DEADLINE, command.output()).await;
         output.ok().transpose().context("failed to run windlass")
     }
+}
+
+fn field<'a>(kubeconfig: &'a str, name: &str) -> Result<&'a str> {
+    let value = kubeconfig.lines().find_map(|line| line.trim().strip_prefix(name));
+    value.map(str::trim).with_context(|| format!("the hub's kubeconfig has no {name}"))
+}
+
+fn client(kubeconfig: &str) -> Result<Client> {
+    let roots = Certificate::from_pem_bundle(&STANDARD.decode(field(kubeconfig, ROOTS)?)?)?;
+    Ok(Client::builder().tls_certs_only(roots).no_proxy().timeout(HANG_DEADLINE).build()?)
 }
 
 /// Returns the API path of a namespaced object.

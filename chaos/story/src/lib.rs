@@ -19,6 +19,8 @@ mod hub;
 mod kubernetes;
 mod machines;
 mod manifests;
+mod plant;
+mod plant_operations;
 mod promises;
 mod repository;
 mod script;
@@ -29,7 +31,7 @@ mod views;
 mod world;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     time::{Duration, Instant},
 };
@@ -53,7 +55,8 @@ pub struct Options {
     pub hubs: usize,
     /// Whether the story continues after a broken promise.
     pub keeps_going: bool,
-    /// The names of the only kinds of actions to add to the ordinary work. An empty list allows all.
+    /// The names of the only kinds of actions to add to the ordinary work. An empty list allows all. Each of
+    /// them gets a turn, even after `duration`.
     pub kinds: Vec<String>,
     /// The names of promises that are not checked.
     pub ignored: Vec<String>,
@@ -66,6 +69,8 @@ pub struct Options {
 pub struct Report {
     /// One line for each broken promise, with the command that repeats its episode.
     pub failures: Vec<String>,
+    /// The kinds of actions that were played at least once.
+    pub played: BTreeSet<&'static str>,
     /// The kinds of actions that this machine or these binaries could not play, each with the reason.
     unplayed: BTreeMap<&'static str, String>,
     episodes: usize,
@@ -99,6 +104,7 @@ pub fn play(options: &Options) -> Result<Report> {
         let outcome = episode::play(options, &script, end).with_context(|| format!("failed to play `{repeat}`"))?;
         report.episodes += 1;
         report.unplayed.extend(outcome.unplayed);
+        report.played.extend(&outcome.played);
         report.coverage.add(&outcome.played);
         eprintln!("episode {number}: {:?}: {} actions", script.layout, outcome.played.len());
         eprint!("{}", outcome.history);

@@ -260,13 +260,13 @@ pub(crate) fn merged(mut target: Value, patch: &Value) -> Value {
     target
 }
 
-fn open_project(name: &str) -> Value {
+pub(crate) fn open_project(name: &str) -> Value {
     json!({"apiVersion": ARGO, "kind": "AppProject", "metadata": {"name": name, "namespace": "argocd"},
         "spec": {"sourceRepos": ["*"], "destinations": [{"name": "*", "server": "*", "namespace": "*"}],
             "clusterResourceWhitelist": [{"group": "*", "kind": "*"}]}})
 }
 
-fn deployment(name: &str, image: &str, replicas: u64) -> Value {
+pub(crate) fn deployment(name: &str, image: &str, replicas: u64) -> Value {
     json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
         "spec": {"replicas": replicas, "selector": {"matchLabels": {"app": name}},
             "template": {"metadata": {"labels": {"app": name}}, "spec": {"containers": [{"name": "main", "image": image}]}}}})

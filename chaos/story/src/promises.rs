@@ -30,12 +30,21 @@ mod observed_deletion;
 mod operations;
 mod pauses;
 mod plan;
+#[cfg(test)]
+mod plant_example;
 mod quarantine;
 mod restore;
 mod review;
 mod rollback;
 mod rollback_preview;
 mod rollout_diff;
+mod site_drives;
+mod site_dry_run;
+mod site_history;
+mod site_reports;
+mod site_rollback;
+mod site_state;
+mod site_status;
 mod status;
 mod succeeded;
 mod tolerance;
@@ -43,9 +52,15 @@ mod unseen;
 mod untouched;
 mod volume;
 
+use std::time::Duration;
+
 use self::moves::Move;
 pub(crate) use self::{advice::recommended_command, convergence::is_converged, restore::held_tenants};
 use crate::history::{History, Request};
+
+/// The time that the system has to keep a promise of the kind [`Timing::Eventually`]. It covers an agent's longest
+/// delay between two attempts to reconnect, on a busy machine.
+pub(crate) const OBLIGATION_DEADLINE: Duration = Duration::from_secs(90);
 
 pub(crate) const PROMISES: &[Promise] = &[
     restore::PROMISE,
@@ -81,6 +96,13 @@ pub(crate) const PROMISES: &[Promise] = &[
     operations::PROMISE,
     rollback_preview::PROMISE,
     rollout_diff::PROMISE,
+    site_rollback::PROMISE,
+    site_drives::PROMISE,
+    site_dry_run::PROMISE,
+    site_reports::PROMISE,
+    site_state::PROMISE,
+    site_status::PROMISE,
+    site_history::PROMISE,
     advice::PROMISE,
     commands::PROMISE,
     convergence::PROMISE,

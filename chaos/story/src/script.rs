@@ -28,12 +28,15 @@ const THEMES: [&[&str]; 4] = [
     &["remove-file", "prune-switch", "remove-tenant", "disconnect", "pause", "move-volume", "move-application"],
     &[],
 ];
-/// The themes with incidents, which replace the theme of every third episode.
-const INCIDENT_THEMES: [&[&str]; 4] = [
+/// The themes with incidents, which replace the theme of every third episode. Their number has no divisor in common
+/// with that of the shapes either.
+const INCIDENT_THEMES: [&[&str]; 6] = [
     &["backup", "restore", "restore", "freeze", "remove-file", "lose-checkpoint"],
     &["trespass", "trespass-by-object", "trespass-by-parent", "trespass-by-parent", "freeze"],
+    &["site-release", "late-drive", "late-report", "rollback-at-site", "rollback-for-site"],
     &["full-hub-disk", "full-agent-disk", "clock-jump", "failover", "failover"],
     &["snapshot", "revert-data", "revert-data", "restore", "remove-tenant", "helm-value"],
+    &["site-release", "late-drive", "late-report", "reinstall-site", "rotate-site-key", "rotate-root"],
 ];
 /// The number of episodes before each one with a theme of incidents. The first ones have no incidents at all.
 const CALM_EPISODES: usize = 2;
@@ -64,6 +67,8 @@ pub(crate) struct Script {
     pub(crate) seed: u64,
     /// The actions, each with the seed of its own choices.
     pub(crate) actions: Vec<(&'static Kind, u64)>,
+    /// The number of actions that are played even if the story's time is over.
+    pub(crate) required: usize,
 }
 
 impl Script {
@@ -104,12 +109,18 @@ impl Scripts {
         let candidates: Vec<&Kind> = actions::kinds().filter(is_possible).collect();
         let named = |name: &str| candidates.iter().copied().find(|kind| kind.name == name);
         if !self.chosen.is_empty() {
-            return self.chosen.iter().filter_map(|name| named(name)).collect();
+            // Kinds that exclude each other take turns.
+            let mut chosen = Vec::from_iter(self.chosen.iter().filter_map(|name| named(name)));
+            let first = chosen.get(self.episodes % chosen.len().max(1)).copied();
+            chosen.retain(|kind| first.is_none_or(|first| first.goes_with(kind)));
+            let of_plant = chosen.iter().copied().find(|kind| kind.need == Some(Need::Plant));
+            chosen.retain(|kind| of_plant.is_none_or(|it| it.goes_with(kind)));
+            return chosen;
         }
         let mut focus = Vec::from_iter(theme.iter().filter_map(|name| named(name)));
         let further = std::iter::repeat_n(None, FURTHER_KINDS_MAX.min(1 + self.episodes / THEMES.len()));
         for role in ROLES.into_iter().filter(|_| theme.is_empty()).map(Some).chain(further) {
-            let is_new = |kind: &&Kind| focus.iter().all(|it| it.name != kind.name);
+            let is_new = |kind: &&Kind| focus.iter().all(|it| it.name != kind.name && it.goes_with(kind));
             let suitable =
                 candidates.iter().copied().filter(is_new).filter(|it| role.is_none_or(|role| it.role == role));
             let kind = self.least_met(&Vec::from_iter(suitable), &focus);
@@ -186,8 +197,12 @@ impl Iterator for Scripts {
 
     fn next(&mut self) -> Option<Script> {
         let turn = self.offset + self.episodes;
-        let themes = if self.episodes % (CALM_EPISODES + 1) == CALM_EPISODES { &INCIDENT_THEMES } else { &THEMES };
-        let (shape, theme) = (*SHAPES.get(turn % SHAPES.len())?, themes.get(turn % themes.len())?);
+        let theme = if self.episodes % (CALM_EPISODES + 1) == CALM_EPISODES {
+            INCIDENT_THEMES.get((self.offset + self.episodes / (CALM_EPISODES + 1)) % INCIDENT_THEMES.len())?
+        } else {
+            THEMES.get(turn % THEMES.len())?
+        };
+        let shape = *SHAPES.get(turn % SHAPES.len())?;
         let has_parent = self.random.chance(50) || shape == Shape::Children;
         let (has_database, has_hook) = (self.random.chance(20), self.random.chance(20));
         let layout = Layout { shape, has_parent, has_database, has_hook, has_stores: false };
@@ -195,9 +210,11 @@ impl Iterator for Scripts {
         let layout = Layout { has_stores: focus.iter().any(|kind| !(kind.fits)(layout)), ..layout };
         let kinds = self.arrange(&focus);
         self.planned.add(&Vec::from_iter(kinds.iter().map(|kind| kind.name)));
+        let turns = self.chosen.iter().filter_map(|name| kinds.iter().position(|kind| kind.name == name));
+        let required = turns.max().filter(|_| self.episodes == 0).map_or(0, |last| last + 1);
         self.episodes += 1;
         let actions = kinds.into_iter().map(|kind| (kind, self.random.next_u64())).collect();
-        Some(Script { layout, seed: self.random.next_u64(), actions })
+        Some(Script { layout, seed: self.random.next_u64(), actions, required })
     }
 }
 
@@ -229,7 +246,7 @@ impl Coverage {
     fn missing(&self) -> Vec<(&'static str, Vec<&'static str>)> {
         let can_meet = |one: &Kind, other: &Kind| {
             let mut layouts = SHAPES.into_iter().flat_map(|shape| [true, false].map(|it| Layout::complete(shape, it)));
-            layouts.any(|layout| (one.fits)(layout) && (other.fits)(layout))
+            one.goes_with(other) && layouts.any(|layout| (one.fits)(layout) && (other.fits)(layout))
         };
         let rows = actions::kinds().enumerate().map(|(index, kind)| {
             let later = actions::kinds().skip(index + 1);
@@ -273,8 +290,18 @@ mod tests {
     }
 
     #[test]
+    fn chosen_kinds_get_a_turn_and_exclusive_ones_their_own_episodes() {
+        let names = |script: &Script, count| BTreeSet::from_iter(script.actions.iter().take(count).map(|it| it.0.name));
+        let mut scripts = Scripts::new(1, ["late-drive", "freeze", "trespass"].map(str::to_owned).into());
+        let (first, second) = (scripts.next().unwrap(), scripts.next().unwrap());
+        assert!(names(&first, first.required).is_superset(&["late-drive", "trespass"].into()));
+        assert!(!names(&first, ACTIONS).contains("freeze"));
+        assert!(names(&second, ACTIONS).contains("freeze") && !names(&second, ACTIONS).contains("late-drive"));
+    }
+
+    #[test]
     fn themes_name_existing_kinds() {
-        let unknown = [THEMES, INCIDENT_THEMES]
+        let unknown = [&THEMES[..], &INCIDENT_THEMES]
             .concat()
             .concat()
             .into_iter()

@@ -16,11 +16,12 @@ use windlass_test_host::{Programs, START_DEADLINE, Workdir, wait_until};
 use crate::{
     Options,
     blueprint::{Blueprint, FIRST_CLUSTERS, Layout},
-    history::{Condition, Event, History, Recorder, Request, Verb, Version, rollout_name},
+    history::{Condition, Event, History, PlantEvent, Recorder, Request, SiteView, Verb, Version, rollout_name},
     hub::{APPLICATIONS, CLUSTERS, Hub, ROLLOUTS},
     kubernetes::Kubernetes,
     machines::Machines,
     manifests::{Manifests, Policy, Project, environment, merged},
+    plant::{PLANT, Plant},
     promises::is_converged,
     repository::Repository,
     site::{Launcher, Site},
@@ -43,6 +44,7 @@ pub(crate) enum Need {
     Disks,
     Clocks,
     Teams,
+    Plant,
 }
 
 /// A backup or a snapshot of the hubs.
@@ -64,8 +66,9 @@ impl Backup {
 pub(crate) struct World {
     pub(crate) sites: BTreeMap<String, Site>,
     pub(crate) teams: Option<Teams>,
+    pub(crate) plant: Option<Plant>,
     pub(crate) hub: Hub,
-    machines: Machines,
+    pub(crate) machines: Machines,
     pub(crate) runtime: Runtime,
     pub(crate) manifests: Manifests,
     pub(crate) blueprint: Blueprint,
@@ -80,7 +83,7 @@ pub(crate) struct World {
     /// The kinds of actions that are impossible to play, each with the reason.
     pub(crate) unplayed: BTreeMap<&'static str, String>,
     repository: Repository,
-    programs: Programs,
+    pub(crate) programs: Programs,
     edits: u64,
     is_verbose: bool,
     pub(crate) directory: Workdir,
@@ -108,6 +111,7 @@ impl World {
         let mut world = Self {
             sites: BTreeMap::new(),
             teams: None,
+            plant: None,
             hub: runtime.block_on(Hub::start(&options.programs, &directory, &machines, options.hubs))?,
             machines,
             runtime,
@@ -263,12 +267,9 @@ impl World {
         let arguments = &Vec::from_iter(arguments.iter().copied().map(rollout_name));
         self.record(Event::Began { request, line: arguments.join(" ") });
         let result = self.runtime.block_on(self.hub.run_cli(arguments))?;
-        let code = result.as_ref().and_then(|result| result.status.code());
-        let streams = result.map(|result| [result.stdout, result.stderr]).unwrap_or_default();
-        let [output, errors] = streams.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        self.record(Event::Ended { code, output, errors });
-        self.observe()?;
-        Ok(code == Some(0))
+        let has_succeeded = result.as_ref().is_some_and(|result| result.status.success());
+        self.record(Event::ended(result));
+        self.observe().map(|()| has_succeeded)
     }
 
     /// Returns the output of the last command, or null if it is not JSON.
@@ -365,11 +366,12 @@ impl World {
         {
             self.recorder.record(Event::Rollout(name, view));
         }
-        for (name, view) in
-            changes(&self.history.applications(now), &applications, str::to_owned, |it| Some(ApplicationView::of(it)))
-        {
+        for (name, view) in changes(&self.history.applications(now), &applications, str::to_owned, |it| {
+            (text(it, "/metadata/name") != PLANT).then(|| ApplicationView::of(it))
+        }) {
             self.recorder.record(Event::Application(name, view));
         }
+        self.observe_plant(&applications)?;
         self.collect();
         let now = self.history.now();
         let is_news = |event: &Event| !matches!(event, Event::Action(_) | Event::Began { .. });
@@ -377,6 +379,18 @@ impl World {
             self.history.last_converged(now).is_some_and(|at| !self.history.between(at + 1, now).any(is_news));
         if !is_recorded && is_converged(&self.history, now) {
             self.record(Event::Converged);
+        }
+        Ok(())
+    }
+
+    /// Records the hub's view of the air-gapped site if it has changed, and the writes that no command has caused.
+    fn observe_plant(&self, applications: &Value) -> Result<()> {
+        self.plant.iter().flat_map(Plant::drain_writes).for_each(|event| self.recorder.record(event));
+        if let Some(application) = items(applications, "/items").iter().find(|it| text(it, "/metadata/name") == PLANT) {
+            let view = SiteView::of(&self.runtime.block_on(self.hub.get(&format!("{CLUSTERS}/{PLANT}")))?, application);
+            if view != self.history.plant().shown {
+                self.recorder.record(PlantEvent::Shown(view).into());
+            }
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use super::{
+    air_gap,
     clusters::restore_all,
     freezes::unfreeze,
     outages,
@@ -29,6 +30,7 @@ pub(crate) fn repair(world: &mut World) -> Result<()> {
     restore_all(world)?;
     unfreeze(world)?;
     resume(world)?;
+    air_gap::repair(world)?;
     let is_pause = |request: &Request| matches!(request, Request::Decide(Verb::Pause, _));
     if world.history.commands.iter().any(|command| is_pause(&command.request)) {
         for name in newest_of_owners(world) {

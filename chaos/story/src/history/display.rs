@@ -1,6 +1,6 @@
 //! Formats a history for the report of a failure.
 
-use super::{Entry, Event, History};
+use super::{Entry, Event, History, PlantEvent};
 use crate::blueprint::{Field, tenant_of};
 
 /// The number of characters to print of a message or of a command's output.
@@ -69,9 +69,33 @@ impl Entry {
             Event::Restored(_) => "the hubs start from the backup".to_owned(),
             Event::LostCheckpoint(cluster) => format!("the agent of {cluster} loses its checkpoint"),
             Event::Inspected(state) => format!("    inspected {} objects", state.len()),
+            Event::Plant(event) => format!("    plant: {}", event.describe()),
             Event::Noted(text) => text.clone(),
         };
         format!("{:6.1} s  {}", self.time.as_secs_f64(), text.trim_end())
+    }
+}
+
+impl PlantEvent {
+    fn describe(&self) -> String {
+        match self {
+            // The commands before these events have printed the rest.
+            Self::Offered { drive, .. } => format!("drive {} has arrived", drive.number),
+            Self::Reported { report, .. } => {
+                format!("report {} of agent {} has arrived", report.number, report.site.agent)
+            }
+            Self::Shown(view) => format!(
+                "the hub shows report {}: {} at {:.7}, {}, history {:.7}, conditions {:.7}; {}",
+                view.report,
+                view.sync,
+                view.commit,
+                view.health,
+                view.deployed.last().map_or("-", String::as_str),
+                view.running.first().map_or("-", String::as_str),
+                if view.needs_export || view.awaits_report { &view.reason } else { "UpToDate" }
+            ),
+            _ => format!("{self:?}"),
+        }
     }
 }
 
