@@ -16,6 +16,7 @@ use windlass_formats::{json::Json, time::Millis};
 use windlass_model::{
     ids::{Digest, Epoch, Generation, NamespacedName},
     manifest,
+    status::HealthStatus,
 };
 use windlass_protocol::{
     codec,
@@ -221,6 +222,16 @@ impl State {
         let SiteApplication { uid, evidence, .. } =
             self.offline_site(&record.cluster)?.applications.get(application)?;
         (*uid == record.uid && evidence.ordinal == record.ordinal).then_some(evidence)
+    }
+
+    /// Returns whether an Application's per-resource details are from an agent that has since been replaced at its site.
+    /// They are kept for the new agent, but describe nothing that runs.
+    #[must_use]
+    pub fn has_details_of_replaced_agent(&self, application: &NamespacedName) -> bool {
+        self.assignment(application).is_some_and(|record| {
+            self.air_gap(&record.cluster).is_some_and(|site| !site.applications.contains_key(application))
+                && record.receipt.as_ref().is_some_and(|it| it.applied.is_none() && it.health == HealthStatus::Unknown)
+        })
     }
 
     /// Returns why a report would have no effect, or `None` if it can be imported.

@@ -260,7 +260,7 @@ fn read_detail(
 
 fn detail_of(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Option<windlass_model::ids::Digest> {
     let assignment = state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid)?;
-    assignment.receipt.as_ref()?.detail
+    assignment.receipt.as_ref()?.detail.filter(|_| !state.has_details_of_replaced_agent(&key.name))
 }
 
 /// Adds the agent's detailed report and the computed conditions to the stored status of an Application.

@@ -354,7 +354,11 @@ impl Transaction {
         }
         let mut reported = self.reported.remove(application).unwrap_or_default();
         let is_answer = |one: &OperationUpdate| one.report.id.is_some() && one.report.phase.is_final();
-        if let Some(last) = reported.iter().rposition(is_answer).filter(|_| self.state.has(Feature::ShownOperations)) {
+        // An air-gapped site reports all its syncs at once, and none of them again.
+        let is_site = self.state.has(Feature::SiteDeliveries)
+            && self.state.assignment(application).is_some_and(|it| self.state.offline_site(&it.cluster).is_some());
+        let truncates = self.state.has(Feature::ShownOperations) && !is_site;
+        if let Some(last) = reported.iter().rposition(is_answer).filter(|_| truncates) {
             // The user who requested the operation must see its result. A later automated sync is shown with the
             // agent's next report.
             reported.truncate(last + 1);

@@ -1,6 +1,7 @@
 //! Tests that the actions of a site's users are audited once.
 
 use windlass_hub_core::{air_gap::DeliveryChange, audit};
+use windlass_model::ids::OperationId;
 use windlass_protocol::site_status::{SiteAction, SiteActionKind};
 
 use super::*;
@@ -50,4 +51,23 @@ fn the_history_names_the_site_for_a_sync_that_a_user_started_there() {
         assert_eq!(shown["operationState"]["operation"]["initiatedBy"], expected);
         assert!(site.state().details().any(|digest| digest == snapshot), "the snapshot would be collected");
     }
+}
+
+#[test]
+fn the_history_has_the_syncs_that_follow_a_requested_one_in_a_report() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    let mut history = Vec::new();
+    for (revision, id) in [("requested", Some(OperationId(1))), ("automated", None)] {
+        site.tick();
+        site.commit(revision);
+        let mut receipt = site.receipt("a", Healthy);
+        receipt.operation.as_mut().unwrap().id = id;
+        history.push(PastSync { report: 1, revision: revision.to_owned(), status: Receipt::V1(receipt) });
+    }
+    let current = SiteStatus { history, ..status(&site, Healthy, 1) };
+    import_next(&mut site, current);
+    let application = site.state().object(&ObjectKey::application(&app("a"))).unwrap().value();
+    let entries = application["status"]["history"].as_array().unwrap();
+    let revisions: Vec<&str> = entries.iter().skip(1).map(|entry| entry["revision"].as_str().unwrap()).collect();
+    assert_eq!(revisions, ["requested", "automated"]);
 }

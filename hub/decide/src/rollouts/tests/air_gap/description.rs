@@ -127,7 +127,9 @@ fn a_key_belongs_to_one_cluster_and_a_status_to_its_agent() {
         site.hub.apply(AirGapCommand::Enrol { cluster: "a".to_owned(), key: Digest::of(key), replaces }.into()).is_ok()
     };
     assert_eq!(site.state().key_refusal("a", Digest::of(b"b")), Some(KeyRefusal::OtherCluster));
+    assert!(!site.state().has_details_of_replaced_agent(&app("a")));
     assert!(!enrol(&mut site, b"b") && enrol(&mut site, b"new"));
+    assert!(site.state().has_details_of_replaced_agent(&app("a")));
     let status = site.state().object(&ObjectKey::application(&app("a"))).unwrap().value()["status"].clone();
     assert_eq!([&status["sync"]["status"], &status["health"]["status"]], [&json!("Unknown"); 2]);
     assert_eq!(site.state().key_refusal("a", Digest::of(b"a")), Some(KeyRefusal::Replaced));
