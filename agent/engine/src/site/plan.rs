@@ -235,7 +235,7 @@ impl SiteApplication<'_> {
         let restored = self.stored.and_then(|old| self.progress.rolled_back(old)).and_then(|it| it.released);
         let stays_rolled_back = restored.is_some() && self.progress.rolled_back(new).is_some();
         let requested = self.progress.pending_sync(new).filter(|_| !stays_rolled_back);
-        let syncs = requested.is_some() || new.policy.automated.is_some();
+        let syncs = requested.is_some() || new.policy.automated.is_some() || stays_rolled_back;
         let is_stopped = self.after.skip_reconcile || self.after.observes || self.after.held || self.after.unverified;
         let is_new_release =
             self.stored.is_none_or(|old| digest(old.released.as_ref()) != digest(new.released.as_ref()));
@@ -244,7 +244,8 @@ impl SiteApplication<'_> {
             let mut bundles = bundles_after(requested, new);
             (bundles.pop().cloned(), bundles.pop().cloned())
         } else {
-            (before.clone(), None)
+            // A rollback that a pause has delayed is applied when the pause ends.
+            (restored.clone().filter(|_| stays_rolled_back && !is_stopped).or_else(|| before.clone()), None)
         };
         let mut parts = Vec::new();
         match (&before, &after) {

@@ -133,6 +133,9 @@ fn only_other_manifests_or_a_users_sync_end_a_rollback() {
     assert_eq!(listed(automated("v3")), "revision v1 -> v3; ends the rollback at the site");
     let requested = listed(with_sync(automated("v2"), &[]));
     assert_eq!(requested, "revision v1 -> v2; sync requested by ann; ends the rollback at the site");
+
+    rolled_back.applications[0].1.applied = bundle("v2");
+    assert_eq!(update(&rolled_back, automated("v2"), &own), "revision v2 -> v1; stays rolled back to v1 at the site");
 }
 
 #[test]
