@@ -242,6 +242,10 @@ fn is_new_sync(history: &[PastSync], operation: &OperationReport) -> bool {
     if operation.id.is_some() {
         return known.all(|known| known.id != operation.id);
     }
+    // A restarted agent repeats the sync of its rollback.
+    if operation.phase == OperationPhase::Succeeded && known.clone().any(|known| known == operation) {
+        return false;
+    }
     let outcome = |it: &OperationReport| (it.bundle, it.phase == OperationPhase::Succeeded);
     known.next().is_none_or(|last| outcome(last) != outcome(operation))
 }

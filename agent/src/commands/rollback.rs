@@ -74,7 +74,7 @@ pub(super) async fn run(args: RollbackArgs, control: &mut Client) -> anyhow::Res
             (true, _) if after.get(name).is_some_and(|view| view.needs_sync) => {
                 format!("{name}: rollback cancelled; run `windlass-agent sync {name}` to deploy {released} again")
             }
-            (true, _) => format!("{name}: rollback cancelled; the agent deploys {released} again"),
+            (true, _) => format!("{name}: rollback cancelled; the agent deploys {released} again, unless `windlass-agent status` shows a hold"),
             (false, Some(SiteRollbackProgress::Applied)) => format!("{name}: already rolled back to {previous}"),
             (false, _) if args.dry_run => format!("{name}: would roll back from {released} to {previous}"),
             (false, _) => format!("{name}: rolled back from {released} to {previous}"),

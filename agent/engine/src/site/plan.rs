@@ -260,7 +260,7 @@ impl SiteApplication<'_> {
         parts.extend(requested.map(|operation| describe_request(operation, interim.as_ref())));
         let is_blocked =
             |rules: FreezeRules| requested.map_or(new.ordinal <= rules.ordinal, |it| it.id <= rules.operation);
-        let is_frozen = deploys && self.after.freeze.is_some_and(is_blocked);
+        let is_frozen = deploys && !stays_rolled_back && self.after.freeze.is_some_and(is_blocked);
         match (self.before.freeze, self.after.freeze) {
             _ if is_frozen => parts.push("waits for the end of the freeze".to_owned()),
             (None, Some(_)) => parts.insert(0, "frozen".to_owned()),

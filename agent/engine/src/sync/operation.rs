@@ -139,10 +139,16 @@ impl Operations {
     /// Returns the state that continues from `record`, whose last operation had these `results`.
     pub(super) fn new(record: &Record, results: Vec<SyncResultResource>) -> Self {
         let current = record.running.as_ref().map(|_| Operation::resumed());
+        // The status of a site's rollback shows the failed release, so only this queue reports the rollback's own sync.
+        let rollback = record.report.as_ref().filter(|report| {
+            record.is_rolled_back_at_site()
+                && report.phase == OperationPhase::Succeeded
+                && record.site.as_ref().is_some_and(|site| site.current.bundle.digest != report.bundle)
+        });
         Self {
             current,
             began_at: None,
-            unreported: Vec::new(),
+            unreported: rollback.into_iter().cloned().collect(),
             site_sync: None,
             results,
             finalizer_retries: BTreeMap::new(),

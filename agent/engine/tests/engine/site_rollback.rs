@@ -171,6 +171,16 @@ fn only_a_users_rollback_is_recorded_as_a_users_sync() {
 }
 
 #[test]
+fn a_restarted_agent_reports_the_sync_of_its_rollback_again() {
+    let mut site = Site::new(true, POLICY);
+    let restored = site.driver.assignment.released.as_ref().unwrap().digest;
+    site.import(&[deployment("web", "bad:1")]);
+    site.restart();
+    let ended: Vec<_> = site.driver.status().ended.iter().map(|it| (it.bundle, it.phase)).collect();
+    assert_eq!(ended, [(restored, OperationPhase::Succeeded)]);
+}
+
+#[test]
 fn a_cancelled_rollback_needs_a_sync_without_automation() {
     for (is_automated, image) in [(true, "good:1"), (false, "good:0")] {
         let mut site = Site::new(is_automated, POLICY);
