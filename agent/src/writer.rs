@@ -63,6 +63,12 @@ impl SharedWriter {
         });
     }
 
+    /// Returns a message if the cluster has had a newer desired state than the checkpoint, so that nothing is written.
+    pub(crate) fn behind_message(&self) -> Option<String> {
+        let block = self.read(|writer, now| writer.permit(writer.version(), now).err());
+        block.filter(|block| matches!(block, WriteBlock::Behind { .. })).map(describe)
+    }
+
     pub(crate) fn role(&self) -> Role {
         self.state.borrow().role()
     }

@@ -13,7 +13,6 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::Value;
 use windlass_airgap::{export::Export, kit::Kit};
 use windlass_encryption::Passphrase;
 use windlass_model::ids::Digest;
@@ -26,6 +25,7 @@ use super::{
 use crate::{
     config::Config,
     control::{self, Client, Request},
+    site::status::SiteSummary,
 };
 
 const EXAMPLES: &str = "\
@@ -102,10 +102,15 @@ async fn install(
     let key: Digest = control.call(Request::InstallKit { secrets: Box::new(kit.secrets), index }).await?;
     let imported = Box::pin(import::run(ImportArgs::of_kit(args.directory, args.images), config, &mut control)).await?;
     if control::is_served(&config.data).await? {
-        control
-            .call::<Value>(Request::Status)
-            .await
-            .context("the export is stored, but the agent is not applying it")?;
+        let stalled = "the kit's export is stored, but the agent is not applying it";
+        let SiteSummary { problems, .. } = control.call(Request::Status).await.context(stalled)?;
+        ensure!(
+            problems.is_empty(),
+            "{stalled}: {}. If the site has had newer exports, write a report, import it at the hub with --key {} and \
+             --replace-agent, and bring a new export",
+            problems.join("; "),
+            key.short()
+        );
     }
     let (binary, settings) = (host.binary.display(), host.settings.display());
     next.push(format!(

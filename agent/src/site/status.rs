@@ -19,7 +19,7 @@ pub(crate) struct SiteSummary {
     /// The last export that the site imported, if the agent is air-gapped.
     pub(crate) export: Option<ExportOrder>,
     pub(crate) hold: Option<LocalHold>,
-    /// The failures of the API server and of the disk.
+    /// The failures of the API server and of the disk, and an outdated desired state.
     pub(crate) problems: Vec<String>,
     pub(crate) applications: Vec<ApplicationSummary>,
 }
@@ -30,12 +30,13 @@ pub(crate) async fn read(site: &Site) -> anyhow::Result<SiteSummary> {
     let hold = shared.hold.borrow().clone();
     let outage = shared.cluster_outage.borrow().clone();
     let disk_error = site.checkpoint.disk_error().borrow().clone();
+    let behind = site.running.as_ref().and_then(|running| running.writer.behind_message());
     // The status is most needed when something is wrong, so a failing disk only hides the export.
     let import = site.checkpoint.run(Checkpoint::last_import).await.ok().flatten();
     Ok(SiteSummary {
         export: import.filter(|_| site.config.air_gapped).map(|import| import.order),
         hold,
-        problems: outage.into_iter().chain(disk_error).collect(),
+        problems: outage.into_iter().chain(disk_error).chain(behind).collect(),
         applications,
     })
 }
