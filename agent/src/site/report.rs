@@ -104,7 +104,10 @@ async fn add_contents(report: &mut SiteReport, site: &Site) -> anyhow::Result<()
     let groups = groups.map(|(name, wrapped)| (name.clone(), json!(key_group_tag(wrapped))));
     json::set(&mut report.facts, &[KEY_GROUPS_FACT], Value::Object(groups.collect()));
     for ((application, _), point) in &stored.resume {
-        report.user_syncs.extend(point.user_syncs.iter().map(|started_at| (application.clone(), *started_at)));
+        // A rollback is also reported as a failed sync of the release, which starts at the time of the request.
+        let rollback = point.site.as_ref().and_then(|site| site.rollback.as_ref()).filter(|it| it.is_requested);
+        let starts = point.user_syncs.iter().copied().chain(rollback.map(|rollback| rollback.at));
+        report.user_syncs.extend(starts.map(|started_at| (application.clone(), started_at)));
     }
     report.user_syncs.sort_by_key(|(_, started_at)| std::cmp::Reverse(*started_at));
     report.user_syncs.truncate(SITE_ACTIONS_MAX);
