@@ -1,6 +1,7 @@
 //! The records from which an air-gapped agent writes its reports.
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use windlass_airgap::export::ExportOrder;
 use windlass_formats::json::Json;
 use windlass_model::ids::NamespacedName;
 use windlass_protocol::{
@@ -12,6 +13,7 @@ use super::{Checkpoint, CheckpointError, StoredAssignment, StoredResume, assignm
 
 const JOURNAL: &str = "report/journal-1";
 const ACTIONS: &str = "report/actions-1";
+const DEPLOYED: &str = "report/deployed-1";
 const LAST_REPORT: &str = "report/last-1";
 
 /// The parts of the newest report that the next one builds on.
@@ -58,6 +60,17 @@ impl Checkpoint {
 
     pub(crate) fn save_site_actions(&self, actions: &[SiteAction]) -> Result<(), CheckpointError> {
         self.commit(&[(ACTIONS.to_owned(), Some(encode(&actions)?))])
+    }
+
+    /// Returns the Applications to which the last import deployed, or `None` if it did not record them.
+    pub(crate) fn last_deployed(&self) -> Result<Option<Vec<NamespacedName>>, CheckpointError> {
+        let stored: Option<(ExportOrder, Vec<NamespacedName>)> = self.read_or_default(DEPLOYED)?;
+        let last = self.last_import()?.map(|import| import.order);
+        Ok(stored.filter(|(order, _)| Some(*order) == last).map(|(_, names)| names))
+    }
+
+    pub(crate) fn save_deployed(&self, order: ExportOrder, names: &[NamespacedName]) -> Result<(), CheckpointError> {
+        self.commit(&[(DEPLOYED.to_owned(), Some(encode(&Some((order, names)))?))])
     }
 
     pub(crate) fn stored_assignment(&self, name: &NamespacedName) -> Result<Option<Assignment>, CheckpointError> {

@@ -102,7 +102,15 @@ fn select(args: &RollbackArgs, views: &Views) -> anyhow::Result<(BTreeSet<Namesp
         ensure!(!selected.is_empty(), "no Application is rolled back");
     } else if args.applications.is_empty() {
         let last = views.values().map(|view| view.import).max();
-        for (name, view) in views.iter().filter(|(_, view)| Some(view.import) == last) {
+        let is_changed = |view: &SiteRollbackView| {
+            let is_newest = Some(view.import) == last;
+            view.is_in_last_import.unwrap_or(is_newest) || (is_newest && view.progress.is_some())
+        };
+        ensure!(
+            views.values().any(is_changed),
+            "the last import deployed no revision; name the Applications to roll back, which `windlass-agent status` lists"
+        );
+        for (name, view) in views.iter().filter(|(_, view)| is_changed(view)) {
             if view.previous.is_some() {
                 selected.insert(name.clone());
             } else {

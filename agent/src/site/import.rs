@@ -197,7 +197,11 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
     let mut record = site.record().await?;
     let index = verify(site, &record, offered).await?;
     let document = RulesDocument::new(index.rules.clone().into_bytes());
-    let changes = changes::summary(&effects(site, &record, Arc::new(index.clone())).await?);
+    let (changes, deployed) = {
+        let effects = effects(site, &record, Arc::new(index.clone())).await?;
+        let deployed = effects.applications.iter().filter(|it| it.deploys).map(|it| it.application.clone());
+        (changes::summary(&effects), Vec::from_iter(deployed))
+    };
     let was_enrolled = record.enrolled.is_some();
     // The identity is stored first. If the batch then fails, the new roots still verify this export.
     adopt_trust(&mut record, &index)?;
@@ -208,7 +212,10 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
     let mark = index.history.as_ref().and_then(|history| history.newest(index.desired.epoch));
     let change = desired_change(index);
     let position = Position { epoch: change.epoch, generation: change.to };
-    let imported = site.checkpoint.run(move |disk| Ok((disk.import(import, &document, &change, mark)?, change)));
+    let imported = site.checkpoint.run(move |disk| {
+        disk.save_deployed(order, &deployed)?;
+        Ok((disk.import(import, &document, &change, mark)?, change))
+    });
     let ((rules, orphaned), change) = imported.await?;
     tracing::info!(export = %order, generation = position.generation.0, "stored new desired state from an export");
 

@@ -7,7 +7,10 @@ use windlass_model::ids::NamespacedName;
 use windlass_protocol::site_status::SiteActionKind;
 
 use super::{Site, actions};
-use crate::executor::{Command, site_rollback::RollbackCommand};
+use crate::{
+    checkpoint::Checkpoint,
+    executor::{Command, site_rollback::RollbackCommand},
+};
 
 type Views = Vec<(NamespacedName, SiteRollbackView)>;
 
@@ -17,8 +20,13 @@ pub(crate) async fn handle(
     applications: BTreeSet<NamespacedName>,
     cancels: bool,
 ) -> anyhow::Result<Views> {
-    let views = send(site, BTreeSet::new(), false).await?;
+    let mut views = send(site, BTreeSet::new(), false).await?;
     if applications.is_empty() {
+        // A failing disk must not hide the progress of a rollback.
+        let deployed = site.checkpoint.run(Checkpoint::last_deployed).await.ok().flatten();
+        for (name, view) in &mut views {
+            view.is_in_last_import = deployed.as_ref().map(|names| names.contains(name));
+        }
         return Ok(views);
     }
     let changed = views.into_iter().filter(|(name, _)| applications.contains(name)).filter_map(|(name, view)| {

@@ -72,6 +72,9 @@ async fn a_site_rolls_back_on_request_and_after_a_failure() -> Result<()> {
     centre.carry_report(&plant, &[]).await?;
     let audit = centre.run(&["audit", "list"]).await?;
     ensure!(audit.lines().filter(|line| line.contains("site:plant-7")).count() == 3, "{audit}");
+    deliver(&centre, &plant, &second).await?;
+    let refused = plant.run(&["rollback"]).await.map_err(|error| format!("{error:#}"));
+    ensure!(refused.as_ref().is_err_and(|message| message.contains("deployed no revision")), "{refused:?}");
 
     let policy = json!({
         "apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy",

@@ -73,10 +73,10 @@ impl SiteProgress {
         self.releases.as_ref()?.rolled_back(assignment)
     }
 
-    /// Returns the bundle that the site runs. A released bundle may still wait for a sync, a window or a pause to end.
-    fn running(&self, stored: &Assignment) -> Option<BundleRef> {
+    /// Returns the stored release if its sync has begun and not succeeded. The site may run any part of it.
+    fn unfinished(&self, stored: &Assignment) -> Option<BundleRef> {
         let released = self.rolled_back(stored).map_or_else(|| stored.released.clone(), |it| it.released);
-        released.filter(|bundle| Some(bundle.digest) == self.begun).or_else(|| self.applied.clone())
+        released.filter(|bundle| Some(bundle.digest) == self.begun && self.begun != digest(self.applied.as_ref()))
     }
 
     /// Returns the requested sync that the site has yet to start.
@@ -102,8 +102,12 @@ pub struct ImportEffects {
 pub struct ApplicationChange {
     pub application: NamespacedName,
     description: String,
-    /// The bundles that the site runs before and after the import.
+    /// Whether the import releases a revision or requests a sync.
+    pub deploys: bool,
+    /// The bundles that the site has fully applied before and after the import.
     pub bundles: [Option<BundleRef>; 2],
+    /// The bundle of a running or failed sync that the import replaces.
+    pub unfinished: Option<BundleRef>,
     /// The bundle that a requested sync applies in between.
     pub interim: Option<BundleRef>,
 }
@@ -153,7 +157,9 @@ impl ImportEffects {
         applications.extend(old.into_keys().map(|(application, _)| ApplicationChange {
             application,
             description: "held by the hub or unknown to it, so it keeps running unchanged".to_owned(),
+            deploys: false,
             bundles: [None, None],
+            unfinished: None,
             interim: None,
         }));
         Self { applications, assignments, rules, cluster }
@@ -217,17 +223,37 @@ impl SiteApplication<'_> {
                 ("its deletion waits for the end of the freeze", None)
             }
             Cascade::Background | Cascade::Foreground => {
-                let running = self.stored.and_then(|stored| self.progress.running(stored));
-                ("deleted with its resources", running.or_else(|| self.stored.or(exported)?.released.clone()))
+                let released = || self.stored.or(exported)?.released.clone();
+                ("deleted with its resources", self.progress.applied.clone().or_else(released))
             }
         };
         let parts: Vec<String> = [description.to_owned()].into_iter().chain(changed_rules).collect();
         Some(ApplicationChange {
             application: tombstone.application.clone(),
             description: parts.join("; "),
+            deploys: false,
+            unfinished: self.stored.filter(|_| removed.is_some()).and_then(|it| self.progress.unfinished(it)),
             bundles: [removed, None],
             interim: None,
         })
+    }
+
+    /// Returns the bundles that the import makes the site apply, now or after a manual sync or a pause.
+    fn deployed<'b>(&self, new: &'b Assignment, requested: Option<&'b Operation>) -> Vec<&'b BundleRef> {
+        let Some(old) = self.stored.filter(|old| digest(old.released.as_ref()) == digest(new.released.as_ref())) else {
+            return bundles_after(requested, new);
+        };
+        // Automated sync attempts a release once for each policy.
+        let is_attempted = self.progress.rolled_back(old).is_none()
+            && self.progress.unfinished(old).is_some()
+            && (old.ordinal, &old.policy) == (new.ordinal, &new.policy)
+            && self.changed_rules().is_empty();
+        let syncs = requested.is_some() || (new.policy.automated.is_some() && !is_attempted);
+        if syncs && !self.is_stopped() { bundles_after(requested, new) } else { Vec::new() }
+    }
+
+    const fn is_stopped(&self) -> bool {
+        self.after.skip_reconcile || self.after.observes || self.after.held || self.after.unverified
     }
 
     /// Describes the change of an assignment, if there is one.
@@ -236,17 +262,16 @@ impl SiteApplication<'_> {
         let stays_rolled_back = restored.is_some() && self.progress.rolled_back(new).is_some();
         let requested = self.progress.pending_sync(new).filter(|_| !stays_rolled_back);
         let syncs = requested.is_some() || new.policy.automated.is_some() || stays_rolled_back;
-        let is_stopped = self.after.skip_reconcile || self.after.observes || self.after.held || self.after.unverified;
-        let is_new_release =
-            self.stored.is_none_or(|old| digest(old.released.as_ref()) != digest(new.released.as_ref()));
-        let before = self.stored.and_then(|old| self.progress.running(old));
-        let (after, interim) = if !stays_rolled_back && (is_new_release || (syncs && !is_stopped)) {
-            let mut bundles = bundles_after(requested, new);
-            (bundles.pop().cloned(), bundles.pop().cloned())
-        } else {
+        let mut deployed = if stays_rolled_back {
             // A rollback that a pause has delayed is applied when the pause ends.
-            (restored.clone().filter(|_| stays_rolled_back && !is_stopped).or_else(|| before.clone()), None)
+            Vec::from_iter(restored.as_ref().filter(|_| !self.is_stopped()))
+        } else {
+            self.deployed(new, requested)
         };
+        let before = self.progress.applied.clone();
+        let (after, interim) = (deployed.pop().cloned(), deployed.pop().cloned());
+        let unfinished = self.stored.and_then(|old| self.progress.unfinished(old));
+        let unfinished = unfinished.filter(|bundle| after.as_ref().is_some_and(|after| after.digest != bundle.digest));
         let mut parts = Vec::new();
         match (&before, &after) {
             (Some(before), Some(after)) if before.digest != after.digest => {
@@ -256,6 +281,7 @@ impl SiteApplication<'_> {
             (None, None) if self.stored.is_none() => parts.push("new, with nothing to deploy yet".to_owned()),
             _ => {}
         }
+        parts.extend(unfinished.as_ref().map(|it| format!("replaces the unfinished sync of {}", it.revision)));
         let deploys = after.is_some() && (requested.is_some() || !parts.is_empty());
         parts.extend(requested.map(|operation| describe_request(operation, interim.as_ref())));
         let is_blocked =
@@ -285,7 +311,9 @@ impl SiteApplication<'_> {
         (!parts.is_empty()).then(|| ApplicationChange {
             application: new.application.clone(),
             description: parts.join("; "),
+            deploys,
             bundles: [before, after],
+            unfinished: unfinished.filter(|_| !is_frozen),
             interim: interim.filter(|_| !is_frozen),
         })
     }

@@ -64,6 +64,9 @@ pub struct SiteRollbackView {
     /// Whether only a user's sync deploys the released revision.
     #[serde(default)]
     pub needs_sync: bool,
+    /// Whether the last import deployed to the Application. The agent fills this in, if that import recorded it.
+    #[serde(default)]
+    pub is_in_last_import: Option<bool>,
 }
 
 /// The progress of a rollback at the site.
@@ -402,6 +405,7 @@ pub(super) fn describe(inputs: &Inputs, record: &Record, progress: SyncProgress)
         released: site.current.bundle.revision.clone(),
         previous: site.previous.as_ref().map(|version| version.bundle.revision.clone()),
         progress: site.rollback.as_ref().map(|rollback| rollback_progress(inputs, record, progress, rollback)),
+        is_in_last_import: None,
         needs_sync: inputs.assignment.policy.automated.is_none() && inputs.pending_request(record).is_none(),
     })
 }

@@ -26,21 +26,28 @@ pub(super) fn diff(effects: &ImportEffects, disk: &Checkpoint, limits: &Limits) 
     let masked = [&effects.rules, &stored].map(|rules| rules.settings.get(secrets::MASKED_ANNOTATIONS_KEY));
     let masked: Vec<String> = masked.into_iter().flatten().flat_map(|names| secrets::annotation_names(names)).collect();
     let mut text = summary(effects);
-    let changed = effects.applications.iter().filter(|it| it.bundles.first() != it.bundles.last());
-    for ApplicationChange { application, bundles: [old, new], .. } in changed {
+    let changed = effects.applications.iter().filter(|it| it.bundles[0] != it.bundles[1] || it.unfinished.is_some());
+    for ApplicationChange { application, bundles: [old, new], unfinished, .. } in changed {
         // A lost bundle is shown as empty, because this export may be the one that repairs the site.
-        let old = resources(disk, old.as_ref(), limits).unwrap_or_default();
+        let [old, partial] = [old, unfinished].map(|it| resources(disk, it.as_ref(), limits).unwrap_or_default());
         let new = resources(disk, new.as_ref(), limits).with_context(|| format!("Application {application}"))?;
-        let keys: BTreeSet<&ResourceKey> = old.keys().chain(new.keys()).collect();
-        for key in keys.into_iter().filter(|key| old.get(*key) != new.get(*key)) {
+        let keys: BTreeSet<&ResourceKey> = old.keys().chain(partial.keys()).chain(new.keys()).collect();
+        for key in keys {
+            // A resource that is the same before and after differs only if the unfinished sync has changed it.
+            let (old, note) = match unfinished {
+                _ if old.get(key) != new.get(key) => (old.get(key), String::new()),
+                Some(bundle) if partial.get(key) != new.get(key) => {
+                    (partial.get(key), format!(", if the sync of {} has changed it", bundle.revision))
+                }
+                _ => continue,
+            };
             if text.len() > DIFF_BYTES_MAX {
                 return Ok(format!(
                     "{text}\nThe rest of the diff is omitted, because it exceeds {DIFF_BYTES_MAX} bytes.\n"
                 ));
             }
-            let (old, new) = (manifest(disk, old.get(key))?, manifest(disk, new.get(key))?);
-            let lines = manifest_diff(key, old, new, &masked);
-            text.push_str(&format!("\n===== {application}: {key} =====\n{}\n", lines.join("\n")));
+            let lines = manifest_diff(key, manifest(disk, old)?, manifest(disk, new.get(key))?, &masked);
+            text.push_str(&format!("\n===== {application}: {key}{note} =====\n{}\n", lines.join("\n")));
         }
     }
     Ok(text)

@@ -106,12 +106,14 @@ fn automated_sync_follows_a_requested_sync_of_another_revision() {
 }
 
 #[test]
-fn the_rollback_of_a_failed_sync_is_listed() {
+fn a_failed_sync_is_neither_taken_as_applied_nor_as_harmless() {
     let own = ApplicationRules::default();
     let mut failed = site(automated("v2"), own.clone());
     failed.applications[0].1.begun = digest(bundle("v2").as_ref());
     assert_eq!(update(&failed, automated("v2"), &own), "");
-    assert_eq!(update(&failed, automated("v1"), &own), "revision v2 -> v1");
+    assert_eq!(update(&failed, automated("v1"), &own), "replaces the unfinished sync of v2");
+    assert_eq!(update(&failed, automated("v3"), &own), "revision v1 -> v3; replaces the unfinished sync of v2");
+    assert_eq!(update(&failed, with_sync(automated("v2"), &[]), &own), "revision v1 -> v2; sync requested by ann");
 }
 
 #[test]
