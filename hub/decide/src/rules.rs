@@ -323,6 +323,8 @@ impl<'a> RulesBuilder<'a> {
         rules.uid.clone_from(&record.uid);
         rules.deletion_approved =
             rules.deletion_approved.filter(|_| !self.state.has_approval_from_git(name, &record.uid));
+        rules.deletion_approved =
+            rules.deletion_approved.filter(|at| record.deleting || !is_for_unseen_sync(self.state, name, *at));
         rules.unread = self.state.status_inputs(name, &record.uid).is_failing();
         rules.unverified = is_unverified(record);
         rules.has_pending_prune = record.status_flags().has_pending_prune;
@@ -439,6 +441,17 @@ fn rules_from_metadata(application: &ObjectRecord) -> ApplicationRules {
         deletion_approved: approved.filter(|approved| asked.is_none_or(|asked| *approved >= asked)),
         ..ApplicationRules::default()
     }
+}
+
+/// Returns whether a confirmation of prunes could reach a sync at an air-gapped site that its user has not seen. It
+/// applies only to the sync in the preceding report, and only while that sync's bundle is released.
+fn is_for_unseen_sync(state: &State, name: &NamespacedName, approved: Millis) -> bool {
+    let Some(record) = state.assignment(name) else { return false };
+    let Some(site) = state.offline_site(&record.cluster) else { return false };
+    let released = record.released.as_ref().map(|bundle| bundle.digest);
+    let operation = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref());
+    let is_shown = operation.is_some_and(|it| !it.phase.is_final() && Some(it.bundle) == released);
+    !is_shown || approved.as_secs() < site.imported_at.as_secs()
 }
 
 /// Returns whether the newest revision of an Application has failed the signature verification.

@@ -83,11 +83,17 @@ pub fn describe(
         let pause = (own.is_paused() || own.freeze.is_some()).then(|| json!([own.is_paused(), own.freeze]));
         if deleted.contains(name) {
             let permitted = rules.projects.get(&own.project);
-            put(&format!("the deletion of {name}"), json!([definitions, pause, other_rules(own), permitted]));
+            put(
+                &format!("the deletion of {name}"),
+                json!([definitions, pause, other_rules(own), own.deletion_approved, permitted]),
+            );
             continue;
         }
         windows.extend(definitions.map(|definitions| (name.clone(), json!(definitions))));
         paused.extend(pause.map(|pause| (name.clone(), pause)));
+        if let Some(approved) = own.deletion_approved {
+            put(&format!("the confirmation of prunes in {name}"), json!(approved));
+        }
         others.extend(other_rules(own).map(|rest| (name.clone(), rest)));
     }
     let mut images = BTreeMap::new();
@@ -119,6 +125,7 @@ fn other_rules(rules: &ApplicationRules) -> Option<ApplicationRules> {
         skip_reconcile: false,
         skips_in_older_agents: false,
         freeze: None,
+        deletion_approved: None,
         asked: None,
         check_limits: BTreeMap::new(),
         way_back: None,

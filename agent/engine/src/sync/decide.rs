@@ -225,7 +225,9 @@ impl Decider<'_> {
         let Some(running) = self.record.running.as_ref().filter(|_| !self.inputs.is_on_hold) else { return };
         let follows = match &running.cause {
             Cause::Requested(requested) => {
-                requested.bundle.is_none() && self.inputs.assignment.policy.automated.is_some()
+                // A user at an air-gapped site cannot terminate a sync, and may deploy only the released bundle.
+                let is_of_site = super::site_request::is_of_site(&running.cause);
+                is_of_site || (requested.bundle.is_none() && self.inputs.assignment.policy.automated.is_some())
             }
             Cause::Automatic | Cause::Heal(_) => true,
             Cause::End(_) => false,

@@ -51,6 +51,11 @@ pub enum SiteRefusal {
     NotPruning,
     #[error("no sync waits for the confirmation of a prune")]
     NothingToConfirm,
+    #[error(
+        "the waiting sync is not of the released revision, which may need these resources; run `windlass app \
+         terminate-op` at the hub, and import a new export"
+    )]
+    OutdatedSync,
     /// A sync window or a dependency blocks the sync, with this message.
     #[error("{0}")]
     Blocked(String),
@@ -105,7 +110,11 @@ pub(super) fn refusal(
     }
     let SiteRequest::Sync { prune, approve_prune } = request else {
         let waits = reported.and_then(OperationReport::awaited) == Some(OperationWait::PruneConfirmation);
-        return (!waits || record.running.is_none()).then_some(SiteRefusal::NothingToConfirm);
+        let Some(running) = record.running.as_ref().filter(|_| waits) else {
+            return Some(SiteRefusal::NothingToConfirm);
+        };
+        let is_released = inputs.assignment.released.as_ref().is_some_and(|it| it.digest == running.bundle.digest);
+        return (!is_released).then_some(SiteRefusal::OutdatedSync);
     };
     let prunes = prune || inputs.assignment.policy.automated.is_some_and(|automated| automated.prune);
     let unready = [

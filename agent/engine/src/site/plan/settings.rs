@@ -48,12 +48,15 @@ fn entry_changes<T: PartialEq>(subject: &str, old: &BTreeMap<String, T>, new: &B
 pub(super) fn policy_changes(old: &Assignment, new: &Assignment) -> Vec<String> {
     let prunes = |assignment: &Assignment| assignment.policy.automated.is_some_and(|automated| automated.prune);
     let approval = &new.policy.prune_approval;
+    let (from, to) = (&old.namespace, &new.namespace);
+    let moved = format!("namespace {from} -> {to}, so a sync that prunes deletes its resources and data in {from}");
     let changes = [
-        (old.policy != new.policy || old.namespace != new.namespace, "settings changed"),
+        (from != to, moved.as_str()),
+        (old.policy != new.policy, "settings changed"),
         (prunes(new) && !prunes(old), "now prunes automatically"),
         (approval.is_some() && *approval != old.policy.prune_approval, "large prune approved"),
     ];
-    changes.into_iter().filter(|(applies, _)| *applies).map(|(_, part)| part.to_owned()).collect()
+    changes.iter().filter(|(applies, _)| *applies).map(|(_, part)| (*part).to_owned()).collect()
 }
 
 /// Returns the changes of one Application's rules. `old` is `None` for a new Application.

@@ -94,6 +94,14 @@ fn a_release_is_listed_by_the_import_that_starts_its_sync() {
 }
 
 #[test]
+fn a_new_namespace_is_named_with_its_deletions() {
+    let own = ApplicationRules::default();
+    let [old, new] = ["shop", "mall"].map(|name| Assignment { namespace: name.to_owned(), ..automated("v1") });
+    let listed = update(&site(old, own.clone()), new, &own);
+    assert_eq!(listed, "namespace shop -> mall, so a sync that prunes deletes its resources and data in shop");
+}
+
+#[test]
 fn automated_sync_follows_a_requested_sync_of_another_revision() {
     let own = ApplicationRules::default();
     let [automated, manual] = [automated, manual].map(|release| {

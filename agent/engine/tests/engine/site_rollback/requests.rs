@@ -87,6 +87,28 @@ fn a_large_prune_and_a_marked_resource_each_need_their_own_approval() {
 }
 
 #[test]
+fn a_waiting_prune_cannot_be_confirmed_once_the_release_has_the_resource_again() {
+    for (is_of_site, refusal) in [(true, SiteRefusal::NothingToConfirm), (false, SiteRefusal::OutdatedSync)] {
+        let mut site = Site::new(false, SiteRules::default());
+        let marked = annotated(config("marked", "1"), "argocd.argoproj.io/sync-options", "Prune=confirm");
+        site.import(&[deployment("web", "good:0"), marked.clone()]);
+        site.driver.release(&[deployment("web", "good:1")]);
+        if is_of_site {
+            site.request(SiteRequest::Sync { prune: true, approve_prune: false }).unwrap();
+        } else {
+            site.driver.sync(|operation| operation.prune = true);
+            site.settle();
+        }
+        assert!(site.driver.reconciler.check_site_request(SiteRequest::ConfirmPrune, site.driver.now).is_ok());
+        site.driver.release(&[deployment("web", "good:2"), marked]);
+        site.settle();
+        assert_eq!(site.request(SiteRequest::ConfirmPrune), Err(refusal));
+        assert_eq!(site.request(SYNC).is_ok(), is_of_site);
+        assert!(site.driver.live("ConfigMap", "marked").is_some());
+    }
+}
+
+#[test]
 fn a_deny_window_blocks_a_sync_and_an_automatic_rollback_but_not_a_users() {
     let mut site = Site::new(true, POLICY);
     site.assign(&[deployment("web", "bad:1")]);

@@ -71,3 +71,27 @@ fn the_history_has_the_syncs_that_follow_a_requested_one_in_a_report() {
     let revisions: Vec<&str> = entries.iter().skip(1).map(|entry| entry["revision"].as_str().unwrap()).collect();
     assert_eq!(revisions, ["requested", "automated"]);
 }
+
+#[test]
+fn a_confirmation_reaches_only_the_sync_that_the_hub_has_shown() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    let report_waiting_sync = |site: &mut Site| {
+        (0..3).for_each(|_| site.tick());
+        let mut receipt = site.receipt("a", Healthy);
+        receipt.operation.as_mut().unwrap().phase = windlass_model::status::OperationPhase::Running;
+        import_next(site, SiteStatus { current: Receipt::V1(receipt), evidence: None, history: Vec::new() });
+    };
+    site.commit("v2");
+    report_waiting_sync(&mut site);
+    let key = ObjectKey::application(&app("a"));
+    let mut value = site.state().object(&key).unwrap().value();
+    let confirmed_at = site.state().air_gap("a").unwrap().imported_at.rfc3339();
+    value["metadata"]["annotations"][windlass_model::resource::DELETION_APPROVED_ANNOTATION] = json!(confirmed_at);
+    let write = Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
+    site.hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    assert!(site.rules("a").deletion_approved.is_some());
+    site.commit("v3");
+    assert_eq!(site.rules("a").deletion_approved, None);
+    report_waiting_sync(&mut site);
+    assert_eq!(site.rules("a").deletion_approved, None);
+}
