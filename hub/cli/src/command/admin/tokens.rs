@@ -62,7 +62,7 @@ impl ArgoTokens {
             let count = tokens.count();
             tokens.notes.push(format!(
                 "{count} token(s) cannot be imported, because the export has no {KEY} in argocd-secret: create new \
-                 tokens"
+                 tokens, unless an earlier import has stored that key"
             ));
             tokens.listed.clear();
         }

@@ -114,7 +114,9 @@ pub(super) fn plan(request: ImportRequest<'_>, hub: &HubObjects, record: &Import
     let mut clusters: Vec<Value> = hub.of_kind(Kind::Cluster).map(|(_, cluster)| cluster.clone()).collect();
     // Only a cutover and its equivalent, `cluster set --observe=false`, write this mode.
     let is_cut_over = |cluster: &&Value| json::text(cluster, &["spec", "mode"]) == ClusterMode::Manage.as_str();
-    let cut_over = clusters.iter().filter(|_| record.exists() || is_unrecorded).filter(is_cut_over);
+    // A hub's own export restores its objects on every cluster, unless it is part of a migration.
+    let is_migrating = (record.exists() || is_unrecorded) && (request.observe || request.installation.is_argo_cd());
+    let cut_over = clusters.iter().filter(|_| is_migrating).filter(is_cut_over);
     let cut_over: BTreeSet<String> = cut_over.map(|cluster| manifest::name(cluster).to_owned()).collect();
     let rules = HubRules::new(request, hub, record, is_unrecorded, cut_over.contains(IN_CLUSTER_NAME));
     steps.extend(implied_steps(request, hub, &rules, &steps));
