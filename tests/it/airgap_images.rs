@@ -127,6 +127,10 @@ fn platforms_are_removed_only_from_images_that_are_named_by_tag() -> Result<()> 
         ensure!(both.site.pull(&both.mirrored("web"), &whole).await? == whole);
         ensure!(both.site.pull(&both.mirrored("web"), &signature_tag).await? == signature);
         ensure!(both.site.pull(&both.mirrored("web"), "1").await? == reduced);
+
+        let other = both.central.push_index("web", "2", &[("amd64", FIRST)]).await?;
+        let refused = both.pack("other", &[&format!("web@{other}")], &BTreeSet::new()).await;
+        ensure!(refused.is_err_and(|error| format!("{error:#}").contains("linux/amd64")));
         Ok(())
     })
 }

@@ -176,7 +176,17 @@ async fn push_content(registry: &mut Registry, layout: &Layout, image: &PlannedI
         }
     }
     for manifest in &image.manifests {
-        registry.put_manifest(&image.repository, &manifest.digest.to_string(), manifest).await?;
+        let digest = manifest.digest.to_string();
+        match registry.put_manifest(&image.repository, &digest, manifest).await {
+            Err(error @ ImageError::Status { .. }) if !manifest.foreign_layers.is_empty() => {
+                let reason = format!(
+                    "it has foreign layers, which the site's registry must permit (validation.manifests.urls.allow in \
+                     docker-registry); otherwise export and import with --skip-image: {error}"
+                );
+                return Err(ImageError::Manifest { digest, reason });
+            }
+            result => result?,
+        }
     }
     // Registries can delete untagged manifests, which workloads and rollbacks may still need.
     registry.put_manifest(&image.repository, &format!("windlass-{}", image.root.digest.hex()), &image.root).await

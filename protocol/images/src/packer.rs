@@ -103,8 +103,9 @@ impl Packer {
         let whole = Box::pin(load_manifest(registry, &self.layout, &image.repository, &image.reference())).await?;
         Box::pin(check_platform(registry, &image.repository, &whole, &self.platforms)).await?;
         let original = whole.digest.clone();
-        // An index that a workload names by digest cannot be changed.
-        let root = if image.digest.is_some() { whole } else { whole.select(&self.platforms)? };
+        // An index that a workload names by digest cannot be changed, but must have one of the platforms too.
+        let selected = whole.clone().select(&self.platforms)?;
+        let root = if image.digest.is_some() { whole } else { selected };
         let (mut search, mut found) = (AttachmentSearch { registry, layout: &self.layout, image }, Vec::new());
         let is_reduced = root.digest != original;
         if is_reduced && !Box::pin(search.find(&original)).await.is_ok_and(|dropped| dropped.is_empty()) {

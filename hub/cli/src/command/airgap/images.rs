@@ -111,7 +111,7 @@ impl ImageExport {
         if summary.foreign_layers > 0 {
             output.print_message(format!(
                 "skipped {} foreign layers, such as Windows base layers, which registries do not distribute; a node \
-                 that runs those images must already have them",
+                 that runs those images must already have them, and the site's registry must permit them",
                 summary.foreign_layers
             ));
         }
