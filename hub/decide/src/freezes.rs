@@ -114,7 +114,8 @@ pub fn views(state: &State, is_shown: impl Fn(&NamespacedName) -> bool) -> Vec<F
 fn unconfirmed_agent(state: &State, frozen: &FrozenApplication) -> Option<UnconfirmedAgent> {
     let (uid, generation) = frozen.sent_with.as_ref()?;
     let cluster = state.cluster(uid)?;
-    let reason = if cluster.acknowledged >= *generation {
+    let is_reverted = state.site_delivery(uid).is_some_and(|record| record.is_reverted);
+    let reason = if cluster.acknowledged >= *generation && !is_reverted {
         let object = state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str()))?.value();
         let is_supported = json::at(&object, &["status", "facts", FREEZE_FACT]) == Some(&Value::Bool(true));
         (!is_supported).then_some(UnconfirmedReason::OldAgent)?

@@ -68,7 +68,9 @@ impl ApiServer {
         }
         let (header, has_enrolled) = self.identify_site(request, &report, key, consent).await?;
         let number = report.number;
-        let (outcome, newest) = match self.context.replica.state().report_refusal(&header) {
+        let refusal = self.context.replica.state().report_refusal(&header);
+        self.note_lost_data(request, &header, refusal, report.created_at).await?;
+        let (outcome, newest) = match refusal {
             Some(ReportRefusal::Known { newest }) => ("Known", newest),
             Some(refusal) => return Err(conflict(refusal.to_string())),
             None => (if has_enrolled { "Enrolled" } else { "Imported" }, number),
@@ -87,6 +89,31 @@ impl ApiServer {
             "status": {"outcome": outcome, "number": number, "newestNumber": newest, "key": key, "warning": warning},
         });
         Ok(response::json(StatusCode::OK, &answer))
+    }
+
+    /// Records that a site needs an export if the reason for refusing its report shows that it has lost data.
+    async fn note_lost_data(
+        &self,
+        request: &ApiRequest,
+        header: &ReportHeader,
+        refusal: Option<ReportRefusal>,
+        created_at: Millis,
+    ) -> Result<(), ApiError> {
+        let (replica, uid) = (&self.context.replica, header.cluster.as_str());
+        let state = replica.state();
+        let has_lost_data = match refusal {
+            Some(ReportRefusal::Behind { .. }) => true,
+            Some(ReportRefusal::Known { .. }) => {
+                state.air_gap(uid).is_some_and(|site| site.lost_data_warning(header.number, created_at).is_some())
+            }
+            _ => false,
+        };
+        if has_lost_data && state.has(Feature::SiteDeliveries) {
+            replica
+                .propose(&request.subject, &request.source, Vec::new(), DeliveryChange::Reverted.command(uid))
+                .await?;
+        }
+        Ok(())
     }
 
     /// Checks that a report is from the Cluster's agent, or enrols its agent. Returns whether it has enrolled one.

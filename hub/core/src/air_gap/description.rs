@@ -46,6 +46,12 @@ pub struct SiteDelivery {
     pub sent: Option<SiteDescription>,
     /// The first export with `sent`, until a report shows that the site has imported it or a later one.
     pub(crate) unconfirmed: Option<ExportNumber>,
+    /// The export that `unconfirmed` named until a report confirmed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) confirmed: Option<ExportNumber>,
+    /// Whether the site has lost a state that it had confirmed, until it confirms another export.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_reverted: bool,
     /// The exported releases that the site has not reported on, oldest first.
     pub(crate) in_transit: Vec<ReleaseInTransit>,
     /// The keys of the site's earlier agents, newest first.
@@ -95,6 +101,8 @@ pub enum DeliveryChange {
     Acted { report: ReportHeader, actions: Vec<SiteAction> },
     /// Records the snapshot and the users' syncs in a report. It precedes the report's statuses.
     Listed { report: ReportHeader, snapshot: Option<Digest>, syncs: BTreeSet<(NamespacedName, Millis)> },
+    /// Records that a report which cannot be imported shows a loss of data at the site.
+    Reverted,
     /// Creates or revokes the site's kit, or enrols its agent.
     Kit(KitChange),
 }
@@ -130,7 +138,8 @@ impl SiteDelivery {
         releases: &[(NamespacedName, BundleRef)],
     ) {
         let has_new_keys = self.kit.as_mut().is_some_and(|kit| std::mem::take(&mut kit.needs_export));
-        if has_new_keys || self.sent.as_ref().is_none_or(|sent| description.changes_since(sent).next().is_some()) {
+        let has_changes = self.sent.as_ref().is_none_or(|sent| description.changes_since(sent).next().is_some());
+        if has_new_keys || has_changes || self.is_reverted {
             self.unconfirmed = self.unconfirmed.max(Some(number));
         }
         (self.wanted, self.sent) = (Some(description.clone()), Some(description.clone()));
@@ -161,8 +170,10 @@ impl SiteDelivery {
         has_last_generation: bool,
     ) {
         if export.map_or(has_last_generation, |imported| Some(imported) >= self.unconfirmed) {
-            self.unconfirmed = None;
+            self.is_reverted &= self.unconfirmed.is_none();
+            self.confirmed = self.confirmed.max(self.unconfirmed.take());
         }
+        self.is_reverted |= export.is_some_and(|imported| Some(imported) < self.confirmed);
         self.in_transit.retain(|it| (it.exports.1.0, it.generation) > (report.epoch, report.generation));
     }
 

@@ -123,6 +123,9 @@ impl State {
     /// Returns why a site needs an export: the parts of its description that differ from the last one that was sent.
     fn needed_export(&self, uid: &str, site: &AirGapRecord, cluster: &ClusterRecord) -> Option<String> {
         cluster.key.filter(|_| !self.has_restored_kit(uid))?;
+        if self.site_delivery(uid).is_some_and(|record| record.is_reverted && record.unconfirmed.is_none()) {
+            return Some("a report shows that the site has lost an imported export; export with --full".to_owned());
+        }
         let has_due_deletion = self.has(Feature::DeletionRecords) && self.due_deletions(uid).next().is_some();
         let mut parts = Vec::new();
         parts.extend(site.needs_export(cluster, self.meta.epoch).then_some("releases"));

@@ -141,6 +141,7 @@ impl Transaction {
                 self.stored_parts(report)?;
                 self.edit_delivery(uid, |record| record.note_actions(actions));
             }
+            DeliveryChange::Reverted => self.edit_delivery(uid, |record| record.is_reverted = true),
             DeliveryChange::Listed { report, snapshot, syncs } => {
                 self.stored_parts(report)?;
                 let syncs = syncs.iter().take(SITE_ACTIONS_MAX).cloned().collect();

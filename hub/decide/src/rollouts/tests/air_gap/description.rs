@@ -71,6 +71,27 @@ fn a_pause_needs_an_export_and_then_a_report_of_that_export() {
 }
 
 #[test]
+fn a_site_that_has_lost_a_confirmed_export_needs_another() {
+    for is_report_refused in [false, true] {
+        let mut site = settled(Site::without_policy(STATE_VERSION));
+        let [earlier, later] = ["0", "1"].map(|roots| export(&mut site, roots));
+        confirm(&mut site, Some(later));
+        assert_eq!(flags(&site), [false, false]);
+        if is_report_refused {
+            site.hub.apply(DeliveryChange::Reverted.command("a")).unwrap();
+        } else {
+            confirm(&mut site, Some(earlier));
+        }
+        assert_eq!(flags(&site), [true, false]);
+        let repair = export(&mut site, "1");
+        confirm(&mut site, Some(earlier));
+        assert_eq!(flags(&site), [false, true]);
+        confirm(&mut site, Some(repair));
+        assert_eq!(flags(&site), [false, false]);
+    }
+}
+
+#[test]
 fn an_older_agent_confirms_an_export_with_its_generation() {
     let mut site = settled(Site::without_policy(STATE_VERSION));
     export(&mut site, "1");
