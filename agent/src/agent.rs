@@ -168,7 +168,9 @@ async fn initial_writer(config: &Config, checkpoint: &Checkpoint, has_lease: boo
     let restored = checkpoint.run(Checkpoint::restore).await;
     let restored = restored.context("cannot load the agent's checkpoint (the desired state on its disk)")?;
     let newest = restored.newest_position();
-    let position = (!restored.is_empty()).then_some((newest.epoch, newest.generation));
+    // An import that no agent has worked from continues no earlier work, just as one into a running agent with an empty disk.
+    let is_new = restored.is_empty() || (config.air_gapped && restored.resume.is_empty());
+    let position = (!is_new).then_some((newest.epoch, newest.generation));
     let mut writer = Writer::new(has_lease.then(|| holder_name(&config.data)).transpose()?, position);
     writer.handle_stamp(restored.stamp);
     Ok(SharedWriter::new(match config.pod_template_hash.clone() {

@@ -72,7 +72,7 @@ pub async fn run(command: Subcommand, config: Config, via: Option<&str>) -> anyh
     match command {
         Subcommand::Import(args) => import::run(args, &config, &mut control().await?).await,
         Subcommand::Install(args) => Box::pin(install::run(*args, config.clone(), via)).await,
-        Subcommand::Registry => registry::node_settings(&mut control().await?).await,
+        Subcommand::Registry => registry::node_settings(&mut control().await?, &windlass_images::Pins::new()).await,
         Subcommand::Hold(args) => hold::hold(args, &mut control().await?).await,
         Subcommand::Resume => hold::resume(&mut control().await?).await,
         Subcommand::Recipient => control().await?.call(Request::Recipient).await,

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io::Read as _, path::Path};
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::de::DeserializeOwned;
-use windlass_images::{Blob, CarriedImages, Pins, Removal, SiteRegistry};
+use windlass_images::{Blob, CarriedImages, Pins, Removal, SiteRegistry, origins_of};
 
 use crate::{
     control::{Client, Request},
@@ -29,13 +29,14 @@ pub(super) async fn is_on(control: &mut Client) -> Result<bool> {
     Ok(call::<Option<RegistryAccess>>(control, RegistryRequest::Access).await?.is_some())
 }
 
-/// Returns the settings with which nodes pull from the built-in registry.
-pub(super) async fn node_settings(control: &mut Client) -> Result<String> {
+/// Returns the settings with which nodes pull the stored images, and those of `pins`, from the built-in registry.
+pub(super) async fn node_settings(control: &mut Client, pins: &Pins) -> Result<String> {
     let access: Option<RegistryAccess> = call(control, RegistryRequest::Access).await?;
     let (address, password) = access
         .and_then(|access| Some((access.address?, access.password)))
         .context("this agent serves no images; set listen_registry in its configuration, and restart it")?;
-    let origins: BTreeSet<String> = call(control, RegistryRequest::Origins).await?;
+    let mut origins: BTreeSet<String> = call(control, RegistryRequest::Origins).await?;
+    origins.extend(origins_of(pins));
     if origins.is_empty() {
         return Ok("No images have been imported, so the nodes need no settings yet.\n".to_owned());
     }
@@ -70,17 +71,17 @@ pub(super) async fn deliver(
     let list: Vec<String> = pins.iter().map(|(name, digest)| format!("  {name} {digest}\n")).collect();
     let (count, bytes) = (pins.len(), total_size(&layers));
     let summary = format!("images: {count}; new layers: {} ({bytes} bytes)\n{}", layers.len(), list.concat());
-    if is_dry_run {
-        return Ok(format!("Would store {summary}\n"));
-    }
-    send_all(control, &images, &layers).await?;
-    let origins: BTreeSet<String> = call(control, RegistryRequest::Origins).await?;
-    call::<()>(control, RegistryRequest::Publish { pins: pins.clone(), is_outdated }).await?;
-    let settings = if origins == call::<BTreeSet<String>>(control, RegistryRequest::Origins).await? {
+    let known: BTreeSet<String> = call(control, RegistryRequest::Origins).await?;
+    let settings = if origins_of(pins).is_subset(&known) {
         "The nodes' settings are unchanged; `windlass-agent registry` prints them.\n".to_owned()
     } else {
-        node_settings(control).await?
+        node_settings(control, pins).await?
     };
+    if is_dry_run {
+        return Ok(format!("Would store {summary}\n{settings}\n"));
+    }
+    send_all(control, &images, &layers).await?;
+    call::<()>(control, RegistryRequest::Publish { pins: pins.clone(), is_outdated }).await?;
     Ok(format!("Stored {summary}\n{settings}\n"))
 }
 

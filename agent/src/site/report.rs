@@ -14,7 +14,7 @@ use windlass_formats::json::{self, Json};
 use windlass_model::{
     ids::Digest,
     site::LOCAL_HOLD,
-    status::{API_SERVER_ERROR, DISK_ERROR},
+    status::{API_SERVER_ERROR, DISK_ERROR, WRITES_BLOCKED},
 };
 use windlass_protocol::{
     message::Receipt,
@@ -130,6 +130,9 @@ async fn with_agent_facts(site: &Site, term: Option<&Term>, mut facts: Value) ->
     }
     if let Some(error) = term.and_then(|term| term.shared.cluster_outage.borrow().clone()) {
         json::set(&mut facts, &[API_SERVER_ERROR], error.into());
+    }
+    if let Some(message) = site.running.as_ref().and_then(|running| running.writer.behind_message()) {
+        json::set(&mut facts, &[WRITES_BLOCKED], message.into());
     }
     let disk_error = site.checkpoint.disk_error().borrow().clone();
     if let Some(error) = disk_error {

@@ -70,6 +70,7 @@ impl Exporter {
             new_images,
             changes: effects.as_ref().map(ImportEffects::lines).unwrap_or_default(),
             warnings: forecast.warnings,
+            has_pending_kit: site.state.pending_kit(&site.uid).is_some(),
             image_layers: site.state.air_gap(&site.uid).map(|it| it.inventory.image_layers()).unwrap_or_default(),
         };
         serde_json::to_value(preview).map_err(internal)

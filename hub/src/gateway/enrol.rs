@@ -49,6 +49,14 @@ async fn exchange(gateway: &Gateway, connection: &Connection) -> anyhow::Result<
             let command = |key, serial| Command::RedeemToken { hash, key, serial };
             (certify(gateway, "agent:unknown", &source, &signing_request, command).await, software)
         }
+        // A permanent refusal would make the kit's agent delete its desired state.
+        EnrolRequest::Renew { cluster_uid, software, .. }
+            if gateway.replica.state().pending_kit(&cluster_uid).is_some() =>
+        {
+            let reason =
+                "the cluster's kit has not enrolled an agent; import a report of the site with --key".to_owned();
+            (EnrolReply::Refused { reason, retry: Retry::Later }, software)
+        }
         EnrolRequest::Renew { cluster_uid, signing_request, software } => {
             let subject = format!("cluster:{cluster_uid}");
             let command = |key, serial| Command::RenewCertificate { cluster: cluster_uid, key, serial };

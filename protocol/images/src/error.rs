@@ -30,8 +30,10 @@ pub enum ImageError {
     NoSpace { path: PathBuf, needed: u64, free: u64 },
     #[error("{digest} changed while it was stored. Run one command at a time, and run this one again")]
     Upload { digest: String },
-    #[error("{} is damaged. Delete it, and import an export that was made with --images and --full", path.display())]
+    #[error("{} is damaged. Delete it, and import the last export with images again, or a new one", path.display())]
     Catalog { path: PathBuf },
+    #[error("the registry has lost its tags, so it keeps all layers until a new export with images is imported")]
+    LostCatalog,
     #[error("failed to get the credentials for {registry}: {reason}")]
     Credentials { registry: String, reason: String },
     #[error("failed to create the registry client: {0}")]

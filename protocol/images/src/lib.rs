@@ -35,7 +35,7 @@ pub use self::{
     error::ImageError,
     inventory::Inventory,
     manifest::Platform,
-    mirror::SiteRegistry,
+    mirror::{SiteRegistry, origins_of},
     packer::{PackSummary, Packer},
     registry::RegistryOptions,
     server::RegistryListener,

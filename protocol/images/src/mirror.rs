@@ -21,6 +21,12 @@ pub(crate) fn authorization(password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{USER}:{password}")))
 }
 
+/// Returns the original registries of these images.
+#[must_use]
+pub fn origins_of(pins: &Pins) -> BTreeSet<String> {
+    pins.keys().filter_map(|name| name.parse::<ImageName>().ok()).map(|name| name.registry).collect()
+}
+
 /// The registry of a site, such as `https://registry.plant:5000/mirror`.
 #[derive(Clone, Debug)]
 pub struct SiteRegistry {
@@ -106,8 +112,7 @@ impl SiteRegistry {
     /// Returns the files that make containerd and k3s pull the images from this registry.
     #[must_use]
     pub fn mirror_settings(&self, pins: &Pins) -> String {
-        let names = pins.keys().filter_map(|name| name.parse::<ImageName>().ok());
-        self.node_settings(&names.map(|name| name.registry).collect(), None)
+        self.node_settings(&origins_of(pins), None)
     }
 
     /// Returns the mirror settings for these original registries, with the password of a built-in registry.

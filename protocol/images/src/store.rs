@@ -59,6 +59,8 @@ struct Catalog {
     /// The original registries of all images so far.
     origins: BTreeSet<String>,
     claims: retention::Claims,
+    /// Whether an earlier catalog was lost, and no current export has restored its tags since.
+    is_incomplete: bool,
 }
 
 /// The directory with an agent's images.
@@ -141,7 +143,10 @@ impl ImageStore {
         let path = self.root.join(CATALOG_FILE);
         match fs::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|_| ImageError::Catalog { path }),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Catalog::default()),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let has_blobs = fs::read_dir(self.layout.blobs()).is_ok_and(|mut entries| entries.next().is_some());
+                Ok(Catalog { is_incomplete: has_blobs, ..Catalog::default() })
+            }
             Err(cause) => Err(ImageError::File { path, cause }),
         }
     }
@@ -267,6 +272,7 @@ impl ImageStore {
             }
             catalog.origins.insert(image.registry);
         }
+        catalog.is_incomplete &= is_outdated;
         sync_directory(&self.layout.blobs())?;
         self.save(&catalog)
     }

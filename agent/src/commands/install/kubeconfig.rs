@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use windlass_formats::{json, yaml};
 
 use crate::{
-    cluster::{self, ClusterPort as _},
+    cluster::{self, ClusterPort as _, Freshness},
     config::ClusterConfig,
     limits::Limits,
 };
@@ -25,10 +25,13 @@ pub(super) async fn load(path: &Path, context: Option<&str>, limits: &Limits) ->
         let config = ClusterConfig::Kubeconfig { path: Some(path.to_owned()), context: context.map(str::to_owned) };
         let kubernetes = Box::pin(cluster::connect(&config, limits)).await?;
         timeout(CHECK_DEADLINE, kubernetes.facts()).await.context("the API server did not respond")??;
+        // Any user may read the facts, so a list checks that this one has permissions.
+        let namespaces = kubernetes.discovery(Freshness::Cached).await?.find("", "Namespace", None)?.clone();
+        kubernetes.names(&namespaces, "").await?;
         let original = yaml::value(&fs::read_to_string(path)?)?;
         Ok::<_, anyhow::Error>(yaml::to_yaml(&flatten(original, context, path.parent().unwrap_or(path))?))
     };
-    load.await.with_context(|| format!("cannot reach the cluster with the kubeconfig {}", path.display()))
+    load.await.with_context(|| format!("cannot use the cluster with the kubeconfig {}", path.display()))
 }
 
 /// Returns a kubeconfig with only one context, and with the content of the files in `directory` that it names.

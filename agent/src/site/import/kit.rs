@@ -1,7 +1,7 @@
 //! Adopts the keys of a kit, and deletes them once the site works with its own.
 //!
 //! Invariant: a kit's age key is deleted only after an import for the agent's own key, and only if no stored group key
-//! or SOPS file depends on it.
+//! or SOPS file is encrypted to it.
 
 use anyhow::ensure;
 use windlass_airgap::kit::KitSecrets;
@@ -43,7 +43,7 @@ pub(super) async fn retire_keys(site: &Site, addressee: Digest) -> String {
 }
 
 async fn check_unused(site: &Site, kit: &InstalledKit) -> anyhow::Result<()> {
-    let (keys, own) = (kit.age_keys(), site.age_key().await?.recipient().to_string());
+    let keys = kit.age_keys();
     let found = site.checkpoint.run(move |disk| {
         let is_for_kit = |wrapped: &String| keys.iter().any(|key| key.decrypt(wrapped.as_bytes()).is_ok());
         let rules = disk.restore()?.rules;
@@ -54,7 +54,7 @@ async fn check_unused(site: &Site, kit: &InstalledKit) -> anyhow::Result<()> {
         // A SOPS file lists its age recipients in plain text.
         let is_complete = disk.visit_manifests(|content| {
             let text = String::from_utf8_lossy(content);
-            has_files |= recipients.iter().any(|kit| text.matches(kit.as_str()).count() > text.matches(&own).count());
+            has_files |= recipients.iter().any(|kit| text.contains(kit.as_str()));
         })?;
         Ok((groups, has_files, is_complete))
     });
@@ -66,7 +66,7 @@ async fn check_unused(site: &Site, kit: &InstalledKit) -> anyhow::Result<()> {
     );
     ensure!(
         !has_files,
-        "it decrypts SOPS files of a release or of its rollback. Encrypt them for `windlass cluster recipients`"
+        "it decrypts SOPS files of a release or of its rollback. Encrypt them only for `windlass cluster recipients`"
     );
     ensure!(is_complete, "a stored manifest cannot be read. Import an export that was made with --full");
     Ok(())

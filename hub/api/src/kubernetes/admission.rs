@@ -114,7 +114,7 @@ pub(crate) fn check(
         errors.retain(|error| !before.contains(error));
     }
     errors.extend(immutable_changes(key, value, old));
-    errors.extend(unsupported_air_gap(state, key, value));
+    errors.extend(unsupported_air_gap(state, key, value).or_else(|| connected_kit(state, key, value)));
     errors.extend(unsupported_observe_mode(state, key, value));
     errors.extend(invalid_bandwidth(key, value, old));
     errors.extend(invalid_connection_schedule(state, key, value, old));
@@ -213,6 +213,17 @@ fn unsupported_air_gap(state: &State, key: &ObjectKey, value: &Value) -> Option<
     (is_set && !state.has(Feature::AirGaps)).then(|| FieldError {
         path: "spec.airGapped".to_owned(),
         message: "Forbidden: not all hubs support air-gapped clusters: upgrade all hubs first".to_owned(),
+    })
+}
+
+/// Returns an error for a Cluster that stops being air-gapped while only a report can enrol its agent.
+fn connected_kit(state: &State, key: &ObjectKey, value: &Value) -> Option<FieldError> {
+    let record = state.object(key).filter(|_| key.kind == Kind::Cluster)?;
+    let is_switched = state.is_air_gapped(&record.uid) && !ClusterRef::new(value).spec().is_air_gapped();
+    (is_switched && state.pending_kit(&record.uid).is_some()).then(|| FieldError {
+        path: "spec.airGapped".to_owned(),
+        message: "Forbidden: the kit's agent has not enrolled: import its report with --key, or revoke the kit"
+            .to_owned(),
     })
 }
 

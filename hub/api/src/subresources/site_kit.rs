@@ -44,10 +44,12 @@ impl ApiServer {
         let (state, _) = self.read_state(None).await?;
         let object = ObjectKey::new(Kind::Cluster, "", cluster);
         let uid = state.object(&object).map(|record| record.uid.clone()).ok_or_else(|| ApiError::not_found(&object))?;
-        if !state.is_air_gapped(&uid) {
+        let is_revocation = request.method == Method::DELETE;
+        if !is_revocation && !state.is_air_gapped(&uid) {
             return Err(conflict(ReportRefusal::NotAirGapped.to_string()));
         }
-        let (id, change) = if request.method == Method::DELETE {
+        let groups = if is_revocation { state.kit_groups(cluster) } else { Vec::new() };
+        let (id, change) = if is_revocation {
             let kit = state.newest_kit(&uid).ok_or_else(|| {
                 conflict(format!(
                     "the hub knows no kit for cluster {cluster:?}; if it was restored after the kit was created, run \
@@ -71,7 +73,7 @@ impl ApiServer {
         let has_agent = state.cluster(&uid).is_some_and(|it| it.key.is_some()) && state.pending_kit(&uid).is_none();
         let answer = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "Kit", "metadata": {"name": cluster},
-            "status": {"id": id, "hasAgent": has_agent},
+            "status": {"id": id, "hasAgent": has_agent, "keyGroups": groups},
         });
         Ok(response::json(StatusCode::OK, &answer))
     }

@@ -6,9 +6,13 @@
 //! Invariant: a kit is pending at most once. The ID of a revoked or superseded kit is among the site's replaced keys.
 
 use serde::{Deserialize, Serialize};
-use windlass_model::ids::{Digest, Epoch};
+use windlass_model::{
+    ids::{Digest, Epoch},
+    resource::Kind,
+    sops::{GROUP_RECORD_PREFIX, GroupMembership},
+};
 
-use crate::State;
+use crate::{ObjectKey, State, key_groups::HOLDER_PREFIX};
 
 /// The newest kit of a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +33,7 @@ pub enum KitChange {
     Create { id: Digest, recipient: String, replaces: Option<Digest> },
     /// Enrols the key of the agent that was installed from the pending kit.
     Enrol { id: Digest, key: Digest },
-    /// Revokes the newest kit. An agent that has already enrolled with it stays enrolled.
+    /// Revokes the newest kit, and marks its key groups for rotation. An agent that has already enrolled with it stays enrolled.
     Revoke { id: Digest },
 }
 
@@ -73,6 +77,19 @@ impl State {
     #[must_use]
     pub fn has_restored_kit(&self, cluster: &str) -> bool {
         self.pending_kit(cluster).is_some_and(|kit| kit.epoch != self.meta.epoch)
+    }
+
+    /// Returns the names of the key groups whose keys a kit of the cluster with this name may contain.
+    #[must_use]
+    pub fn kit_groups(&self, name: &str) -> Vec<String> {
+        let cluster = self.object(&ObjectKey::new(Kind::Cluster, "", name)).map(|record| record.value());
+        let (memberships, holder) =
+            (GroupMembership::of_cluster(&cluster.unwrap_or_default()), format!("{HOLDER_PREFIX}{name}"));
+        let groups = self.objects(Kind::ConfigMap, Some(self.control_namespace())).filter_map(|(key, record)| {
+            let group = key.name.name.strip_prefix(GROUP_RECORD_PREFIX)?;
+            (memberships.contains_key(group) || record.has_data_key(&holder)).then(|| group.to_owned())
+        });
+        groups.collect()
     }
 
     /// Returns the status of the kit with this ID for the cluster with this UID.

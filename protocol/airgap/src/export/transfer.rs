@@ -34,6 +34,8 @@ pub struct ExportPreview {
     pub warnings: Vec<String>,
     /// The image layers that the site's latest report confirmed.
     pub image_layers: BTreeSet<String>,
+    /// Whether the site was started from a kit, and has not reported yet.
+    pub has_pending_kit: bool,
 }
 
 /// The body of `POST clusters/NAME/export`.

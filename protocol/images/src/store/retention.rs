@@ -144,6 +144,9 @@ impl ImageStore {
     /// Fails, and removes nothing, if the layers of an image in use are unknown.
     pub fn remove_unused(&self, last: LastImport, names: &BTreeSet<String>) -> Result<Removal, ImageError> {
         let mut catalog = self.settled_catalog(last)?;
+        if catalog.is_incomplete {
+            return Err(ImageError::LostCatalog);
+        }
         let InUse { manifests: mut kept, layers, unreadable } = self.find_in_use(&catalog, names);
         unreadable.map_or(Ok(()), Err)?;
         if catalog.claims.pending.is_none() && catalog.claims.awaited.is_empty() {

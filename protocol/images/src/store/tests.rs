@@ -84,6 +84,19 @@ fn an_unused_image_is_removed_and_a_signature_stays_with_its_image() {
     assert!(store.remove_unused(LastImport::default(), &names).is_err() && store.has(&blob(b"top 0")));
 }
 
+#[test]
+fn nothing_is_removed_while_the_tags_are_lost() {
+    let (_directory, store) = store();
+    let (last, names) = (LastImport::default(), BTreeSet::from([name(0)]));
+    deliver(&store, 0, &BTreeSet::new());
+    store.publish(&pins(&name(0), 0), false).unwrap();
+    fs::remove_file(store.root.join(CATALOG_FILE)).unwrap();
+    store.confirm(last, 1, BTreeSet::new()).unwrap();
+    assert!(matches!(store.remove_unused(last, &names), Err(ImageError::LostCatalog)));
+    store.publish(&pins(&name(0), 0), false).unwrap();
+    assert_eq!(store.remove_unused(last, &names).unwrap().files, 0);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, rng_seed: RngSeed::Fixed(7), ..ProptestConfig::default() })]
 

@@ -32,6 +32,13 @@ async fn enrol(centre: &Centre, plant: &Plant, flags: &[&str]) -> Result<String>
     centre.run(&[&["airgap", "import", "report"][..], flags].concat()).await
 }
 
+async fn write_kit(centre: &Centre, flags: &[&str]) -> Result<String> {
+    let kit = ["airgap", "kit", "--cluster", "north", "--agent-binary", "binary", "--key-group", "plants=plants.key"];
+    let printed = centre.run(&[&kit[..], flags].concat()).await?;
+    fs::write(centre.files.join("passphrase"), field(&printed, "Passphrase:")?)?;
+    Ok(printed)
+}
+
 /// Creates the Cluster, an Application with a SOPS file of the group `plants`, and the kit. Returns the commit.
 async fn create_kit(centre: &Centre, sops: &Sops) -> Result<String> {
     centre.add_cluster("north").await?;
@@ -50,10 +57,8 @@ async fn create_kit(centre: &Centre, sops: &Sops) -> Result<String> {
     .await?;
     // The command copies the binary and never runs it.
     fs::write(centre.files.join("binary"), b"\x7fELF")?;
-    let kit = ["airgap", "kit", "--cluster", "north", "--agent-binary", "binary", "--key-group", "plants=plants.key"];
-    let printed = centre.run(&[&kit[..], &["-o", "drive"]].concat()).await?;
-    fs::write(centre.files.join("passphrase"), field(&printed, "Passphrase:")?)?;
-    ensure_refused(centre.run(&[&kit[..], &["-o", "second"]].concat()).await, "already has the kit")?;
+    write_kit(centre, &["-o", "drive"]).await?;
+    ensure_refused(write_kit(centre, &["-o", "second"]).await, "already has the kit")?;
     Ok(commit)
 }
 
@@ -68,6 +73,7 @@ fn a_kit_enrols_one_agent_which_keeps_its_key_only_while_it_is_needed() -> Resul
         plant.start(&["--config", text(&plant.folder.join("etc/windlass/agent.toml"))?]).await?;
         has_password(&ObjectReader::new(plane.client()), "web", "one").await?;
 
+        ensure_refused(centre.run(&["cluster", "set", "north", "--air-gapped=false"]).await, "has not enrolled")?;
         ensure_refused(enrol(&centre, &plant, &[]).await, "--key")?;
         enrol(&centre, &plant, &["--key", &key]).await?;
         ensure_refused(enrol(&centre, &copy, &["--key", &copied_key]).await, "already enrolled with the kit")?;
@@ -82,6 +88,15 @@ fn a_kit_enrols_one_agent_which_keeps_its_key_only_while_it_is_needed() -> Resul
         centre.run(&["airgap", "revoke-kit", "--cluster", "north"]).await?;
         ensure!(centre.run(&["key-group", "list"]).await?.contains("RotationDue"));
         ensure_refused(enrol(&centre, &copy, &["--key", &copied_key, "--replace-agent"]).await, "revoked")?;
-        centre.await_synced(&plant, &commit).await
+        centre.await_synced(&plant, &commit).await?;
+
+        // The Lease of the first agent must not make its successor discard the new kit.
+        plant.stop().await?;
+        fs::remove_dir_all(centre.files.join("drive"))?;
+        write_kit(&centre, &["-o", "drive", "--replace-agent"]).await?;
+        let (mut successor, key) = install(&centre, &plane, "successor").await?;
+        successor.start(&["--config", text(&successor.folder.join("etc/windlass/agent.toml"))?]).await?;
+        enrol(&centre, &successor, &["--key", &key]).await?;
+        centre.await_synced(&successor, &commit).await
     })
 }

@@ -150,7 +150,7 @@ impl SiteExport<'_> {
             }));
             let packed = Box::pin(images.pack(site, &mut request, output)).await;
             packed.with_context(|| format!("cannot export the images of cluster '{cluster}'"))?;
-        } else if !site.image_layers.is_empty() && !site.new_images.is_empty() {
+        } else if (site.has_pending_kit || !site.image_layers.is_empty()) && !site.new_images.is_empty() {
             notes.push(missing_images_message(cluster, &site.new_images));
         }
         let index = download(client, cluster, &request, writer).await;

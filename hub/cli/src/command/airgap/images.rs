@@ -30,7 +30,7 @@ pub(super) struct ImageOptions {
 pub(super) struct PullOptions {
     /// Add only this platform of images that are named by tag, such as linux/amd64; can be repeated [default: all]
     #[arg(long = "platform", value_name = "OS/ARCH")]
-    platforms: Vec<Platform>,
+    pub(super) platforms: Vec<Platform>,
     /// Omit the images whose name in the manifests matches this glob; can be repeated
     #[arg(long = "skip-image", value_name = "GLOB", value_parser = parse_glob)]
     skipped: Vec<Glob>,

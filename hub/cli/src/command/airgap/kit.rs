@@ -3,6 +3,8 @@
 //! The hub is changed only after everything that can be checked has been checked, and the images are on the drive. The
 //! kit's private keys are written last, so a failed command leaves none.
 
+mod warnings;
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -26,7 +28,7 @@ use super::{
 };
 use crate::{
     client::{Client, path},
-    command::key_group::kits::{self, KitGroup},
+    command::key_group::kits::KitGroup,
     output::{Output, clean},
 };
 
@@ -122,7 +124,9 @@ async fn write(
     let export = export::Export::for_kit(cluster, directory, options.images.clone());
     Box::pin(export::write(client, export, output)).await?;
     let index = read_index(directory, cluster, keys.id()?)?;
-    warn_about_releases(&index, output);
+    let found = Box::pin(warnings::of_applications(client, &index)).await;
+    warn(found.unwrap_or_else(|error| vec![format!("cannot check the kit's Applications: {error:#}")]), output);
+    warn(warnings::of_binary(&binary, &options.images.platforms), output);
     let mut random = [0; PASSPHRASE_CHARS];
     SystemRandom::new().fill(&mut random).map_err(|_| anyhow!("the system's random source has failed"))?;
     let secrets = KitSecrets {
@@ -142,19 +146,9 @@ fn read_index(directory: &Path, cluster: &str, id: Digest) -> Result<SiteIndex> 
     Ok(SiteIndex::unverified(&text.context("the kit was revoked or replaced while it was written")?)?)
 }
 
-/// Warns about Applications that the kit will not deploy, because finding that out at the site costs a journey.
-fn warn_about_releases(index: &SiteIndex, output: &mut Output) {
-    let assignments = &index.desired.assignments;
-    if assignments.is_empty() {
-        output.print_message("warning: the kit deploys nothing, because no Application is assigned to the cluster");
-    }
-    for assignment in assignments.iter().filter(|assignment| assignment.operation.is_none()) {
-        let name = &assignment.application;
-        if assignment.released.is_none() {
-            output.print_message(format!(
-                "warning: the kit does not deploy {name}, which has no released revision; see `windlass app get {name}`"
-            ));
-        }
+fn warn(warnings: Vec<String>, output: &mut Output) {
+    for warning in warnings {
+        output.print_message(format!("warning: {}", clean(&warning)));
     }
 }
 
@@ -165,9 +159,8 @@ pub(super) async fn revoke(client: &Client, options: &RevokeKit, output: &mut Ou
     let has_agent = json::at(&answer, &["status", "hasAgent"]) == Some(&Value::Bool(true));
     let effect = if has_agent { "its enrolled agent keeps working" } else { "it needs a new kit" };
     output.line(format!("cluster '{cluster}': revoked the kit {}; {effect}", id.short()))?;
-    let groups = Box::pin(kits::mark_for_rotation(client, cluster, has_agent)).await;
-    for group in groups.context("the kit's key groups are not marked for rotation; run the command again")? {
-        let group = clean(&group);
+    for group in json::at(&answer, &["status", "keyGroups"]).and_then(Value::as_array).into_iter().flatten() {
+        let group = clean(group.as_str().unwrap_or_default());
         output.line(format!("key group '{group}' is due for rotation; run `windlass key-group rotate {group}`"))?;
     }
     output.print_message(

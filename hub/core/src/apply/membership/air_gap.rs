@@ -17,8 +17,8 @@ use super::disconnection::with_unknown_status;
 use crate::{
     State,
     air_gap::{
-        AirGapCommand, AirGapRecord, DeliveryChange, ExportRecord, ReportHeader, ReportRefusal, SiteApplication,
-        SiteDelivery, parse_deadline,
+        AirGapCommand, AirGapRecord, DeliveryChange, ExportRecord, KitChange, ReportHeader, ReportRefusal,
+        SiteApplication, SiteDelivery, parse_deadline,
     },
     app_of_apps,
     apply::{Transaction, within_limit},
@@ -76,7 +76,12 @@ impl Transaction {
         let uid = command.cluster();
         // The Cluster may have been written before the state version was raised.
         self.follow_air_gap(uid);
-        if self.state.air_gap(uid).is_none() {
+        // A drive can be lost after its site has got a link.
+        let is_revocation = match command {
+            AirGapCommand::Delivery { change, .. } => matches!(change.0, DeliveryChange::Kit(KitChange::Revoke { .. })),
+            _ => false,
+        };
+        if self.state.air_gap(uid).is_none() && !is_revocation {
             return Err(refused(ReportRefusal::NotAirGapped));
         }
         let (now, wall) = (self.state.meta.now, self.wall);

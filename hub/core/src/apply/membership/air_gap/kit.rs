@@ -1,12 +1,19 @@
 //! Creates and revokes the kit of an air-gapped Cluster, and enrols the agent that was installed from it.
 
+use serde_json::Value;
 use windlass_formats::json;
-use windlass_model::{ids::Digest, resource::Kind, status::RECIPIENT};
+use windlass_model::{
+    ids::Digest,
+    resource::Kind,
+    sops::{GROUP_ANNOTATION_PREFIX, GROUP_RECORD_PREFIX},
+    status::RECIPIENT,
+};
 
 use crate::{
     air_gap::{KeyRefusal, KitChange, KitRecord, KitStatus},
     apply::Transaction,
     command::Rejection,
+    key_groups::{HOLDER_PREFIX, ROTATION_DUE},
     state::{ClusterRecord, ObjectKey},
 };
 
@@ -41,7 +48,9 @@ impl Transaction {
             }
             KitChange::Revoke { id } => {
                 self.state.newest_kit(uid).filter(|kit| kit.id == *id).ok_or_else(changed)?;
-                if self.state.pending_kit(uid).is_some() {
+                let is_pending = self.state.pending_kit(uid).is_some();
+                self.mark_kit_groups(uid, is_pending);
+                if is_pending {
                     self.reset_site(uid);
                     self.set_site_key(uid, None);
                     self.remove_recipient(uid);
@@ -50,6 +59,28 @@ impl Transaction {
             }
         }
         Ok(())
+    }
+
+    /// Marks the cluster's key groups for rotation. A cluster whose only key was the kit's also `leaves` them.
+    fn mark_kit_groups(&mut self, uid: &str, leaves: bool) {
+        let Some(name) = self.state.cluster(uid).map(|record| record.name.clone()) else { return };
+        let cluster = ObjectKey::new(Kind::Cluster, "", name.as_str());
+        for group in self.state.kit_groups(&name) {
+            let key = self.state.control_key(Kind::ConfigMap, format!("{GROUP_RECORD_PREFIX}{group}"));
+            let Some(old) = self.state.object(&key).map(|record| record.value()) else { continue };
+            let mut new = old.clone();
+            json::set(&mut new, &["data", ROTATION_DUE], Value::from("true"));
+            if leaves {
+                json::remove(&mut new, &["data", format!("{HOLDER_PREFIX}{name}").as_str()]);
+            }
+            self.note_group_removal(&key, &old, &new);
+            self.put(&key, new, None);
+            if let Some(record) = self.state.object(&cluster).filter(|_| leaves).cloned() {
+                let (mut value, annotation) = (record.value(), format!("{GROUP_ANNOTATION_PREFIX}{group}"));
+                json::remove(&mut value, &["metadata", "annotations", annotation.as_str()]);
+                self.put(&cluster, value, record.sealed.clone());
+            }
+        }
     }
 
     fn set_site_key(&mut self, uid: &str, key: Option<Digest>) {

@@ -34,6 +34,25 @@ fn the_first_report_continues_the_site_of_the_kit_and_asks_for_an_export() {
     assert_eq!(description::flags(&site), [false, false]);
 }
 
+#[test]
+fn a_revocation_marks_the_key_groups_and_removes_only_a_cluster_without_an_agent() {
+    for has_agent in [false, true] {
+        let (mut site, id) = (air_gapped(Site::without_policy(STATE_VERSION), "14d"), Digest::of(b"kit"));
+        let key = site.state().control_key(Kind::ConfigMap, "windlass-key-group-plants");
+        let metadata = json!({"name": key.name.name, "namespace": key.name.namespace});
+        let body =
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"holder.a": "entry"}});
+        let write = Write::Create { key: key.clone(), uid: "group".to_owned(), body: body.to_string(), sealed: None };
+        site.hub.apply(Command::Write { writes: vec![write] }).unwrap();
+        assert!(create(&mut site, id));
+        assert!(!has_agent || change(&mut site, KitChange::Enrol { id, key: Digest::of(b"own") }));
+        assert!(change(&mut site, KitChange::Revoke { id }));
+        let group = site.state().object(&key).unwrap().value();
+        assert_eq!(group["data"]["rotationDue"], "true");
+        assert_eq!(group["data"]["holder.a"].is_string(), has_agent);
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, rng_seed: RngSeed::Fixed(7), ..ProptestConfig::default() })]
 

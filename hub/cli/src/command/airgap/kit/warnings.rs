@@ -1,0 +1,133 @@
+//! Finds the reasons why a kit will not do its job, because finding one at the site costs a journey.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use serde_json::Value;
+use windlass_airgap::export::SiteIndex;
+use windlass_formats::json;
+use windlass_images::Platform;
+use windlass_model::{
+    ids::NamespacedName,
+    manifest,
+    resource::{CLUSTER_ALIAS_ANNOTATION, Kind, OWN_SCHEME},
+};
+use windlass_protocol::{
+    message::Assignment,
+    rules::{ApplicationRules, RulesDocument},
+};
+
+use crate::client::{Client, Query, path};
+
+/// The name of a variable that only agents with `install` read, without its first letter, so that the CLI lacks the name.
+const AGENT_MARKER: &[u8] = b"INDLASS_AGENT_LISTEN_REGISTRY";
+/// The position of the CPU architecture in an ELF file, and the names of its values in images.
+const MACHINE_OFFSET: usize = 18;
+const MACHINES: [(u8, &str); 3] = [(0x3e, "amd64"), (0xb7, "arm64"), (0x28, "arm")];
+
+/// Returns the problems of the agent's binary.
+pub(super) fn of_binary(binary: &[u8], platforms: &[Platform]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if !binary.split(|byte| *byte == b'W').skip(1).any(|rest| rest.starts_with(AGENT_MARKER)) {
+        warnings.push(
+            "--agent-binary is not a windlass-agent that can install a kit; use this Windlass version".to_owned(),
+        );
+    }
+    if let Some((_, name)) = MACHINES.iter().find(|(code, _)| binary.get(MACHINE_OFFSET) == Some(code))
+        && !platforms.is_empty()
+        && !platforms.iter().any(|platform| platform.to_string().split('/').nth(1) == Some(*name))
+    {
+        warnings.push(format!("--agent-binary is for {name}, which no --platform selects"));
+    }
+    warnings
+}
+
+/// Returns one line for each Application of the cluster that the site will not deploy from this index at once.
+pub(super) async fn of_applications(client: &Client, index: &SiteIndex) -> Result<Vec<String>> {
+    let rules = RulesDocument::new(index.rules.clone().into_bytes()).rules()?;
+    let (mut warnings, mut assigned) = (Vec::new(), BTreeSet::new());
+    for assignment in &index.desired.assignments {
+        let name = &assignment.application;
+        let reason = obstacle(assignment, &rules.of(name, &assignment.uid));
+        warnings.extend(reason.map(|reason| format!("the Application {name} {reason}")));
+        assigned.insert(name.clone());
+    }
+    let cluster = client.get(&path(Kind::Cluster, None, Some(&index.cluster))).await?;
+    for application in client.list(Kind::Application, None, &Query { selector: None }).await? {
+        let name = NamespacedName::new(manifest::namespace(&application), manifest::name(&application));
+        if is_destination(&cluster, &application) && !assigned.contains(&name) {
+            warnings.push(format!("the Application {name} is not in the kit; see `windlass app get {name}`"));
+        }
+    }
+    if assigned.is_empty() {
+        warnings.push("the kit deploys nothing, because no Application is assigned to the cluster".to_owned());
+    }
+    Ok(warnings)
+}
+
+/// Returns why a new site does not apply an assignment at once.
+fn obstacle(assignment: &Assignment, rules: &ApplicationRules) -> Option<&'static str> {
+    let is_requested = assignment.operation.is_some();
+    let has_windows = rules.windows.as_ref().is_some_and(|windows| !windows.definitions.is_empty());
+    let reasons = [
+        (rules.observes, "is not deployed, because the cluster is in observe mode"),
+        (rules.skip_reconcile || rules.held || rules.unverified, "is not deployed, because it is paused or held"),
+        (rules.freeze.is_some(), "is frozen, so it may not be deployed"),
+        (!is_requested && assignment.released.is_none(), "is not deployed, because it has no released revision"),
+        (!is_requested && assignment.policy.automated.is_none(), "waits for `windlass-agent sync` at the site"),
+        (has_windows, "is deployed only when its sync windows allow it"),
+    ];
+    reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
+}
+
+/// Returns whether an Application's destination names a Cluster.
+fn is_destination(cluster: &Value, application: &Value) -> bool {
+    let field = |name: &str| json::text(application, &["spec", "destination", name]).trim_end_matches('/').to_owned();
+    let (name, server) = (field("name"), field("server"));
+    let name = server.strip_prefix(OWN_SCHEME).unwrap_or(name.as_str());
+    let alias = manifest::annotation(cluster, CLUSTER_ALIAS_ANNOTATION);
+    let mut servers = json::at(cluster, &["spec", "servers"]).and_then(Value::as_array).into_iter().flatten();
+    name == manifest::name(cluster)
+        || alias == Some(name)
+        || servers.any(|url| url.as_str().is_some_and(|url| url.trim_end_matches('/') == server))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use windlass_model::ids::Ordinal;
+    use windlass_protocol::message::AssignmentPolicy;
+
+    use super::*;
+
+    #[test]
+    fn a_wrong_binary_is_named() {
+        let binary = |rest: &[u8]| [[0; MACHINE_OFFSET].as_slice(), b"\xb7W".as_slice(), rest].concat();
+        let count = |rest: &[u8], platform: &str| of_binary(&binary(rest), &[platform.parse().unwrap()]).len();
+        assert_eq!(count(AGENT_MARKER, "linux/arm64"), 0);
+        assert_eq!((count(AGENT_MARKER, "linux/arm/v7"), count(b"older", "linux/arm64")), (1, 1));
+    }
+
+    #[test]
+    fn an_application_that_is_not_deployed_is_found() {
+        let assignment = Assignment {
+            application: NamespacedName::new("argocd", "web"),
+            uid: String::new(),
+            tracking_name: String::new(),
+            namespace: String::new(),
+            target: None,
+            released: None,
+            last_good: None,
+            ordinal: Ordinal::default(),
+            policy: AssignmentPolicy::default(),
+            operation: None,
+        };
+        let observed = ApplicationRules { observes: true, ..ApplicationRules::default() };
+        assert!(obstacle(&assignment, &observed).unwrap().contains("observe mode"));
+        assert!(obstacle(&assignment, &ApplicationRules::default()).unwrap().contains("no released revision"));
+        let cluster = json!({"metadata": {"name": "plant"}, "spec": {"servers": ["https://plant/"]}});
+        let names = |destination: Value| is_destination(&cluster, &json!({"spec": {"destination": destination}}));
+        assert!(names(json!({"name": "plant"})) && !names(json!({"name": "other"})));
+        assert!(names(json!({"server": "https://plant"})) && names(json!({"server": "windlass://plant"})));
+    }
+}
