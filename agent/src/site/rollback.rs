@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use windlass_engine::sync::{SiteRollbackProgress, SiteRollbackView};
+use windlass_engine::sync::{SiteRefusal, SiteRollbackProgress, SiteRollbackView};
 use windlass_model::ids::NamespacedName;
 use windlass_protocol::site_status::SiteActionKind;
 
@@ -28,6 +28,9 @@ pub(crate) async fn handle(
             view.is_in_last_import = deployed.as_ref().map(|names| names.contains(name));
         }
         return Ok(views);
+    }
+    if let Some((name, _)) = views.iter().find(|(name, view)| cancels && view.is_held && applications.contains(name)) {
+        anyhow::bail!("cannot cancel the rollback of {name}: {}", SiteRefusal::Held);
     }
     let changed = views.into_iter().filter(|(name, _)| applications.contains(name)).filter_map(|(name, view)| {
         let revision = match (cancels, view.progress) {

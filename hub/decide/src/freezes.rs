@@ -27,6 +27,8 @@ pub enum UnconfirmedReason {
     AirGapped,
     /// The agent does not know freezes.
     OldAgent,
+    /// The cluster is air-gapped, and the hub holds the Application.
+    Held,
 }
 
 /// A cluster whose agent has not confirmed a freeze.
@@ -46,6 +48,10 @@ impl UnconfirmedAgent {
                     "The air-gapped cluster {cluster} has not confirmed the freeze: export it, and import its report"
                 )
             }
+            UnconfirmedReason::Held => format!(
+                "The air-gapped cluster {cluster} gets the freeze only when the Application is no longer held: run \
+                 `windlass recovery review`"
+            ),
             UnconfirmedReason::OldAgent => {
                 format!("The agent of cluster {cluster} does not support freezes, and may still prune: upgrade it")
             }
@@ -96,6 +102,7 @@ pub fn views(state: &State, is_shown: impl Fn(&NamespacedName) -> bool) -> Vec<F
     let mut agents = BTreeMap::new();
     for (name, frozen) in state.frozen_applications().filter(|(name, _)| is_shown(name)) {
         let agent = agents.entry(&frozen.sent_with).or_insert_with(|| unconfirmed_agent(state, frozen));
+        let agent = holding_site(state, name).or_else(|| agent.clone());
         let is_deleted = state.is_deletion_frozen(name);
         for id in frozen.freezes.keys() {
             let Some(view) = views.get_mut(id) else { continue };
@@ -108,6 +115,14 @@ pub fn views(state: &State, is_shown: impl Fn(&NamespacedName) -> bool) -> Vec<F
     let mut views: Vec<FreezeView> = views.into_values().collect();
     views.sort_by(|a, b| a.at.cmp(&b.at));
     views
+}
+
+/// Returns the air-gapped site of a held Application. The site keeps its own rules for it, and so ignores a new freeze.
+fn holding_site(state: &State, application: &NamespacedName) -> Option<UnconfirmedAgent> {
+    state.application_hold(application)?;
+    let uid = &state.assignment(application)?.cluster;
+    let cluster = state.offline_site(uid).and_then(|_| state.cluster(uid))?;
+    Some(UnconfirmedAgent { cluster: cluster.name.clone(), reason: UnconfirmedReason::Held })
 }
 
 /// Returns the agent that had an Application when it was frozen, unless that agent has confirmed the freeze.
@@ -142,7 +157,7 @@ pub(crate) fn condition(state: &State, application: &NamespacedName) -> Option<C
     if state.is_deletion_frozen(application) {
         message.push_str(". Its deletion waits until then");
     }
-    if let Some(agent) = unconfirmed_agent(state, frozen) {
+    if let Some(agent) = holding_site(state, application).or_else(|| unconfirmed_agent(state, frozen)) {
         message = format!("{message}. {}", agent.message());
     }
     let last_transition_time = state.freezes_of(application).map(|(_, freeze)| freeze.at).min().map(Millis::rfc3339);

@@ -64,6 +64,9 @@ pub struct SiteRollbackView {
     /// Whether only a user's sync deploys the released revision.
     #[serde(default)]
     pub needs_sync: bool,
+    /// Whether the hub holds or does not know the Application, so that the site deploys nothing new to it.
+    #[serde(default)]
+    pub is_held: bool,
     /// Whether the last import deployed to the Application. The agent fills this in, if that import recorded it.
     #[serde(default)]
     pub is_in_last_import: Option<bool>,
@@ -406,6 +409,7 @@ pub(super) fn describe(inputs: &Inputs, record: &Record, progress: SyncProgress)
         previous: site.previous.as_ref().map(|version| version.bundle.revision.clone()),
         progress: site.rollback.as_ref().map(|rollback| rollback_progress(inputs, record, progress, rollback)),
         is_in_last_import: None,
+        is_held: inputs.rules.is_withheld,
         needs_sync: inputs.assignment.policy.automated.is_none() && inputs.pending_request(record).is_none(),
     })
 }

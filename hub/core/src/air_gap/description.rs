@@ -54,6 +54,9 @@ pub struct SiteDelivery {
     pub is_reverted: bool,
     /// The exported releases that the site has not reported on, oldest first.
     pub(crate) in_transit: Vec<ReleaseInTransit>,
+    /// The generation of each tombstone that has replaced an exported deletion of resources, and that export's time.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) recalled_deletions: Vec<(Generation, Millis)>,
     /// The keys of the site's earlier agents, newest first.
     pub(crate) replaced_keys: Vec<Digest>,
     /// The identifiers of the site's actions that the audit log has, oldest first.

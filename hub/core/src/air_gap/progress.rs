@@ -9,7 +9,7 @@ use windlass_model::ids::{Epoch, Generation, NamespacedName};
 use windlass_protocol::site_status::REPORT_DEADLINE_ANNOTATION;
 use windlass_rollout::MemberState;
 
-use super::AirGapRecord;
+use super::{AirGapRecord, SiteDelivery};
 use crate::{
     State,
     feature::Feature,
@@ -85,6 +85,18 @@ impl AirGapRecord {
     }
 }
 
+/// Returns a warning about an export that deletes resources which a user has since chosen to keep.
+fn recalled_deletion_warning(delivery: &SiteDelivery, cluster: &ClusterRecord) -> Option<String> {
+    let mut recalled = delivery.recalled_deletions.iter().rev();
+    let (tombstone, at) = recalled.find_map(|(generation, at)| Some((cluster.tombstones.get(generation)?, at)))?;
+    Some(format!(
+        "exports up to {} delete the resources of {}, which are now to be kept; tell the site to import only a newer \
+         export",
+        at.rfc3339(),
+        tombstone.application
+    ))
+}
+
 impl State {
     /// Returns the `status.airGap` of the cluster with this UID, if it is air-gapped.
     pub(crate) fn air_gap_status(&self, uid: &str) -> Option<Value> {
@@ -99,7 +111,9 @@ impl State {
         fields.extend(awaited.map(|reason| ("awaitsReportReason", json!(reason))));
         if let Some(delivery) = self.site_delivery(uid) {
             fields.extend(needed.map(|reason| ("needsExportReason", json!(reason))));
-            fields.extend(delivery.transit_warning().map(|warning| ("transitWarning", json!(warning))));
+            let warnings: Vec<String> =
+                recalled_deletion_warning(delivery, cluster).into_iter().chain(delivery.transit_warning()).collect();
+            fields.extend((!warnings.is_empty()).then(|| ("transitWarning", json!(warnings.join("; ")))));
         }
         if let Some(export) = site.export {
             fields.push(("lastExportAt", json!(export.at.rfc3339())));
@@ -157,6 +171,11 @@ impl State {
         if self.site_delivery(uid).is_some_and(|record| record.unconfirmed.is_some()) {
             return Some(UNCONFIRMED_EXPORT.to_owned());
         }
+        if let Some((name, _)) = self.assignments_of(uid).find(|(name, _)| self.application_hold(name).is_some()) {
+            return Some(format!(
+                "{name} is held, so the site keeps its earlier keys and settings for it; run `windlass recovery review`"
+            ));
+        }
         if let Some(tombstone) = cluster.tombstones.values().next() {
             return Some(format!("no report shows that the deletion of {} has finished", tombstone.application));
         }
@@ -174,6 +193,9 @@ impl State {
             }
             Some(receipt) if has_sync_failed(receipt, released) => Some(format!(
                 "the sync of {name} failed or was rolled back at the site; run `windlass app get {name}` for details"
+            )),
+            Some(_) if record.policy.automated.is_none() => Some(format!(
+                "{name} has no automated sync, and does not run its released revision; sync it at the hub or at the site"
             )),
             _ => Some(format!("no report shows that the site has synced {name}")),
         }

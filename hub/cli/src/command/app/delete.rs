@@ -101,6 +101,12 @@ pub(super) async fn run(client: &Client, options: Delete, output: &mut Output) -
         } else {
             output.line(format!("application '{name}' deleted"))?;
         }
+        if options.cascade_query().is_none() && !json::text(app, &["metadata", "deletionTimestamp"]).is_empty() {
+            output.print_message(format!(
+                "{name}: its deletion had already begun, so only the remaining resources are kept. An export to an \
+                 air-gapped site may still delete them: see `windlass airgap status`"
+            ));
+        }
         let silence = ApplicationStatus::of(app).health().message();
         if options.cascade_query().is_some() && view::health(app) == "Unknown" && !silence.is_empty() {
             output.print_message(format!(

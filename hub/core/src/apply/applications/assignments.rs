@@ -256,6 +256,9 @@ impl Transaction {
             let generation = self.next_generation(&cluster);
             let Some(record) = self.state.cluster(&cluster).cloned() else { continue };
             let mut record = (*record).clone();
+            if let Some((sent, _)) = record.tombstones.iter().find(|(_, tombstone)| is_left(tombstone)) {
+                self.note_recalled_deletion(&cluster, *sent, generation);
+            }
             record.tombstones.retain(|_, tombstone| !is_left(tombstone));
             let (application, uid) = (application.clone(), uid.to_owned());
             record.tombstones.insert(generation, Tombstone { application, uid, cascade: Cascade::Orphan });

@@ -169,6 +169,16 @@ impl Transaction {
         }
     }
 
+    /// Records that an orphaning tombstone replaces the cascading one of the generation `sent`, if an export has that.
+    pub(in crate::apply) fn note_recalled_deletion(&mut self, uid: &str, sent: Generation, orphaned: Generation) {
+        let export = self.state.offline_site(uid).and_then(|site| site.export).filter(|it| it.generation >= sent);
+        let Some((export, cluster)) = export.zip(self.state.cluster(uid).cloned()) else { return };
+        self.edit_delivery(uid, |record| {
+            record.recalled_deletions.retain(|(generation, _)| cluster.tombstones.contains_key(generation));
+            record.recalled_deletions.push((orphaned, export.at));
+        });
+    }
+
     fn edit_delivery(&mut self, uid: &str, edit: impl FnOnce(&mut SiteDelivery)) {
         if self.state.has(Feature::SiteDeliveries) {
             let mut record = self.state.site_delivery(uid).cloned().unwrap_or_default();

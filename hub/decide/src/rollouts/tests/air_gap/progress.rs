@@ -1,6 +1,6 @@
 //! Tests of the next step that the hub shows for an air-gapped site.
 
-use windlass_hub_core::{air_gap::AirGapRecord, state::HubRecord};
+use windlass_hub_core::{air_gap::AirGapRecord, deletions::DeletionCommand, holds::HoldCommand, state::HubRecord};
 use windlass_model::{ids::Epoch, status::OperationPhase};
 
 use super::*;
@@ -90,6 +90,38 @@ fn a_site_is_not_up_to_date_until_it_has_finished_a_deletion() {
     assert!(is_up_to_date(&site));
     import_next(&mut site, running);
     assert!(field(&site, "reportWarning").contains("ignored 1 of the statuses"));
+}
+
+#[test]
+fn an_exported_deletion_is_named_once_its_resources_are_to_be_kept() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    let set_finalizers = |site: &mut Site, finalizers: &[&str]| {
+        let key = ObjectKey::application(&app("a"));
+        let mut value = site.state().object(&key).unwrap().value();
+        value["metadata"]["finalizers"] = json!(finalizers);
+        let write = Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
+        site.hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    };
+    set_finalizers(&mut site, &["resources-finalizer.argocd.argoproj.io"]);
+    site.delete(Kind::Application, "a");
+    site.hub.apply(DeletionCommand::Export { cluster: "a".to_owned() }.into()).unwrap();
+    export(&mut site, "a");
+    assert_eq!(field(&site, "transitWarning"), "");
+    set_finalizers(&mut site, &[]);
+    assert!(field(&site, "transitWarning").contains("delete the resources of argocd/a"), "{}", cluster(&site));
+}
+
+#[test]
+fn a_site_with_a_held_application_is_not_up_to_date() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    site.hub.apply(HoldCommand::Begin.into()).unwrap();
+    export(&mut site, "a");
+    let (report, created_at, inventory) = (header(&site, 1), Millis(0), SiteInventory::default());
+    let (recipient, facts) = (String::new(), Json(json!({})));
+    site.hub
+        .apply(AirGapCommand::Reported { report, parts: 0, created_at, recipient, facts, inventory }.into())
+        .unwrap();
+    assert_awaits(&site, "argocd/a is held");
 }
 
 #[test]
