@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 use windlass_decide::settings::kind_of;
 use windlass_formats::json;
-use windlass_test_support::Random;
+use windlass_test_support::{Random, short_or_long};
 
 use super::{
     plan::{HubObjects, ImportPlan, ImportRequest, SkipReason, plan},
@@ -113,7 +113,7 @@ fn effect_on(plan: &ImportPlan, name: &str) -> Result<Outcome, SkipReason> {
 
 #[test]
 fn each_side_keeps_its_additions_and_removals_and_a_repetition_changes_nothing() {
-    for seed in 0..100 {
+    for seed in 0..short_or_long(10, 300) {
         let (mut random, mut fake) = (Random::new(seed), FakeHub::new(Vec::new()));
         let (mut last, mut expected) = (Entries::new(), Entries::new());
         for round in 0..4 {
@@ -135,7 +135,7 @@ fn each_side_keeps_its_additions_and_removals_and_a_repetition_changes_nothing()
 
 #[test]
 fn without_a_record_only_the_permissions_of_both_sides_remain() {
-    for seed in 0..100 {
+    for seed in 0..short_or_long(10, 300) {
         let mut random = Random::new(seed);
         let [on_hub, input] = [(); 2].map(|()| toggled(&Entries::new(), &mut random, 60));
         let mut fake = FakeHub::new(objects(&on_hub));
