@@ -23,6 +23,9 @@ pub struct KitRecord {
     pub(crate) epoch: Epoch,
     /// Whether the kit's agent has enrolled, and no export has been made for its own keys yet.
     pub(crate) needs_export: bool,
+    /// The key of the site's agent before the kit, and the number of its last report.
+    #[serde(default)]
+    pub(crate) predecessor: Option<(Digest, u64)>,
 }
 
 /// A change to the kit of a site.

@@ -75,6 +75,12 @@ impl ExportWriter {
         })
     }
 
+    /// Marks the finished export in `directory` as unfinished, so that no site imports it and a new one can replace it.
+    pub fn withdraw(directory: &Path) -> Result<(), WriteError> {
+        let finished = directory.join(CONTENTS_FILE);
+        fs::rename(&finished, directory.join(UNFINISHED_FILE)).map_err(failed(&finished))
+    }
+
     /// Appends the stored bytes of a blob, unless the export already contains them.
     pub fn add_blob(&mut self, stored: &[u8]) -> Result<(), WriteError> {
         let digest = Digest::of(stored);

@@ -85,8 +85,15 @@ pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Out
     let mut images = ImageExport::of(options.images.clone(), &options.output)?;
     Box::pin(images.download(&site, output)).await?;
     client.create(&endpoint, &request(false)).await.with_context(refused)?;
+    for change in &site.changes {
+        output.print_message(format!("change since the site's last report: {}", clean(change)));
+    }
 
     let written = Box::pin(write(client, &options, (keys, binary), site.root_pin, output)).await;
+    if written.is_err() {
+        // This fails if the export was not finished anyway.
+        let _ = ExportWriter::withdraw(&options.output);
+    }
     let (checksum, passphrase) = written.with_context(|| {
         format!(
             "the hub has registered the kit, but {} is unfinished; fix the cause, and run the command again with \

@@ -26,9 +26,12 @@ impl Transaction {
                     return Err(changed());
                 }
                 let earlier = self.state.newest_kit(uid);
+                let agent = replaces.filter(|_| self.state.pending_kit(uid).is_none());
+                let reported = self.state.air_gap(uid).map(|site| site.report);
+                let predecessor = agent.zip(reported).or_else(|| earlier?.predecessor);
                 self.enrol_site(uid, *id, *replaces)?;
                 self.edit_air_gap(uid, |site| site.recipient.clone_from(recipient));
-                let kit = KitRecord { id: *id, epoch: self.state.meta.epoch, needs_export: false };
+                let kit = KitRecord { id: *id, epoch: self.state.meta.epoch, needs_export: false, predecessor };
                 self.edit_delivery(uid, |record| {
                     earlier.into_iter().for_each(|earlier| record.note_replaced(earlier.id));
                     record.kit = Some(kit);
@@ -41,6 +44,10 @@ impl Transaction {
                     return Err(Rejection::Precondition(KeyRefusal::OtherCluster.to_string()));
                 }
                 self.set_site_key(uid, Some(*key));
+                // The hub already has the syncs in that agent's earlier reports.
+                if let Some((_, report)) = kit.predecessor.filter(|(earlier, _)| earlier == key) {
+                    self.edit_air_gap(uid, |site| site.report = report);
+                }
                 self.edit_delivery(uid, |record| {
                     record.replaced_keys.retain(|replaced| replaced != key);
                     record.kit = Some(KitRecord { needs_export: true, ..kit });

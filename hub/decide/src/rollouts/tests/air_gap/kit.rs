@@ -35,6 +35,17 @@ fn the_first_report_continues_the_site_of_the_kit_and_asks_for_an_export() {
 }
 
 #[test]
+fn only_the_earlier_agent_continues_its_reports_after_a_new_kit() {
+    for (key, expected) in [(b"a", 1), (b"c", 0)] {
+        let (mut site, id) = (air_gapped(Site::without_policy(STATE_VERSION), "14d"), Digest::of(b"kit"));
+        description::confirm(&mut site, None);
+        assert!(create(&mut site, Digest::of(b"destroyed")) && create(&mut site, id));
+        assert!(change(&mut site, KitChange::Enrol { id, key: Digest::of(key) }));
+        assert_eq!(site.state().air_gap("a").unwrap().report, expected);
+    }
+}
+
+#[test]
 fn a_revocation_marks_the_key_groups_and_removes_only_a_cluster_without_an_agent() {
     for has_agent in [false, true] {
         let (mut site, id) = (air_gapped(Site::without_policy(STATE_VERSION), "14d"), Digest::of(b"kit"));
