@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use windlass_airgap::{
     export::{FORMAT_VERSION, FORMATS_FACT},
-    report::{KEY_GROUPS_FACT, SNAPSHOT_BYTES_MAX, SiteReport, key_group_tag},
+    report::{AGENT_STOPPED_FACT, KEY_GROUPS_FACT, SNAPSHOT_BYTES_MAX, SiteReport, key_group_tag},
 };
 use windlass_formats::json::{self, Json};
 use windlass_model::{
@@ -103,6 +103,9 @@ async fn add_contents(report: &mut SiteReport, site: &Site) -> anyhow::Result<()
     let groups = stored.rules.group_keys.iter().take(KEY_GROUPS_MAX);
     let groups = groups.map(|(name, wrapped)| (name.clone(), json!(key_group_tag(wrapped))));
     json::set(&mut report.facts, &[KEY_GROUPS_FACT], Value::Object(groups.collect()));
+    if !report.is_agent_running && !report.applications.is_empty() {
+        json::set(&mut report.facts, &[AGENT_STOPPED_FACT], true.into());
+    }
     for ((application, _), point) in &stored.resume {
         // A rollback is also reported as a failed sync of the release, which starts at the time of the request.
         let rollback = point.site.as_ref().and_then(|site| site.rollback.as_ref()).filter(|it| it.is_requested);

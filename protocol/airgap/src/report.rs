@@ -38,6 +38,8 @@ pub const STATUSES_MAX: usize = 5_000;
 pub const SNAPSHOT_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The key in a report's facts with the [`key_group_tag`] of each key group that the site has, by the group's name.
 pub const KEY_GROUPS_FACT: &str = "keyGroups";
+/// The key in a report's facts that is `true` if the report has the statuses of an agent that is not running.
+pub const AGENT_STOPPED_FACT: &str = "agentStopped";
 /// The maximum number of checks of one Application.
 const CHECKS_MAX: usize = 30;
 /// The maximum size in bytes of a name or a revision.

@@ -196,7 +196,10 @@ impl Decider<'_> {
                 self.decisions.blocked_reason = self.inputs.window_message(now);
                 return;
             }
-            if requested.bundle.is_none() && self.is_blocked_by_signatures() {
+            // A hub names the target in a request for an air-gapped site, which does not make that request a rollback.
+            let is_pinned =
+                self.inputs.rules.site.is_some() && !is_by_step && requested.bundle == self.inputs.assignment.target;
+            if (requested.bundle.is_none() || is_pinned) && self.is_blocked_by_signatures() {
                 return;
             }
             let Some(bundle) = requested.bundle.clone().or_else(|| self.inputs.assignment.released.clone()) else {

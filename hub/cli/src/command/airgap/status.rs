@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use clap::Args;
-use windlass_formats::time::Millis;
+use windlass_airgap::report::AGENT_STOPPED_FACT;
+use windlass_formats::{json, time::Millis};
 use windlass_model::{
     resource::{ClusterPhase, Kind},
     site::LocalHold,
@@ -67,7 +68,10 @@ fn row(cluster: ClusterRef<'_>, now: Millis) -> Vec<String> {
     let hold = LocalHold::of_cluster(cluster.as_json()).map(|hold| hold.message()).unwrap_or_default();
     // A needed export comes first, and replaces the one that a report is awaited for.
     let awaited = if air_gap.needs_export() { air_gap.needs_export_reason() } else { air_gap.awaits_report_reason() };
-    let messages = [air_gap.transit_warning(), hold.as_str(), air_gap.report_warning(), awaited, air_gap.problem()];
+    let was_stopped = json::at(cluster.as_json(), &["status", "facts", AGENT_STOPPED_FACT]).is_some();
+    let stopped = if was_stopped { "the agent was not running, so the last report has older statuses" } else { "" };
+    let messages =
+        [air_gap.transit_warning(), hold.as_str(), stopped, air_gap.report_warning(), awaited, air_gap.problem()];
     vec![
         cluster.metadata().name().to_owned(),
         state(cluster.status()).to_owned(),

@@ -21,6 +21,9 @@ use crate::{
 
 /// The subject of the commands that the planner proposes.
 const HUB: &str = "hub";
+/// The message of a terminated operation that an air-gapped site may still import.
+const TERMINATED_IN_TRANSIT: &str =
+    "Operation terminated at the hub, but an earlier export may carry it; tell the site to import only a newer export";
 /// The number of operation IDs that each epoch reserves per Application. It is far more than can be used between two
 /// restores.
 const RESTORE_OPERATIONS: u64 = 1 << 32;
@@ -87,9 +90,19 @@ impl Transaction {
         if !keeps_release && !operation.sync_options.iter().any(|option| option == BY_STEP_OPTION) {
             self.decide_release(application, &mut record, &operation, is_rollback);
         }
+        // The request may wait for weeks, and must not deploy or prune for a commit that its user has not seen.
+        let pins = self.is_for_site(&record) && (operation.prune || record.policy.automated.is_none());
+        if pins && !operation.terminate && operation.bundle.is_none() {
+            operation.bundle.clone_from(&record.released);
+        }
         record.operation = Some(operation);
         self.put_assignment(application, record);
         Ok(())
+    }
+
+    /// Returns whether an assignment reaches its agent only in an export.
+    fn is_for_site(&self, record: &AssignmentRecord) -> bool {
+        self.state.has(Feature::SiteDeliveries) && self.state.offline_site(&record.cluster).is_some()
     }
 
     /// Moves a requested operation into the Application's status. This is a single write, so that clients never see the
@@ -104,6 +117,11 @@ impl Transaction {
         let now = self.wall.rfc3339();
         let waits = self.state.status_inputs(application, uid).pending_operation_message();
         let unreported = record.receipt.as_ref().is_none_or(|receipt| receipt.operation.is_none());
+        let export = self.state.offline_site(&record.cluster).and_then(|site| site.export);
+        let may_be_exported = self.is_for_site(record)
+            && export
+                .zip(self.state.cluster(&record.cluster))
+                .is_some_and(|(it, site)| it.generation > site.acknowledged);
         self.edit_application(application, uid, |value| {
             let mut asked = json::remove(value, &["operation"]).unwrap_or_default();
             let mut status = value.get("status").cloned().unwrap_or_else(|| json!({}));
@@ -115,6 +133,9 @@ impl Transaction {
             } else if unreported || operation::awaits_first_report(&status) {
                 // The agent has not started an operation, so it would never report the termination.
                 end(&mut status, &now);
+                if may_be_exported {
+                    ApplicationStatusMut::new(&mut status).set_operation_message(TERMINATED_IN_TRANSIT);
+                }
             }
             json::set(value, &["status"], status);
         })

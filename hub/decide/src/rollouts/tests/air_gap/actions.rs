@@ -2,7 +2,10 @@
 
 use windlass_hub_core::{air_gap::DeliveryChange, audit};
 use windlass_model::ids::OperationId;
-use windlass_protocol::site_status::{SiteAction, SiteActionKind};
+use windlass_protocol::{
+    message::Operation,
+    site_status::{SiteAction, SiteActionKind},
+};
 
 use super::*;
 
@@ -94,4 +97,24 @@ fn a_confirmation_reaches_only_the_sync_that_the_hub_has_shown() {
     assert_eq!(site.rules("a").deletion_approved, None);
     report_waiting_sync(&mut site);
     assert_eq!(site.rules("a").deletion_approved, None);
+}
+
+#[test]
+fn a_pending_sync_keeps_its_revision_and_its_termination_names_the_export() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    let operate = |site: &mut Site, operation: Operation| {
+        let uid = site.state().assignment(&app("a")).unwrap().uid.clone();
+        site.hub.apply(Command::Operate { application: app("a"), uid, operation }).unwrap();
+    };
+    let sync = windlass_hub_core::operations::operation(&Default::default(), None);
+    operate(&mut site, Operation { prune: true, ..sync.clone() });
+    site.commit("v2");
+    let pending = site.state().assignment(&app("a")).unwrap().operation.clone().unwrap();
+    assert_eq!(pending.bundle.unwrap().revision, "commit-of-v1");
+    let generation = header(&site, 0).generation;
+    site.hub.apply(AirGapCommand::Exported { cluster: "a".to_owned(), generation }.into()).unwrap();
+    operate(&mut site, Operation { terminate: true, ..sync });
+    let application = site.state().object(&ObjectKey::application(&app("a"))).unwrap().value();
+    let message = application["status"]["operationState"]["message"].to_string();
+    assert!(message.contains("an earlier export may carry it"), "{message}");
 }
