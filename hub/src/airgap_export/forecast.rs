@@ -64,6 +64,10 @@ impl Forecast {
             let is_custom = group.contains('.') && !group.ends_with(".k8s.io");
             let mut pending = Vec::from_iter(resource.get("spec").filter(|_| is_custom).map(|spec| ("spec", spec)));
             while let Some((key, value)) = pending.pop() {
+                if let Some(image) = split_image(key, value) {
+                    let field = format!("the field {key} of {} {}", manifest::kind(resource), manifest::name(resource));
+                    self.image_fields.insert(image, field);
+                }
                 match value {
                     Value::Object(fields) => pending.extend(fields.iter().map(|(key, value)| (key.as_str(), value))),
                     Value::Array(items) => pending.extend(items.iter().map(|item| (key, item))),
@@ -116,10 +120,21 @@ pub(super) fn images_of(manifests: &[Value]) -> BTreeSet<String> {
     manifests.iter().flat_map(images::find).collect()
 }
 
+/// Returns the image that an object names with `repository` and `tag`, or with `repository`, `image` and `version`.
+fn split_image(key: &str, object: &Value) -> Option<String> {
+    let field = |name: &str| object.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
+    let (repository, tag) = (field("repository")?, field("tag").or_else(|| field("version"))?);
+    let (key, image) = match field("image") {
+        Some(name) => ("image", format!("{repository}/{name}:{tag}")),
+        None => (key, format!("{repository}:{tag}")),
+    };
+    is_image_field(key, &image).then_some(image)
+}
+
 /// Returns whether a field has a name such as `image` or `imageName`, and a value with a tag, a digest or a path.
 fn is_image_field(key: &str, value: &str) -> bool {
     let key = key.to_ascii_lowercase();
-    ["image", "images", "imagename"].iter().any(|ending| key.ends_with(ending))
+    ["image", "images", "imagename", "imageref"].iter().any(|ending| key.ends_with(ending))
         && value.contains(['/', ':'])
         && !value.contains("://")
         && value.chars().all(|c| c.is_ascii_alphanumeric() || "._-/:@".contains(c))
@@ -130,6 +145,15 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_image_may_be_split_into_fields() {
+        let tagged = json!({"repository": "acme/web", "tag": "1"});
+        assert_eq!(split_image("image", &tagged).as_deref(), Some("acme/web:1"));
+        assert_eq!(split_image("chart", &tagged), None);
+        let driver = json!({"repository": "nvcr.io/nvidia", "image": "driver", "version": "5"});
+        assert_eq!(split_image("driver", &driver).as_deref(), Some("nvcr.io/nvidia/driver:5"));
+    }
 
     #[test]
     fn an_image_in_a_custom_resource_is_named_until_it_is_exported() {

@@ -11,8 +11,11 @@ use bytes::Bytes;
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url, header};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
-use windlass_formats::backoff::Backoff;
-use windlass_transport::servers::{self, ExtraRoots};
+use windlass_formats::{backoff::Backoff, time::Millis};
+use windlass_transport::{
+    clock::system_time,
+    servers::{self, ExtraRoots},
+};
 
 use self::authentication::Authorization;
 use crate::{
@@ -237,7 +240,8 @@ impl Registry {
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             return Err(ImageError::Denied { registry, repository: repository.to_owned() });
         }
-        let delay = response.headers().get(header::RETRY_AFTER).and_then(|it| it.to_str().ok()?.parse::<u64>().ok());
+        let delay =
+            response.headers().get(header::RETRY_AFTER).and_then(|it| retry_seconds(it.to_str().ok()?, system_time()));
         if let Some(seconds) = delay.filter(|_| status == StatusCode::TOO_MANY_REQUESTS) {
             return Err(ImageError::Limited { registry, seconds });
         }
@@ -271,6 +275,14 @@ impl Registry {
     fn invalid(&self, reason: impl Into<String>) -> ImageError {
         ImageError::Response { registry: self.host.clone(), reason: reason.into() }
     }
+}
+
+/// Parses a `Retry-After` value: a number of seconds, or a date such as `Wed, 21 Oct 2026 07:28:00 GMT`.
+pub(crate) fn retry_seconds(value: &str, now: Millis) -> Option<u64> {
+    let words: Vec<&str> = value.split_whitespace().collect();
+    let [_, day, month, year, time, "GMT"] = words.as_slice() else { return value.parse().ok() };
+    let month = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(' ').position(|name| name == *month)? + 1;
+    Some(Millis::parse_rfc3339(&format!("{year}-{month:02}-{day}T{time}Z"))?.since(now).0.div_ceil(1_000))
 }
 
 /// Returns the address of the next page of a list.

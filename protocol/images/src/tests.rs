@@ -129,3 +129,11 @@ async fn a_declined_mount_is_replaced_by_a_copy() {
     registry.mount("web", &layer(), "intact").await.unwrap();
     assert_eq!(*mock.uploaded.lock().unwrap(), CONTENT);
 }
+
+#[test]
+fn retry_after_is_seconds_or_a_date() {
+    let now = windlass_formats::time::Millis::parse_rfc3339("2026-10-21T07:28:00Z").unwrap();
+    let seconds =
+        ["7", "Wed, 21 Oct 2026 07:28:09 GMT", "soon"].map(|value| crate::registry::retry_seconds(value, now));
+    assert_eq!(seconds, [Some(7), Some(9), None]);
+}
