@@ -17,6 +17,9 @@ use windlass_protocol::{
 use super::SiteReleases;
 use crate::ResumePoint;
 
+/// The maximum number of kept resources that a plan names for one Application.
+const NAMED_KEPT_MAX: usize = 10;
+
 /// The state of a site that an import starts from.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -53,6 +56,8 @@ pub struct SiteProgress {
     begun: Option<Digest>,
     last_requested: OperationId,
     releases: Option<SiteReleases>,
+    /// The names of the first resources that a rollback or a rollout keeps from being pruned.
+    kept: Vec<String>,
 }
 
 impl SiteProgress {
@@ -65,6 +70,7 @@ impl SiteProgress {
             begun: running.or_else(|| point.attempt.as_ref().map(|attempt| attempt.digest)),
             last_requested: point.last_requested,
             releases: point.site.clone(),
+            kept: point.spared.iter().take(NAMED_KEPT_MAX).map(ToString::to_string).collect(),
         }
     }
 
@@ -307,6 +313,11 @@ impl SiteApplication<'_> {
         }
         parts.extend(self.stored.map(|old| settings::policy_changes(old, new)).unwrap_or_default());
         parts.extend(self.changed_rules());
+        let releases_data =
+            !stays_rolled_back && !self.after.keeps_data && (restored.is_some() || self.before.keeps_data);
+        if releases_data && !self.progress.kept.is_empty() {
+            parts.push(format!("may prune the kept {}", self.progress.kept.join(", ")));
+        }
         let after = after.filter(|_| !is_frozen).or_else(|| before.clone());
         (!parts.is_empty()).then(|| ApplicationChange {
             application: new.application.clone(),
