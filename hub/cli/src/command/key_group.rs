@@ -133,6 +133,21 @@ pub(crate) struct Restore {
     identity: Option<PathBuf>,
 }
 
+/// The origin of the newest key that a command publishes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum KeyOrigin {
+    Generated,
+    KeyFile,
+}
+
+impl KeyOrigin {
+    /// Returns whether the rotation that a group's ConfigMap calls for is still due. A removed member or a revoked kit may
+    /// have any key that existed before this command.
+    fn stays_due(self, record: Option<&Value>) -> bool {
+        self == Self::KeyFile && record.is_some_and(|record| json::at(record, &["data", ROTATION_DUE]).is_some())
+    }
+}
+
 fn parse_name(name: &str) -> Result<String, String> {
     let is_valid = KeySource::parse(&format!("group:{name}")).is_some()
         && name.len() <= NAME_CHARS_MAX
@@ -204,7 +219,7 @@ async fn rotate(client: &Client, options: &GroupWithKeys, output: &mut Output) -
     let members: Vec<Value> = members.map(|(cluster, _)| cluster).collect();
     keys.rotate(roster(&members))?;
     keys.save(&options.key_file)?;
-    group.distribute(client, &keys, output).await?;
+    group.distribute(client, &keys, KeyOrigin::Generated, output).await?;
     output.print_message(format!(
         "Back up the key file. Put the output of `windlass key-group recipients {name}` into .sops.yaml, then run `sops \
          updatekeys` and `sops rotate --in-place` on each file."
@@ -239,7 +254,7 @@ impl GroupName {
     async fn publish(
         &self,
         client: &Client,
-        keys: &GroupKeys,
+        (keys, origin): (&GroupKeys, KeyOrigin),
         holders: &[Value],
         existing: Option<Value>,
     ) -> Result<()> {
@@ -249,7 +264,10 @@ impl GroupName {
         json::set(&mut data, &["generation"], keys.generation().to_string().into());
         json::set(&mut data, &[GROUP_FINGERPRINTS], keys.fingerprints().into());
         let current = roster(holders);
-        if !keys.removed.is_empty() || keys.roster.keys().any(|name| !current.contains_key(name)) {
+        if origin.stays_due(existing.as_ref())
+            || !keys.removed.is_empty()
+            || keys.roster.keys().any(|name| !current.contains_key(name))
+        {
             json::set(&mut data, &[ROTATION_DUE], "true".into());
         }
         match existing {
@@ -300,7 +318,13 @@ impl GroupName {
     }
 
     /// Gives the newest key to the members that are entitled to it, and then publishes it.
-    async fn distribute(&self, client: &Client, keys: &GroupKeys, output: &mut Output) -> Result<()> {
+    async fn distribute(
+        &self,
+        client: &Client,
+        keys: &GroupKeys,
+        origin: KeyOrigin,
+        output: &mut Output,
+    ) -> Result<()> {
         let (record, epoch) = (self.find(client).await?, epoch(client).await?);
         let (mut holders, mut outdated, mut unverified) = (Vec::new(), Vec::new(), Vec::new());
         for (cluster, membership) in self.members(client).await? {
@@ -316,7 +340,7 @@ impl GroupName {
         let name = &self.name;
         let unfinished = || format!("some members lack the newest key; run `windlass key-group restore {name}`");
         self.add(client, keys, &outdated, output).await.with_context(unfinished)?;
-        self.publish(client, keys, &holders, record).await.with_context(unfinished)?;
+        self.publish(client, (keys, origin), &holders, record).await.with_context(unfinished)?;
         ensure!(
             unverified.is_empty(),
             "these clusters were skipped, because they were removed, their age key has changed, or their membership \
@@ -355,7 +379,7 @@ async fn create(client: &Client, Members { group, clusters }: &Members, output: 
     let keys = GroupKeys::generate(roster(&members));
     keys.create(key_file)?;
     let retry = || format!("the key file was written; run `windlass key-group restore {}` to register it", group.name);
-    group.publish(client, &keys, &members, None).await.with_context(retry)?;
+    group.publish(client, (&keys, KeyOrigin::Generated), &members, None).await.with_context(retry)?;
     output.line(format!("key group '{}' created", group.name))?;
     output.print_message(format!("Back up {}: the hub has no readable copy of the key.", key_file.display()));
     group.add(client, &keys, &members, output).await
@@ -420,7 +444,7 @@ async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Res
     if from.is_some() {
         keys.create(&group.key_file).context("--from restores a lost key file; omit it to use the existing one")?;
     }
-    group.group.distribute(client, &keys, output).await?;
+    group.group.distribute(client, &keys, KeyOrigin::KeyFile, output).await?;
     output.line(format!("key group '{}' restored", group.group.name))
 }
 
@@ -464,4 +488,16 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
         table.row([name, &generation(record).to_string(), status, &members.collect::<Vec<_>>().join(", ")]);
     }
     output.table(&table)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_key_ends_a_due_rotation() {
+        let (due, ready) = (json!({"data": {ROTATION_DUE: "true"}}), json!({"data": {}}));
+        assert!(KeyOrigin::KeyFile.stays_due(Some(&due)));
+        assert!(!KeyOrigin::Generated.stays_due(Some(&due)) && !KeyOrigin::KeyFile.stays_due(Some(&ready)));
+    }
 }
