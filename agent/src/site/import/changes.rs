@@ -63,13 +63,14 @@ fn prunable_resources(effects: &ImportEffects, stored: &RestoredState, disk: &Ch
     let changed: BTreeSet<_> = effects.applications.iter().map(|change| &change.application).collect();
     let mut text = String::new();
     for assignment in effects.assignments.iter().filter(|it| changed.contains(&it.application)) {
-        let Some(point) = stored.resume.get(&(assignment.application.clone(), assignment.uid.clone())) else {
-            continue;
-        };
+        let point = stored.resume.get(&(assignment.application.clone(), assignment.uid.clone()));
+        // A new agent looks for the resources that its predecessor reported.
+        let last = effects.rules.of(&assignment.application, &assignment.uid).last.filter(|_| point.is_none());
+        let tracked = point.into_iter().flat_map(|point| &point.inventory).map(|item| &item.key);
+        let keys = tracked.chain(last.iter().flat_map(|last| last.resources.keys()));
         let bundles = bundles_to_apply(assignment).into_iter();
         // An unreadable bundle is not applied.
         let wanted: Vec<_> = bundles.filter_map(|bundle| resources(disk, Some(bundle), limits).ok()).collect();
-        let keys = point.inventory.iter().map(|item| &item.key);
         let extraneous = keys.filter(|key| wanted.iter().any(|it| !has_resource(it, &assignment.namespace, key)));
         let lines: Vec<String> = extraneous.map(|key| format!("  {key}\n")).collect();
         if !lines.is_empty() && text.len() < DIFF_BYTES_MAX {

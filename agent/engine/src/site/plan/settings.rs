@@ -62,6 +62,8 @@ pub(super) fn policy_changes(old: &Assignment, new: &Assignment) -> Vec<String> 
 /// Returns the changes of one Application's rules. `old` is `None` for a new Application.
 pub(super) fn application_changes(old: Option<&ApplicationRules>, new: &ApplicationRules) -> Vec<String> {
     let was_paused = old.is_some_and(|old| old.skip_reconcile);
+    let postpones_prunes =
+        |rules: &ApplicationRules| rules.unread || rules.has_pending_prune || !rules.unread_beside.is_empty();
     let windows = |rules: &ApplicationRules| rules.windows.as_ref().map(|schedule| schedule.definitions.clone());
     let changes = [
         (new.skip_reconcile, "paused, so nothing is applied"),
@@ -70,6 +72,8 @@ pub(super) fn application_changes(old: Option<&ApplicationRules>, new: &Applicat
         (old.is_some_and(|old| old.acts_as != new.acts_as), "service account changed"),
         (new.deletion_approved > old.and_then(|old| old.deletion_approved), "deletions approved"),
         (old.is_some_and(|old| old.keeps_data && !new.keeps_data), "may now prune resources with data"),
+        (old.is_some_and(postpones_prunes) && !postpones_prunes(new), "postponed prunes may now run"),
+        (old.is_some_and(|old| old.held) && !new.held, "its deletion no longer waits, or was cancelled"),
     ];
     changes.into_iter().filter(|(applies, _)| *applies).map(|(_, part)| part.to_owned()).collect()
 }
@@ -91,5 +95,7 @@ mod tests {
         assert_eq!(application_changes(Some(&running), &paused), ["paused, so nothing is applied"]);
         assert_eq!(application_changes(Some(&paused), &running), ["no longer paused"]);
         assert!(application_changes(Some(&running), &running).is_empty());
+        let waiting = ApplicationRules { unread_beside: "argocd/b".to_owned(), ..ApplicationRules::default() };
+        assert_eq!(application_changes(Some(&waiting), &running), ["postponed prunes may now run"]);
     }
 }
