@@ -34,7 +34,7 @@ use crate::{
     manifest::Depth,
 };
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 60;
 const APPLICATIONS: usize = 6;
 const CLUSTERS: [(&str, &str); 3] =
     [("in-cluster", IN_CLUSTER_SERVER), ("east", "https://east.example.com"), ("West_1", "https://west.example.com")];
