@@ -38,6 +38,8 @@ const COVERED: [&str; 7] = [BINARY_FILE, UNIT_FILE, SECRETS_FILE, "contents.txt"
 const SECRETS_BYTES_MAX: u64 = 64 << 10;
 const READ_BYTES: usize = 256 << 10;
 const PURPOSE: &str = "kit installation";
+/// The name of a variable that only agents with `install` read. It lacks its first letter, so that other binaries lack the name.
+const AGENT_MARKER: &[u8] = b"INDLASS_AGENT_LISTEN_REGISTRY";
 
 /// The reason why a kit cannot be written or read.
 #[derive(Debug, thiserror::Error)]
@@ -91,6 +93,12 @@ pub struct KitClaim {
     signing_request: String,
     /// The kit's signature of the fingerprint of the agent's key, in Base64.
     signature: String,
+}
+
+/// Returns whether a binary is an agent that knows kits. It may be for another architecture, so it cannot be asked.
+#[must_use]
+pub fn knows_kits(binary: &[u8]) -> bool {
+    binary.split(|byte| *byte == b'W').skip(1).any(|rest| rest.starts_with(AGENT_MARKER))
 }
 
 fn kit_id(key: &SubjectKey) -> Digest {

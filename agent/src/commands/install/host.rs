@@ -1,7 +1,7 @@
 //! The files, the user and the systemd service of an installed agent.
 //!
 //! Invariant: a kit never replaces the binary, the unit or the settings of an agent that has enrolled, because that agent may
-//! have been upgraded or configured since.
+//! have been upgraded or configured since. Only a binary that predates kits is replaced, because it could not enrol.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
-use windlass_airgap::kit::{Kit, KitSecrets, UNIT_FILE};
+use windlass_airgap::kit::{Kit, KitSecrets, UNIT_FILE, knows_kits};
 use windlass_images::RegistryListener;
 
 use super::InstallArgs;
@@ -130,8 +130,9 @@ impl Host {
         settings.extend(
             self.config.checkpoint_key_file.iter().map(|file| format!("checkpoint_key_file = {}\n", quoted(file))),
         );
+        let is_outdated = fs::read(&self.binary).is_ok_and(|installed| predates_kit(&installed, &kit.binary));
         let mut files = vec![
-            (&self.binary, kit.binary.as_slice(), (0o755, None), self.is_enrolled),
+            (&self.binary, kit.binary.as_slice(), (0o755, None), self.is_enrolled && !is_outdated),
             (kubeconfig, credentials.as_bytes(), (0o600, user), false),
             (&self.settings, settings.as_bytes(), (0o644, None), self.keeps_settings),
         ];
@@ -183,6 +184,11 @@ impl Host {
         done.push(format!("The service {SERVICE} is running"));
         Ok(None)
     }
+}
+
+/// Returns whether the installed binary knows no kits, although the kit's does.
+fn predates_kit(installed: &[u8], offered: &[u8]) -> bool {
+    installed != offered && !knows_kits(installed) && knows_kits(offered)
 }
 
 /// Returns a path as a TOML string, which has the syntax of one in JSON.
@@ -242,4 +248,16 @@ fn replace_file(path: &Path, content: &[u8], (mode, owner): (u32, Option<u32>)) 
     };
     // A partial file would keep a full disk full.
     write().inspect_err(|_| drop(fs::remove_file(&draft)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_binary_that_knows_no_kits_is_outdated() {
+        let current = b"1 WINDLASS_AGENT_LISTEN_REGISTRY";
+        assert!(predates_kit(b"WINDLASS_AGENT_LISTEN_METRICS", current));
+        assert!(!predates_kit(b"2 WINDLASS_AGENT_LISTEN_REGISTRY", current) && !predates_kit(current, b"another"));
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use serde_json::Value;
-use windlass_airgap::export::SiteIndex;
+use windlass_airgap::{export::SiteIndex, kit::knows_kits};
 use windlass_formats::json;
 use windlass_images::Platform;
 use windlass_model::{
@@ -19,8 +19,6 @@ use windlass_protocol::{
 
 use crate::client::{Client, Query, path};
 
-/// The name of a variable that only agents with `install` read, without its first letter, so that the CLI lacks the name.
-const AGENT_MARKER: &[u8] = b"INDLASS_AGENT_LISTEN_REGISTRY";
 /// The position of the CPU architecture in an ELF file, and the names of its values in images.
 const MACHINE_OFFSET: usize = 18;
 const MACHINES: [(u8, &str); 3] = [(0x3e, "amd64"), (0xb7, "arm64"), (0x28, "arm")];
@@ -28,7 +26,7 @@ const MACHINES: [(u8, &str); 3] = [(0x3e, "amd64"), (0xb7, "arm64"), (0x28, "arm
 /// Returns the problems of the agent's binary.
 pub(super) fn of_binary(binary: &[u8], platforms: &[Platform]) -> Vec<String> {
     let mut warnings = Vec::new();
-    if !binary.split(|byte| *byte == b'W').skip(1).any(|rest| rest.starts_with(AGENT_MARKER)) {
+    if !knows_kits(binary) {
         warnings.push(
             "--agent-binary is not a windlass-agent that can install a kit; use this Windlass version".to_owned(),
         );
@@ -100,9 +98,11 @@ mod tests {
 
     use super::*;
 
+    const AGENT_MARKER: &[u8] = b"WINDLASS_AGENT_LISTEN_REGISTRY";
+
     #[test]
     fn a_wrong_binary_is_named() {
-        let binary = |rest: &[u8]| [[0; MACHINE_OFFSET].as_slice(), b"\xb7W".as_slice(), rest].concat();
+        let binary = |rest: &[u8]| [[0; MACHINE_OFFSET].as_slice(), b"\xb7".as_slice(), rest].concat();
         let count = |rest: &[u8], platform: &str| of_binary(&binary(rest), &[platform.parse().unwrap()]).len();
         assert_eq!(count(AGENT_MARKER, "linux/arm64"), 0);
         assert_eq!((count(AGENT_MARKER, "linux/arm/v7"), count(b"older", "linux/arm64")), (1, 1));
