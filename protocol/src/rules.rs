@@ -247,9 +247,6 @@ pub struct LastReportedStatus {
     /// Whether all unhealthy resources were already unhealthy before `applied` was synced.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub was_sick_before: bool,
-    /// Whether the cluster has had a hold, so that the lost checkpoint may have protected extraneous data.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub was_held: bool,
     /// The resources in the report. Older hubs send none.
     #[serde(skip_serializing_if = "ReportedResources::is_empty")]
     pub resources: ReportedResources,

@@ -217,7 +217,6 @@ impl CommonRules {
                 applied: receipt.applied.filter(|_| !is_moved),
                 operation,
                 was_sick_before,
-                was_held: state.cluster_history(cluster).is_some_and(|history| history.was_held),
                 ..LastReportedStatus::default()
             }));
         }

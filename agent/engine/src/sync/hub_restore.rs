@@ -16,9 +16,6 @@ use windlass_protocol::rules::LastReportedStatus;
 use super::{live_cache::LiveCache, record::Record, view::View};
 use crate::neighbours::may_own_data;
 
-/// The epoch of a hub that has never been restored.
-const FIRST_EPOCH: Epoch = Epoch(1);
-
 /// Records the epoch of the current assignment. If it has changed, the resources that may contain data are protected.
 pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
     if epoch == Epoch::ZERO || record.epoch == Some(epoch) {
@@ -32,15 +29,11 @@ pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
     }
 }
 
-/// Protects the resources with data that were `extraneous` before the agent lost its checkpoint, if the hub has ever
-/// been restored. The lost record may have protected them.
+/// Records the resources with data that the manifests had before the agent lost its checkpoint. The extraneous ones stay
+/// protected, because the lost record may have protected them.
 pub(super) fn recall_kept(record: &mut Record, last: &LastReportedStatus) {
-    let reported = last.resources.keys().filter(|key| may_own_data(key)).cloned();
-    record.edit().known_to_hub.get_or_insert_default().extend(reported);
-    if last.was_held || record.epoch.is_some_and(|epoch| epoch > FIRST_EPOCH) {
-        let extraneous = last.resources.extraneous.iter();
-        record.edit().kept_after_restore.extend(extraneous.filter(|key| may_own_data(key)).cloned());
-    }
+    let desired = last.resources.desired.iter().filter(|key| may_own_data(key)).cloned();
+    record.edit().known_to_hub.get_or_insert_default().extend(desired);
 }
 
 /// Protects the resources with data that the released bundle lacks during a hold, and ends the protection of those that

@@ -81,7 +81,7 @@ fn the_end_of_a_hold_prunes_no_claim_that_the_release_already_lacked() {
     assert!(driver.live(CLAIM, "kept").is_some() && driver.live(CLAIM, "reviewed").is_none());
 
     let resources = ReportedResources::of(&driver.status().resources);
-    let last = LastReportedStatus { resources, was_held: true, ..LastReportedStatus::default() };
+    let last = LastReportedStatus { resources, ..LastReportedStatus::default() };
     driver.disk = None;
     driver.restart();
     driver.reconciler.handle_rules(ApplicationRules { last: Some(Box::new(last)), ..ApplicationRules::default() });

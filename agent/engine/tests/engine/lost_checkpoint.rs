@@ -93,18 +93,16 @@ proptest! {
 }
 
 #[test]
-fn a_lost_checkpoint_alone_writes_nothing_and_claims_no_unreported_resource() {
+fn a_lost_checkpoint_alone_writes_nothing_and_prunes_no_claim_that_was_kept() {
     let mut driver = Driver::new(Some(ALL));
     let mut leftover = annotated(claim("old", "1Gi"), TRACKING_ANNOTATION, "shop:/PersistentVolumeClaim:default/old");
     leftover["metadata"]["namespace"] = json!("default");
     driver.cluster.apply(&leftover, "argocd-controller", DryRun::No).unwrap();
-    // The agent watches only the kinds that its Applications use.
-    while driver.cluster.poll_change().is_some() {}
     driver.release(&[config("a", "1")]);
     driver.run(LONG);
     lose_checkpoint(&mut driver, 1, |_| {});
     assert_eq!(driver.writes(), [""; 0]);
-    assert_eq!(driver.status().sync, SyncStatus::Synced);
+    assert!(driver.live(CLAIM, "old").is_some());
 }
 
 #[test]
