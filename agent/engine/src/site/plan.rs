@@ -264,8 +264,10 @@ impl SiteApplication<'_> {
 
     /// Describes the change of an assignment, if there is one.
     fn update(&self, new: &Assignment) -> Option<ApplicationChange> {
-        let restored = self.stored.and_then(|old| self.progress.rolled_back(old)).and_then(|it| it.released);
-        let stays_rolled_back = restored.is_some() && self.progress.rolled_back(new).is_some();
+        // A stopped agent has not seen the stored assignment, so its rollback may apply to the new one only.
+        let lasting = self.progress.rolled_back(new);
+        let stays_rolled_back = lasting.is_some();
+        let restored = lasting.or_else(|| self.progress.rolled_back(self.stored?)).and_then(|it| it.released);
         let requested = self.progress.pending_sync(new).filter(|_| !stays_rolled_back);
         let syncs = requested.is_some() || new.policy.automated.is_some() || stays_rolled_back;
         let mut deployed = if stays_rolled_back {

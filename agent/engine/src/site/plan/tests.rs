@@ -144,6 +144,9 @@ fn only_other_manifests_or_a_users_sync_end_a_rollback() {
     let requested = listed(with_sync(automated("v2"), &[]));
     assert_eq!(requested, "revision v1 -> v2; sync requested by ann; ends the rollback at the site");
 
+    let mut stopped = rolled_back.clone();
+    stopped.applications[0].0 = automated("v3");
+    assert_eq!(update(&stopped, automated("v2"), &own), "stays rolled back to v1 at the site");
     rolled_back.applications[0].1.kept = vec!["claim".to_owned()];
     assert_eq!(update(&rolled_back, automated("v1"), &own), "ends the rollback at the site; may prune the kept claim");
     rolled_back.applications[0].1.applied = bundle("v2");
