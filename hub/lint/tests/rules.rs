@@ -300,8 +300,8 @@ fn patches_and_their_bases_are_validated_as_built() {
 #[test]
 fn an_application_that_cannot_be_deployed_is_an_error() {
     for (spec, expected) in [
-        (format!("{CHART}, destination: {{namespace: web}}"), "either `server` or `name`"),
-        (format!("{CHART}, destination: {{name: a, server: 'https://a'}}"), "either `server` or `name`"),
+        (format!("{CHART}, destination: {{namespace: web}}"), "Destination server missing"),
+        (format!("{CHART}, destination: {{name: a, server: 'https://a'}}"), "both name and server"),
         ("source: {repoURL: r}, destination: {name: a}".to_owned(), "spec.source.path or spec.source.chart"),
         ("source: {repoURL: r, chart: c}, destination: {name: a}".to_owned(), "targetRevision is required"),
     ] {

@@ -133,6 +133,9 @@ fn denials(application: &Application<'_>, denials: &[Denial], project: Option<&P
                 "to allow the Application, edit the AppProject in {} and add to {entry}",
                 project.document.file.path
             )),
+            None if whole.server.is_empty() == whole.name.is_empty() && denial.rule == ProjectRule::Cluster => {
+                finding.help("set either `server` or `name` in the destination")
+            }
             None => finding,
         };
         findings.push_for(application, finding);
