@@ -73,7 +73,8 @@ pub(super) fn application_changes(old: Option<&ApplicationRules>, new: &Applicat
         (new.deletion_approved > old.and_then(|old| old.deletion_approved), "deletions approved"),
         (old.is_some_and(|old| old.keeps_data && !new.keeps_data), "may now prune resources with data"),
         (old.is_some_and(postpones_prunes) && !postpones_prunes(new), "postponed prunes may now run"),
-        (old.is_some_and(|old| old.held) && !new.held, "its deletion no longer waits, or was cancelled"),
+        (new.held, "its deletion waits at the hub, so nothing is synced"),
+        (old.is_some_and(|old| old.held) && !new.held, "no longer waits for its deletion"),
     ];
     changes.into_iter().filter(|(applies, _)| *applies).map(|(_, part)| part.to_owned()).collect()
 }
@@ -95,6 +96,8 @@ mod tests {
         assert_eq!(application_changes(Some(&running), &paused), ["paused, so nothing is applied"]);
         assert_eq!(application_changes(Some(&paused), &running), ["no longer paused"]);
         assert!(application_changes(Some(&running), &running).is_empty());
+        let held = ApplicationRules { held: true, ..ApplicationRules::default() };
+        assert_eq!(application_changes(Some(&running), &held), ["its deletion waits at the hub, so nothing is synced"]);
         let waiting = ApplicationRules { unread_beside: "argocd/b".to_owned(), ..ApplicationRules::default() };
         assert_eq!(application_changes(Some(&waiting), &running), ["postponed prunes may now run"]);
     }
