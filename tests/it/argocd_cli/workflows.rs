@@ -36,7 +36,9 @@ fn a_kargo_promotion_syncs_its_revision() -> Result<()> {
             });
             fleet.hub.patch("shop", &patch).await?;
             let is_promoted = |application: &Value| {
-                same(application, "/status/operationState/operation/info", info.clone())?;
+                // Kargo looks up its entry by name. The hub adds one of its own.
+                let entries = application["status"]["operationState"]["operation"]["info"].as_array();
+                ensure!(entries.is_some_and(|entries| entries.contains(&info[0])), "the operation is not Kargo's");
                 same(application, "/status/operationState/operation/initiatedBy/username", user)?;
                 same(application, "/status/operationState/phase", "Succeeded")?;
                 same(application, "/status/operationState/syncResult/revision", commit.as_str())?;
