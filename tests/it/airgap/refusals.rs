@@ -64,7 +64,8 @@ fn a_refused_import_changes_nothing() -> Result<()> {
         north.refuses(&update, &[], "--full").await?;
         let (full, _) = centre.export_when(&north, "full", &["--full"], |index| is_released(index, &commit)).await?;
         let printed = north.import(&full, &[]).await?;
-        ensure!(printed.contains(&format!("-> {commit}")), "{printed}");
+        // The agent has never run, so the site has not deployed the first export.
+        ensure!(printed.contains(&format!("new, at revision {commit}")), "{printed}");
         Box::pin(follows_a_rotation_of_the_root(&centre, &north)).await
     })
 }
