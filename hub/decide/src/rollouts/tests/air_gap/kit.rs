@@ -36,7 +36,7 @@ fn the_first_report_continues_the_site_of_the_kit_and_asks_for_an_export() {
 
 #[test]
 fn only_the_earlier_agent_continues_its_reports_after_a_new_kit() {
-    for (key, expected) in [(b"a", 1), (b"c", 0)] {
+    for (key, expected) in [(b"a", 1), (b"z", 0)] {
         let (mut site, id) = (air_gapped(Site::without_policy(STATE_VERSION), "14d"), Digest::of(b"kit"));
         description::confirm(&mut site, None);
         assert!(create(&mut site, Digest::of(b"destroyed")) && create(&mut site, id));
