@@ -405,6 +405,10 @@ async fn remove(
             GroupWithKeys { group: GroupName { name: name.clone() }, key_file: key_file.clone() }.keys(client).await?;
         keys.removed.extend(members.iter().map(|cluster| manifest::name(cluster).to_owned()));
         keys.save(&key_file)?;
+    } else {
+        output.print_message(
+            "warning: without --key-file, only the hub records this removal, and a rollback of its data directory could undo it",
+        );
     }
     if record.is_some() {
         let mut data = Value::Object(members.iter().map(|cluster| (holder_key(cluster), Value::Null)).collect());
