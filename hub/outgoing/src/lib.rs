@@ -1,28 +1,27 @@
-//! The code that all of the hub's requests to other servers share: repositories, SCM providers, identity providers and
-//! notification services.
+//! Makes every outgoing HTTP request of the hub and the CLI: to repositories, registries, SCM providers, identity
+//! providers, cloud providers and notification services.
+//!
+//! A [`Client`] serves one [`Purpose`], which decides the addresses and proxies that it may use. It follows redirects,
+//! enforces limits on time and size, and obeys a server's request for a pause. Every error is a [`Failure`].
 
 mod addresses;
-pub mod github_app;
+mod client;
+mod connection;
+mod failure;
+pub mod github;
+pub mod jwt;
+mod request;
+mod response;
+mod throttle;
 
-use windlass_transport::servers;
+pub use reqwest::{Method, StatusCode, Url, header};
 
-pub use self::addresses::Addresses;
-
-/// Formats the causes of a reqwest error, without the URL. reqwest's own message is only "error sending request".
-#[must_use]
-pub fn describe(error: &reqwest::Error) -> String {
-    let mut causes = Vec::new();
-    let mut source = std::error::Error::source(error);
-    while let Some(cause) = source.filter(|_| causes.len() < 8) {
-        let text = cause.to_string();
-        // A wrapper's message often already includes its cause.
-        if !servers::is_client_wrapper(cause) && !causes.iter().any(|known: &String| known.contains(&text)) {
-            causes.push(text);
-        }
-        source = cause.source();
-    }
-    if causes.is_empty() {
-        return if error.is_timeout() { "timed out" } else { "the connection failed" }.to_owned();
-    }
-    causes.join(": ")
-}
+pub use self::{
+    addresses::Addresses,
+    client::Client,
+    connection::{Connection, Purpose, Trust},
+    failure::{Cause, Failure, FailureKind},
+    request::{Redirects, Request, TimeLimit},
+    response::{Reply, Response},
+    throttle::Attempts,
+};

@@ -1,41 +1,36 @@
-//! Creates the short-lived JSON Web Token (RS256) that authenticates a GitHub App.
+//! Signs the JSON Web Tokens (RS256) with which GitHub Apps and Google service accounts authenticate.
 
 use base64::{
     Engine as _,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
 use ring::{rand::SystemRandom, signature};
-use serde_json::json;
+use serde_json::{Value, json};
 use windlass_formats::time::Millis;
 
-/// How far the token's issue time is backdated. GitHub recommends this to allow for clock drift.
+use crate::{Cause, Failure};
+
+/// How far the token's issue time is backdated, to allow for clock drift.
 const CLOCK_SKEW_SECONDS: u64 = 60;
 /// The token's lifetime from its issue time. GitHub accepts at most 600 seconds.
 const LIFE_SECONDS: u64 = 540;
 
-/// The error for an unusable private key. The message continues a sentence that starts with the name of the setting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum KeyError {
-    #[error("is not an RSA private key in PEM format")]
-    Invalid,
-    #[error("cannot sign the GitHub App's token")]
-    Signing,
-}
-
-/// Returns the `Authorization` header value for a GitHub App.
+/// Returns a short-lived token with the given claims. `setting` is the name of the private key in error messages.
 ///
 /// # Errors
 /// Fails if the private key is unusable.
-pub fn bearer(app_id: &str, private_key: &str, now: Millis) -> Result<String, KeyError> {
-    let key = key(private_key).ok_or(KeyError::Invalid)?;
-    let issued = (now.0 / 1000).saturating_sub(CLOCK_SKEW_SECONDS);
-    let claims = json!({"iat": issued, "exp": issued + LIFE_SECONDS, "iss": app_id});
-    let part = |value: serde_json::Value| URL_SAFE_NO_PAD.encode(value.to_string());
-    let text = format!("{}.{}", part(json!({"alg": "RS256", "typ": "JWT"})), part(claims));
+pub fn sign(claims: &[(&str, &str)], private_key: &str, setting: &str, now: Millis) -> Result<String, Failure> {
+    let invalid = || Failure::new(Cause::Settings, format!("{setting} is not an RSA private key in PEM format"));
+    let key = key(private_key).ok_or_else(invalid)?;
+    let issued = now.as_secs().saturating_sub(CLOCK_SKEW_SECONDS);
+    let times = [("iat", json!(issued)), ("exp", json!(issued + LIFE_SECONDS))];
+    let claims = times.into_iter().chain(claims.iter().map(|(name, value)| (*name, json!(value))));
+    let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
+    let text = format!("{}.{}", part(json!({"alg": "RS256", "typ": "JWT"})), part(claims.collect()));
     let mut signed = vec![0; key.public().modulus_len()];
     key.sign(&signature::RSA_PKCS1_SHA256, &SystemRandom::new(), text.as_bytes(), &mut signed)
-        .map_err(|_| KeyError::Signing)?;
-    Ok(format!("Bearer {text}.{}", URL_SAFE_NO_PAD.encode(signed)))
+        .map_err(|_| invalid())?;
+    Ok(format!("{text}.{}", URL_SAFE_NO_PAD.encode(signed)))
 }
 
 /// Parses a PEM-encoded RSA key in PKCS #1 format, which GitHub issues, or in PKCS #8 format.
@@ -46,13 +41,11 @@ fn key(pem: &str) -> Option<signature::RsaKeyPair> {
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::Value;
-
+pub(crate) mod tests {
     use super::*;
 
     /// An RSA key (PKCS #1) that was generated for this test.
-    const KEY: &str = "MIIEogIBAAKCAQEA3Lypy8tTfmp7jNqdq5bPb9DCV8q+jMH+XyrLwlU9TCOh17WwJDcqfkdZUSGYleC7XNEl4qvZXs/CBtfmjw0Lu26DAQuE+z\
+    pub(crate) const KEY: &str = "MIIEogIBAAKCAQEA3Lypy8tTfmp7jNqdq5bPb9DCV8q+jMH+XyrLwlU9TCOh17WwJDcqfkdZUSGYleC7XNEl4qvZXs/CBtfmjw0Lu26DAQuE+z\
         CqkcSg3DWgoChQ/MWOGQeKqI3mSnkpbLo2Fttxz7kshkHepy5PqxV7+7nhqks2hiHiZJ4lyZDfXA4AAQ1U5QVrBYNoa4bIW8jb/snpy0Bo71X2\
         U9Gm2l73ALFuFlhF4Va4Bomm+7LokmFFevosihrdMQn8O+qIhyV0T09Fq+hib0DrzdfxYSLBVku6LcnrlNUErGPBL8680wn2e9jAjLbe3DDoug\
         CBxR+a7GP5kC5nKkC3er4qKzZ50QIDAQABAoIBAEz4yOjUtP+/F+gtD5AXHayrCinc/AdPWmlLHhRc7uwO/M+gfpSSXBH+xUmCQpf47rzV/bUG\
@@ -71,8 +64,8 @@ mod tests {
     #[test]
     fn the_token_is_signed_by_the_key_and_short_lived() {
         let pem = format!("-----BEGIN RSA PRIVATE KEY-----\n{KEY}\n-----END RSA PRIVATE KEY-----\n");
-        let value = bearer("12", &pem, Millis::from_secs(1_000_000)).unwrap();
-        let (text, signed) = value.strip_prefix("Bearer ").unwrap().rsplit_once('.').unwrap();
+        let value = sign(&[("iss", "12")], &pem, "key", Millis::from_secs(1_000_000)).unwrap();
+        let (text, signed) = value.rsplit_once('.').unwrap();
         let public = signature::UnparsedPublicKey::new(
             &signature::RSA_PKCS1_2048_8192_SHA256,
             key(&pem).unwrap().public().as_ref().to_vec(),
@@ -81,6 +74,6 @@ mod tests {
         let claims = URL_SAFE_NO_PAD.decode(text.split_once('.').unwrap().1).unwrap();
         let claims: Value = serde_json::from_slice(&claims).unwrap();
         assert_eq!(claims, json!({"iat": 999_940, "exp": 1_000_480, "iss": "12"}));
-        assert_eq!(bearer("12", "KEY", Millis(0)), Err(KeyError::Invalid));
+        assert_eq!(sign(&[], "KEY", "key", Millis(0)).unwrap_err().cause, Cause::Settings);
     }
 }
