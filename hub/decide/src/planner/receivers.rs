@@ -6,6 +6,8 @@
 //! Invariant: data waits for every receiver whose project may deploy it, however long that takes. Any other receiver holds
 //! it only if its author could deploy it, so that no tenant can stop another's prunes.
 
+mod inputs;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -99,6 +101,8 @@ pub struct Claim {
     /// The identities of the repositories that it, or the parent that declares it, has been able to read.
     pub readable: Vec<String>,
     pub authority: Authority,
+    /// Set if a generator's inputs, and not the author, chose the destination: the identities of the generator's repositories.
+    pub chosen_in: Option<Vec<String>>,
 }
 
 /// The places that a receiver's author could deploy to, besides those that its projects permit.
@@ -149,8 +153,9 @@ impl Claim {
     pub fn add_owners(&mut self, state: &State, record: &ObjectRecord) {
         let is_owner = |set: &&Arc<ObjectRecord>| record.owners.contains(&set.uid);
         let sets = (!record.owners.is_empty()).then(|| state.objects(Kind::ApplicationSet, None).map(|(_, set)| set));
-        let declared = sets.into_iter().flatten().filter(is_owner).map(Arc::as_ref).chain([record]);
-        for declaring in declared {
+        let sets: Vec<&ObjectRecord> = sets.into_iter().flatten().filter(is_owner).map(Arc::as_ref).collect();
+        self.chosen_in = sets.iter().find_map(|set| inputs::chosen_in(&set.spec()?, &self.namespace));
+        for declaring in sets.into_iter().chain([record]) {
             if Author::Restricted.has_written(declaring) {
                 self.authority = Authority::None;
             }
@@ -183,7 +188,11 @@ impl Claim {
     fn may_be_permitted(&self, place: &Place) -> bool {
         match self.authority {
             Authority::None => false,
-            Authority::Destination => self.namespace == place.namespace || self.namespace.contains("{{"),
+            // A user who can commit to the data's repository could also change the data's manifest.
+            Authority::Destination => {
+                (self.namespace == place.namespace || self.namespace.contains("{{"))
+                    && self.chosen_in.as_ref().is_none_or(|repositories| repositories.contains(&place.repository))
+            }
             Authority::Any => true,
         }
     }

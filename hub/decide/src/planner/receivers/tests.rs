@@ -209,6 +209,38 @@ fn a_restricted_author_gives_a_receiver_no_authority() {
 }
 
 #[test]
+fn a_destination_from_a_generator_has_the_authority_of_its_inputs() {
+    let applications = with_tenant(&json!([{"name": "east", "namespace": "tenant"}]));
+    let git = |url: &str| json!({"git": {"repoURL": url, "files": [{"path": "app.json"}]}});
+    let matrix = |other: Value| json!({"matrix": {"generators": [{"clusters": {}}, other]}});
+    for (generator, namespace, holds) in [
+        (git(OWN), "{{namespace}}", false),
+        (matrix(git(OWN)), "{{namespace}}", false),
+        (matrix(git("{{url}}")), "{{namespace}}", false),
+        (json!({"pullRequest": {}}), "{{branch}}", false),
+        (git(OWN), "shop", true),
+        (matrix(git(SHOP)), "{{namespace}}", true),
+        (matrix(json!({"list": {}})), "{{namespace}}", true),
+    ] {
+        let (mut hub, mut own) = (Hub::new(), child(SHOP, "a", "east", "shop"));
+        let template = json!({"spec": {"destination": {"namespace": namespace}}});
+        let set = json!({
+            "apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet",
+            "metadata": {"name": "set", "namespace": "argocd"}, "spec": {"generators": [generator], "template": template},
+        });
+        hub.create(Kind::ApplicationSet, "argocd", "set", "set-uid", set).unwrap();
+        let owner = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "ApplicationSet", "name": "set", "uid": "set-uid", "controller": true});
+        own["metadata"]["ownerReferences"] = json!([owner]);
+        hub.create(Kind::Application, "argocd", "child", "child-uid", own).unwrap();
+        let record = hub.state.object(&ObjectKey::new(Kind::Application, "argocd", "child")).unwrap();
+        let mut receiver = receiver(("tenant", SHOP, "shop"), Delay::Stopped);
+        receiver.claim.add_readable(SHOP);
+        receiver.claim.add_owners(&hub.state, record);
+        assert_eq!(receiver.awaited_in(&applications, &place(), LONG).is_some(), holds, "{generator} {namespace}");
+    }
+}
+
+#[test]
 fn only_a_failing_application_of_the_same_project_and_repository_is_left_to_the_agent() {
     let applications = with_tenant(&json!([{"name": "east", "namespace": "shop"}]));
     let holds = |project: &str, url: &str| {
