@@ -78,7 +78,7 @@ pub struct ClusterRules {
     /// The keys of the cluster's key groups, encrypted to the agent's age key, keyed by group name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub group_keys: BTreeMap<String, String>,
-    /// The groups in `group_keys` from which the cluster may have been removed. The agent keeps only keys that it already has.
+    /// The groups from which the cluster may have been removed. `group_keys` omits them, and the agent keeps the keys that it has.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unconfirmed_groups: BTreeSet<String>,
     /// Whether the Cluster is in observe mode.

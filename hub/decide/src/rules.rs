@@ -155,6 +155,7 @@ impl CommonRules {
                 return self.document.clone();
             }
             let newcomer_projects = deletions::confine(state, cluster, &newcomers, &mut projects);
+            let groups = if sops.is_empty() { sops::Memberships::default() } else { sops::memberships(state, cluster) };
             let mut rules = ClusterRules {
                 applications,
                 projects,
@@ -167,12 +168,8 @@ impl CommonRules {
                 is_restored_with_holds: state.is_restored_with_holds(),
                 orphans: orphans.clone(),
                 sops: sops.clone(),
-                group_keys: if sops.is_empty() { BTreeMap::new() } else { sops::group_keys(state, cluster) },
-                unconfirmed_groups: if sops.is_empty() {
-                    BTreeSet::new()
-                } else {
-                    sops::unconfirmed_groups(state, cluster)
-                },
+                group_keys: groups.keys,
+                unconfirmed_groups: groups.unconfirmed,
                 ..self.rules.clone()
             };
             if self.differs_by_cluster {

@@ -19,6 +19,9 @@ pub struct HoldRules {
     pub current: BTreeSet<String>,
     /// The UIDs of the other Applications whose reconciliation a user has stopped.
     pub paused: BTreeSet<String>,
+    /// The key groups from which a user has removed the cluster. The agent keeps its keys of other groups that the hub omits.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed_groups: BTreeSet<String>,
 }
 
 impl ClusterRules {
@@ -32,18 +35,19 @@ impl ClusterRules {
     /// name and UID of each of its Applications.
     #[must_use]
     pub fn keeping(mut self, previous: &Self, running: &[(NamespacedName, String)]) -> Self {
-        for group in &self.unconfirmed_groups {
-            match previous.group_keys.get(group) {
-                Some(keys) => self.group_keys.insert(group.clone(), keys.clone()),
-                None => self.group_keys.remove(group),
-            };
+        let full_hold = self.hold.as_ref().filter(|hold| hold.current.is_empty() && !running.is_empty());
+        let is_fully_held = full_hold.is_some();
+        for (group, keys) in &previous.group_keys {
+            if self.unconfirmed_groups.contains(group) || full_hold.is_some_and(|it| !it.removed_groups.contains(group))
+            {
+                self.group_keys.entry(group.clone()).or_insert_with(|| keys.clone());
+            }
         }
         let Some(hold) = self.hold.clone() else { return self };
         self.applications.retain(|_, rules| hold.current.contains(&rules.uid));
-        if hold.current.is_empty() && !running.is_empty() {
+        if is_fully_held {
             self.settings.clone_from(&previous.settings);
             self.sops.clone_from(&previous.sops);
-            self.group_keys.clone_from(&previous.group_keys);
             self.observes |= previous.observes;
         }
         // Settings and the mode apply to the whole cluster, so the other Applications must stop if they change.
@@ -107,7 +111,7 @@ mod tests {
 
     fn hold(current: &[&str], paused: &[&str]) -> Option<HoldRules> {
         let set = |uids: &[&str]| uids.iter().map(|uid| (*uid).to_owned()).collect();
-        Some(HoldRules { current: set(current), paused: set(paused) })
+        Some(HoldRules { current: set(current), paused: set(paused), ..HoldRules::default() })
     }
 
     #[test]
@@ -127,13 +131,24 @@ mod tests {
         let keys = |groups: &[&str], key: &str| groups.iter().map(|it| ((*it).to_owned(), key.to_owned())).collect();
         let previous = ClusterRules { group_keys: keys(&["kept"], "rotated"), ..ClusterRules::default() };
         let sent = ClusterRules {
-            group_keys: keys(&["kept", "removed", "added"], "backup"),
+            group_keys: keys(&["added"], "backup"),
             unconfirmed_groups: ["kept", "removed"].map(str::to_owned).into(),
             ..ClusterRules::default()
         };
         let stored =
             Vec::from_iter(sent.keeping(&previous, &[]).group_keys.into_iter().map(|(a, b)| format!("{a} {b}")));
         assert_eq!(stored, ["added backup", "kept rotated"]);
+    }
+
+    #[test]
+    fn a_hold_delays_neither_a_removal_nor_a_new_key() {
+        let keys = |groups: &[&str], key: &str| groups.iter().map(|it| ((*it).to_owned(), key.to_owned())).collect();
+        let previous =
+            ClusterRules { group_keys: keys(&["unknown", "removed", "rotated"], "old"), ..ClusterRules::default() };
+        let hold = Some(HoldRules { removed_groups: ["removed".to_owned()].into(), ..HoldRules::default() });
+        let sent = ClusterRules { group_keys: keys(&["rotated"], "new"), hold, ..ClusterRules::default() };
+        let stored = sent.keeping(&previous, &[(name("held"), "held".to_owned())]).group_keys;
+        assert_eq!(Vec::from_iter(stored.into_iter().map(|(a, b)| format!("{a} {b}"))), ["rotated new", "unknown old"]);
     }
 
     #[test]

@@ -34,7 +34,7 @@ struct KitRequest {
 }
 
 impl ApiServer {
-    /// Handles `.../clusters/NAME/kit`. `POST` registers a new kit, and `DELETE` revokes the newest one.
+    /// Handles `.../clusters/NAME/kit`. `POST` registers a new kit, `GET` returns the newest one, and `DELETE` revokes it.
     pub(crate) async fn site_kit(
         &self,
         request: &ApiRequest,
@@ -45,18 +45,19 @@ impl ApiServer {
         let object = ObjectKey::new(Kind::Cluster, "", cluster);
         let uid = state.object(&object).map(|record| record.uid.clone()).ok_or_else(|| ApiError::not_found(&object))?;
         let is_revocation = request.method == Method::DELETE;
-        if !is_revocation && !state.is_air_gapped(&uid) {
+        let is_about_newest = is_revocation || request.method == Method::GET;
+        if !is_about_newest && !state.is_air_gapped(&uid) {
             return Err(conflict(ReportRefusal::NotAirGapped.to_string()));
         }
-        let groups = if is_revocation { state.kit_groups(cluster) } else { Vec::new() };
-        let (id, change) = if is_revocation {
+        let groups = if is_revocation { state.groups_of(cluster) } else { Vec::new() };
+        let (id, change) = if is_about_newest {
             let kit = state.newest_kit(&uid).ok_or_else(|| {
                 conflict(format!(
                     "the hub knows no kit for cluster {cluster:?}; if it was restored after the kit was created, run \
                      `windlass key-group rotate` for the kit's key groups"
                 ))
             })?;
-            (kit.id, Some(KitChange::Revoke { id: kit.id }))
+            (kit.id, is_revocation.then_some(KitChange::Revoke { id: kit.id }))
         } else {
             require_method(request, &Method::POST)?;
             let input: KitRequest = serde_json::from_slice(&self.read_body(body).await?).map_err(|error| {
@@ -71,9 +72,10 @@ impl ApiServer {
         }
         let (state, _) = self.read_state(None).await?;
         let has_agent = state.cluster(&uid).is_some_and(|it| it.key.is_some()) && state.pending_kit(&uid).is_none();
+        let is_revoked = state.kit_status(&uid, id) == KitStatus::Revoked;
         let answer = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "Kit", "metadata": {"name": cluster},
-            "status": {"id": id, "hasAgent": has_agent, "keyGroups": groups},
+            "status": {"id": id, "hasAgent": has_agent, "keyGroups": groups, "revoked": is_revoked},
         });
         Ok(response::json(StatusCode::OK, &answer))
     }

@@ -82,9 +82,9 @@ impl State {
         self.pending_kit(cluster).is_some_and(|kit| kit.epoch != self.meta.epoch)
     }
 
-    /// Returns the names of the key groups whose keys a kit of the cluster with this name may contain.
+    /// Returns the names of the key groups whose keys the cluster with this name, or its kit, may have.
     #[must_use]
-    pub fn kit_groups(&self, name: &str) -> Vec<String> {
+    pub fn groups_of(&self, name: &str) -> Vec<String> {
         let cluster = self.object(&ObjectKey::new(Kind::Cluster, "", name)).map(|record| record.value());
         let (memberships, holder) =
             (GroupMembership::of_cluster(&cluster.unwrap_or_default()), format!("{HOLDER_PREFIX}{name}"));

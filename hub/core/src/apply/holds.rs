@@ -259,7 +259,7 @@ impl Transaction {
         }
     }
 
-    fn edit_history(&mut self, cluster: &str, edit: impl FnOnce(&mut ClusterHistory)) {
+    pub(in crate::apply) fn edit_history(&mut self, cluster: &str, edit: impl FnOnce(&mut ClusterHistory)) {
         let mut history = self.state.cluster_history(cluster).cloned().unwrap_or_default();
         edit(&mut history);
         self.state.holds.histories.insert_mut(cluster.to_owned(), Arc::new(history));

@@ -21,7 +21,7 @@ fn members(group: &Value) -> impl Iterator<Item = &str> {
 }
 
 impl Transaction {
-    /// Advances the generation of every member, if a write to a group's ConfigMap removes one.
+    /// Records each member that a write to a group's ConfigMap removes, and then advances the generation of every member.
     pub(super) fn note_group_removal(&mut self, key: &ObjectKey, old: &Value, new: &Value) {
         let is_group = key.kind == Kind::ConfigMap && is_group_record(self.state.control_namespace(), &key.name);
         if !is_group || !self.state.has(Feature::BoundKeyGroups) {
@@ -34,6 +34,9 @@ impl Transaction {
         for name in members(old) {
             let Some(cluster) = self.state.object(&ObjectKey::new(Kind::Cluster, "", name)).cloned() else { continue };
             self.next_generation(&cluster.uid);
+            if let Some(group) = key.name.name.strip_prefix(GROUP_RECORD_PREFIX).filter(|_| !is_listed(name)) {
+                self.edit_history(&cluster.uid, |history| history.left_groups.extend([group.to_owned()]));
+            }
         }
     }
 

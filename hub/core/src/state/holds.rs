@@ -12,7 +12,7 @@
 //! A hold makes the hub forget what it had released, so nothing is left to send, to roll back to or to catch up with.
 //! The leader decides which Applications continue, in `hub/decide/src/rollouts/holds.rs`.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
@@ -105,6 +105,9 @@ pub struct ClusterHistory {
     /// The first generation that got a mark.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_marked: Option<Generation>,
+    /// The key groups from which the cluster was ever removed. A hold delays no such removal.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub left_groups: BTreeSet<String>,
 }
 
 /// A command about holds. An item that is outdated is skipped. This enum is stored, so only append variants.

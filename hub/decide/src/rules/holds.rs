@@ -35,5 +35,5 @@ pub(super) fn restrict(
         own.uid.clone_from(uid);
         own.pause();
     }
-    is_needed.then_some(hold)
+    is_needed.then(|| HoldRules { removed_groups: super::sops::removed_groups(state, cluster), ..hold })
 }

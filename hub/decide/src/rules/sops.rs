@@ -43,30 +43,52 @@ pub(super) fn policies(state: &State, cluster: &str) -> BTreeMap<String, SopsPol
     projects.into_iter().filter_map(|name| Some((name.to_owned(), of_project(state, name)?))).collect()
 }
 
-/// Returns the wrapped keys of each key group that the cluster with this UID is a member of.
-pub(super) fn group_keys(state: &State, cluster: &str) -> BTreeMap<String, String> {
-    let key = state.cluster(cluster).map(|record| ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
-    key.and_then(|key| state.object(&key)).map(|record| wrapped_keys(record)).unwrap_or_default()
+/// The key groups of one cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Memberships {
+    /// The wrapped keys of each group whose ConfigMap confirms the membership. No other key leaves the hub.
+    pub(crate) keys: BTreeMap<String, String>,
+    /// The other groups that the Cluster's annotations name.
+    pub(crate) unconfirmed: BTreeSet<String>,
 }
 
-/// Returns the groups whose keys the cluster with this UID has, although their ConfigMaps do not confirm its membership.
-pub(crate) fn unconfirmed_groups(state: &State, cluster: &str) -> BTreeSet<String> {
-    let name = state.cluster(cluster).filter(|_| state.has(Feature::BoundKeyGroups)).map(|record| &record.name);
-    let record = name.and_then(|name| state.object(&ObjectKey::new(Kind::Cluster, "", name.as_str())));
-    let member = name.zip(record).filter(|(_, record)| record.has_annotation_with_prefix(GROUP_ANNOTATION_PREFIX));
-    let Some((name, record)) = member else { return BTreeSet::new() };
+/// Returns the name and the record of the Cluster with this UID.
+fn cluster_object<'a>(state: &'a State, cluster: &str) -> Option<(&'a str, &'a ObjectRecord)> {
+    let name = state.cluster(cluster)?.name.as_str();
+    Some((name, state.object(&ObjectKey::new(Kind::Cluster, "", name))?.as_ref()))
+}
+
+/// Returns the key groups of the cluster with this UID.
+pub(crate) fn memberships(state: &State, cluster: &str) -> Memberships {
+    let mut found = Memberships::default();
+    let member =
+        cluster_object(state, cluster).filter(|(_, it)| it.has_annotation_with_prefix(GROUP_ANNOTATION_PREFIX));
+    let Some((name, record)) = member else { return found };
     let was_held = state.cluster_history(cluster).is_some_and(|history| history.was_held);
-    let is_confirmed = |group: &str, membership: &GroupMembership| {
+    for (group, membership) in GroupMembership::of_cluster(&record.value()) {
         let list = state.object(&state.control_key(Kind::ConfigMap, format!("{GROUP_RECORD_PREFIX}{group}")));
         let entry = list.and_then(|list| list.data_text(&format!("{HOLDER_PREFIX}{name}")));
         // The CLI of an earlier release writes empty entries.
-        entry.is_some_and(|entry| {
+        let is_confirmed = entry.is_some_and(|entry| {
             entry == holder_entry(cluster, &membership.cluster_key, state.meta().epoch)
                 || (entry.is_empty() && !was_held)
-        })
-    };
-    let groups = GroupMembership::of_cluster(&record.value()).into_iter();
-    groups.filter(|(group, membership)| !is_confirmed(group, membership)).map(|(group, _)| group).collect()
+        });
+        if is_confirmed || !state.has(Feature::BoundKeyGroups) {
+            found.keys.insert(group, membership.wrapped);
+        } else {
+            found.unconfirmed.insert(group);
+        }
+    }
+    found
+}
+
+/// Returns the groups from which a user has removed the cluster with this UID.
+pub(crate) fn removed_groups(state: &State, cluster: &str) -> BTreeSet<String> {
+    let Some((name, record)) = cluster_object(state, cluster) else { return BTreeSet::new() };
+    let left = state.cluster_history(cluster).into_iter().flat_map(|history| history.left_groups.iter().cloned());
+    // The CLI of an earlier release removes only the annotation.
+    let own = wrapped_keys(record);
+    left.chain(state.groups_of(name)).filter(|group| !own.contains_key(group)).collect()
 }
 
 fn wrapped_keys(cluster: &ObjectRecord) -> BTreeMap<String, String> {

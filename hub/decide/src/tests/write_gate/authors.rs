@@ -11,7 +11,10 @@ use windlass_model::{
 use windlass_protocol::history::HistoryClaim;
 
 use super::{delegates::foreign_cluster, *};
-use crate::{rules::sops::unconfirmed_groups, tests::apply::CLUSTER};
+use crate::{
+    rules::sops::{memberships, removed_groups},
+    tests::apply::CLUSTER,
+};
 
 fn deploying_to(namespace: &str) -> Value {
     json!([{"name": "east", "namespace": namespace}])
@@ -98,7 +101,11 @@ fn a_member_reveals_a_hub_that_was_reverted_to_before_a_removal() {
     let metadata = json!({"name": "lost", "annotations": member});
     let cluster = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata, "spec": {}});
     hub.create(Kind::Cluster, "", "lost", "lost", cluster).unwrap();
-    let is_confirmed = |hub: &Hub| unconfirmed_groups(&hub.state, "lost").is_empty();
+    let is_confirmed = |hub: &Hub| {
+        let groups = memberships(&hub.state, "lost");
+        assert_ne!(groups.keys.is_empty(), groups.unconfirmed.is_empty(), "the hub sends only confirmed keys");
+        groups.unconfirmed.is_empty()
+    };
     hub.store_object(&group(json!({"holder.east": "east key 1", "holder.lost": "lost key 1"})));
     assert!(is_confirmed(&hub));
 
@@ -106,9 +113,21 @@ fn a_member_reveals_a_hub_that_was_reverted_to_before_a_removal() {
     hub.store_object(&group(json!({"holder.east": "east key 1"})));
     assert!(!is_confirmed(&hub), "the annotation alone is a membership");
     assert_eq!(hub.generation(), Generation(generation.0 + 1));
+    assert!(removed_groups(&hub.state, "lost").is_empty());
 
     let claim = HistoryClaim::new((Epoch(1), hub.generation()), hub.state.history_mark(CLUSTER));
     hub.state = before;
     hub.apply(HoldCommand::Diverged { cluster: CLUSTER.to_owned(), claim }.into()).unwrap();
     assert!(!is_confirmed(&hub));
+}
+
+#[test]
+fn the_hub_remembers_a_removal_after_the_group_has_forgotten_it() {
+    let mut hub = Hub::with_root(STATE_VERSION, &[]);
+    hub.store_object(&config_map("windlass-key-group-prod", &json!({"generation": "1"})));
+    assert!(removed_groups(&hub.state, CLUSTER).is_empty());
+    for data in [json!({"holder.east": ""}), json!({"generation": "2"})] {
+        hub.store_object(&config_map("windlass-key-group-prod", &data));
+        assert_eq!(Vec::from_iter(removed_groups(&hub.state, CLUSTER)), ["prod"], "{data}");
+    }
 }

@@ -72,7 +72,7 @@ impl Transaction {
     fn mark_kit_groups(&mut self, uid: &str, leaves: bool) {
         let Some(name) = self.state.cluster(uid).map(|record| record.name.clone()) else { return };
         let cluster = ObjectKey::new(Kind::Cluster, "", name.as_str());
-        for group in self.state.kit_groups(&name) {
+        for group in self.state.groups_of(&name) {
             let key = self.state.control_key(Kind::ConfigMap, format!("{GROUP_RECORD_PREFIX}{group}"));
             let Some(old) = self.state.object(&key).map(|record| record.value()) else { continue };
             let mut new = old.clone();
