@@ -58,7 +58,7 @@ use windlass_store::blobs::{BlobDigest, BlobLease};
 
 pub(crate) use self::restore::{FirstHub, take_over};
 pub use self::{
-    credentials::{BackupTokens, RestoredCredentials},
+    credentials::BackupTokens,
     error::BackupError,
     restore::{AdminAccess, RestoreSummary, restore},
     s3::S3Error,

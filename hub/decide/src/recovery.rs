@@ -4,6 +4,7 @@
 //! A deletion always needs a confirmation.
 
 mod agents;
+mod credentials;
 mod effect;
 mod owners;
 mod reviewer;
@@ -13,6 +14,7 @@ use serde::Serialize;
 use windlass_hub_core::ObjectKey;
 
 pub use self::{
+    credentials::{RestoredCredentials, trusted_projects},
     effect::ResumeEffect,
     owners::would_prune,
     reviewer::{Manifests, Reviewer},
@@ -28,6 +30,9 @@ pub struct RecoveryReview {
     pub diffs: Vec<EffectDiff>,
     /// Whether the caller's permissions may hide held objects.
     pub partial: bool,
+    /// The valid credentials, for an administrator. No hub can tell which of them were revoked in a lost history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub credentials: Option<RestoredCredentials>,
 }
 
 /// The diffs of the held objects of one kind that have the same effect.

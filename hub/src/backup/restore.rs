@@ -16,8 +16,11 @@ use std::{
 
 use bytes::Bytes;
 use serde_json::json;
+use windlass_decide::recovery::RestoredCredentials;
 use windlass_formats::{json, time::Millis};
-use windlass_hub_api::accounts::{ADMIN_ACCOUNT, AdminToken, new_accounts, token_hash};
+use windlass_hub_api::accounts::{
+    ADMIN_ACCOUNT, AdminToken, new_accounts, open_accounts, token_hash, valid_credentials,
+};
 use windlass_hub_core::{
     Command, Envelope, State,
     command::{HubAnnouncement, Write},
@@ -39,7 +42,7 @@ use windlass_transport::identity::RootPin;
 
 use super::{
     BackupError, StateHash,
-    credentials::{self, BackupTokens, RestoredCredentials},
+    credentials::{self, BackupTokens},
     records::{End, Record, RecordReader},
 };
 use crate::{
@@ -205,7 +208,8 @@ fn fill<R: Read>(
         state.revoke_join_tokens();
     }
     let is_replaced = |account: &str| if account == ADMIN_ACCOUNT { admin.is_some() } else { revokes };
-    let credentials = RestoredCredentials::of(&state, sealer, now, is_replaced)?;
+    let mut credentials = valid_credentials(&state, sealer, now)?;
+    credentials.primary_tokens.retain(|account| !is_replaced(account));
     let (epoch, revision) = (state.meta().epoch, state.meta().revision);
     let peer = Peer { name: hub.name, address: hub.address };
     write_initial_snapshot(&config.data.join("snapshots"), NODE, peer, snapshot_source(Arc::new(state)))?;
@@ -318,7 +322,7 @@ pub(crate) fn take_over(
 
 /// Returns the write that replaces the admin token and leaves other accounts unchanged.
 fn replace_admin_token(state: &State, sealer: &Sealer, token: &AdminToken) -> Result<Write, BackupError> {
-    let Some(mut secret) = credentials::open_accounts(state, sealer)? else {
+    let Some(mut secret) = open_accounts(state, sealer)? else {
         let uid = Digest(sealer.random()?).to_string();
         return Ok(new_accounts(sealer, state.control_namespace(), uid, &[(ADMIN_ACCOUNT, token.expose())])?);
     };

@@ -51,6 +51,8 @@ fn a_restore_changes_nothing_until_the_parent_and_then_its_child_are_resumed() -
         group.restart(0)?;
         group.ready(0).await?;
         site.connected(&group, None).await?;
+        let review = runbook.shell("windlass recovery review 2>&1", 1).await?;
+        ensure!(review.contains("primary tokens  admin"), "the review lists no credentials: {review}");
         ensure!(runbook.step(1, 1).await?.contains("has not read its source"));
         ensure!(!runbook.step(2, 1).await?.contains(" resumed"));
         ensure!(runbook.shell("windlass hub status --strict", 1).await?.contains("are held (2)"));

@@ -23,7 +23,7 @@ use windlass_hub_state::sealing::{SealError, Sealer};
 use windlass_model::{ids::Digest, resource::Kind};
 
 pub use self::{
-    inventory::{CredentialSecret, credential_secrets},
+    inventory::{CredentialSecret, account_names, accounts_key, credential_secrets, open_accounts, valid_credentials},
     password::PasswordError,
     sweep::sweep,
 };

@@ -26,7 +26,7 @@ use windlass_hub_core::{
     command::ENVELOPE_OBJECTS_MAX,
     holds::{HoldCommand, Resumption},
 };
-use windlass_hub_state::{calendar, repositories::Repositories};
+use windlass_hub_state::{calendar, clock::time_of_day, repositories::Repositories};
 use windlass_model::{
     application,
     ids::NamespacedName,
@@ -37,6 +37,7 @@ use windlass_model::{
 use windlass_protocol::message::Detail;
 
 use crate::{
+    authentication::accounts::valid_credentials,
     kubernetes::read::off_thread,
     server::{
         backend::RunningManifests,
@@ -69,7 +70,13 @@ impl ApiServer {
     /// Handles `POST /apis/windlass.io/v1alpha1/recovery/review`.
     pub(crate) async fn review_holds(&self, request: &ApiRequest, body: Body) -> Result<Response<Body>, ApiError> {
         let spec = self.recovery_request(request, body).await?;
-        let (review, _) = self.build_review(request, self.newest_state().await?, &spec.selection).await?;
+        let state = self.newest_state().await?;
+        let (mut review, _) = self.build_review(request, Arc::clone(&state), &spec.selection).await?;
+        if spec.selection == HeldSelection::default() && request.has_permission(&Permission::administrators()) {
+            let sealer = Arc::clone(&self.context.sealer);
+            review.credentials =
+                Some(off_thread(move || Ok(valid_credentials(&state, &sealer, time_of_day(&state))?)).await?);
+        }
         respond(review).await
     }
 

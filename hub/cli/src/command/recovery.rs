@@ -2,7 +2,10 @@
 
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
+use windlass_decide::recovery::RestoredCredentials;
+use windlass_formats::json;
 use windlass_model::views::{DiffGroupRef, HeldItemRef, RecoveryReviewRef};
 
 use crate::{
@@ -27,7 +30,7 @@ pub(crate) enum Recovery {
     /// Show what resuming the held Applications and ApplicationSets would change
     ///
     /// Deletions and downgrades come first, and equal diffs are shown once. The command exits with 0 if nothing is
-    /// held, 1 if something is held, and 20 on errors.
+    /// held, 1 if something is held, and 20 on errors. An administrator also sees the credentials that are valid.
     Review(Review),
     /// Resume held Applications and ApplicationSets
     ///
@@ -134,6 +137,13 @@ async fn review(global: &Global, options: &Review, output: &mut Output) -> Resul
     }
     review.diffs().into_iter().for_each(|diff| warn_incomplete(diff.omitted(), &diff.groups(), output));
     warn_unlisted(review, output);
+    let credentials = json::at(&found, &["status", "credentials"]).filter(|_| options.output.is_none());
+    if let Some(credentials) = credentials.map(RestoredCredentials::deserialize).transpose()? {
+        output.print_message(format!(
+            "\nA restore or a reverted data directory undoes revocations. Revoke again any of these that should not be \
+             valid:\n{credentials}"
+        ));
+    }
     Ok(!items.is_empty())
 }
 

@@ -228,7 +228,7 @@ impl Reviewer {
     pub fn finish(mut self) -> RecoveryReview {
         self.items.sort_by(|left, right| (left.effect, &left.key).cmp(&(right.effect, &right.key)));
         let diffs = self.diffs.into_iter().map(|((effect, kind), it)| EffectDiff { effect, kind, diff: it.finish() });
-        RecoveryReview { items: self.items, diffs: diffs.collect(), partial: false }
+        RecoveryReview { items: self.items, diffs: diffs.collect(), partial: false, credentials: None }
     }
 }
 

@@ -1,13 +1,13 @@
 //! Tests of the credentials that a restore lists and revokes.
 
-use windlass_hub_api::accounts::new_accounts;
+use windlass_decide::recovery::RestoredCredentials;
+use windlass_hub_api::accounts::{new_accounts, open_accounts};
 use windlass_hub_core::{
     audit::{TOKEN_HOLDER_ANNOTATION, TOKEN_IDS_ANNOTATION},
     fleet_tokens::{FleetCommand, FleetGrant},
 };
 
 use super::*;
-use crate::backup::credentials::open_accounts;
 
 /// Returns a state with one credential of each kind, and a Secret of a user.
 fn world() -> World {
@@ -26,6 +26,9 @@ fn world() -> World {
         let body = json!({"apiVersion": "v1", "kind": "Secret", "type": kind, "metadata": metadata});
         world.create(Kind::Secret, "argocd", name, name, &body);
     }
+    let access = json!({"name": "platform", "annotations": {windlass_hub_core::app_of_apps::HUB_OBJECTS: "*"}});
+    let project = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": access, "spec": {}});
+    world.create(Kind::AppProject, "argocd", "platform", "platform", &project);
     let (hash, expires_at) = (Digest([1; 32]), NOW.plus(Millis::from_secs(600)));
     let grant = FleetGrant { name_pattern: "store-*".to_owned(), max_uses: 5, ..FleetGrant::default() };
     let create = FleetCommand::Create { name: "stores".to_owned(), hash: Digest([2; 32]), expires_at, grant };
@@ -47,7 +50,7 @@ fn a_restore_lists_the_credentials_that_are_valid_again() {
         "  fleet tokens    stores",
         "  join tokens     east",
         "  clusters        east",
-        "  hub access      none",
+        "  hub access      project platform",
         "  login sessions  1",
     ];
     assert_eq!(made.credentials.to_string(), expected.join("\n"));
@@ -59,7 +62,11 @@ async fn a_restore_can_revoke_all_tokens_but_the_admin_token() {
     let (config, file) = (world.target("new"), world.file().0);
     let made = restore(&config, &world.sealer, file.as_slice(), AdminAccess::Keep, BackupTokens::Revoke, NOW).unwrap();
     let (primary_tokens, clusters) = (vec!["admin".to_owned()], vec!["east".to_owned()]);
-    assert_eq!(made.credentials, RestoredCredentials { primary_tokens, clusters, ..RestoredCredentials::default() });
+    let trusted_projects = vec!["project platform".to_owned()];
+    assert_eq!(
+        made.credentials,
+        RestoredCredentials { primary_tokens, clusters, trusted_projects, ..RestoredCredentials::default() }
+    );
 
     let (state, raft) = started(&config).await;
     let secrets: Vec<&str> = state.objects(Kind::Secret, None).map(|(key, _)| key.name.name.as_str()).collect();

@@ -1,0 +1,65 @@
+//! The credentials that a restore or a reverted data directory may have brought back.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use windlass_hub_core::{
+    State,
+    app_of_apps::{HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns},
+};
+use windlass_model::resource::Kind;
+
+use crate::access::matches_setting;
+
+/// The maximum number of names of one kind that are printed.
+const NAMED_MAX: usize = 100;
+
+/// The credentials that are valid. It contains only names, and is displayed as one line for each kind.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RestoredCredentials {
+    /// The accounts with a primary token.
+    pub primary_tokens: Vec<String>,
+    /// The API tokens, each as its ID and its account or project role.
+    pub api_tokens: Vec<String>,
+    pub sessions: usize,
+    pub fleet_tokens: Vec<String>,
+    /// The clusters for which an unused join token has not expired.
+    pub join_tokens: Vec<String>,
+    /// The clusters whose agents can connect.
+    pub clusters: Vec<String>,
+    /// The projects whose parents may change the hub's settings.
+    pub trusted_projects: Vec<String>,
+}
+
+/// Returns the projects with access that `windlass proj untrust` removes.
+#[must_use]
+pub fn trusted_projects(state: &State) -> Vec<String> {
+    let has_access = |project: &&str| {
+        let granted = [HUB_OBJECTS, KEPT_SETTINGS].map(|annotation| annotation_patterns(state, project, annotation));
+        granted.iter().flatten().any(|pattern| matches_setting(pattern))
+    };
+    let projects = state.objects(Kind::AppProject, Some(state.control_namespace()));
+    projects.map(|(key, _)| key.name.name.as_str()).filter(has_access).map(|name| format!("project {name}")).collect()
+}
+
+impl fmt::Display for RestoredCredentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (kind, names) in [
+            ("primary tokens", &self.primary_tokens),
+            ("API tokens", &self.api_tokens),
+            ("fleet tokens", &self.fleet_tokens),
+            ("join tokens", &self.join_tokens),
+            ("clusters", &self.clusters),
+            ("hub access", &self.trusted_projects),
+        ] {
+            let named: Vec<&str> = names.iter().take(NAMED_MAX).map(String::as_str).collect();
+            write!(f, "  {kind:<16}{}", if named.is_empty() { "none".to_owned() } else { named.join(", ") })?;
+            match names.len() - named.len() {
+                0 => writeln!(f)?,
+                more => writeln!(f, " and {more} more")?,
+            }
+        }
+        write!(f, "  {:<16}{}", "login sessions", self.sessions)
+    }
+}
