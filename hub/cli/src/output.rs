@@ -290,3 +290,20 @@ fn painted(text: &str, colour: Colour) -> String {
     };
     format!("\u{1b}[{code}m{text}\u{1b}[0m")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_terminal_gets_a_file_without_control_characters() {
+        for is_terminal in [false, true] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let mut output =
+                Output { is_terminal, ..Output::to(Box::new(file.reopen().unwrap()), Box::new(io::sink())) };
+            output.file("name: \u{1b}[2J\n").unwrap();
+            let printed = std::fs::read_to_string(file.path()).unwrap();
+            assert_eq!((printed.starts_with("name: "), printed.contains('\u{1b}')), (true, !is_terminal));
+        }
+    }
+}
