@@ -59,6 +59,7 @@ impl Centre {
     pub(crate) async fn run(&self, arguments: &[&str]) -> Result<String> {
         let mut command = tokio::process::Command::new(Binaries::locate()?.path("windlass")?);
         command.args(arguments).env("WINDLASS_KUBECONFIG", &self.hub.kubeconfig).current_dir(self.files.path());
+        command.env("XDG_STATE_HOME", self.files.join("state"));
         output(command).await.with_context(|| format!("windlass {arguments:?}"))
     }
 

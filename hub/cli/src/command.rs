@@ -31,6 +31,7 @@ pub(crate) mod version;
 
 mod list;
 mod repository;
+mod revocations;
 mod tokens;
 mod trusted;
 

@@ -114,6 +114,7 @@ impl Hub {
     pub(crate) async fn windlass(&self, arguments: &[&str]) -> Result<(i32, String)> {
         let mut command = tokio::process::Command::new(Binaries::locate()?.path("windlass")?);
         command.args(arguments).env("WINDLASS_KUBECONFIG", &self.kubeconfig).stdin(Stdio::null()).kill_on_drop(true);
+        command.env("XDG_STATE_HOME", self.kubeconfig.with_file_name("user-state"));
         let what = format!("windlass {}", arguments.join(" "));
         let output = timeout(WAIT_DEADLINE, command.output()).await.with_context(|| format!("{what} hangs"))??;
         let code = output.status.code().with_context(|| format!("{what} was killed"))?;

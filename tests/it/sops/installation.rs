@@ -209,7 +209,34 @@ impl Installation {
         ensure!(group("rotate", &[]).await.is_err(), "a forged member received the new key");
         let listed = windlass(hub, &["key-group", "list"]).await?;
         ensure!(listed.contains("Ready") && listed.contains("east (outdated)"), "{listed}");
-        Ok(())
+        self.keeps_a_removal_that_the_hub_has_lost(&key_file).await
+    }
+
+    async fn keeps_a_removal_that_the_hub_has_lost(&self, key_file: &Path) -> Result<()> {
+        let hub = &self.fleet.hub;
+        let add = ["key-group", "add", "ring", "east", "--key-file", text(key_file)?];
+        let rotate = ["key-group", "rotate", "ring", "--key-file", text(key_file)?];
+        windlass(hub, &add).await?;
+        let objects = [["configmap", "windlass-key-group-ring"], ["clusters.windlass.io", "east"]];
+        let mut patches = Vec::new();
+        for [kind, name] in objects {
+            let old: Value = serde_json::from_str(&hub.kubectl.run(&["get", kind, name, "-o", "json"]).await?)?;
+            let mut patch = json!({"metadata": {"annotations": old["metadata"]["annotations"]}});
+            if let Some(data) = old.get("data") {
+                patch = json!({"data": data});
+                patch["data"]["rotationDue"] = Value::Null;
+            }
+            patches.push(patch.to_string());
+        }
+        windlass(hub, &["key-group", "remove", "ring", "east"]).await?;
+        for ([kind, name], patch) in objects.into_iter().zip(patches) {
+            hub.kubectl.run(&["patch", kind, name, "--type=merge", "-p", &patch]).await?;
+        }
+        ensure!(windlass(hub, &["key-group", "list"]).await?.contains("RotationDue"));
+        ensure!(windlass(hub, &rotate).await.is_err(), "a removed member received the new key");
+        ensure!(windlass(hub, &["key-group", "list"]).await?.contains("east (outdated)"));
+        windlass(hub, &add).await?;
+        windlass(hub, &rotate).await.map(drop)
     }
 
     async fn reveals_no_plaintext(&self) -> Result<()> {

@@ -9,6 +9,7 @@ mod status;
 use anyhow::Result;
 use clap::Subcommand;
 
+use super::revocations::Revocations;
 use crate::{client::Client, output::Output};
 
 #[derive(Debug, Subcommand)]
@@ -38,6 +39,9 @@ pub(crate) enum AirgapCommand {
 }
 
 pub(crate) async fn run(client: &Client, command: AirgapCommand, output: &mut Output) -> Result<()> {
+    if !matches!(command, AirgapCommand::RevokeKit(_)) {
+        Revocations::of_user().check_kits(client).await?;
+    }
     match command {
         AirgapCommand::Import(options) => import::run(client, &options, output).await,
         AirgapCommand::Export(options) => export::run(client, *options, output).await,

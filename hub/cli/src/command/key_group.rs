@@ -38,7 +38,10 @@ use self::{
     entitlement::{HubEpoch, generation, holder, holder_key, is_entitled, is_unconfirmed, roster},
     key_file::GroupKeys,
 };
-use super::cluster::recipients::{ClusterSelection, print_rule, recipient_of};
+use super::{
+    cluster::recipients::{ClusterSelection, print_rule, recipient_of},
+    revocations::Revocations,
+};
 use crate::{
     client::{Client, Query, path},
     output::{Output, Table},
@@ -72,7 +75,7 @@ pub(crate) enum KeyGroupCommand {
         group: GroupName,
         #[command(flatten)]
         clusters: ClusterSelection,
-        /// Key file in which to record the removal, so that it also outlasts a rollback of the hub's data directory
+        /// Key file in which to record the removal, for a rotation on another machine after the hub was reverted
         #[arg(long, value_name = "FILE")]
         key_file: Option<PathBuf>,
     },
@@ -157,6 +160,9 @@ fn parse_name(name: &str) -> Result<String, String> {
 }
 
 pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut Output) -> Result<()> {
+    if !matches!(command, KeyGroupCommand::Remove { .. }) {
+        Revocations::of_user().check_kits(client).await?;
+    }
     match command {
         KeyGroupCommand::Create(options) => create(client, &options, output).await,
         KeyGroupCommand::List => list(client, output).await,
@@ -197,6 +203,10 @@ async fn add_members(client: &Client, group: &GroupWithKeys, members: &[Value], 
     let mut keys = group.keys(client).await?;
     if members.iter().filter(|cluster| keys.removed.remove(manifest::name(cluster))).count() > 0 {
         keys.save(&group.key_file)?;
+    }
+    let revocations = Revocations::of_user();
+    for recipient in (1..=keys.generation()).map(|generation| keys.recipient(generation)) {
+        members.iter().try_for_each(|cluster| revocations.readmit(&recipient, manifest::name(cluster)))?;
     }
     group.group.add(client, &keys, members, output).await?;
     group.group.record_holders(client, members).await
@@ -355,18 +365,23 @@ impl GroupName {
 impl GroupWithKeys {
     /// Reads the key file, and checks that it has the group's current key.
     async fn keys(&self, client: &Client) -> Result<GroupKeys> {
-        let keys = GroupKeys::read(&self.key_file)?;
-        self.check(&keys, &self.key_file, &self.group.get(client).await?)?;
+        let mut keys = GroupKeys::read(&self.key_file)?;
+        self.reconcile(&mut keys, &self.key_file, &self.group.get(client).await?)?;
         Ok(keys)
     }
 
-    fn check(&self, keys: &GroupKeys, origin: &Path, record: &Value) -> Result<()> {
+    /// Checks that `keys` include the current key of the group's ConfigMap, and adds this machine's removals since that key.
+    fn reconcile(&self, keys: &mut GroupKeys, origin: &Path, record: &Value) -> Result<()> {
         ensure!(
             keys.recipient(generation(record)) == json::text(record, &["data", RECIPIENT]),
             "{} lacks the current key of group {}: it belongs to another group, or predates a rotation",
             origin.display(),
             self.group.name
         );
+        for generation in generation(record)..=keys.generation() {
+            let removed = Revocations::of_user().removed(&keys.recipient(generation))?;
+            keys.removed.extend(removed);
+        }
         Ok(())
     }
 }
@@ -400,15 +415,16 @@ async fn remove(
     };
     members.retain(|cluster| GroupMembership::of_cluster(cluster).contains_key(name) || is_holder(cluster));
     ensure!(!members.is_empty(), "none of the selected clusters is a member of key group {name}");
+    let names: Vec<&str> = members.iter().map(manifest::name).collect();
+    let recorded = record.as_ref().map_or(Ok(()), |record| expose(record, &names));
     if let Some(key_file) = key_file {
         let mut keys =
             GroupWithKeys { group: GroupName { name: name.clone() }, key_file: key_file.clone() }.keys(client).await?;
         keys.removed.extend(members.iter().map(|cluster| manifest::name(cluster).to_owned()));
         keys.save(&key_file)?;
-    } else {
-        output.print_message(
-            "warning: without --key-file, only the hub records this removal, and a rollback of its data directory could undo it",
-        );
+    } else if let Err(error) = recorded {
+        output
+            .print_message(format!("warning: only the hub records this removal, so rotate the key at once: {error:#}"));
     }
     if record.is_some() {
         let mut data = Value::Object(members.iter().map(|cluster| (holder_key(cluster), Value::Null)).collect());
@@ -426,9 +442,14 @@ async fn remove(
     Ok(())
 }
 
+/// Records on this machine that the current key of a group's ConfigMap must be rotated, without the `removed` clusters.
+fn expose(record: &Value, removed: &[&str]) -> Result<()> {
+    Revocations::of_user().expose(json::text(record, &["data", RECIPIENT]), removed)
+}
+
 async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Result<()> {
     let Restore { group, from, identity } = options;
-    let keys = match from.as_ref().zip(identity.as_ref()) {
+    let mut keys = match from.as_ref().zip(identity.as_ref()) {
         None => GroupKeys::read(&group.key_file)?,
         Some((backup, identity)) => {
             let decrypt = || {
@@ -439,7 +460,7 @@ async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Res
         }
     };
     if let Some(record) = group.group.find(client).await? {
-        group.check(&keys, from.as_ref().unwrap_or(&group.key_file), &record)?;
+        group.reconcile(&mut keys, from.as_ref().unwrap_or(&group.key_file), &record)?;
     } else {
         output.print_message(
             "The hub has no record of this group. Rotate its key if a cluster has left since the last rotation.",
@@ -482,7 +503,8 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
             key == ROTATION_DUE || key.strip_prefix(HOLDER_PREFIX).is_some_and(|it| !current.contains(it))
         };
         let data = record.get("data").and_then(Value::as_object);
-        let status = if data.is_some_and(|data| data.keys().any(is_due)) {
+        let is_exposed = Revocations::of_user().is_exposed(json::text(record, &["data", RECIPIENT]));
+        let status = if is_exposed || data.is_some_and(|data| data.keys().any(is_due)) {
             "RotationDue"
         } else if clusters.iter().any(|cluster| is_unconfirmed(record, cluster)) {
             "Unconfirmed"

@@ -62,6 +62,19 @@ async fn create_kit(centre: &Centre, sops: &Sops) -> Result<String> {
     Ok(commit)
 }
 
+/// Gives the CLI the record that it has after it revoked the pending kit on a hub that was then reverted.
+async fn refuses_a_kit_whose_revocation_is_lost(centre: &Centre) -> Result<()> {
+    let kit = centre.hub.kubectl.run(&["get", "--raw", "/apis/windlass.io/v1alpha1/clusters/north/kit"]).await?;
+    let kit: Value = serde_json::from_str(&kit)?;
+    let record = centre.files.join("state/windlass/revocations/kits");
+    let record = record.join(format!("north_{}", json::text(&kit, &["status", "id"])));
+    fs::write(&record, "")?;
+    for command in [&["key-group", "list"][..], &["airgap", "export", "--cluster", "north", "-o", "refused"]] {
+        ensure_refused(centre.run(command).await, "has lost your revocation")?;
+    }
+    Ok(fs::remove_file(record)?)
+}
+
 #[test]
 fn a_kit_enrols_one_agent_which_keeps_its_key_only_while_it_is_needed() -> Result<()> {
     let Some(sops) = Sops::locate()? else { return Ok(()) };
@@ -94,6 +107,7 @@ fn a_kit_enrols_one_agent_which_keeps_its_key_only_while_it_is_needed() -> Resul
         plant.stop().await?;
         fs::remove_dir_all(centre.files.join("drive"))?;
         write_kit(&centre, &["-o", "drive", "--replace-agent"]).await?;
+        refuses_a_kit_whose_revocation_is_lost(&centre).await?;
         let (mut successor, key) = install(&centre, &plane, "successor").await?;
         successor.start(&["--config", text(&successor.folder.join("etc/windlass/agent.toml"))?]).await?;
         enrol(&centre, &successor, &["--key", &key]).await?;

@@ -20,15 +20,18 @@ use windlass_airgap::{
 };
 use windlass_encryption::{PASSPHRASE_CHARS, Passphrase};
 use windlass_formats::json;
-use windlass_model::{ids::Digest, resource::Kind};
+use windlass_model::ids::Digest;
 
 use super::{
     export,
     images::{ImageExport, PullOptions},
 };
 use crate::{
-    client::{Client, path},
-    command::key_group::kits::KitGroup,
+    client::Client,
+    command::{
+        key_group::kits::{KitGroup, expose_group},
+        revocations::{Revocations, kit_path},
+    },
     output::{Output, clean},
 };
 
@@ -62,10 +65,6 @@ pub(crate) struct RevokeKit {
     /// Name of the cluster whose kit is lost
     #[arg(long, value_name = "NAME")]
     cluster: String,
-}
-
-fn kit_path(cluster: &str) -> String {
-    format!("{}/kit", path(Kind::Cluster, None, Some(cluster)))
 }
 
 pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Output) -> Result<()> {
@@ -166,10 +165,16 @@ pub(super) async fn revoke(client: &Client, options: &RevokeKit, output: &mut Ou
     let has_agent = json::at(&answer, &["status", "hasAgent"]) == Some(&Value::Bool(true));
     let effect = if has_agent { "its enrolled agent keeps working" } else { "it needs a new kit" };
     output.line(format!("cluster '{cluster}': revoked the kit {}; {effect}", id.short()))?;
+    let mut recorded = Revocations::of_user().revoke_kit(cluster, id);
     for group in json::at(&answer, &["status", "keyGroups"]).and_then(Value::as_array).into_iter().flatten() {
+        recorded = recorded.and(expose_group(client, group.as_str().unwrap_or_default()).await);
         let group = clean(group.as_str().unwrap_or_default());
         output.line(format!("key group '{group}' is due for rotation; run `windlass key-group rotate {group}`"))?;
     }
+    warn(
+        Vec::from_iter(recorded.err().map(|error| format!("only the hub records this revocation: {error:#}"))),
+        output,
+    );
     output.print_message(
         "With the passphrase, the kit still reveals its Secrets and the SOPS files of its key groups. Change those secrets.",
     );

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use windlass_model::resource::Kind;
 
-use super::{GroupName, GroupWithKeys, add_members, parse_name};
+use super::{GroupName, GroupWithKeys, add_members, expose, parse_name};
 use crate::{
     client::{Client, path},
     output::Output,
@@ -39,4 +39,10 @@ impl KitGroup {
         let member = client.get(&path(Kind::Cluster, None, Some(cluster))).await?;
         add_members(client, &self.with_keys(), &[member], output).await
     }
+}
+
+/// Records on this machine that a lost kit has the current key of a group, if the user may read the group.
+pub(crate) async fn expose_group(client: &Client, name: &str) -> Result<()> {
+    let record = GroupName { name: name.to_owned() }.find(client).await.ok().flatten();
+    record.map_or(Ok(()), |record| expose(&record, &[]))
 }
