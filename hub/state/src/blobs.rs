@@ -27,6 +27,7 @@ mod details;
 mod fetch;
 mod gate;
 mod hold;
+mod index_cache;
 mod leases;
 mod measure;
 mod push;
@@ -69,13 +70,10 @@ pub use self::{
     write::{BundleSizes, EncodedBundle},
 };
 use self::{
-    details::Details, group::Group, leases::TemporaryLeases, push::PushRefusals, replicate::ReplicationQueue,
-    write::WriteQueue,
+    details::Details, group::Group, index_cache::IndexCache, leases::TemporaryLeases, push::PushRefusals,
+    replicate::ReplicationQueue, write::WriteQueue,
 };
 use crate::sealing::{SealError, Sealer};
-
-/// Maximum number of decoded bundle indexes (lists of manifests) in the cache.
-const INDEXES_CACHED_MAX: usize = 4_096;
 
 /// The replicated store for bundles, which are the rendered manifests of an Application, addressed by digest. Cheap to
 /// clone.
@@ -83,7 +81,7 @@ const INDEXES_CACHED_MAX: usize = 4_096;
 pub struct Bundles {
     blobs: BlobStore,
     sealer: Arc<Sealer>,
-    indexes: Arc<Mutex<BTreeMap<Digest, Arc<Vec<ResourceRef>>>>>,
+    indexes: Arc<Mutex<IndexCache>>,
     limits: BundleLimits,
     shared: Arc<SharedBundleState>,
 }
@@ -332,7 +330,7 @@ impl Bundles {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .retain(|digest| bundles.contains(digest));
-        self.indexes.lock().unwrap_or_else(PoisonError::into_inner).retain(|digest, _| keep.contains(digest));
+        self.indexes.lock().unwrap_or_else(PoisonError::into_inner).retain(|digest| keep.contains(digest));
         Ok(self.blobs.collect(&|digest| keep.contains(&Digest(digest.0)))?)
     }
 
@@ -359,17 +357,13 @@ impl Bundles {
 
     fn index(&self, digest: &Digest) -> Result<Option<Arc<Vec<ResourceRef>>>, BundleError> {
         if let Some(known) = self.indexes.lock().unwrap_or_else(PoisonError::into_inner).get(digest) {
-            return Ok(Some(Arc::clone(known)));
+            return Ok(Some(known));
         }
         let Some(content) = self.read(&BlobDigest(digest.0))? else { return Ok(None) };
         let BundleIndex::V1 { resources } = codec::from_bytes(&content, BLOB_BYTES_MAX)
             .map_err(|error| BundleError::Content { digest: *digest, message: error.to_string() })?;
         let resources = Arc::new(resources);
-        let mut cache = self.indexes.lock().unwrap_or_else(PoisonError::into_inner);
-        if cache.len() >= INDEXES_CACHED_MAX {
-            cache.pop_first();
-        }
-        cache.insert(*digest, Arc::clone(&resources));
+        self.indexes.lock().unwrap_or_else(PoisonError::into_inner).insert(*digest, Arc::clone(&resources));
         Ok(Some(resources))
     }
 

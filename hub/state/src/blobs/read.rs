@@ -132,7 +132,7 @@ impl Bundles {
     pub fn known_plain_blobs(&self, state: &State, cluster: &str, digests: &[Digest]) -> BTreeSet<Digest> {
         let (mut open, mut found): (BTreeSet<Digest>, _) = (digests.iter().copied().collect(), BTreeSet::new());
         for bundle in state.assignments_of(cluster).flat_map(|(_, assignment)| assignment.bundles()) {
-            let index = self.indexes.lock().unwrap_or_else(PoisonError::into_inner).get(&bundle.digest).cloned();
+            let index = self.indexes.lock().unwrap_or_else(PoisonError::into_inner).get(&bundle.digest);
             let manifests = index.iter().flat_map(|resources| resources.iter()).filter(|resource| !resource.sealed);
             let referenced = manifests.map(|resource| resource.digest).chain([bundle.digest]);
             found.extend(referenced.filter(|digest| open.remove(digest)));

@@ -1,10 +1,16 @@
 //! Batches concurrently stored bundles into one file and one fsync. One Git commit can produce thousands of small
 //! bundles across a fleet.
 
-use std::sync::{Arc, PoisonError};
+use std::{
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::{
+    sync::{OwnedSemaphorePermit, oneshot},
+    time::sleep,
+};
 use windlass_model::ids::Digest;
 use windlass_store::blobs::{BlobDigest, BlobLease};
 
@@ -12,6 +18,8 @@ use super::{BundleError, Bundles, blocking};
 
 /// Maximum total size of the bundles in the write queue. A larger bundle is admitted only when the queue is empty.
 pub(super) const QUEUED_BYTES_MAX: usize = 128 << 20;
+/// The pause between two batches. Without it, a fast disk gets a file and two fsyncs for nearly every bundle.
+const BATCH_PAUSE: Duration = Duration::from_millis(10);
 
 /// The rendered manifests of one Application (a bundle), encoded as blobs and ready to be stored.
 #[derive(Debug)]
@@ -81,8 +89,7 @@ impl Bundles {
         Ok(lease)
     }
 
-    /// Writes batches until the queue is empty. Each batch consists of the bundles that arrived during the previous
-    /// write and is never delayed to collect more.
+    /// Writes batches until the queue is empty. A bundle that arrives after a quiet period does not wait.
     async fn write_waiting(self) {
         while let Some(group) = self.next_group() {
             let this = self.clone();
@@ -93,6 +100,7 @@ impl Bundles {
             if let Err(error) = written.await {
                 tracing::error!(%error, "failed to store rendered manifests");
             }
+            sleep(BATCH_PAUSE).await;
         }
     }
 
