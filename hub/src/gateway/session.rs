@@ -61,6 +61,8 @@ const GATHERED_MAX: usize = 500;
 /// The maximum number of status detail blobs that a session protects from garbage collection. Far fewer arrive between
 /// two status reports.
 const DETAILS_LEASED_MAX: usize = 2_000;
+/// The same limit for each Application of a small cluster. Without it, every session of a fleet would reach the other one.
+const DETAILS_LEASED_PER_APPLICATION: usize = 64;
 /// The maximum number of status detail blobs that a session writes concurrently. Concurrent writes share an fsync.
 const DETAILS_STORED_AT_ONCE: usize = 32;
 /// The time limit for an agent to open its control, blob and status report streams.
@@ -479,10 +481,16 @@ impl Session {
 
     fn keep_detail(&mut self, lease: BlobLease) {
         // By now the oldest blob is either referenced by a committed report or never will be.
-        if self.details.len() >= DETAILS_LEASED_MAX {
+        if self.details.len() >= self.leased_details_max() {
             self.details.pop_front();
         }
         self.details.push_back(lease);
+    }
+
+    fn leased_details_max(&self) -> usize {
+        let state = self.gateway.replica.state();
+        let counted = state.assignments_of(&self.cluster).take(DETAILS_LEASED_MAX / DETAILS_LEASED_PER_APPLICATION);
+        ((counted.count() + 1) * DETAILS_LEASED_PER_APPLICATION).min(DETAILS_LEASED_MAX)
     }
 
     /// Returns whether the session can buffer more status reports during a commit. If not, it stops reading, which

@@ -226,13 +226,14 @@ impl ApiServer {
     }
 }
 
-/// Runs `work` on a blocking thread if `kind` is Application, because encoding one may read blobs. Other kinds run
-/// inline.
+/// Runs `work` on a blocking thread if encoding an object of `kind` may read blobs, or all members of an ApplicationSet or
+/// Rollout. Other kinds run inline.
 pub(crate) async fn blocking<T: Send + 'static>(
     kind: Kind,
     work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    if kind == Kind::Application { off_thread(work).await } else { work() }
+    let is_slow = matches!(kind, Kind::Application | Kind::ApplicationSet | Kind::Rollout);
+    if is_slow { off_thread(work).await } else { work() }
 }
 
 /// Runs `work` on a blocking thread.
