@@ -336,6 +336,8 @@ pub struct State {
     pub(crate) clusters: Map<String, ClusterRecord>,
     /// The UIDs of the cluster records that have tombstones.
     deleting_clusters: Map<String, ()>,
+    /// An index of the tombstones by Application and Cluster UID.
+    tombstoned: Map<(NamespacedName, String), ()>,
     /// Join tokens, by hash. Change them with `insert_token` and `remove_token`, which update both indexes.
     pub(crate) tokens: Map<Digest, TokenRecord>,
     tokens_by_cluster: Map<(String, Digest), ()>,

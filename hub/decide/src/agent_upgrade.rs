@@ -95,14 +95,13 @@ pub fn withhold_with(
 
 /// Returns the cluster whose agent has to delete an Application, if that deletion can be withheld.
 fn deleting_cluster<'a>(state: &'a State, application: &NamespacedName) -> Option<&'a ClusterRecord> {
-    // The search below is linear, so the common cases return first.
     let object = state.object(&ObjectKey::application(application)).filter(|object| object.deleting)?;
     // A paused cluster has its own condition, so no cluster is named here.
     if !state.has_dependency_records() {
         let restricting = [AgentFeature::ApplicationRules, AgentFeature::Sops];
         restricting.into_iter().find_map(|feature| restriction(state, "", application, feature))?;
     }
-    let cluster = state.ending_cluster(&object.uid)?;
+    let cluster = state.ending_cluster(application, &object.uid)?;
     state.cluster(cluster).map(|record| &**record)
 }
 

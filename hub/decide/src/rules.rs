@@ -472,9 +472,7 @@ fn ending_clusters(state: &State) -> BTreeSet<String> {
 fn clusters_of(state: &State, application: &NamespacedName) -> BTreeSet<String> {
     let assigned = state.assignment(application).map(|record| &record.cluster);
     let part = state.parent(application).and_then(|record| record.part.as_ref()).map(|part| &part.cluster);
-    let ends = state
-        .clusters_with_tombstones()
-        .filter(|(_, record)| record.tombstones.values().any(|tombstone| tombstone.application == *application));
+    let ends = state.clusters_deleting(application);
     assigned.into_iter().chain(part).chain(ends.map(|(uid, _)| uid)).cloned().collect()
 }
 

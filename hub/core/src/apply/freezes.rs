@@ -130,7 +130,8 @@ impl Transaction {
             self.clusters_with_new_rules.insert(app_of_apps::CLUSTER.to_owned());
         }
         let running = self.state.on_agent(name).map(|record| record.cluster.as_str());
-        let cluster = running.or_else(|| object.deleting.then(|| self.state.ending_cluster(&object.uid))?)?.to_owned();
+        let cluster =
+            running.or_else(|| object.deleting.then(|| self.state.ending_cluster(name, &object.uid))?)?.to_owned();
         let generation = match self.desired.get(&cluster) {
             Some(generation) => *generation,
             None => self.next_generation(&cluster),

@@ -9,8 +9,11 @@ use super::{AssignmentRecord, ObjectKey, State};
 impl State {
     /// Returns the cluster on which the Application with this UID is being deleted.
     #[must_use]
-    pub fn ending_cluster(&self, uid: &str) -> Option<&str> {
-        self.endings.iter().find(|(_, record)| record.uid == uid).map(|((cluster, _), _)| cluster.as_str())
+    pub fn ending_cluster(&self, application: &NamespacedName, uid: &str) -> Option<&str> {
+        let mut clusters = self.clusters_deleting(application).map(|(cluster, _)| cluster.as_str());
+        clusters.find(|cluster| {
+            self.endings.get(&((*cluster).to_owned(), application.clone())).is_some_and(|record| record.uid == uid)
+        })
     }
 
     /// Returns the assignments of one cluster, followed by its agent's shares of app-of-apps Applications.

@@ -1,9 +1,9 @@
-//! Indexes of the Applications by owner, of the clusters that have tombstones, and of join tokens. Without them, the
+//! Indexes of the Applications by owner, of tombstones, and of join tokens. Without them, the
 //! work for one ApplicationSet, Application or cluster would grow with the size of the whole fleet.
 //!
 //! All are derived from other records, so snapshots do not contain them.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_formats::time::Millis;
 use windlass_model::{
@@ -31,6 +31,17 @@ impl State {
         self.deleting_clusters.keys().filter_map(|uid| Some((uid, self.clusters.get(uid)?)))
     }
 
+    /// Returns the clusters that have a tombstone of an Application with this name, sorted by UID.
+    pub fn clusters_deleting<'a>(
+        &'a self,
+        application: &NamespacedName,
+    ) -> impl Iterator<Item = (&'a String, &'a Arc<ClusterRecord>)> + use<'a> {
+        let name = application.clone();
+        let entries = self.tombstoned.range((name.clone(), String::new())..).map(|(entry, _)| entry);
+        let own = entries.take_while(move |(of, _)| *of == name);
+        own.filter_map(|(_, uid)| Some((uid, self.clusters.get(uid)?)))
+    }
+
     pub(crate) fn insert_object(&mut self, key: ObjectKey, record: Arc<ObjectRecord>) {
         let is_indexed = |known: &Arc<ObjectRecord>| known.owners == record.owners && known.deleting == record.deleting;
         if key.kind != Kind::Application || self.objects.get(&key).is_some_and(is_indexed) {
@@ -55,6 +66,7 @@ impl State {
     }
 
     pub(crate) fn insert_cluster(&mut self, uid: String, record: ClusterRecord) {
+        self.index_tombstones(&uid, &record);
         if record.tombstones.is_empty() {
             self.deleting_clusters.remove_mut(&uid);
         } else {
@@ -63,7 +75,24 @@ impl State {
         self.clusters.insert_mut(uid, Arc::new(record));
     }
 
+    /// Updates the index of tombstones before `record` replaces that of the cluster with this UID.
+    fn index_tombstones(&mut self, uid: &str, record: &ClusterRecord) {
+        let known = self.clusters.get(uid).cloned();
+        if known.as_ref().map_or(record.tombstones.is_empty(), |known| known.tombstones == record.tombstones) {
+            return;
+        }
+        let old: BTreeSet<_> = known.iter().flat_map(|it| it.tombstones.values()).map(|it| &it.application).collect();
+        let new: BTreeSet<_> = record.tombstones.values().map(|it| &it.application).collect();
+        for name in old.difference(&new) {
+            self.tombstoned.remove_mut(&((*name).clone(), uid.to_owned()));
+        }
+        for name in new.difference(&old) {
+            self.tombstoned.insert_mut(((*name).clone(), uid.to_owned()), Arc::new(()));
+        }
+    }
+
     pub(crate) fn remove_cluster(&mut self, uid: &str) {
+        self.index_tombstones(uid, &ClusterRecord::default());
         self.deleting_clusters.remove_mut(uid);
         self.clusters.remove_mut(uid);
     }
@@ -177,20 +206,25 @@ mod tests {
 
         #[test]
         fn the_tombstone_index_agrees_with_a_scan(writes in proptest::collection::vec(
-            (name(), proptest::option::of(any::<bool>())), 1..20,
+            (name(), proptest::option::of(proptest::collection::vec(name(), 0..4))), 1..20,
         )) {
             let mut state = State::default();
-            for (uid, has_tombstone) in writes {
-                if let Some(has_tombstone) = has_tombstone {
-                    let application = NamespacedName::new("argocd", "shop");
-                    let tombstone = Tombstone { application, uid: "shop".to_owned(), cascade: Cascade::Orphan };
-                    let tombstones = has_tombstone.then_some((Generation::ZERO, tombstone)).into_iter().collect();
+            for (uid, deleted) in writes {
+                if let Some(deleted) = deleted {
+                    let tombstone = |name: &str| {
+                        Tombstone { application: NamespacedName::new("argocd", name), uid: name.to_owned(), cascade: Cascade::Orphan }
+                    };
+                    let tombstones = (0..).map(Generation).zip(deleted.into_iter().map(tombstone)).collect();
                     state.insert_cluster(uid.to_owned(), ClusterRecord { tombstones, ..ClusterRecord::default() });
                 } else {
                     state.remove_cluster(uid);
                 }
                 let scanned = state.clusters().filter(|(_, record)| !record.tombstones.is_empty());
                 prop_assert!(state.deleting_clusters.keys().eq(scanned.map(|(uid, _)| uid)));
+                for name in NAMES.map(|name| NamespacedName::new("argocd", name)) {
+                    let scanned = state.clusters().filter(|(_, record)| record.tombstones.values().any(|it| it.application == name));
+                    prop_assert!(state.clusters_deleting(&name).eq(scanned));
+                }
             }
         }
     }

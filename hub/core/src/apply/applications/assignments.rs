@@ -248,7 +248,7 @@ impl Transaction {
         let is_left = |tombstone: &Tombstone| {
             tombstone.uid == uid && tombstone.application == *application && tombstone.cascade != Cascade::Orphan
         };
-        let clusters = self.state.clusters_with_tombstones();
+        let clusters = self.state.clusters_deleting(application);
         let waiting = clusters.filter(|(_, record)| record.tombstones.values().any(is_left));
         let waiting: Vec<String> = waiting.map(|(cluster, _)| cluster.clone()).collect();
         for cluster in waiting {
@@ -389,7 +389,8 @@ impl Transaction {
                 DeletingAgent::Disconnected
             }
         };
-        let holders = self.state.clusters_with_tombstones().filter(|(_, record)| record.tombstones.values().any(holds));
+        let holders =
+            self.state.clusters_deleting(application).filter(|(_, record)| record.tombstones.values().any(holds));
         let unsent = self.state.assignment(application).filter(|_| self.state.has(Feature::DeletionRecords));
         let unsent = unsent.and_then(|it| Some((&it.cluster, self.state.cluster(&it.cluster)?)));
         holders.chain(unsent).map(|(uid, record)| agent(uid, record)).max()

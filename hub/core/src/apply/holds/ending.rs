@@ -119,7 +119,7 @@ impl Transaction {
             self.begin_deletion(name);
         }
         // The agent has skipped the generation of a withheld tombstone, and may need the assignment that goes with it.
-        let clusters = self.state.clusters_with_tombstones();
+        let clusters = self.state.clusters_deleting(name);
         let ending = clusters.filter(|(_, record)| record.tombstones.values().any(|it| it.uid == hold.uid));
         for cluster in ending.map(|(cluster, _)| cluster.clone()).collect::<Vec<_>>() {
             self.send_full_state(&cluster);

@@ -2,7 +2,7 @@
 
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
-    ids::{Digest, Incarnation},
+    ids::{Digest, Incarnation, NamespacedName},
     resource::Kind,
     status::RECIPIENT,
 };
@@ -275,6 +275,9 @@ impl Transaction {
         for hash in self.state.tokens_of(uid) {
             self.state.remove_token(&hash);
         }
+        // Deletions that were waiting for this cluster can now complete.
+        let waiting = self.deletions_waiting_for(uid);
+        self.dirty_applications.extend(waiting);
         self.state.remove_cluster(uid);
         self.state.silent.remove_mut(uid);
         self.state.air_gaps.remove_mut(uid);
@@ -298,13 +301,18 @@ impl Transaction {
             }
             self.dirty_applications.insert(application);
         }
-        // Deletions that were waiting for this cluster can now complete.
-        let waiting: Vec<_> = self
-            .state
-            .objects(Kind::Application, None)
-            .filter(|(_, record)| record.deleting)
-            .map(|(key, _)| key.name.clone())
-            .collect();
-        self.dirty_applications.extend(waiting);
+    }
+
+    /// Returns the Terminating Applications that have a tombstone on a cluster. Earlier state versions settle all that are
+    /// Terminating.
+    fn deletions_waiting_for(&self, cluster: &str) -> Vec<NamespacedName> {
+        if !self.state.has(Feature::DeletionRecords) {
+            let deleting = self.state.objects(Kind::Application, None).filter(|(_, record)| record.deleting);
+            return deleting.map(|(key, _)| key.name.clone()).collect();
+        }
+        let tombstones = self.state.cluster(cluster).into_iter().flat_map(|record| record.tombstones.values());
+        let is_deleting =
+            |name: &NamespacedName| self.state.object(&ObjectKey::application(name)).is_some_and(|it| it.deleting);
+        tombstones.map(|tombstone| tombstone.application.clone()).filter(is_deleting).collect()
     }
 }
