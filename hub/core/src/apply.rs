@@ -9,6 +9,7 @@
 //! Hubs of different Windlass versions must store identical bytes, so never reword text that this module can store.
 //! `windlass_decide::wording` translates it when it is read.
 
+mod announcements;
 mod applications;
 mod audit;
 mod cluster_modes;
@@ -24,7 +25,6 @@ mod objects;
 mod parent_bindings;
 mod rollout;
 mod set_authors;
-mod set_statuses;
 mod statuses;
 
 use std::{
@@ -80,7 +80,7 @@ impl State {
         let is_uncorrected = matches!(envelope.command, Command::Clock { .. }) && self.has(Feature::OutvotedClocks);
         let proposed_at = if is_uncorrected { self.time_by(envelope.proposed_at) } else { envelope.proposed_at };
         let mut transaction = Transaction::new(self, proposed_at);
-        let result = transaction.run(envelope);
+        let result = transaction.run(self, envelope);
         let effects = match &result {
             Ok(_) => {
                 *self = transaction.state;
@@ -127,6 +127,7 @@ pub(crate) struct Transaction {
     /// Objects whose computed status has changed although their stored JSON has not. The next [`Self::put`] gives them
     /// a new resource version anyway.
     touched: BTreeSet<ObjectKey>,
+    changed: announcements::ChangedRecords,
     /// New objects whose watch event is delayed until they are complete.
     unfinished: BTreeSet<ObjectKey>,
     /// Whether the command is a write by one of the hub's own tasks, which are denied some writes that users may make.
@@ -153,6 +154,7 @@ impl Transaction {
             governed: None,
             subject: String::new(),
             touched: BTreeSet::new(),
+            changed: announcements::ChangedRecords::default(),
             unfinished: BTreeSet::new(),
             is_hub_write: false,
         }
@@ -163,7 +165,7 @@ impl Transaction {
         self.governed.get_or_insert_with(|| Arc::new(PolicyIndex::of(&self.state))).clone()
     }
 
-    fn run(&mut self, envelope: &Envelope) -> Result<Reply, Rejection> {
+    fn run(&mut self, before: &State, envelope: &Envelope) -> Result<Reply, Rejection> {
         let (since, now) = (envelope.command.since_version(), self.state.meta.version);
         // An empty state has no version yet: its first entry sets it.
         if since > now && now > 0 {
@@ -187,7 +189,7 @@ impl Transaction {
         self.announce_cluster_modes();
         self.record_stops();
         self.settle();
-        self.settle_set_statuses(&envelope.command);
+        self.announce_computed_statuses(before, &envelope.command);
         self.tag_generations(envelope.request);
         let epoch = self.state.meta.epoch;
         let desired = std::mem::take(&mut self.desired).into_iter();
@@ -386,6 +388,7 @@ impl Transaction {
         for application in std::mem::take(&mut self.dirty_applications) {
             self.touch_site_of(&application);
             self.settle_application(&application);
+            self.changed.applications.insert(application);
         }
         for rollout in std::mem::take(&mut self.dirty_rollouts) {
             self.settle_rollout(&rollout);

@@ -141,8 +141,8 @@ pub enum Feature {
     SiteDeliveries,
     /// The interval of a connection schedule may be given in days.
     IntervalsInDays,
-    /// An ApplicationSet gets a new resource version at the first tick after a change of its computed status.
-    WatchedSetStatuses,
+    /// An object gets a new resource version at the next ticks after a change of its computed status.
+    WatchedComputedStatuses,
 }
 
 impl Feature {
@@ -216,7 +216,7 @@ impl Feature {
             | Self::HarmlessDryRuns
             | Self::SiteDeliveries
             | Self::IntervalsInDays
-            | Self::WatchedSetStatuses
+            | Self::WatchedComputedStatuses
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::ParentSettings

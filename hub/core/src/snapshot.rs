@@ -26,7 +26,7 @@ use crate::{
         AssignmentRecord, ClusterRecord, DisconnectionRecord, GroupKey, Hashes, HeldKeys, HubRecord, HubTokenRecord,
         Meta, ObjectKey, ObjectRecord, Owner, PhaseCounts, PlanRecord, QuarantineRecord, RenderingRecord,
         ReplacedRecord, RequestRecord, RolloutRecord, SetRecord, State, SyncCounts, TokenRecord, TriedRecord,
-        TrustRecord, WithdrawnRecord, deletions::DeletionRecord,
+        TrustRecord, WithdrawnRecord, announcements::Announcement, deletions::DeletionRecord,
     },
 };
 
@@ -89,7 +89,7 @@ enum Record {
     Freeze(Box<crate::state::freeze::FreezeRecord>),
     Hold(Box<Named<crate::state::holds::HoldRecord>>),
     SiteDelivery(String, Box<Named<crate::air_gap::SiteDelivery>>),
-    UnannouncedSet(String),
+    Unannounced(Box<Named<Announcement>>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -256,8 +256,8 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     for (uid, record) in &state.site_deliveries {
         put(&Record::SiteDelivery(uid.clone(), Box::new(Named((**record).clone()))))?;
     }
-    for uid in state.unannounced_sets.keys() {
-        put(&Record::UnannouncedSet(uid.clone()))?;
+    for (group, revision) in &state.unannounced {
+        put(&Record::Unannounced(Box::new(Named(Announcement { group: group.clone(), revision: **revision }))))?;
     }
     if state.sync_counters.total != PhaseCounts::default() {
         put(&Record::SyncTotal(state.sync_counters.total))?;
@@ -337,7 +337,7 @@ impl Reader {
             Record::Trust(record) => state.trust = Arc::new(record),
             Record::Hashes(record) => state.hashes = Arc::new(record),
             Record::Unproven(uid) => state.unproven.insert_mut(uid, Arc::new(())),
-            Record::UnannouncedSet(uid) => state.unannounced_sets.insert_mut(uid, Arc::new(())),
+            Record::Unannounced(it) => state.unannounced.insert_mut(it.0.group, Arc::new(it.0.revision)),
             Record::Set(uid, record) => state.sets.insert_mut(uid, Arc::new(record)),
             Record::Withdrawn(name, record) => state.withdrawn.insert_mut(name, Arc::new(*record)),
             Record::Parent(name, record) => state.parents.insert_mut(name, Arc::new(*record)),
@@ -443,7 +443,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::Trust(_)
         | Record::Hashes(_)
         | Record::Unproven(_)
-        | Record::UnannouncedSet(_)
+        | Record::Unannounced(_)
         | Record::Set(..)
         | Record::Plan(..)
         | Record::Tried(..)

@@ -2,6 +2,7 @@
 //!
 //! It consists of ordered persistent maps, so cloning is cheap and the same log always produces the same bytes.
 
+pub(crate) mod announcements;
 mod assigned;
 mod body;
 mod clocks;
@@ -374,8 +375,8 @@ pub struct State {
     pub(crate) unproven: Map<String, ()>,
     /// The deletion budget that each ApplicationSet has used, by its UID.
     pub(crate) sets: Map<String, SetRecord>,
-    /// The UIDs of the ApplicationSets that get a new resource version at the next tick, from state version 8.
-    pub(crate) unannounced_sets: Map<String, ()>,
+    /// The groups whose members need a resource version above the given one, from state version 8.
+    pub(crate) unannounced: Map<announcements::StatusGroup, StateRevision>,
     /// Applications that their ApplicationSets deleted in the last 24 hours.
     pub(crate) withdrawn: Map<NamespacedName, WithdrawnRecord>,
     /// The deletions of Applications and ApplicationSets, by UID, from state version 8.

@@ -83,7 +83,7 @@ impl<'a> Dependant<'a> {
     }
 
     /// Returns whether the released bundle is an update whose sync the agent has not started.
-    pub(super) fn has_unstarted_release(&self) -> bool {
+    pub(crate) fn has_unstarted_release(&self) -> bool {
         let Some(released) = self.released() else { return false };
         let Some(receipt) = &self.assignment.receipt else { return true };
         let is_started = receipt.operation.as_ref().is_some_and(|operation| {

@@ -117,6 +117,19 @@ impl ObjectRecord {
         other.with_revision(self.revision).is_some_and(|other| other == *self)
     }
 
+    /// Returns whether two revisions of an object have the same metadata and spec. Unlike [`Self::head_id`], it gives the
+    /// same result on every hub.
+    pub(crate) fn has_head_of(&self, other: &Self) -> bool {
+        let (own, other) = (self.head_parts(), other.head_parts());
+        own.is_some() && own == other
+    }
+
+    /// Returns the JSON before and after the resource version, up to the status.
+    fn head_parts(&self) -> Option<[&str; 2]> {
+        let (layout, text) = (self.layout()?, self.body.serialized());
+        Some([text.get(..layout.version.start)?, text.get(layout.version.end..layout.status.start)?])
+    }
+
     /// Parses the object without its status.
     #[must_use]
     pub fn value_without_status(&self) -> Value {

@@ -22,6 +22,7 @@ mod transitions;
 mod undeletion;
 mod users;
 mod views;
+mod visible_changes;
 
 use serde_json::json;
 use windlass_hub_core::{Command, ObjectKey, Rejection, STATE_VERSION};

@@ -20,7 +20,7 @@ mod sites;
 mod status;
 mod status_work;
 mod sync_counts;
-mod visible_changes;
+pub(crate) mod visible_changes;
 
 use proptest::prelude::*;
 use serde_json::{Value, json};

@@ -305,6 +305,10 @@ impl Transaction {
         if let Some(record) =
             self.state.object(&set).filter(|record| matches!(Rolling::of(record), Ok(Some(_)))).cloned()
         {
+            // This keeps the parsed head, so the leader does not read the set's Applications again.
+            if self.state.has(Feature::WatchedComputedStatuses) {
+                return self.raise_resource_version(&set, &record);
+            }
             self.touched.insert(set.clone());
             self.put(&set, record.value(), record.sealed.clone());
         }

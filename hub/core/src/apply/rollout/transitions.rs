@@ -130,6 +130,11 @@ impl Transaction {
         }
         let writes: Vec<Write> = part.writes.iter().map(|write| self.carry_out_write(scope, write)).collect();
         self.state.gated_rollouts.ledger.store(scope, &writes);
+        self.changed.scopes.insert(scope.clone());
+        self.changed.applications.extend(writes.iter().filter_map(|write| match write {
+            Write::Track(name, ..) | Write::Member(_, name, _) => Some(name.clone()),
+            _ => None,
+        }));
         self.touch_sites(scope, &writes);
         part.objects.iter().for_each(|object| self.put_rollout_object(scope, object));
         part.audit.iter().for_each(|decision| self.append(decision.clone()));
@@ -380,6 +385,7 @@ impl Transaction {
             return;
         }
         let now = self.state.meta.now;
+        self.changed.scopes.extend(self.state.ledger().track(application).map(|(scope, ..)| scope.clone()));
         self.edit_observation(application, |observation| {
             observation.ordinal = *ordinal;
             let results = observation.results.entry(check.clone()).or_default();

@@ -32,7 +32,7 @@ const DEPENDANTS: [&str; 2] = ["0a", "0b"];
 
 impl Site {
     /// Adds dependants of `a` and `b`, which belong to the ApplicationSet with this name, and deploys `v1` to them.
-    fn add_dependants(&mut self, set: &str, canary: &str) {
+    pub(super) fn add_dependants(&mut self, set: &str, canary: &str) {
         if set != "fleet" {
             let metadata = json!({"name": set, "annotations": {ROLLOUT_POLICY_ANNOTATION: "careful"}});
             let body =

@@ -23,7 +23,7 @@ use crate::{
     windows::tests::Hours,
 };
 
-fn freeze_of(selector: &str) -> Freeze {
+pub(super) fn freeze_of(selector: &str) -> Freeze {
     let reach = FreezeReach { is_everywhere: true, ..FreezeReach::default() };
     Freeze { reason: "sale".to_owned(), selector: selector.to_owned(), reach, ..Freeze::default() }
 }

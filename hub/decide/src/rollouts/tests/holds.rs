@@ -22,7 +22,7 @@ use crate::{desired, rollouts::RolloutView, rules::CommonRules, windows::tests::
 const ALL: [&str; 4] = ["a", "b", "c", "d"];
 
 /// Applies the commands of a restore to a copy of an earlier site. No agent is connected afterwards.
-fn restore(mut backup: Site) -> Site {
+pub(super) fn restore(mut backup: Site) -> Site {
     let hub = HubRecord {
         store: [7; 16],
         name: "hub".to_owned(),
@@ -49,7 +49,7 @@ fn cluster_rules(site: &Site, cluster: &str) -> ClusterRules {
 }
 
 /// Connects agents that have what `lost` had sent to them.
-fn connect(site: &mut Site, lost: &Site, clusters: &[&str]) {
+pub(super) fn connect(site: &mut Site, lost: &Site, clusters: &[&str]) {
     for cluster in clusters {
         site.set_reachable(cluster, true);
         let rules = cluster_rules(lost, cluster);
@@ -64,7 +64,7 @@ fn connect(site: &mut Site, lost: &Site, clusters: &[&str]) {
     site.run();
 }
 
-fn resume(site: &mut Site, names: &[&str], confirms_deletion: bool) {
+pub(super) fn resume(site: &mut Site, names: &[&str], confirms_deletion: bool) {
     let resumption = |name: &&str| Resumption {
         object: ObjectKey::application(&app(name)),
         uid: (*name).to_owned(),

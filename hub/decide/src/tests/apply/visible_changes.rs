@@ -75,8 +75,8 @@ fn run_edit(hub: &mut Hub, seq: &mut u64, edit: &Edit) {
     }
 }
 
-fn tick(hub: &mut Hub) {
-    hub.apply(Command::Tick { elapsed: Millis(1) }).unwrap();
+pub(crate) fn tick(hub: &mut Hub) {
+    hub.apply(Command::Tick { elapsed: Millis(0) }).unwrap();
 }
 
 /// Returns a hub whose first ApplicationSet owns one deployed Application.
@@ -98,6 +98,7 @@ fn shown(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Value {
         Kind::Application => {
             let inputs = state.status_inputs(&key.name, &record.uid);
             crate::status::add_computed_conditions(&mut value, &inputs, Millis::from_secs(5_000));
+            windlass_hub_core::dependencies::add_to_status(&mut value, state, &key.name);
             let detail = inputs.assignment.and_then(|assignment| assignment.receipt.as_ref()?.detail);
             value["detail"] = json!(detail.map(|digest| digest.to_string()));
             value["isPaused"] = json!(PausedCluster::of_application(state, &key.name).is_some());
@@ -110,7 +111,10 @@ fn shown(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Value {
 }
 
 /// Updates a client's cache, and returns the objects that have changed without a new resource version.
-fn outdated(cache: &mut BTreeMap<ObjectKey, (StateRevision, Value)>, state: &State) -> Vec<(ObjectKey, Value, Value)> {
+pub(crate) fn outdated(
+    cache: &mut BTreeMap<ObjectKey, (StateRevision, Value)>,
+    state: &State,
+) -> Vec<(ObjectKey, Value, Value)> {
     let mut outdated = Vec::new();
     for (key, record) in KINDS.iter().flat_map(|info| state.objects(info.kind, None)) {
         let now = shown(state, key, record);
@@ -135,7 +139,7 @@ proptest! {
         for (edit, is_ticking) in &edits {
             run_edit(&mut hub, &mut seq, edit);
             let mut found = outdated(&mut cache, &hub.state);
-            // Only an ApplicationSet may wait for the next tick.
+            // These changes of an Application do not wait for the next tick.
             found.retain(|(key, ..)| key.kind != Kind::ApplicationSet);
             if *is_ticking {
                 tick(&mut hub);
