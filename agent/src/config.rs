@@ -50,6 +50,10 @@ pub struct Config {
     pub listen_metrics: Option<SocketAddr>,
     /// The TCP address to serve imported images on, or `None` if the built-in registry is off.
     pub listen_registry: Option<SocketAddr>,
+    /// The PEM file with the certificate chain of the built-in registry, or `None` for plain HTTP.
+    pub registry_certificate_file: Option<PathBuf>,
+    /// The PEM file with the private key of that certificate.
+    pub registry_key_file: Option<PathBuf>,
     /// The HTTP endpoints that rollout checks may query, by name.
     pub endpoints: BTreeMap<String, EndpointConfig>,
     /// Whether users of the hub may open terminals in the Pods of Applications.
@@ -155,6 +159,8 @@ impl Config {
             log_format: LogFormat::default(),
             listen_metrics: None,
             listen_registry: None,
+            registry_certificate_file: None,
+            registry_key_file: None,
             endpoints: BTreeMap::new(),
             allow_exec: false,
             limits: Limits::default(),

@@ -135,9 +135,15 @@ pub struct Flags {
     /// Address to serve Prometheus metrics on, over plain HTTP (default: off).
     #[arg(long, env = "WINDLASS_AGENT_LISTEN_METRICS", value_name = "ADDR")]
     pub listen_metrics: Option<SocketAddr>,
-    /// Address to serve imported container images on, over plain HTTP and only with a password (default: off).
+    /// Address to serve imported container images on, only with a password (default: off).
     #[arg(long, env = "WINDLASS_AGENT_LISTEN_REGISTRY", value_name = "ADDR")]
     pub listen_registry: Option<SocketAddr>,
+    /// PEM file with a certificate chain, with which the images are served over TLS (default: plain HTTP).
+    #[arg(long, env = "WINDLASS_AGENT_REGISTRY_CERTIFICATE_FILE", value_name = "FILE")]
+    pub registry_certificate_file: Option<PathBuf>,
+    /// PEM file with the private key of that certificate.
+    #[arg(long, env = "WINDLASS_AGENT_REGISTRY_KEY_FILE", value_name = "FILE")]
+    pub registry_key_file: Option<PathBuf>,
     /// HTTP endpoint that rollout checks may query, such as a Prometheus server (repeatable).
     #[arg(long = "endpoint", env = "WINDLASS_AGENT_ENDPOINTS", value_name = "NAME=URL", value_delimiter = ',')]
     pub endpoints: Vec<String>,
@@ -186,6 +192,8 @@ struct File {
     log_format: Option<LogFormat>,
     listen_metrics: Option<SocketAddr>,
     listen_registry: Option<SocketAddr>,
+    registry_certificate_file: Option<PathBuf>,
+    registry_key_file: Option<PathBuf>,
     endpoints: BTreeMap<String, EndpointConfig>,
     allow_exec: bool,
     limits: BTreeMap<String, u64>,
@@ -260,15 +268,21 @@ impl Config {
             log_format: flags.log_format.or(file.log_format).unwrap_or_default(),
             listen_metrics: flags.listen_metrics.or(file.listen_metrics),
             listen_registry: flags.listen_registry.or(file.listen_registry),
+            registry_certificate_file: flags.registry_certificate_file.or(file.registry_certificate_file),
+            registry_key_file: flags.registry_key_file.or(file.registry_key_file),
             endpoints,
             allow_exec: flags.allow_exec || file.allow_exec,
             limits,
         };
-        config.validate()?;
-        Ok(config)
+        config.validate().map(|()| config)
     }
 
     fn validate(&self) -> Result<(), ConfigError> {
+        if self.registry_certificate_file.is_some() != self.registry_key_file.is_some() {
+            return Err(ConfigError::Invalid(
+                "set both registry_certificate_file and registry_key_file, or neither".into(),
+            ));
+        }
         for hub in &self.hubs {
             let port = hub.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port.parse::<u16>());
             if hub.contains('/') || !matches!(port, Some(Ok(1..))) {

@@ -92,6 +92,8 @@ struct Entry {
     detail_at: Option<Millis>,
     /// Whether the last offered status had the condition `SyncPending`.
     is_pending: bool,
+    /// The message of the condition `RolledBackAtSite` in the last offered status.
+    site_rollback: Option<String>,
     end: Option<ReportedDeletion>,
 }
 
@@ -104,6 +106,12 @@ impl Entry {
 /// Returns whether a status has the condition `SyncPending`.
 fn is_pending(view: &StatusView) -> bool {
     view.conditions.iter().any(|condition| condition.kind == windlass_model::status::conditions::SYNC_PENDING)
+}
+
+/// Returns the message of a status's condition `RolledBackAtSite`.
+fn site_rollback(view: &StatusView) -> Option<&str> {
+    let kind = windlass_model::status::conditions::ROLLED_BACK_AT_SITE;
+    view.conditions.iter().find(|condition| condition.kind == kind).map(|condition| condition.message.as_str())
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -206,6 +214,7 @@ impl Reporter {
         let entry = self.assignments.entry(view.application.clone()).or_default();
         entry.retrying = retrying(view);
         entry.is_pending = is_pending(view);
+        entry.site_rollback = site_rollback(view).map(str::to_owned);
         let digest = detail.as_ref().map_or(entry.detail, |(digest, _)| Some(*digest));
         let mut receipt = view.receipt(now, digest);
         let unheard = entry.waiting.and_then(|seq| self.waiting.get(&seq)).map(|waiting| &waiting.receipt);
@@ -385,7 +394,9 @@ impl Reporter {
         let told = entry.and_then(Entry::told);
         let judged = told.is_some_and(|told| told.health != view.health || told.sync != view.sync);
         // Only the detail explains why a sync does not start, and a user may be waiting for that sync.
-        let waits = entry.is_some_and(|entry| entry.is_pending != is_pending(view));
+        // The same applies to a rollback at the site, after which a user writes a report at once.
+        let waits = entry
+            .is_some_and(|it| it.is_pending != is_pending(view) || it.site_rollback.as_deref() != site_rollback(view));
         if before.is_none() && is_blank(view) {
             return (None, None);
         }

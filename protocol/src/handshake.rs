@@ -46,14 +46,15 @@ pub fn hello(software: &str) -> Hello {
     }
 }
 
-/// Returns the hello message of a peer that also unpacks compressed messages and blobs, and limits its send rate.
-/// These happen outside of the session state machines.
+/// Returns the hello message of a peer that also unpacks compressed messages and blobs, limits its send rate, and
+/// exchanges the actions at a site. These happen outside of the session state machines.
 #[must_use]
 pub fn hello_for_slow_links(software: &str) -> Hello {
     let mut hello = hello(software);
     hello
         .capabilities
         .extend([COMPRESSED_MESSAGES_CAPABILITY, BANDWIDTH_CAPABILITY, DOWNLOAD_CAPABILITY].map(str::to_owned));
+    hello.capabilities.push(crate::site_status::SITE_ACTIONS_CAPABILITY.to_owned());
     hello
 }
 

@@ -108,6 +108,8 @@ pub enum AgentControl {
     Stored { epoch: Epoch, generation: Generation },
     /// One part of the response to [`HubControl::ListReleases`].
     Releases(history::RunningReport),
+    /// One part of the response to [`HubControl::ListSiteActions`].
+    SiteActions(Vec<crate::site_status::SiteAction>),
 }
 
 /// A message from hub to agent on the control stream.
@@ -150,6 +152,9 @@ pub enum HubControl {
     Mark(history::HistoryMark),
     /// Requests the releases in the agent's checkpoint. Only for agents whose hello has such a claim.
     ListReleases,
+    /// Requests the actions of users at a formerly air-gapped site that follow the one with this identifier. Only for
+    /// agents with [`SITE_ACTIONS_CAPABILITY`](crate::site_status::SITE_ACTIONS_CAPABILITY).
+    ListSiteActions { after: Option<u64> },
 }
 
 /// Whether an agent may retry after a refusal.

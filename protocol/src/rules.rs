@@ -186,6 +186,9 @@ pub struct ApplicationRules {
     /// The rules for rollbacks at the site. They are set only for the Applications of an air-gapped cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub site: Option<SiteRules>,
+    /// The bundles that were rolled back at the hub, which an air-gapped site must not deploy on its own.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub withdrawn: Vec<Digest>,
     /// The Application's dependencies and dependants, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dependencies: Option<Box<crate::dependencies::DependencyRules>>,
@@ -484,6 +487,8 @@ mod tests {
                 deletion_origin: Some(Box::new(origin.clone())),
                 min_ready: Some(Millis(u64::MAX)),
                 site: Some(SiteRules { rolls_back: true, deadline: Millis(u64::MAX), soak: Millis(u64::MAX) }),
+                // Like `approved_release`, it is not set together with the larger `deletion_origin`.
+                withdrawn: Vec::new(),
                 dependencies: None,
                 frozen_owners: Arc::default(),
                 freeze: Some(FreezeRules {

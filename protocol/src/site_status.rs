@@ -23,6 +23,12 @@ pub const PAST_SYNCS_MAX: usize = 10;
 pub const SITE_RESULTS_MAX: usize = 12;
 /// The maximum number of actions that a report lists. They are the newest ones.
 pub const SITE_ACTIONS_MAX: usize = 1_000;
+/// The maximum number of actions in one message or log entry.
+pub const PART_ACTIONS_MAX: usize = 100;
+/// The capability of an agent that lists its site's actions in a session.
+pub const SITE_ACTIONS_CAPABILITY: &str = "site-actions";
+/// The maximum size in bytes of the name and of the revision in an action.
+const ACTION_TEXT_BYTES_MAX: usize = 2_048;
 
 const LAYER_PREFIX: &str = "sha256:";
 
@@ -118,6 +124,17 @@ impl SiteActionKind {
 }
 
 impl SiteAction {
+    /// Returns the actions that follow the one with the identifier `last`, or all of them if none has it.
+    #[must_use]
+    pub fn after(actions: &[Self], last: Option<u64>) -> &[Self] {
+        actions.rsplit(|action| Some(action.id) == last).next().unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn is_within_limits(&self) -> bool {
+        self.application.to_string().len().max(self.revision.len()) <= ACTION_TEXT_BYTES_MAX
+    }
+
     /// Returns the revision, the options and the time of the action. The audit log stores this text.
     #[must_use]
     pub fn detail(&self) -> String {

@@ -77,6 +77,9 @@ pub struct SiteRollback {
     /// Whether a user has requested the rollback, so that it ignores sync windows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_requested: bool,
+    /// Whether no sync of the release had begun, so that the rollback only blocks it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub precedes_sync: bool,
 }
 
 impl SiteVersion {

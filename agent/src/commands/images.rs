@@ -68,6 +68,17 @@ pub(super) struct ImagePush<'a> {
     pub(super) is_dry_run: bool,
     /// Whether the images go to the agent's built-in registry.
     pub(super) is_built_in: bool,
+    /// Whether the built-in registry has the password that the nodes will need.
+    pub(super) has_password: bool,
+}
+
+/// Returns a line for each image, and one for each tag in `moved`.
+pub(super) fn describe(pins: &Pins, moved: &[String]) -> String {
+    let images = pins.iter().map(|(name, digest)| format!("  {name} {digest}\n"));
+    let moves = moved.iter().map(|name| {
+        format!("Warning: the tag {name} moves to another image, which new Pods may run, even after a rollback\n")
+    });
+    images.chain(moves).collect()
 }
 
 impl ImagePush<'_> {
@@ -118,7 +129,7 @@ impl ImagePush<'_> {
             return Ok(format!("Skipped the export's images ({}).\n", pins.len()));
         }
         if self.is_built_in {
-            return Box::pin(registry::deliver(control, (self.export, pins), keeps_tags, self.is_dry_run)).await;
+            return Box::pin(registry::deliver(control, self, pins, keeps_tags)).await;
         }
         let (site, options) = self.args.connection()?;
         let inventory: Inventory = control.call(Request::ImageInventory).await?;
@@ -126,17 +137,17 @@ impl ImagePush<'_> {
         if keeps_tags {
             delivery.keep_tags().await?;
         }
+        let moved = Box::pin(delivery.moved_tags()).await?;
         let DeliverySummary { images, layers, bytes } = delivery.summary();
         if !self.is_dry_run {
             let inventory = delivery.push().await?;
             control.call::<()>(Request::SaveImageInventory(inventory)).await?;
         }
-        let list: Vec<String> = pins.iter().map(|(name, digest)| format!("  {name} {digest}\n")).collect();
         Ok(format!(
             "{} images: {images}; new layers: {layers} ({bytes} bytes)\n{}\n\
              Each node needs these mirror settings:\n\n{}\n",
             if self.is_dry_run { "Would push" } else { "Pushed" },
-            list.concat(),
+            describe(pins, &moved),
             site.mirror_settings(pins)
         ))
     }

@@ -3,7 +3,10 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use windlass_airgap::export::{Export, ExportOrder, Refusal};
+use windlass_airgap::{
+    export::{Export, ExportOrder, Refusal},
+    kit::KitKeys,
+};
 use windlass_images::Pins;
 use windlass_model::ids::Digest;
 
@@ -49,12 +52,24 @@ pub struct ImportArgs {
     /// Whether it is no error if the site already has the export.
     #[arg(skip)]
     may_repeat: bool,
+    #[arg(skip)]
+    trial: Option<KitTrial>,
+}
+
+/// A kit that a dry run checks without installing it.
+#[derive(Clone, Debug)]
+pub(super) struct KitTrial {
+    pub(super) keys: Box<KitKeys>,
+    /// The index of its export.
+    pub(super) index: String,
+    /// Whether the data directory is a temporary one, whose registry password will not be the agent's.
+    pub(super) is_temporary: bool,
 }
 
 impl ImportArgs {
-    /// Returns the arguments that import the export in a kit.
-    pub(super) const fn of_kit(directory: PathBuf, registry: RegistryArgs) -> Self {
-        Self { directory, dry_run: false, trust_root: None, registry, may_repeat: true }
+    /// Returns the arguments that import the export in a kit, or that only check it.
+    pub(super) const fn of_kit(directory: PathBuf, registry: RegistryArgs, trial: Option<KitTrial>) -> Self {
+        Self { directory, dry_run: trial.is_some(), trust_root: None, registry, may_repeat: true, trial }
     }
 }
 
@@ -63,12 +78,23 @@ pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client)
     // An agent of the previous Windlass version knows neither this request nor those that check an import.
     let name: Option<Option<String>> = control.call(Request::ClusterName).await.ok();
     let index = OfferedIndex {
-        text: find_index(&export, name.as_ref().and_then(Option::as_deref), control).await?,
+        text: match &args.trial {
+            Some(trial) => trial.index.clone(),
+            None => find_index(&export, name.as_ref().and_then(Option::as_deref), control).await?,
+        },
+        kit: args.trial.as_ref().map(|trial| trial.keys.clone()),
         root_pin: config.root_pin.clone(),
         new_root: args.trust_root.clone(),
     };
     let is_built_in = name.is_some() && args.registry.is_unset() && registry::is_on(control).await?;
-    let push = ImagePush { args: &args.registry, export: &args.directory, is_dry_run: args.dry_run, is_built_in };
+    let has_password = args.trial.as_ref().is_none_or(|trial| !trial.is_temporary);
+    let push = ImagePush {
+        args: &args.registry,
+        export: &args.directory,
+        is_dry_run: args.dry_run,
+        is_built_in,
+        has_password,
+    };
     if name.is_some() && (push.has_registry() || args.may_repeat) {
         let outdated: Option<(ExportOrder, Pins)> =
             control.call(Request::OutdatedImages { index: index.clone() }).await?;
@@ -93,6 +119,7 @@ pub(super) async fn run(args: ImportArgs, config: &Config, control: &mut Client)
     let mut warnings = Vec::from_iter(too_old);
     let failing = needs.problems.len();
     warnings.append(&mut needs.problems);
+    warnings.append(&mut needs.delays);
     let warnings = warnings.iter().fold(String::new(), |text, warning| text + "Warning: " + warning + "\n");
     // Pushing moves tags in the registry, so it follows every check that can refuse the export.
     let images = Box::pin(push.run(&plan.images, false, control)).await?;

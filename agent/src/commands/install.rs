@@ -2,6 +2,7 @@
 //!
 //! Invariant: the kit, the kubeconfig and the host are checked before the first change. Every step can be repeated.
 
+mod dry_run;
 mod host;
 mod kubeconfig;
 
@@ -33,6 +34,9 @@ Examples:
   # Install the agent on the only node of a k3s cluster
   windlass-agent install /media/usb --kubeconfig /etc/rancher/k3s/k3s.yaml
 
+  # Show what the installation would change
+  windlass-agent install /media/usb --kubeconfig admin.conf --dry-run
+
   # Serve the images to other nodes too
   windlass-agent install /media/usb --kubeconfig admin.conf --listen-registry 10.0.0.10:7445
 
@@ -55,12 +59,15 @@ pub struct InstallArgs {
     /// Read the kit's passphrase from this file instead of standard input.
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Address on which the agent serves the images to the nodes, over plain HTTP (default: 127.0.0.1:7445).
+    /// Address on which the agent serves the images to the nodes (default: 127.0.0.1:7445).
     #[arg(long, value_name = "ADDR", conflicts_with_all = ["registry", "skip_images"])]
     listen_registry: Option<SocketAddr>,
     /// Install all files below this directory, and neither create nor start a service.
     #[arg(long, value_name = "DIR")]
     prefix: Option<PathBuf>,
+    /// Check the kit and show its changes, without installing it.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     images: RegistryArgs,
 }
@@ -69,6 +76,9 @@ pub(super) async fn run(args: InstallArgs, config: Config, via: Option<&str>) ->
     ensure!(via.is_none(), "`install` changes the host that it runs on, so it cannot be combined with --via");
     let checked = Box::pin(check(&args, config)).await;
     let (kit, index, host) = checked.context("nothing was installed")?;
+    if args.dry_run {
+        return Box::pin(dry_run::run(args, (kit, index), &host)).await.context("nothing was installed");
+    }
     let mut done = Vec::new();
     match Box::pin(install(args, (kit, index), &host, &mut done)).await {
         Ok(text) => Ok(format!("{}\n\n{text}", done.join("\n"))),
@@ -95,12 +105,15 @@ async fn install(
     host: &Host,
     done: &mut Vec<String>,
 ) -> Result<String> {
-    let is_changed = host.write_files(&kit, done)?;
+    let is_changed = host.write_files(&kit, false, done)?;
     let mut next = Vec::from_iter(Box::pin(host.start(is_changed, done)).await?);
     let (config, cluster) = (&host.config, kit.secrets.cluster.clone());
     let mut control = Box::pin(Client::open(config.clone(), None)).await?;
     let key: Digest = control.call(Request::InstallKit { secrets: Box::new(kit.secrets), index }).await?;
-    let imported = Box::pin(import::run(ImportArgs::of_kit(args.directory, args.images), config, &mut control)).await?;
+    let imported =
+        Box::pin(import::run(ImportArgs::of_kit(args.directory, args.images, None), config, &mut control)).await?;
+    // The text has the nodes' settings, which a later failure must not hide.
+    done.push(format!("\n{imported}"));
     if control::is_served(&config.data).await? {
         let stalled = "the kit's export is stored, but the agent is not applying it";
         let SiteSummary { problems, .. } = control.call(Request::Status).await.context(stalled)?;
@@ -122,7 +135,7 @@ async fn install(
         key.short()
     ));
     let next: Vec<String> = next.iter().map(|step| format!("- {step}\n")).collect();
-    Ok(format!("{imported}\n\nAgent key: {key}\n\nNext steps:\n{}", next.concat()))
+    Ok(format!("Agent key: {key}\n\nNext steps:\n{}", next.concat()))
 }
 
 fn read_passphrase(file: Option<&Path>) -> Result<Passphrase> {

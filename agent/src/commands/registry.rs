@@ -1,12 +1,13 @@
 //! The command's part of the built-in registry: it sends an export's images to the agent, and prints the nodes' settings.
 
-use std::{collections::BTreeSet, io::Read as _, path::Path};
+use std::{collections::BTreeSet, io::Read as _};
 
 use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::de::DeserializeOwned;
 use windlass_images::{Blob, CarriedImages, Pins, Removal, SiteRegistry, origins_of};
 
+use super::images::{ImagePush, describe};
 use crate::{
     control::{Client, Request},
     site::registry::{RegistryAccess, RegistryRequest},
@@ -32,8 +33,8 @@ pub(super) async fn is_on(control: &mut Client) -> Result<bool> {
 /// Returns the settings with which nodes pull the stored images, and those of `pins`, from the built-in registry.
 pub(super) async fn node_settings(control: &mut Client, pins: &Pins) -> Result<String> {
     let access: Option<RegistryAccess> = call(control, RegistryRequest::Access).await?;
-    let (address, password) = access
-        .and_then(|access| Some((access.address?, access.password)))
+    let (address, password, has_tls) = access
+        .and_then(|access| Some((access.address?, access.password, access.has_tls)))
         .context("this agent serves no images; set listen_registry in its configuration, and restart it")?;
     let mut origins: BTreeSet<String> = call(control, RegistryRequest::Origins).await?;
     origins.extend(origins_of(pins));
@@ -50,17 +51,19 @@ pub(super) async fn node_settings(control: &mut Client, pins: &Pins) -> Result<S
     } else {
         (address.to_string(), "")
     };
-    let settings = SiteRegistry::built_in(host).node_settings(&origins, Some(&password));
-    Ok(format!("{note}Each node needs these settings, in files that only root can read:\n\n{settings}"))
+    let settings = SiteRegistry::built_in(host, has_tls).node_settings(&origins, Some(&password));
+    let trust = if has_tls { "Each node must trust the CA of the registry's certificate. " } else { "" };
+    Ok(format!("{note}{trust}Each node needs these settings, in files that only root can read:\n\n{settings}"))
 }
 
 /// Verifies the images that a signed index pins and, except in a dry run, stores them. Returns the text for the user.
 pub(super) async fn deliver(
     control: &mut Client,
-    (export, pins): (&Path, &Pins),
+    push: &ImagePush<'_>,
+    pins: &Pins,
     is_outdated: bool,
-    is_dry_run: bool,
 ) -> Result<String> {
+    let ImagePush { export, is_dry_run, has_password, .. } = *push;
     let images = CarriedImages::read(export, pins)?;
     // The manifests come first, because they keep their layers from being removed.
     if !is_dry_run {
@@ -68,11 +71,14 @@ pub(super) async fn deliver(
         send_all(control, &images, &manifests).await?;
     }
     let layers = find_lacking(control, &images, &images.layers).await?;
-    let list: Vec<String> = pins.iter().map(|(name, digest)| format!("  {name} {digest}\n")).collect();
+    let moved: Vec<String> =
+        if is_outdated { Vec::new() } else { call(control, RegistryRequest::MovedTags(pins.clone())).await? };
     let (count, bytes) = (pins.len(), total_size(&layers));
-    let summary = format!("images: {count}; new layers: {} ({bytes} bytes)\n{}", layers.len(), list.concat());
+    let summary = format!("images: {count}; new layers: {} ({bytes} bytes)\n{}", layers.len(), describe(pins, &moved));
     let known: BTreeSet<String> = call(control, RegistryRequest::Origins).await?;
-    let settings = if origins_of(pins).is_subset(&known) {
+    let settings = if !has_password {
+        "The nodes need settings, which the installation prints.\n".to_owned()
+    } else if origins_of(pins).is_subset(&known) {
         "The nodes' settings are unchanged; `windlass-agent registry` prints them.\n".to_owned()
     } else {
         node_settings(control, pins).await?

@@ -76,6 +76,10 @@ pub(super) async fn run(args: RollbackArgs, control: &mut Client) -> anyhow::Res
             }
             (true, _) => format!("{name}: rollback cancelled; the agent deploys {released} again, unless `windlass-agent status` shows a hold"),
             (false, Some(SiteRollbackProgress::Applied)) => format!("{name}: already rolled back to {previous}"),
+            (false, _) if view.is_undeployed => {
+                let verb = if args.dry_run { "would block" } else { "blocked" };
+                format!("{name}: {verb} {released}, which was not deployed; the site's version is {previous}")
+            }
             (false, _) if args.dry_run => format!("{name}: would roll back from {released} to {previous}"),
             (false, _) => format!("{name}: rolled back from {released} to {previous}"),
         });

@@ -78,6 +78,11 @@ impl Decrypter {
         Self { port, identity, own_keys: None, keyrings: BTreeMap::new() }
     }
 
+    /// Replaces the agent's stored age keys.
+    pub(crate) fn with_own_keys(self, keys: Option<Keyring>) -> Self {
+        Self { own_keys: keys.map(Ok), ..self }
+    }
+
     /// Returns the manifests with their decrypted values, or the message for the Application's condition.
     pub(crate) async fn decrypt(
         &mut self,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use windlass_engine::{
     DeletionProgress, StatusView, outage,
-    sync::{SiteRefusal, SiteRequest},
+    sync::{Reconciler, SiteRefusal, SiteRequest},
 };
 use windlass_model::{
     ids::NamespacedName,
@@ -114,13 +114,13 @@ impl Executor {
             health: view.health,
             applied: reconciler.applied_revision().map(str::to_owned),
             released,
-            notes: notes(&view, &self.rules.of(&key.0, &key.1)),
+            notes: notes(&view, reconciler, &self.rules.of(&key.0, &key.1)),
             site_sync: reconciler.site_sync(),
         }
     }
 }
 
-fn notes(view: &StatusView, rules: &ApplicationRules) -> Vec<String> {
+fn notes(view: &StatusView, reconciler: &Reconciler, rules: &ApplicationRules) -> Vec<String> {
     let holds = [
         (rules.freeze.is_some(), "frozen by the hub"),
         (rules.skip_reconcile, "paused by the hub"),
@@ -140,7 +140,7 @@ fn notes(view: &StatusView, rules: &ApplicationRules) -> Vec<String> {
     }
     let unfinished = view.operation.iter().filter(|operation| operation.phase != OperationPhase::Succeeded);
     notes.extend(unfinished.map(|operation| format!("sync {}: {}", operation.phase.as_str(), operation.message)));
-    let mut prunes = view.resources.iter().filter(|resource| resource.requires_pruning);
+    let mut prunes = view.resources.iter().filter(|resource| reconciler.is_prunable_at_site(resource));
     let named = prunes.by_ref().take(NAMED_PRUNES_MAX);
     notes.extend(named.map(|it| format!("requires pruning: {} {}", it.key(), it.message).trim_end().to_owned()));
     notes.extend(Some(prunes.count()).filter(|more| *more > 0).map(|more| format!("requires pruning: {more} more")));

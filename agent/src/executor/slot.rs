@@ -72,6 +72,8 @@ pub(super) struct Slot {
     pub(super) failed_sibling: String,
     /// The last logged state of a rollback at the site, or an empty string.
     pub(super) logged_rollback: String,
+    /// Whether the last status report showed the current rollback at the site as applied.
+    pub(super) has_reported_rollback: bool,
     /// The time at which the assignment last changed.
     pub(super) assigned_at: Millis,
     /// Whether the Application is being deleted.
@@ -122,6 +124,7 @@ impl Slot {
             is_skipped: false,
             failed_sibling: String::new(),
             logged_rollback: String::new(),
+            has_reported_rollback: false,
             assigned_at: now,
             ending: false,
             ending_since: None,

@@ -5,10 +5,13 @@
 use std::io::ErrorKind;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use windlass_airgap::kit::KitClaim;
 use windlass_encryption::{AgeKey, Keyring};
-use windlass_model::ids::Digest;
+use windlass_formats::json;
+use windlass_model::{ids::Digest, sops::KIT_KEYS_FACT};
 use windlass_protocol::message::AgentEnrolment;
+use windlass_sops::fingerprint;
 use windlass_transport::secret_files;
 
 use super::{IdentityRecord, IdentityStorage, RecordError, write_file};
@@ -44,6 +47,15 @@ impl IdentityStorage {
             }),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(source) => Err(RecordError::File { path, source }),
+        }
+    }
+
+    /// Adds the fingerprints of the kits' age keys to the facts for a hub.
+    pub(crate) fn add_kit_keys(&self, facts: &mut Value) {
+        let keys = self.kit().ok().flatten().map(|kit| kit.age_keys()).unwrap_or_default();
+        if !keys.is_empty() {
+            let listed: Vec<String> = keys.iter().map(|key| fingerprint(&key.recipient().to_string())).collect();
+            json::set(facts, &[KIT_KEYS_FACT], listed.into());
         }
     }
 

@@ -125,6 +125,15 @@ fn the_start_and_the_end_of_a_wait_are_not_rate_limited() {
 }
 
 #[test]
+fn the_progress_of_a_rollback_at_the_site_does_not_wait_for_the_interval() {
+    let (mut reporter, kind) = (reporter(), windlass_model::status::conditions::ROLLED_BACK_AT_SITE);
+    for message in ["not applied yet", "applied"] {
+        let status = StatusView { conditions: vec![Condition::new(kind, message)], ..view(HealthStatus::Healthy) };
+        assert_eq!(reporter.offer(&status, Millis(0)), None, "{message}");
+    }
+}
+
+#[test]
 fn an_empty_status_does_not_delay_the_first_useful_detail() {
     let mut reporter = reporter();
     reporter.offer(&StatusView { sync: SyncStatus::Unknown, ..view(HealthStatus::Unknown) }, Millis(0));

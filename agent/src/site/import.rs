@@ -7,21 +7,27 @@
 mod changes;
 pub(crate) mod kit;
 mod needs;
+mod prunes;
 
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
-use windlass_airgap::export::{self, Anchor, BlobEntry, ExportOrder, Refusal, SiteIndex};
+use windlass_airgap::{
+    export::{self, Anchor, BlobEntry, ExportOrder, Refusal, SiteIndex},
+    kit::KitKeys,
+};
+use windlass_encryption::{AgeKey, Keyring};
 use windlass_engine::site::plan::{ImportEffects, SiteProgress, SiteSnapshot, SiteTrust};
 use windlass_model::ids::Digest;
 use windlass_protocol::{message::AgentEnrolment, rules::RulesDocument, session::DesiredChange};
 use windlass_transport::identity::TrustBundle;
 
+use self::kit::KitKeyChange;
 pub(crate) use self::needs::ImportNeeds;
 use super::{RunningAgent, Site};
 use crate::{
@@ -38,6 +44,9 @@ pub(crate) struct OfferedIndex {
     pub(crate) root_pin: Option<String>,
     /// The command's `--trust-root`, which replaces the roots that the agent trusts.
     pub(crate) new_root: Option<String>,
+    /// The keys of a kit, which a dry run of its installation uses without storing them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) kit: Option<Box<KitKeys>>,
 }
 
 /// The facts from a verified index that the command needs in order to continue.
@@ -61,19 +70,33 @@ pub(crate) struct ImportOutcome {
     pub(crate) kit_note: String,
 }
 
+/// A verified index, with the kit that was offered with it.
+#[derive(Clone, Debug)]
+struct VerifiedIndex {
+    index: Arc<SiteIndex>,
+    kit: Option<Box<KitKeys>>,
+}
+
 /// The verified index of the import in progress.
 #[derive(Debug, Default)]
-pub(crate) struct StagedIndex(Mutex<Option<Arc<SiteIndex>>>);
+pub(crate) struct StagedIndex(Mutex<Option<VerifiedIndex>>);
 
 impl StagedIndex {
-    fn set(&self, index: Option<Arc<SiteIndex>>) {
+    fn set(&self, index: Option<VerifiedIndex>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = index;
     }
 
-    fn of_export(&self, order: ExportOrder) -> anyhow::Result<Arc<SiteIndex>> {
+    fn of_export(&self, order: ExportOrder) -> anyhow::Result<VerifiedIndex> {
         let staged = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        staged.filter(|index| index.order == order).context("another import has started; run one import at a time")
+        staged.filter(|it| it.index.order == order).context("another import has started; run one import at a time")
     }
+}
+
+/// Returns the age keys of the installed kits, and that of an offered one.
+fn kit_keys(site: &Site, offered: Option<&KitKeys>) -> anyhow::Result<Vec<AgeKey>> {
+    let mut keys = site.identity.kit()?.map(|kit| kit.age_keys()).unwrap_or_default();
+    keys.extend(offered.map(KitKeys::age_key).transpose()?);
+    Ok(keys)
 }
 
 /// Returns the digest of the agent's public key, by which the command finds the site's index.
@@ -100,7 +123,7 @@ pub(crate) async fn begin(site: &Site, offered: &OfferedIndex, is_dry_run: bool)
     });
     let lacking = lacking.await?;
     index.check_omitted(|digest| !lacking.contains(&digest))?;
-    site.staged.set(Some(Arc::clone(&index)));
+    site.staged.set(Some(VerifiedIndex { index: Arc::clone(&index), kit: offered.kit.clone() }));
     let wanted = index.blobs.iter().filter(|(digest, _)| lacking.contains(*digest));
     Ok(ImportPlan {
         cluster: index.cluster.clone(),
@@ -112,8 +135,8 @@ pub(crate) async fn begin(site: &Site, offered: &OfferedIndex, is_dry_run: bool)
 
 /// Checks blobs against the verified index, and stores them. Each is the Base64 of the bytes in the export.
 pub(crate) async fn store_blobs(site: &Site, order: ExportOrder, blobs: Vec<(Digest, String)>) -> anyhow::Result<()> {
-    let (index, key) = (site.staged.of_export(order)?, site.age_key().await?);
-    let kit_keys = site.identity.kit()?.map(|kit| kit.age_keys()).unwrap_or_default();
+    let (VerifiedIndex { index, kit }, key) = (site.staged.of_export(order)?, site.age_key().await?);
+    let kit_keys = kit_keys(site, kit.as_deref())?;
     let store = move |disk: &Checkpoint| -> anyhow::Result<()> {
         for (digest, encoded) in blobs {
             let entry = index.blobs.get(&digest).with_context(|| format!("export {order} has no blob {digest}"))?;
@@ -128,16 +151,26 @@ pub(crate) async fn store_blobs(site: &Site, order: ExportOrder, blobs: Vec<(Dig
 
 /// Returns the changes that the import would make, with a diff of the manifests.
 pub(crate) async fn diff(site: &Site, order: ExportOrder) -> anyhow::Result<String> {
-    let index = site.staged.of_export(order)?;
+    let index = site.staged.of_export(order)?.index;
     site.staged.set(None);
-    let (effects, limits) = (effects(site, &site.record().await?, index).await?, site.config.limits.clone());
-    site.checkpoint.run(move |disk| Ok(changes::diff(&effects, disk, &limits))).await?
+    let effects = effects(site, &site.record().await?, Arc::clone(&index)).await?;
+    let kit_note = Box::pin(KitKeyChange::plan(site, &index, effects.rules.group_keys.clone())).await?.forecast();
+    let (adopted, limits) = (Box::pin(prunes::find_adopted(site, &effects)).await?, site.config.limits.clone());
+    let diff = site.checkpoint.run(move |disk| Ok(changes::diff(&effects, &adopted, disk, &limits))).await??;
+    Ok(if kit_note.is_empty() { diff } else { format!("{diff}\n{kit_note}") })
 }
 
-/// Returns the images that the import needs, and the Applications that it cannot decrypt.
+/// Returns the images that the import needs, and the Applications that the agent cannot sync.
 pub(crate) async fn needs(site: &Site, order: ExportOrder) -> anyhow::Result<ImportNeeds> {
-    let effects = effects(site, &site.record().await?, site.staged.of_export(order)?).await?;
-    Box::pin(needs::find(site, effects)).await
+    let VerifiedIndex { index, kit } = site.staged.of_export(order)?;
+    let effects = effects(site, &site.record().await?, index).await?;
+    let mut own_keys = None;
+    if kit.is_some() {
+        let own = site.age_key().await?;
+        let keys: Vec<String> = kit_keys(site, kit.as_deref())?.iter().chain([&own]).map(AgeKey::expose).collect();
+        own_keys = Some(Keyring::from_identity_file(&keys.join("\n"))?);
+    }
+    Box::pin(needs::find(site, effects, own_keys)).await
 }
 
 /// Returns the effects of importing an index now. The dry run, the checks and the import all use this result.
@@ -187,6 +220,7 @@ pub(crate) async fn outdated_images(
 
 /// Makes the export's desired state the site's, and passes it to the executor if the agent is running.
 pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Result<ImportOutcome> {
+    ensure!(offered.kit.is_none(), "the export of a kit can be imported only after the kit is installed");
     site.staged.set(None);
     check_ready(site, &site.record().await?).await?;
     let _paused = match &site.running {
@@ -197,10 +231,12 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
     let mut record = site.record().await?;
     let index = verify(site, &record, offered).await?;
     let document = RulesDocument::new(index.rules.clone().into_bytes());
-    let (changes, deployed) = {
+    let (changes, deployed, kit_keys) = {
         let effects = effects(site, &record, Arc::new(index.clone())).await?;
         let deployed = effects.applications.iter().filter(|it| it.deploys).map(|it| it.application.clone());
-        (changes::summary(&effects), Vec::from_iter(deployed))
+        let deployed = Vec::from_iter(deployed);
+        let kit_keys = Box::pin(KitKeyChange::plan(site, &index, effects.rules.group_keys.clone())).await?;
+        (changes::summary(&effects), deployed, kit_keys)
     };
     let was_enrolled = record.enrolled.is_some();
     // The identity is stored first. If the batch then fails, the new roots still verify this export.
@@ -208,7 +244,7 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
     site.identity.write(&record).await?;
 
     let import = ImportRecord { cluster_uid: index.cluster_uid.clone(), order: index.order, report: index.report };
-    let (order, addressee) = (index.order, index.agent_key);
+    let order = index.order;
     let mark = index.history.as_ref().and_then(|history| history.newest(index.desired.epoch));
     let change = desired_change(index);
     let position = Position { epoch: change.epoch, generation: change.to };
@@ -229,8 +265,7 @@ pub(crate) async fn commit(site: &Site, offered: &OfferedIndex) -> anyhow::Resul
             term.commands.send(command).await.ok().with_context(stopped)?;
         }
     }
-    let kit_note = Box::pin(kit::retire_keys(site, addressee)).await;
-    Ok(ImportOutcome { changes, is_agent_running: site.running.is_some(), kit_note })
+    Ok(ImportOutcome { changes, is_agent_running: site.running.is_some(), kit_note: kit_keys.apply(site) })
 }
 
 impl RunningAgent {
@@ -259,8 +294,14 @@ async fn authenticate(
     record: &IdentityRecord,
     offered: &OfferedIndex,
 ) -> anyhow::Result<(SiteIndex, Result<(), Refusal>)> {
-    let kit = site.identity.kit()?.map(|kit| kit.id);
-    Box::pin(authenticate_with_kit(site, record, offered, kit)).await
+    let installed = site.identity.kit()?.map(|kit| kit.id);
+    let kit = offered.kit.as_deref().map(KitKeys::id).transpose()?.or(installed);
+    let (index, in_order) = Box::pin(authenticate_with_kit(site, record, offered, kit)).await?;
+    match in_order {
+        // The installation refuses an outdated kit in place of the installed one.
+        Err(refusal) if installed.is_some() && kit != installed => Err(refusal.into()),
+        in_order => Ok((index, in_order)),
+    }
 }
 
 /// Does the same as [`authenticate`], and also accepts an index for the kit with this ID.

@@ -17,7 +17,7 @@ use windlass_airgap::export::ExportOrder;
 use windlass_formats::{hex, json};
 use windlass_images::{Blob, ImageError, ImageStore, LastImport, Pins, RegistryListener};
 use windlass_model::images;
-use windlass_transport::secret_files;
+use windlass_transport::{https::SingleCertificate, secret_files};
 
 use super::Site;
 use crate::{
@@ -48,6 +48,8 @@ pub(crate) struct RegistryAccess {
     /// `None` if the agent last ran without the registry. The nodes' password stays valid for a later start.
     pub(crate) address: Option<SocketAddr>,
     pub(crate) password: String,
+    #[serde(default)]
+    pub(crate) has_tls: bool,
 }
 
 impl fmt::Debug for RegistryAccess {
@@ -65,6 +67,8 @@ pub(crate) enum RegistryRequest {
     Origins,
     /// Returns those of the `needed` images that neither `pins` nor the registry has.
     Missing { needed: BTreeSet<String>, pins: Pins },
+    /// Returns the names whose tags point at other images now.
+    MovedTags(Pins),
     /// Keeps the images of an import from being removed until it has finished.
     Begin { order: ExportOrder, needed: BTreeSet<String>, pins: Pins },
     /// Returns whether the registry has an intact copy of a blob.
@@ -83,30 +87,39 @@ pub(crate) enum RegistryRequest {
 
 /// The registry of a running agent.
 #[derive(Debug)]
-pub(crate) struct BuiltInRegistry(Option<(RegistryListener, ImageStore, RegistryAccess)>);
+pub(crate) struct BuiltInRegistry(Option<(RegistryListener, ImageStore, RegistryAccess, Option<SingleCertificate>)>);
 
 impl BuiltInRegistry {
     /// Binds the configured address, and records it for the subcommands.
     pub(crate) fn bind(config: &Config) -> anyhow::Result<Self> {
         let Some(listener) = config.listen_registry.map(RegistryListener::bind).transpose()? else {
             if config.data.join(FILE).exists()
-                && let Err(error) = record_address(&config.data, None)
+                && let Err(error) = record_address(config, None)
             {
                 tracing::warn!(error = format!("{error:#}"), "failed to record that the registry is off");
             }
             return Ok(Self(None));
         };
-        let access = record_address(&config.data, Some(listener.address()))?;
-        Ok(Self(Some((listener, ImageStore::new(&config.data), access))))
+        let (tls, access) = (load_certificate(config)?, record_address(config, Some(listener.address()))?);
+        Ok(Self(Some((listener, ImageStore::new(&config.data), access, tls))))
     }
 
     /// Serves the images until the caller drops the future.
     pub(crate) async fn serve(self) -> Infallible {
         match self.0 {
-            Some((listener, store, access)) => listener.serve(store, &access.password).await,
+            Some((listener, store, access, tls)) => listener.serve(store, &access.password, tls).await,
             None => pending().await,
         }
     }
+}
+
+fn load_certificate(config: &Config) -> anyhow::Result<Option<SingleCertificate>> {
+    let Some((chain, key)) = config.registry_certificate_file.as_ref().zip(config.registry_key_file.as_ref()) else {
+        return Ok(None);
+    };
+    let read = |path: &Path| std::fs::read(path).with_context(|| format!("cannot read {}", path.display()));
+    let certificate = SingleCertificate::from_pem(&read(chain)?, &read(key)?);
+    certificate.map(Some).context("cannot use registry_certificate_file and registry_key_file")
 }
 
 fn read_access(data: &Path) -> anyhow::Result<Option<RegistryAccess>> {
@@ -121,9 +134,10 @@ fn read_access(data: &Path) -> anyhow::Result<Option<RegistryAccess>> {
 }
 
 /// Stores the registry's address, and creates its password on first use.
-fn record_address(data: &Path, address: Option<SocketAddr>) -> anyhow::Result<RegistryAccess> {
+fn record_address(config: &Config, address: Option<SocketAddr>) -> anyhow::Result<RegistryAccess> {
+    let (data, has_tls) = (config.data.as_path(), config.registry_certificate_file.is_some());
     let password = match read_access(data)? {
-        Some(stored) if stored.address == address => return Ok(stored),
+        Some(stored) if (stored.address, stored.has_tls) == (address, has_tls) => return Ok(stored),
         Some(stored) => stored.password,
         None => {
             let mut random = [0; PASSWORD_BYTES];
@@ -131,7 +145,7 @@ fn record_address(data: &Path, address: Option<SocketAddr>) -> anyhow::Result<Re
             hex::encode(&random)
         }
     };
-    let access = RegistryAccess { address, password };
+    let access = RegistryAccess { address, password, has_tls };
     let written = write_file(data, FILE, &serde_json::to_vec(&access)?);
     written.map(|()| access).with_context(|| format!("cannot write {}", data.join(FILE).display()))
 }
@@ -140,7 +154,7 @@ fn record_address(data: &Path, address: Option<SocketAddr>) -> anyhow::Result<Re
 fn access(site: &Site) -> anyhow::Result<Option<RegistryAccess>> {
     match (site.config.listen_registry, &site.running) {
         (None, Some(_)) => Ok(None),
-        (Some(address), None) => record_address(&site.config.data, Some(address)).map(Some),
+        (Some(address), None) => record_address(&site.config, Some(address)).map(Some),
         _ => Ok(read_access(&site.config.data)?.filter(|access| access.address.is_some())),
     }
 }
@@ -163,6 +177,7 @@ pub(crate) async fn handle(site: &Site, request: RegistryRequest) -> anyhow::Res
         RegistryRequest::Missing { needed, pins } => {
             json!(with_store(site, move |store, _| store.missing_images(&needed, &pins)).await?)
         }
+        RegistryRequest::MovedTags(pins) => json!(with_store(site, move |store, _| store.moved_tags(&pins)).await?),
         RegistryRequest::Begin { order, needed, pins } => {
             let export = (order.epoch.0, order.sequence);
             with_store(site, move |store, last| store.begin_import(last, export, &pins, &needed)).await?;

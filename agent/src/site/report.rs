@@ -128,6 +128,7 @@ async fn with_agent_facts(site: &Site, term: Option<&Term>, mut facts: Value) ->
     json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
     json::set(&mut facts, &[windlass_protocol::rules::FREEZE_FACT], true.into());
     json::set(&mut facts, &[FORMATS_FACT], json!([FORMAT_VERSION]));
+    site.identity.add_kit_keys(&mut facts);
     if site.running.is_some() {
         json::set(&mut facts, &["endpoints"], json!(site.config.endpoints.keys().collect::<Vec<_>>()));
     }

@@ -72,6 +72,7 @@ impl Uplink {
                 Err(_) => tracing::debug!("loading the agent's age key timed out"),
             }
         }
+        self.identity_storage.add_kit_keys(facts);
         let Some(recipient) = &self.recipient else { return };
         json::set(facts, &[RECIPIENT], recipient.as_str().into());
         if facts.to_string().len() > FACTS_BYTES_MAX {

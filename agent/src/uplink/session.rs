@@ -5,6 +5,7 @@
 
 mod disk_failure;
 mod download;
+mod site;
 
 use std::{sync::Arc, time::Duration};
 
@@ -90,6 +91,10 @@ struct Session<'a> {
     progress: ProgressReport,
     /// The newest mark of the hub's history that this session has received.
     mark: Option<HistoryMark>,
+    /// Whether this session has stored a complete desired state.
+    has_desired_state: bool,
+    /// The time of the next check whether the kit's age keys are still needed.
+    kit_check: Instant,
 }
 
 /// Runs a session on a new connection, and returns the reason why it ended.
@@ -145,6 +150,8 @@ pub(super) async fn run(
         renewal: Instant::now(),
         progress: ProgressReport::default(),
         mark: None,
+        has_desired_state: false,
+        kit_check: Instant::now() + FACTS_PERIOD,
     };
     let ended = session.run_to_end(&mut control.1, blobs.1, receipts.1).await;
     connection.close(CloseCode::DONE, "session ended");
@@ -282,9 +289,13 @@ impl Session<'_> {
         Ok(SessionEnd::Repair)
     }
 
-    /// Updates the cluster facts and renews the certificate if necessary.
+    /// Deletes a kit's unused keys, updates the cluster facts and renews the certificate if necessary.
     async fn check_periodically(&mut self) -> anyhow::Result<()> {
         self.renewal = Instant::now() + RENEWAL_CHECK;
+        if self.kit_check <= Instant::now() {
+            self.kit_check = Instant::now() + FACTS_PERIOD;
+            Box::pin(self.retire_kit_keys()).await?;
+        }
         self.update_facts().await?;
         self.renew_when_due().await
     }
@@ -295,6 +306,7 @@ impl Session<'_> {
             HubControl::Bandwidth(limit) => self.connection.set_send_rate(limit),
             HubControl::Mark(mark) => self.mark = self.mark.max(Some(mark)),
             HubControl::ListReleases => Box::pin(self.list_releases()).await?,
+            HubControl::ListSiteActions { after } => Box::pin(self.list_site_actions(after)).await?,
             message => self.machine.handle_control(message)?,
         }
         Ok(())
@@ -411,6 +423,9 @@ impl Session<'_> {
         self.machine.handle_checkpointed();
         if is_complete {
             self.report_progress().await?;
+            if !std::mem::replace(&mut self.has_desired_state, true) {
+                Box::pin(self.retire_kit_keys()).await?;
+            }
         }
         Ok(())
     }

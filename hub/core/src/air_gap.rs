@@ -7,6 +7,7 @@ mod actions;
 mod description;
 mod kit;
 mod progress;
+mod withdrawals;
 
 use std::collections::BTreeMap;
 

@@ -387,6 +387,9 @@ fn applications(
         }
         said.dependencies = dependencies::agent_rules(state, cluster, name);
         said.site = is_air_gapped.then(|| rollouts::site_rules(state, name));
+        if is_air_gapped && !record.deleting {
+            said.withdrawn = state.withdrawn_bundles(cluster, name).to_vec();
+        }
         if record.deleting && projects.contains_key(record.project()) {
             record.project().clone_into(&mut said.project);
         } else if record.deleting

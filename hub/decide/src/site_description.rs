@@ -135,6 +135,7 @@ fn other_rules(rules: &ApplicationRules) -> Option<ApplicationRules> {
         approved_release: None,
         min_ready: None,
         site: None,
+        withdrawn: Vec::new(),
         ..rules.clone()
     };
     (rest != ApplicationRules::default()).then_some(rest)

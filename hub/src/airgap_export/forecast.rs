@@ -31,12 +31,16 @@ impl Forecast {
     pub(super) fn new(state: &State, name: &str) -> Self {
         let cluster = state.object(&ObjectKey::new(Kind::Cluster, "", name)).map(|it| it.value()).unwrap_or_default();
         let own_key = fingerprint(ClusterRef::new(&cluster).status().recipient());
-        let mut warnings = Vec::new();
-        for (group, _) in GroupMembership::of_cluster(&cluster).iter().filter(|(_, it)| it.cluster_key != own_key) {
-            warnings.push(format!(
-                "the site cannot decrypt the keys of the group {group}, because its age key has changed; run `windlass \
-                 key-group add {group} {name}`, and export again"
-            ));
+        let (kit_keys, mut warnings) = (ClusterKeys::kit_keys(&cluster), Vec::new());
+        for (group, membership) in
+            GroupMembership::of_cluster(&cluster).iter().filter(|(_, it)| it.cluster_key != own_key)
+        {
+            let problem = if kit_keys.contains(&membership.cluster_key) {
+                format!("the keys of the group {group} are still encrypted to the kit's age key")
+            } else {
+                format!("the site cannot decrypt the keys of the group {group}, because its age key has changed")
+            };
+            warnings.push(format!("{problem}; run `windlass key-group add {group} {name}`, and export again"));
         }
         if let Some(hold) = LocalHold::of_cluster(&cluster) {
             warnings.push(format!("{}; run `windlass-agent resume` there before the import", hold.message()));
@@ -99,6 +103,18 @@ impl Forecast {
         let policy = SopsPolicy::of_project(&value(state.control_key(Kind::AppProject, project))).unwrap_or_default();
         let group = |name: &str| value(state.control_key(Kind::ConfigMap, format!("{GROUP_RECORD_PREFIX}{name}")));
         let keys = ClusterKeys::of(&policy, &self.cluster, group);
+        let of_kit = encrypted.clone().find_map(|resource| {
+            attached_files(resource).flatten().find(|file| keys.as_ref().is_some_and(|it| it.needs_kit_key(file)))
+        });
+        if let Some(file) = of_kit {
+            self.warnings.push(format!(
+                "{} of {} needs the kit's age key, which the site deletes once no stored file needs it; add the site to \
+                 its key groups again, or encrypt the file for `windlass cluster recipients {}`",
+                file.path(),
+                assignment.application,
+                manifest::name(&self.cluster)
+            ));
+        }
         let undecryptable = encrypted.find_map(|resource| {
             let mut files = attached_files(resource).flatten();
             files.find(|file| !policy.permits_kind(resource) || keys.as_ref().is_some_and(|it| !it.can_decrypt(file)))

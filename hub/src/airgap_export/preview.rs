@@ -4,21 +4,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_airgap::export::ExportPreview;
-use windlass_decide::rules::CommonRules;
-use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundles_to_apply};
+use windlass_decide::rules::{CommonRules, reported_resources::last_reports};
+use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundles_to_apply, extraneous_resources};
 use windlass_hub_api::BackendError;
 use windlass_hub_core::ObjectKey;
 use windlass_hub_state::calendar;
 use windlass_model::{
     ids::{Digest, NamespacedName},
     images,
+    manifest::ResourceKey,
+    status::ResourceStatus,
 };
+use windlass_protocol::message::Assignment;
 
 use super::{
     ExportedSite, Exporter, applicable_bundles,
     forecast::{Forecast, images_of},
     internal, unavailable,
 };
+
+/// The maximum number of resources that a preview names as prunable for one Application.
+const NAMED_PRUNES_MAX: usize = 50;
 
 /// The bundle that a site runs before an import, and those that it may apply afterwards.
 #[derive(Default)]
@@ -62,13 +68,19 @@ impl Exporter {
                 found.extend(images::find(&application.value()));
             }
         }
+        let mut changes = effects.as_ref().map(ImportEffects::lines).unwrap_or_default();
+        let changed: Vec<&Assignment> = match &effects {
+            Some(effects) => effects.changed_assignments().collect(),
+            None => site.desired.assignments.iter().collect(),
+        };
+        changes.extend(Box::pin(self.prunes(&site, changed)).await);
         let preview = ExportPreview {
             root_pin: self.trust.pin().to_string(),
             generation: site.desired.to,
             unlisted_images: forecast.unlisted_images(&found),
             images: found,
             new_images,
-            changes: effects.as_ref().map(ImportEffects::lines).unwrap_or_default(),
+            changes,
             warnings: forecast.warnings,
             has_pending_kit: site.state.pending_kit(&site.uid).is_some(),
             image_layers: site.state.air_gap(&site.uid).map(|it| it.inventory.image_layers()).unwrap_or_default(),
@@ -90,6 +102,33 @@ impl Exporter {
         Some(ImportEffects::new(&snapshot, &site.desired, rules.keeping(&snapshot.rules, &running), &trust))
     }
 
+    /// Returns a line for each assignment whose manifests lack resources that any agent of the site last reported.
+    async fn prunes(&self, site: &ExportedSite, assignments: Vec<&Assignment>) -> Vec<String> {
+        let mut details: BTreeMap<NamespacedName, Vec<Digest>> = BTreeMap::new();
+        for report in last_reports(&site.state, &site.uid) {
+            details.entry(report.application).or_default().push(report.detail);
+        }
+        let mut lines = Vec::new();
+        for assignment in assignments {
+            let mut live = BTreeSet::new();
+            for digest in details.remove(&assignment.application).unwrap_or_default() {
+                let resources = self.bundles.fetch_detail(digest).await.map(|it| it.resources).unwrap_or_default();
+                live.extend(resources.iter().filter(|resource| !resource.hook).map(ResourceStatus::key));
+            }
+            // The site names the bundle of its rollback, so only the hub's own are read.
+            let record = site.state.assignment(&assignment.application);
+            let own: BTreeSet<Digest> = record.iter().flat_map(|it| it.bundles()).map(|bundle| bundle.digest).collect();
+            let mut bundles = Vec::new();
+            for bundle in bundles_to_apply(assignment).into_iter().filter(|bundle| own.contains(&bundle.digest)) {
+                if let Ok(manifests) = self.bundles.manifests(&bundle.digest).await {
+                    bundles.push(manifests.iter().map(ResourceKey::of).collect());
+                }
+            }
+            lines.extend(prune_line(assignment, live, &bundles));
+        }
+        lines
+    }
+
     /// Returns the images of the bundle that a site runs. The hub may no longer have that bundle.
     async fn running_images(&self, bundle: Option<Digest>) -> BTreeSet<String> {
         let Some(bundle) = bundle else { return BTreeSet::new() };
@@ -109,4 +148,41 @@ fn planned_bundles(effects: &ImportEffects) -> BTreeMap<&NamespacedName, Planned
         (&assignment.application, PlannedBundles { before, after })
     });
     planned.collect()
+}
+
+/// Returns the line that names those of the `live` resources which one of the bundles lacks.
+fn prune_line(
+    assignment: &Assignment,
+    live: BTreeSet<ResourceKey>,
+    bundles: &[BTreeSet<ResourceKey>],
+) -> Option<String> {
+    let prunable = extraneous_resources(live, &assignment.namespace, bundles);
+    let mut names: Vec<String> = prunable.iter().take(NAMED_PRUNES_MAX).map(ToString::to_string).collect();
+    names.extend(Some(prunable.len() - names.len()).filter(|more| *more > 0).map(|more| format!("{more} more")));
+    (!names.is_empty())
+        .then(|| format!("{}: a sync that prunes may delete {}", assignment.application, names.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use windlass_protocol::message::{Cascade, Tombstone};
+
+    use super::*;
+
+    #[test]
+    fn a_reported_resource_that_the_manifests_lack_is_named() {
+        let application = NamespacedName::new("argocd", "shop");
+        let assignment = Tombstone { application, uid: String::new(), cascade: Cascade::Orphan }.assignment();
+        let keys = |names: &[&str]| -> BTreeSet<ResourceKey> {
+            let key = |name: &&str| ResourceKey {
+                kind: "Claim".to_owned(),
+                name: (*name).to_owned(),
+                ..ResourceKey::default()
+            };
+            names.iter().map(key).collect()
+        };
+        let line = |wanted: &[&str]| prune_line(&assignment, keys(&["kept", "orders"]), &[keys(wanted)]);
+        assert_eq!(line(&["kept"]).as_deref(), Some("argocd/shop: a sync that prunes may delete Claim orders"));
+        assert_eq!(line(&["kept", "orders"]), None);
+    }
 }

@@ -9,6 +9,7 @@ mod admission;
 mod blobs;
 mod compression;
 mod history;
+mod site_actions;
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -115,6 +116,8 @@ struct Session {
     is_history_compared: bool,
     /// The number of parts that the agent's list of releases may still have.
     awaited_reports: usize,
+    /// The number of parts that the list of its site's actions may still have.
+    awaited_actions: usize,
     /// The admission or commit that the outbox is processing for this session. There is at most one at a time.
     waiting: Option<BoxFuture<'static, OutboxResult>>,
     /// Status reports that arrived during the current commit. They are committed together afterwards.
@@ -169,6 +172,7 @@ pub(super) async fn serve(
         needs_full_state: false,
         is_history_compared: false,
         awaited_reports: 0,
+        awaited_actions: 0,
         waiting: None,
         gathered: Vec::new(),
         blobs: BlobStream::new(blobs),
@@ -361,6 +365,7 @@ impl Session {
                 self.send_trust();
                 self.send_rules(&self.gateway.replica.state());
                 self.request_releases();
+                self.request_site_actions();
                 self.distrust_unmarked_history();
                 // Pick up any changes since the session started.
                 self.command(SessionCommand::StateChanged)

@@ -181,12 +181,14 @@ impl SiteReport {
     }
 
     fn validate(&self) -> Result<(), ReportError> {
-        let is_short = |it: &SiteAction| it.application.to_string().len().max(it.revision.len()) <= NAME_BYTES_MAX;
         let has_short_names = self.user_syncs.iter().all(|(name, _)| name.to_string().len() <= NAME_BYTES_MAX);
         let fields = [
             ("userSyncs", self.user_syncs.len() <= SITE_ACTIONS_MAX && has_short_names),
             ("snapshot", self.snapshot.as_ref().is_none_or(|text| text.len() <= SNAPSHOT_BYTES_MAX)),
-            ("actions", self.actions.len() <= SITE_ACTIONS_MAX && self.actions.iter().all(is_short)),
+            (
+                "actions",
+                self.actions.len() <= SITE_ACTIONS_MAX && self.actions.iter().all(SiteAction::is_within_limits),
+            ),
             ("cluster", !self.cluster.is_empty() && self.cluster.len() <= NAME_BYTES_MAX),
             ("number", self.number > 0),
             ("facts", self.facts.to_string().len() <= FACTS_BYTES_MAX),

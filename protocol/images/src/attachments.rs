@@ -15,6 +15,11 @@ use crate::{
 /// referrers in a registry that lacks the referrers API.
 const ATTACHMENT_SUFFIXES: [&str; 4] = ["", ".sig", ".att", ".sbom"];
 
+/// Returns the tag by which a runtime pulls an image, or `None` for a name with a digest and for the tag of a referrer.
+pub(crate) fn workload_tag(name: &ImageName) -> Option<&str> {
+    name.tag.as_deref().filter(|tag| name.digest.is_none() && !tag.starts_with("sha256-"))
+}
+
 /// A search for the referrers of one image.
 pub(crate) struct AttachmentSearch<'a> {
     pub(crate) registry: &'a mut Registry,

@@ -10,6 +10,7 @@ use std::{
 
 use crate::{
     ImageError, Inventory, LAYOUT_DIRECTORY, Pins, RegistryOptions, SiteRegistry,
+    attachments::workload_tag,
     digest::Digest,
     layout::Layout,
     manifest::{Descriptor, Manifest, Traversal},
@@ -92,6 +93,24 @@ impl Delivery {
             image.keeps_tag = Box::pin(self.registry.find_manifest(&image.repository, tag)).await?.is_some();
         }
         Ok(())
+    }
+
+    /// Returns the names whose tags the push points at other images.
+    ///
+    /// # Errors
+    /// Fails if the registry cannot be read.
+    pub async fn moved_tags(&mut self) -> Result<Vec<String>, ImageError> {
+        let mut moved = Vec::new();
+        for image in self.images.iter().filter(|image| !image.keeps_tag) {
+            let Some(tag) = workload_tag(&image.name) else { continue };
+            let current = match Box::pin(self.registry.find_manifest(&image.repository, tag)).await? {
+                Some(Some(digest)) => digest,
+                Some(None) => Box::pin(self.registry.manifest(&image.repository, tag)).await?.digest,
+                None => continue,
+            };
+            moved.extend((current != image.root.digest).then(|| image.name.to_string()));
+        }
+        Ok(moved)
     }
 
     async fn plan_image(

@@ -63,8 +63,8 @@ impl FromStr for SiteRegistry {
 impl SiteRegistry {
     /// Returns an agent's built-in registry, which nodes reach at `HOST:PORT`.
     #[must_use]
-    pub const fn built_in(host: String) -> Self {
-        Self { is_plain: true, host, prefix: String::new() }
+    pub const fn built_in(host: String, has_tls: bool) -> Self {
+        Self { is_plain: !has_tls, host, prefix: String::new() }
     }
 
     /// Returns a client for the registry.

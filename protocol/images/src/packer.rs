@@ -119,6 +119,12 @@ impl Packer {
         if let Err(error) = Box::pin(search.find_all(subjects, &mut found)).await {
             self.warnings.push(format!("some signatures and attestations of {image} are not exported: {error}"));
         }
+        if std::mem::take(&mut search.registry.has_denied_referrers) {
+            self.warnings.push(format!(
+                "the registry denies access to the referrers of {image}, so only signatures and attestations that have \
+                 tags are exported; check the permissions of your `docker login`"
+            ));
+        }
         self.attachments.insert(image.to_string(), found.iter().map(|(name, _)| name.clone()).collect());
         self.roots.extend(found.into_iter().map(|(name, manifest)| (name.to_string(), manifest)));
         self.roots.insert(image.to_string(), root.clone());

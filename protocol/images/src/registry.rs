@@ -82,6 +82,8 @@ pub(crate) struct Registry {
     docker_config: Option<PathBuf>,
     /// The latest authorization for each repository.
     authorizations: BTreeMap<String, Authorization>,
+    /// Whether a list of referrers was denied since the caller last cleared this.
+    pub(crate) has_denied_referrers: bool,
 }
 
 impl Registry {
@@ -94,7 +96,14 @@ impl Registry {
             expected: "HOST[:PORT]",
         })?;
         let docker_config = options.docker_config.clone();
-        Ok(Self { client, host: host.to_owned(), base, docker_config, authorizations: BTreeMap::new() })
+        Ok(Self {
+            client,
+            host: host.to_owned(),
+            base,
+            docker_config,
+            authorizations: BTreeMap::new(),
+            has_denied_referrers: false,
+        })
     }
 
     /// Fetches a manifest by tag or digest. In the latter case, checks its content.
@@ -136,7 +145,12 @@ impl Registry {
         let mut entries = Vec::new();
         for number in 0..REFERRER_PAGES_MAX {
             let response = match self.send(repository, request).await {
-                Ok(response) if number == 0 && !response.status().is_success() => return Ok(None),
+                Ok(response) if number == 0 && !response.status().is_success() => {
+                    // Some registries that lack the API deny it, so the search continues with the tags.
+                    self.has_denied_referrers |=
+                        matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+                    return Ok(None);
+                }
                 Err(ImageError::Status { status: 501, .. }) => return Ok(None),
                 response => self.require_success(repository, response?).await?,
             };

@@ -1,4 +1,4 @@
-//! Serves an [`ImageStore`] with the pull requests of the OCI distribution API, over plain HTTP.
+//! Serves an [`ImageStore`] with the pull requests of the OCI distribution API, with or without TLS.
 //!
 //! Invariant: no request changes the store, and a request without the credential learns nothing about its content.
 
@@ -17,18 +17,21 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::json;
 use tokio::{
     fs::File,
-    io::{AsyncReadExt as _, AsyncSeekExt as _},
+    io::{AsyncRead, AsyncReadExt as _, AsyncSeekExt as _, AsyncWrite},
     net::{TcpListener, TcpStream},
     task::JoinSet,
     time::timeout,
 };
-use windlass_transport::sockets::{accept_tcp, tcp_listener};
+use windlass_transport::{
+    https::SingleCertificate,
+    sockets::{accept_tcp, tcp_listener},
+};
 
 use crate::{ImageStore, digest::Digest, layout::CHUNK_BYTES, mirror::authorization};
 
 /// The maximum number of open connections. Further clients wait in the listen backlog.
 const CONNECTIONS_MAX: usize = 128;
-/// The time allowed for a request's header, and between two requests of a connection.
+/// The time allowed for a TLS handshake, for a request's header, and between two requests of a connection.
 const HEADER_TIME_MAX: Duration = Duration::from_secs(10);
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// The maximum duration of a connection. A runtime resumes an interrupted layer.
@@ -54,6 +57,7 @@ struct Endpoint {
     store: ImageStore,
     /// The digest of the expected `Authorization` header. The time to compare digests reveals nothing about the password.
     authorization: Digest,
+    tls: Option<SingleCertificate>,
 }
 
 impl RegistryListener {
@@ -79,9 +83,9 @@ impl RegistryListener {
     }
 
     /// Serves the store to the clients that have the password, until the caller drops the future.
-    pub async fn serve(self, store: ImageStore, password: &str) -> Infallible {
+    pub async fn serve(self, store: ImageStore, password: &str, tls: Option<SingleCertificate>) -> Infallible {
         tracing::info!(address = %self.address, "serving images");
-        let endpoint = Arc::new(Endpoint { store, authorization: Digest::of(authorization(password).as_bytes()) });
+        let endpoint = Arc::new(Endpoint { store, authorization: Digest::of(authorization(password).as_bytes()), tls });
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
@@ -96,6 +100,15 @@ impl RegistryListener {
 
 impl Endpoint {
     async fn handle(self: Arc<Self>, stream: TcpStream) {
+        let Some(tls) = self.tls.clone() else { return Box::pin(self.serve_requests(stream)).await };
+        match timeout(HEADER_TIME_MAX, Box::pin(tls.accept(stream))).await {
+            Ok(Ok(stream)) => Box::pin(self.serve_requests(stream)).await,
+            Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake with the registry failed"),
+            Err(_) => {}
+        }
+    }
+
+    async fn serve_requests(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
         let service = service_fn(move |request| Arc::clone(&self).respond(request));
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())

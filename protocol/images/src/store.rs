@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 pub use self::retention::{ExportNumber, LastImport, Removal};
 use crate::{
     ImageError, LAYOUT_DIRECTORY, Pins, SiteRegistry,
+    attachments::workload_tag,
     digest::Digest,
     layout::{Layout, is_intact, replace_file},
     manifest::{Manifest, Traversal},
@@ -83,7 +84,7 @@ pub struct CarriedImages {
 fn tag_key(name: &ImageName) -> Option<String> {
     // A runtime ignores the tag of a name that has a digest.
     let tag = name.tag.as_ref().filter(|_| name.digest.is_none())?;
-    Some(format!("{}:{tag}", SiteRegistry::built_in(String::new()).repository(name)))
+    Some(format!("{}:{tag}", SiteRegistry::built_in(String::new(), false).repository(name)))
 }
 
 fn manifests_of(layout: &Layout, root: &Digest) -> Result<Vec<Manifest>, ImageError> {
@@ -211,6 +212,21 @@ impl ImageStore {
             })
         };
         Ok(names.iter().filter(is_missing).cloned().collect())
+    }
+
+    /// Returns the names in `pins` whose tags point at other images now.
+    ///
+    /// # Errors
+    /// Fails if the catalog cannot be read.
+    pub fn moved_tags(&self, pins: &Pins) -> Result<Vec<String>, ImageError> {
+        let (catalog, mut moved) = (self.catalog()?, Vec::new());
+        for (name, digest) in pins {
+            let (image, root): (ImageName, Digest) = (name.parse()?, digest.parse()?);
+            if workload_tag(&image).is_some() && catalog.resolve(&image).is_some_and(|current| current != root) {
+                moved.push(name.clone());
+            }
+        }
+        Ok(moved)
     }
 
     /// Checks that the disk has room for `bytes` of new blobs.

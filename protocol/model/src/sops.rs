@@ -28,6 +28,8 @@ pub const FILES_FIELD: &str = "windlassSops";
 pub const HELM_KEYS_LABEL: &str = "windlass.io/sops-project";
 /// The start of the Cluster annotation that contains a [`GroupMembership`]. The group's name follows.
 pub const GROUP_ANNOTATION_PREFIX: &str = "key-group.windlass.io/";
+/// The key in a Cluster's `status.facts` with the fingerprints of the kits' age keys that its agent still has.
+pub const KIT_KEYS_FACT: &str = "kitKeys";
 /// The start of the name of the ConfigMap with a key group's newest public key. The group's name follows.
 pub const GROUP_RECORD_PREFIX: &str = "windlass-key-group-";
 /// The maximum length of each AppProject annotation. It keeps the rules document of an agent within its limit.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{
-    sops::{GroupMembership, KeySource, SopsPolicy},
+    sops::{GroupMembership, KIT_KEYS_FACT, KeySource, SopsPolicy},
     status::RECIPIENT,
 };
 
@@ -16,20 +16,37 @@ pub const GROUP_FINGERPRINTS: &str = "fingerprints";
 
 /// The fingerprints of the keys with which one project can decrypt on one cluster.
 #[derive(Debug)]
-pub struct ClusterKeys(BTreeSet<String>);
+pub struct ClusterKeys {
+    lasting: BTreeSet<String>,
+    /// The keys that depend on the age key of a kit, which the agent deletes once nothing needs it.
+    of_kits: BTreeSet<String>,
+}
 
 impl ClusterKeys {
+    /// Returns the fingerprints of the kits' age keys that a Cluster's agent last reported.
+    #[must_use]
+    pub fn kit_keys(cluster: &Value) -> BTreeSet<String> {
+        let listed = json::at(cluster, &["status", "facts", KIT_KEYS_FACT]).and_then(Value::as_array);
+        listed.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+    }
+
     /// Returns the keys, or `None` if the hub does not know all of them. `group` returns the ConfigMap of a key group.
     #[must_use]
     pub fn of(policy: &SopsPolicy, cluster: &Value, group: impl Fn(&str) -> Value) -> Option<Self> {
         let own = Some(json::text(cluster, &["status", RECIPIENT])).filter(|it| !it.is_empty()).map(fingerprint)?;
-        let (mut keys, memberships) = (BTreeSet::new(), GroupMembership::of_cluster(cluster));
+        let (kits, memberships) = (Self::kit_keys(cluster), GroupMembership::of_cluster(cluster));
+        let (mut lasting, mut of_kits) = (BTreeSet::new(), BTreeSet::new());
         for (source, _) in policy.sources() {
             match source {
-                KeySource::Cluster => keys.extend([own.clone()]),
+                KeySource::Cluster => {
+                    lasting.insert(own.clone());
+                    of_kits.extend(kits.iter().cloned());
+                }
                 KeySource::Group(name) => {
-                    // A copy for the cluster's previous age key is useless.
-                    if let Some(membership) = memberships.get(&name).filter(|it| it.cluster_key == own) {
+                    // A copy for an age key that the agent no longer has is useless.
+                    let is_usable = |it: &&GroupMembership| it.cluster_key == own || kits.contains(&it.cluster_key);
+                    if let Some(membership) = memberships.get(&name).filter(is_usable) {
+                        let keys = if membership.cluster_key == own { &mut lasting } else { &mut of_kits };
                         keys.extend(group_fingerprints(&group(&name)).get(..membership.generation)?.iter().cloned());
                     }
                 }
@@ -37,14 +54,24 @@ impl ClusterKeys {
                 KeySource::Secret { .. } => return None,
             }
         }
-        Some(Self(keys))
+        Some(Self { lasting, of_kits })
     }
 
     /// Returns whether a file is encrypted to one of the keys.
     #[must_use]
     pub fn can_decrypt(&self, file: &SopsFile) -> bool {
-        file.keys().any(|key| self.0.contains(&fingerprint(&key.recipient)))
+        is_encrypted_to(file, &self.lasting) || is_encrypted_to(file, &self.of_kits)
     }
+
+    /// Returns whether a file can be decrypted only while the agent has the age key of a kit.
+    #[must_use]
+    pub fn needs_kit_key(&self, file: &SopsFile) -> bool {
+        !is_encrypted_to(file, &self.lasting) && is_encrypted_to(file, &self.of_kits)
+    }
+}
+
+fn is_encrypted_to(file: &SopsFile, keys: &BTreeSet<String>) -> bool {
+    file.keys().any(|key| keys.contains(&fingerprint(&key.recipient)))
 }
 
 /// Returns the known keys of a group. A ConfigMap from the previous Windlass version has only the newest one.
@@ -62,6 +89,21 @@ mod tests {
     use windlass_model::sops::{GROUP_ANNOTATION_PREFIX, KEYS_ANNOTATION};
 
     use super::*;
+
+    #[test]
+    fn a_kits_key_counts_while_the_agent_reports_it() {
+        let membership = json!({"generation": 1, "clusterKey": fingerprint("kit")}).to_string();
+        let policy = json!({"metadata": {"annotations": {KEYS_ANNOTATION: "cluster,group:plants"}}});
+        let policy = SopsPolicy::of_project(&policy).unwrap();
+        for (reported, expected) in [(vec![fingerprint("kit")], vec!["kit", "plants"]), (vec![], vec![])] {
+            let cluster = json!({
+                "metadata": {"annotations": {format!("{GROUP_ANNOTATION_PREFIX}plants"): membership}},
+                "status": {RECIPIENT: "own", "facts": {KIT_KEYS_FACT: reported}},
+            });
+            let keys = ClusterKeys::of(&policy, &cluster, |name| json!({"data": {RECIPIENT: name, "generation": "1"}}));
+            assert_eq!(keys.unwrap().of_kits, expected.into_iter().map(fingerprint).collect::<BTreeSet<_>>());
+        }
+    }
 
     #[test]
     fn the_keys_are_known_only_if_every_source_is() {
@@ -94,7 +136,7 @@ mod tests {
                 SopsPolicy::of_project(&json!({"metadata": {"annotations": {KEYS_ANNOTATION: keys}}})).unwrap();
             let expected: Option<BTreeSet<String>> =
                 expected.map(|it| it.split_whitespace().map(fingerprint).collect());
-            assert_eq!(ClusterKeys::of(&policy, &cluster, group).map(|keys| keys.0), expected, "{keys}");
+            assert_eq!(ClusterKeys::of(&policy, &cluster, group).map(|keys| keys.lasting), expected, "{keys}");
         }
     }
 }

@@ -284,7 +284,8 @@ impl AgentSession {
             HubControl::Compressed { .. }
             | HubControl::Bandwidth(_)
             | HubControl::Mark(_)
-            | HubControl::ListReleases => Err(super::NOT_NEGOTIATED),
+            | HubControl::ListReleases
+            | HubControl::ListSiteActions { .. } => Err(super::NOT_NEGOTIATED),
             HubControl::Time { now } => {
                 self.actions.push_back(AgentAction::Time(now));
                 Ok(())

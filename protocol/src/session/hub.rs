@@ -178,7 +178,10 @@ impl HubSession {
                 self.actions.push_back(HubAction::Facts(facts));
                 Ok(())
             }
-            (Phase::Ready, AgentControl::Compressed { .. } | AgentControl::Releases(_)) => Err(super::NOT_NEGOTIATED),
+            (
+                Phase::Ready,
+                AgentControl::Compressed { .. } | AgentControl::Releases(_) | AgentControl::SiteActions(_),
+            ) => Err(super::NOT_NEGOTIATED),
             (Phase::Ready, AgentControl::Renew { signing_request }) => {
                 self.actions.push_back(HubAction::Renew(signing_request));
                 Ok(())

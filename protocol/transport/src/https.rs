@@ -7,6 +7,7 @@
 mod clients;
 mod custom;
 mod plain;
+mod single;
 
 use std::{
     fmt, io,
@@ -32,6 +33,7 @@ pub use self::{
     clients::{ClientAuthority, ClientCertificate},
     custom::{CustomCertificate, CustomCertificateError, OWN_SERVER_NAME},
     plain::PlainListener,
+    single::SingleCertificate,
 };
 use crate::{
     endpoint::{EndpointError, ListenerControl, ServerTls},

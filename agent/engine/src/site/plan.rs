@@ -3,9 +3,10 @@
 //! Invariant: the plan depends only on a [`SiteSnapshot`] and the export. The agent computes it from its checkpoint for
 //! a dry run and an import, and the hub from the snapshot in the site's last report.
 
+mod prunes;
 mod settings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use windlass_model::ids::{Digest, NamespacedName, OperationId};
@@ -14,6 +15,7 @@ use windlass_protocol::{
     rules::{ApplicationRules, ClusterRules, FreezeRules},
 };
 
+pub use self::prunes::extraneous_resources;
 use super::SiteReleases;
 use crate::ResumePoint;
 
@@ -169,6 +171,12 @@ impl ImportEffects {
             interim: None,
         }));
         Self { applications, assignments, rules, cluster }
+    }
+
+    /// Returns the assignments after the import of the Applications that it changes.
+    pub fn changed_assignments(&self) -> impl Iterator<Item = &Assignment> {
+        let changed: BTreeSet<_> = self.applications.iter().map(|change| &change.application).collect();
+        self.assignments.iter().filter(move |assignment| changed.contains(&assignment.application))
     }
 
     /// Returns one line for each Application that changes, followed by the changes for the whole cluster.

@@ -45,6 +45,8 @@ pub enum SiteRefusal {
     Unverified,
     #[error("it is rolled back at the site; run `windlass-agent rollback --cancel` with its name first")]
     RolledBack,
+    #[error("its released revision was rolled back at the hub; sync it there, and import a new export")]
+    Withdrawn,
     #[error("another sync is running or waits to start; see `windlass-agent status`")]
     Busy,
     #[error("its sync policy does not prune; pass --prune together with --approve-prune")]
@@ -121,6 +123,10 @@ pub(super) fn refusal(
         (inputs.assignment.released.is_none(), SiteRefusal::NotReleased),
         (rules.unverified, SiteRefusal::Unverified),
         (record.is_rolled_back_at_site(), SiteRefusal::RolledBack),
+        (
+            inputs.assignment.released.as_ref().is_some_and(|it| rules.withdrawn.contains(&it.digest)),
+            SiteRefusal::Withdrawn,
+        ),
         (record.running.is_some() || inputs.pending_request(record).is_some(), SiteRefusal::Busy),
         (approve_prune && !prunes, SiteRefusal::NotPruning),
     ];

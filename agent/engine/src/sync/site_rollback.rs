@@ -1,9 +1,9 @@
 //! Rolls back a release at an air-gapped site, where the hub's decision would take days to arrive.
 //!
-//! Invariant: a rollback restores the newest other version that was healthy at this site, and lasts until the hub
-//! releases other manifests, or a user requests a sync or cancels it. Restarts and repeated imports do not end it. The
-//! rest of the reconciler sees an ordinary assignment that releases the earlier version, and the hub sees a
-//! failed sync.
+//! Invariant: a rollback restores the newest other version that was healthy at this site and that the hub has not
+//! withdrawn. It lasts until the hub releases other manifests, or a user requests a sync or cancels it. Restarts and
+//! repeated imports do not end it. The rest of the reconciler sees an ordinary assignment that releases the earlier
+//! version, and the hub sees a failed sync.
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
@@ -61,6 +61,9 @@ pub struct SiteRollbackView {
     pub previous: Option<String>,
     /// The progress of the rollback, or `None` if the Application is not rolled back.
     pub progress: Option<SiteRollbackProgress>,
+    /// Whether no sync of the released revision has begun, or had begun before its rollback.
+    #[serde(default)]
+    pub is_undeployed: bool,
     /// Whether only a user's sync deploys the released revision.
     #[serde(default)]
     pub needs_sync: bool,
@@ -182,6 +185,8 @@ impl SiteRollbacks {
     /// Starts the trial of a new release, and chooses the version that a rollback would restore. Do not call this
     /// during a rollback.
     pub(super) fn follow_release(&mut self, inputs: &Inputs, record: &mut Record) {
+        let is_withdrawn = |version: &SiteVersion| inputs.rules.withdrawn.contains(&version.bundle.digest);
+        record.update(|point| point.site.as_mut().and_then(|it| it.previous.take_if(|it| is_withdrawn(it))).is_some());
         if inputs.rules.site.is_none() {
             record.update(|point| point.site.take().is_some());
         } else if record.site.as_ref().is_none_or(|site| !site.describes(&inputs.assignment))
@@ -196,7 +201,10 @@ impl SiteRollbacks {
             };
             // The version that the hub has rolled back must not be restored.
             let is_hubs_rollback = self.hub_way_back == Some(current.bundle.digest) && !inputs.rules.keeps_data;
-            let previous = candidates.into_iter().flatten().find(|it| !is_hubs_rollback && !it.is_same(&current));
+            let previous = candidates
+                .into_iter()
+                .flatten()
+                .find(|it| !is_hubs_rollback && !is_withdrawn(it) && !it.is_same(&current));
             let (ordinal, trial) = (inputs.assignment.ordinal, ReleaseTrial::Unhealthy);
             record.edit().site =
                 Some(SiteReleases { ordinal, current, import: self.import, trial, previous, rollback: None });
@@ -342,6 +350,7 @@ pub(super) fn start(inputs: &Inputs, record: &mut Record, reason: &str, now: Mil
         operation: requested.max(record.last_requested),
         sequence: record.sequence,
         is_requested: false,
+        precedes_sync: is_undeployed(record),
     };
     let is_possible = |site: &SiteReleases| site.previous.is_some() && site.rollback.is_none();
     if record.is_deleting() || !record.site.as_ref().is_some_and(is_possible) {
@@ -349,6 +358,18 @@ pub(super) fn start(inputs: &Inputs, record: &mut Record, reason: &str, now: Mil
     }
     switch_release(record, |site| site.rollback = Some(rollback));
     true
+}
+
+/// Returns whether no sync of the site's release has begun, or had begun before its rollback.
+fn is_undeployed(record: &Record) -> bool {
+    // A release of another namespace can have the bundle that is already applied.
+    let awaits_placement = record.placement_change.is_some()
+        && record.running.is_none()
+        && record.report.as_ref().is_none_or(|report| report.phase == OperationPhase::Succeeded);
+    record.site.as_ref().is_some_and(|site| match &site.rollback {
+        Some(rollback) => rollback.precedes_sync,
+        None => awaits_placement || !record.has_begun(site.current.bundle.digest),
+    })
 }
 
 /// Records that a user has requested the current rollback, if there is one. An automatic one may be waiting for a window.
@@ -408,6 +429,7 @@ pub(super) fn describe(inputs: &Inputs, record: &Record, progress: SyncProgress)
         released: site.current.bundle.revision.clone(),
         previous: site.previous.as_ref().map(|version| version.bundle.revision.clone()),
         progress: site.rollback.as_ref().map(|rollback| rollback_progress(inputs, record, progress, rollback)),
+        is_undeployed: is_undeployed(record),
         is_in_last_import: None,
         is_held: inputs.rules.is_withheld,
         needs_sync: inputs.assignment.policy.automated.is_none() && inputs.pending_request(record).is_none(),
@@ -418,13 +440,19 @@ pub(super) fn describe(inputs: &Inputs, record: &Record, progress: SyncProgress)
 pub(super) fn condition(inputs: &Inputs, record: &Record, progress: SyncProgress) -> Option<Condition> {
     let site = record.site.as_ref()?;
     let (rollback, previous) = site.rollback.as_ref().zip(site.previous.as_ref())?;
-    let state = match rollback_progress(inputs, record, progress, rollback) {
+    // The condition describes the cluster, so it does not wait for the disk.
+    let state = match rollback_progress(inputs, record, SyncProgress { is_saved: true, ..progress }, rollback) {
         SiteRollbackProgress::Applied => String::new(),
         SiteRollbackProgress::Pending(_) => "; the rollback is not applied yet".to_owned(),
         SiteRollbackProgress::Failed(message) => format!("; the rollback failed: {message}"),
     };
     let (from, to) = (&site.current.bundle.revision, &previous.bundle.revision);
-    let message = format!("revision {from} was rolled back to {to} at the site ({}){state}", rollback.reason);
+    let change = if rollback.precedes_sync {
+        format!("revision {from} was not deployed, and its release was rolled back to {to}")
+    } else {
+        format!("revision {from} was rolled back to {to}")
+    };
+    let message = format!("{change} at the site ({}){state}", rollback.reason);
     Some(Condition::new(conditions::ROLLED_BACK_AT_SITE, message))
 }
 

@@ -4,7 +4,7 @@ mod requests;
 
 use proptest::prelude::*;
 use serde_json::Value;
-use windlass_engine::sync::SiteRollbackProgress;
+use windlass_engine::sync::{SiteRefusal, SiteRequest, SiteRollbackProgress};
 use windlass_formats::time::Millis;
 use windlass_model::{
     resource::BY_STEP_OPTION,
@@ -219,6 +219,56 @@ fn a_version_that_the_hub_rolled_back_is_not_restored() {
     site.driver.release(&[deployment("web", "good:0")]);
     site.settle();
     assert_eq!(site.driver.reconciler.site_rollback().unwrap().previous, None);
+}
+
+#[test]
+fn a_withdrawn_version_is_neither_restored_nor_synced_at_the_site() {
+    // The hub's rollback arrives with the next release, or after it.
+    for (is_late, expected) in [(false, "good:0"), (true, "good:2")] {
+        let mut site = Site::new(true, POLICY);
+        site.import(&[deployment("web", "good:1")]);
+        let withdrawn = vec![site.driver.assignment.released.as_ref().unwrap().digest];
+        site.rules.withdrawn = if is_late { Vec::new() } else { withdrawn.clone() };
+        site.import(&[deployment("web", "good:2")]);
+        site.driver.reconciler.handle_rules(ApplicationRules { withdrawn, ..site.rules.clone() });
+        site.settle();
+        site.driver.reconciler.roll_back_at_site("test", site.driver.now);
+        site.settle();
+        assert_eq!(site.image(), expected);
+    }
+    let mut site = Site::new(false, POLICY);
+    site.rules.withdrawn = vec![site.driver.assignment.released.as_ref().unwrap().digest];
+    site.driver.reconciler.handle_rules(site.rules.clone());
+    let sync = SiteRequest::Sync { prune: false, approve_prune: false };
+    assert_eq!(site.driver.reconciler.check_site_request(sync, site.driver.now), Err(SiteRefusal::Withdrawn));
+}
+
+#[test]
+fn the_rollback_of_a_release_that_was_never_synced_says_so() {
+    for is_automated in [true, false] {
+        let mut site = Site::new(is_automated, POLICY);
+        site.driver.release(&[deployment("web", "good:1")]);
+        site.settle();
+        assert!(site.driver.reconciler.roll_back_at_site("test", site.driver.now));
+        site.settle();
+        assert_eq!(site.driver.reconciler.site_rollback().unwrap().is_undeployed, !is_automated);
+        let conditions = site.driver.status().conditions;
+        assert_eq!(conditions.iter().any(|it| it.message.contains("was not deployed")), !is_automated);
+    }
+}
+
+#[test]
+fn a_resource_of_the_restored_version_does_not_await_a_prune() {
+    let mut site = Site::new(true, POLICY);
+    site.import(&[deployment("web", "good:1"), claim("data", "1Gi")]);
+    site.import(&[deployment("web", "good:2")]);
+    let has_prune = |site: &Site| {
+        site.driver.status().resources.iter().any(|resource| site.driver.reconciler.is_prunable_at_site(resource))
+    };
+    assert!(has_prune(&site));
+    assert!(site.driver.reconciler.roll_back_at_site("test", site.driver.now));
+    site.settle();
+    assert!(!has_prune(&site));
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -43,6 +43,7 @@ struct ExistingSettings {
     kubeconfig: Option<PathBuf>,
     listen_registry: Option<SocketAddr>,
     checkpoint_key_file: Option<PathBuf>,
+    registry_certificate_file: Option<PathBuf>,
     #[serde(flatten)]
     others: BTreeMap<String, IgnoredAny>,
 }
@@ -92,7 +93,14 @@ impl Host {
             let other = format!("{} (UID {})", other.cluster, other.cluster_uid);
             bail!("the kit is for the Cluster {own}, but {} belongs to the agent of {other}", data.display());
         }
+        // A certificate comes with its key, which is among the other settings.
         let keeps_settings = existing.air_gapped && (enrolment.is_some() || !existing.others.is_empty());
+        let registry_certificate_file = existing.registry_certificate_file.filter(|_| keeps_settings);
+        ensure!(
+            config.registry_certificate_file.is_none() || config.registry_certificate_file == registry_certificate_file,
+            "to serve the images over TLS, set registry_certificate_file and registry_key_file in {file} after the \
+             installation"
+        );
         let (mut listen_registry, copy) = (existing.listen_registry, root.join("etc/windlass/cluster.yaml"));
         if keeps_settings {
             let is_same = args.listen_registry.is_none_or(|address| Some(address) == listen_registry);
@@ -112,7 +120,15 @@ impl Host {
         Ok(Self {
             binary: root.join("usr/local/bin").join(SERVICE),
             settings,
-            config: Config { air_gapped: true, root_pin, data, listen_registry, checkpoint_key_file, ..config },
+            config: Config {
+                air_gapped: true,
+                root_pin,
+                data,
+                listen_registry,
+                checkpoint_key_file,
+                registry_certificate_file,
+                ..config
+            },
             kubeconfig: (copy, kubeconfig),
             unit,
             is_enrolled: enrolment.is_some(),
@@ -120,9 +136,9 @@ impl Host {
         })
     }
 
-    /// Creates the service's user and writes the files. Returns whether a file has changed.
-    pub(super) fn write_files(&self, kit: &Kit, done: &mut Vec<String>) -> Result<bool> {
-        let user = self.unit.is_ok().then(|| service_user(done)).transpose()?;
+    /// Creates the service's user and writes the files, except in a dry run. Returns whether a file differs.
+    pub(super) fn write_files(&self, kit: &Kit, is_dry_run: bool, done: &mut Vec<String>) -> Result<bool> {
+        let user = (self.unit.is_ok() && !is_dry_run).then(|| service_user(done)).transpose()?;
         let (kubeconfig, credentials) = &self.kubeconfig;
         let mut settings =
             format!("air_gapped = true\ndata = {}\nkubeconfig = {}\n", quoted(&self.config.data), quoted(kubeconfig));
@@ -140,17 +156,32 @@ impl Host {
         let mut is_changed = false;
         for (path, content, access, is_kept) in files {
             if (is_kept && path.exists()) || fs::read(path).is_ok_and(|stored| stored == content) {
-                done.push(format!("Kept {}", path.display()));
+                done.push(format!("{} {}", if is_dry_run { "Would keep" } else { "Kept" }, path.display()));
+            } else if is_dry_run {
+                done.push(format!("Would write {}", path.display()));
+                is_changed = true;
             } else {
                 replace_file(path, content, access).with_context(|| format!("cannot write {}", path.display()))?;
                 done.push(format!("Wrote {}", path.display()));
                 is_changed = true;
             }
         }
-        // The kubeconfig may be from an installation without systemd.
-        chown(kubeconfig, user, None)
-            .with_context(|| format!("cannot change the owner of {}", kubeconfig.display()))?;
+        if !is_dry_run {
+            // The kubeconfig may be from an installation without systemd.
+            chown(kubeconfig, user, None)
+                .with_context(|| format!("cannot change the owner of {}", kubeconfig.display()))?;
+        }
         Ok(is_changed)
+    }
+
+    /// Returns the line of a dry run about the service.
+    pub(super) async fn describe_start(&self, is_changed: bool) -> Result<String> {
+        Ok(match (&self.unit, control::is_served(&self.config.data).await?) {
+            (Err(reason), _) => format!("Would neither install nor start a service, because {reason}."),
+            (Ok(_), false) => format!("Would enable and start the service {SERVICE}"),
+            (Ok(_), true) if is_changed => format!("Would restart the service {SERVICE}"),
+            (Ok(_), true) => format!("Would leave the service {SERVICE} running"),
+        })
     }
 
     /// Starts the service if the host has systemd. Otherwise returns the step that the user must take.

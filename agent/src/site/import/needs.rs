@@ -1,18 +1,22 @@
-//! Finds the container images and the SOPS keys that an import needs at the site.
+//! Finds the container images, the SOPS keys and the sync windows that an import needs at the site.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
+use windlass_calendar::CronCalendar;
+use windlass_encryption::Keyring;
 use windlass_engine::{
     Packed,
     site::plan::{ApplicationChange, ImportEffects, bundles_to_apply},
 };
-use windlass_model::{images, sops::FILES_FIELD};
+use windlass_formats::time::Millis;
+use windlass_model::{images, sops::FILES_FIELD, windows::SyncWindowSchedule};
 use windlass_protocol::message::BundleRef;
 
 use super::changes::{manifest, resources};
 use crate::{
     checkpoint::Checkpoint,
+    clock,
     executor::decryption::{Decrypter, DecryptionContext},
     limits::Limits,
     site::Site,
@@ -25,27 +29,73 @@ pub(crate) struct ImportNeeds {
     pub(crate) images: BTreeSet<String>,
     /// One line for each Application that the agent will not be able to sync.
     pub(crate) problems: Vec<String>,
+    /// One line for each reason why the import or a deployment has to wait.
+    #[serde(default)]
+    pub(crate) delays: Vec<String>,
+}
+
+/// The effect of an Application's sync windows at one time.
+#[derive(Debug, PartialEq, Eq)]
+enum WindowState {
+    Open,
+    Closed(String),
+    /// No window can open, because the clock is wrong or a window is invalid.
+    Unusable(String),
+}
+
+impl WindowState {
+    fn at(windows: Option<SyncWindowSchedule>, now: Millis) -> Self {
+        let Some(windows) = windows.map(|it| it.renewed(&CronCalendar, now).unwrap_or(it)) else { return Self::Open };
+        match windows.at(now) {
+            None => Self::Open,
+            Some(_) if now < windows.earliest || !windows.problem.is_empty() => {
+                Self::Unusable(windows.blocked_message(now))
+            }
+            Some(_) => {
+                Self::Closed(format!("{}; the site's clock shows {}", windows.blocked_message(now), now.rfc3339()))
+            }
+        }
+    }
 }
 
 /// Reads the changed manifests, and decrypts the SOPS files of every Application with the keys after the import.
-pub(super) async fn find(site: &Site, effects: ImportEffects) -> anyhow::Result<ImportNeeds> {
+/// `own_keys` replace the stored age keys.
+pub(super) async fn find(
+    site: &Site,
+    effects: ImportEffects,
+    own_keys: Option<Keyring>,
+) -> anyhow::Result<ImportNeeds> {
     let ImportEffects { applications, assignments, rules, .. } = effects;
+    let deployed: BTreeSet<_> = applications.iter().filter(|it| it.deploys).map(|it| it.application.clone()).collect();
+    let now = site.term().map_or_else(clock::wall, |term| term.shared.time.now());
+    let hold = site.hold.load().await?;
+    let mut delays =
+        Vec::from_iter(hold.map(|it| format!("{}; run `windlass-agent resume` before the import", it.message())));
     let limits = site.config.limits.clone();
     let images = site.checkpoint.run(move |disk| Ok(changed_images(disk, &applications, &limits))).await??;
     let port = site.running.as_ref().map(|running| Arc::clone(&running.port));
-    let (mut decrypter, mut problems) = (Decrypter::new(port, Arc::clone(&site.identity)), Vec::new());
+    let (mut decrypter, mut problems) =
+        (Decrypter::new(port, Arc::clone(&site.identity)).with_own_keys(own_keys), Vec::new());
     for assignment in assignments {
         let bundles: Vec<BundleRef> = bundles_to_apply(&assignment).into_iter().cloned().collect();
         let limits = site.config.limits.clone();
         let read = site.checkpoint.run(move |disk| Ok(encrypted_manifests(disk, &bundles, &limits))).await?;
-        let problem = match read {
+        let mut problem = match read {
             Ok(manifests) if manifests.is_empty() => None,
             Ok(manifests) => decrypter.decrypt(manifests, &DecryptionContext::new(&rules, &assignment)).await.err(),
             Err(error) => Some(format!("{error:#}")),
         };
-        problems.extend(problem.map(|problem| format!("{}: {problem}", assignment.application)));
+        let name = &assignment.application;
+        match WindowState::at(rules.of(name, &assignment.uid).windows, now) {
+            WindowState::Unusable(reason) => problem = problem.or(Some(reason)),
+            WindowState::Closed(reason) if deployed.contains(name) => {
+                delays.push(format!("{name}: automated sync is {reason}"))
+            }
+            WindowState::Open | WindowState::Closed(_) => {}
+        }
+        problems.extend(problem.map(|problem| format!("{name}: {problem}")));
     }
-    Ok(ImportNeeds { images, problems })
+    Ok(ImportNeeds { images, problems, delays })
 }
 
 fn changed_images(
@@ -77,4 +127,28 @@ fn encrypted_manifests(disk: &Checkpoint, bundles: &[BundleRef], limits: &Limits
         }
     }
     Ok(encrypted)
+}
+
+#[cfg(test)]
+mod tests {
+    use windlass_model::windows::BlockedPeriod;
+
+    use super::*;
+
+    #[test]
+    fn a_clock_before_the_export_makes_the_windows_unusable() {
+        let (earliest, opening) = (Millis(1_000), Millis(2_000));
+        let closed = vec![BlockedPeriod { from: earliest, until: opening, ..BlockedPeriod::default() }];
+        let windows = SyncWindowSchedule {
+            from: earliest,
+            earliest,
+            until: Millis(9_000),
+            closed,
+            ..SyncWindowSchedule::default()
+        };
+        let at = |now: Millis| WindowState::at(Some(windows.clone()), now);
+        assert!(matches!(at(Millis(0)), WindowState::Unusable(reason) if reason.contains("set the clock")));
+        assert!(matches!(at(earliest), WindowState::Closed(_)));
+        assert_eq!(at(opening), WindowState::Open);
+    }
 }

@@ -2,13 +2,14 @@
 //!
 //! Invariant: an action is audited once. Every report repeats the site's newest actions, and the log entry that audits
 //! an action also stores its identifier, so lost, late, repeated and half-imported reports need no rule of their own.
+//! A site that has got a link lists the remaining actions in its session.
 
 use std::collections::BTreeSet;
 
 use windlass_model::ids::NamespacedName;
 use windlass_protocol::{
     message::OperationReport,
-    site_status::{SITE_ACTIONS_MAX, SiteAction},
+    site_status::{PART_ACTIONS_MAX, SITE_ACTIONS_MAX, SiteAction},
 };
 
 use super::{AirGapCommand, DeliveryChange, ReportHeader, SiteDelivery};
@@ -19,10 +20,14 @@ use crate::{
 
 /// The number of identifiers that are remembered for a site. It exceeds the number that a report can repeat.
 const AUDITED_MAX: usize = 2 * SITE_ACTIONS_MAX;
-/// The maximum number of actions in one log entry.
-const ENTRY_ACTIONS_MAX: usize = 100;
 
 impl SiteDelivery {
+    /// Returns the identifier of the site's newest action that the audit log has.
+    #[must_use]
+    pub fn last_audited(&self) -> Option<u64> {
+        self.audited_actions.last().copied()
+    }
+
     pub(crate) fn note_actions(&mut self, actions: &[SiteAction]) {
         let mut known: BTreeSet<u64> = self.audited_actions.iter().copied().collect();
         self.audited_actions.extend(actions.iter().map(|action| action.id).filter(|id| known.insert(*id)));
@@ -62,7 +67,7 @@ impl State {
             let actions = part.iter().copied().cloned().collect();
             DeliveryChange::Acted { report: report.clone(), actions }.command(&report.cluster)
         };
-        self.unaudited(&report.cluster, actions).chunks(ENTRY_ACTIONS_MAX).map(command).collect()
+        self.unaudited(&report.cluster, actions).chunks(PART_ACTIONS_MAX).map(command).collect()
     }
 }
 
@@ -70,7 +75,9 @@ impl AirGapCommand {
     /// Returns the audit events for the site's actions in this command.
     pub(crate) fn action_events(&self, state: &State) -> Vec<AuditEvent> {
         let Self::Delivery { cluster, change } = self else { return Vec::new() };
-        let (DeliveryChange::Acted { actions, .. }, Some(site)) = (&change.0, state.cluster(cluster)) else {
+        let (DeliveryChange::Acted { actions, .. } | DeliveryChange::Connected { actions }, Some(site)) =
+            (&change.0, state.cluster(cluster))
+        else {
             return Vec::new();
         };
         let event = |action: &SiteAction| {

@@ -14,7 +14,7 @@ use windlass_protocol::{message::BundleRef, site_status::SiteAction};
 use windlass_rollout::Named;
 
 use super::{AirGapCommand, KitChange, KitRecord, ReportHeader};
-use crate::{Command, ObjectKey, State, status_inputs::StatusInputs};
+use crate::{Command, State, status_inputs::StatusInputs};
 
 /// The maximum number of releases in transit that are recorded for one site. The oldest are forgotten first.
 pub const IN_TRANSIT_MAX: usize = 1_000;
@@ -69,6 +69,12 @@ pub struct SiteDelivery {
     pub(crate) user_syncs: BTreeSet<(NamespacedName, Millis)>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) kit: Option<KitRecord>,
+    /// The bundles of each Application that were rolled back at the hub, oldest first.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) withdrawn: BTreeMap<String, Vec<Digest>>,
+    /// The bundle that the site last reported as applied for each Application. The hub may have forgotten its revision.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) running: BTreeMap<String, BundleRef>,
 }
 
 /// A release that the site may still import.
@@ -108,6 +114,8 @@ pub enum DeliveryChange {
     Reverted,
     /// Creates or revokes the site's kit, or enrols its agent.
     Kit(KitChange),
+    /// Audits the actions that a site lists in a session, and that the audit log lacks.
+    Connected { actions: Vec<SiteAction> },
 }
 
 impl DeliveryChange {
@@ -186,6 +194,7 @@ impl SiteDelivery {
         Self {
             replaced_keys: keys.take(REPLACED_KEYS_MAX).collect(),
             audited_actions: self.audited_actions.clone(),
+            withdrawn: self.withdrawn.clone(),
             kit: self.kit.map(|kit| KitRecord { needs_export: false, ..kit }),
             ..Self::default()
         }
@@ -199,14 +208,18 @@ impl SiteDelivery {
         }
     }
 
-    /// Returns the record with the current quarantines, or `None` if none has changed.
-    pub(crate) fn with_quarantines(&self, state: &State) -> Option<Self> {
-        let marks: Vec<bool> = self.in_transit.iter().map(|release| release.is_quarantined_in(state)).collect();
-        (!self.in_transit.iter().map(|release| &release.is_quarantined).eq(&marks)).then(|| {
-            let mut record = self.clone();
-            record.in_transit.iter_mut().zip(marks).for_each(|(release, mark)| release.is_quarantined = mark);
-            record
-        })
+    /// Returns the record of the cluster with this UID with the current quarantines, or `None` if none has changed.
+    pub(crate) fn with_quarantines(&self, state: &State, cluster: &str) -> Option<Self> {
+        let mut record = self.clone();
+        for release in &mut record.in_transit {
+            release.is_quarantined = release.is_quarantined_in(state);
+        }
+        record.follow_withdrawals(state, cluster);
+        (record != *self).then_some(record)
+    }
+
+    pub(super) fn is_in_transit(&self, name: &NamespacedName, digest: Digest) -> bool {
+        self.in_transit.iter().any(|release| release.application == *name && release.bundle.digest == digest)
     }
 
     /// Returns a warning that names the exports in transit with a quarantined release.
@@ -235,11 +248,8 @@ impl ReleaseInTransit {
     fn is_quarantined_in(&self, state: &State) -> bool {
         let (name, digest) = (&self.application, self.bundle.digest);
         let released = state.assignment(name).and_then(|record| record.released.as_ref());
-        let is_blocked = state.ledger().track(name).is_some_and(|(_, _, track)| {
-            track.block.is_some() && track.target.as_ref().is_some_and(|target| target.bundle.digest == digest)
-        });
         released.is_none_or(|bundle| bundle.digest != digest)
-            && (self.is_quarantined || is_blocked || state.quarantine(&ObjectKey::application(name), &digest).is_some())
+            && (self.is_quarantined || state.is_rejected(name, digest))
     }
 }
 
@@ -279,8 +289,18 @@ impl StatusInputs<'_> {
         let record = self.assignment?;
         let released = record.released.as_ref()?;
         let applied = record.receipt.as_ref()?.applied.filter(|applied| *applied != released.digest)?;
-        let running =
-            self.revision_of(&applied).map_or_else(|| "another revision".to_owned(), |it| format!("revision {it}"));
-        Some(format!("the site last reported running {running}, and not the released revision {}", released.revision))
+        let reported = || {
+            let (state, name) = self.stored?;
+            let bundle = state.site_delivery(&record.cluster)?.running.get(&name.to_string())?;
+            (bundle.digest == applied).then_some(bundle.revision.as_str())
+        };
+        let released = &released.revision;
+        // Parameters change the manifests of one revision.
+        Some(match self.revision_of(&applied).or_else(reported).filter(|running| *running != released.as_str()) {
+            Some(running) => {
+                format!("the site last reported running revision {running}, and not the released revision {released}")
+            }
+            None => format!("the site last reported running other manifests than those released for {released}"),
+        })
     }
 }

@@ -5,8 +5,11 @@
 
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
-use windlass_model::ids::{Epoch, Generation, NamespacedName};
-use windlass_protocol::site_status::REPORT_DEADLINE_ANNOTATION;
+use windlass_model::{
+    ids::{Epoch, Generation, NamespacedName},
+    status::{HealthStatus, OperationPhase, SyncStatus},
+};
+use windlass_protocol::{message::AssignmentReceipt, site_status::REPORT_DEADLINE_ANNOTATION};
 use windlass_rollout::MemberState;
 
 use super::{AirGapRecord, SiteDelivery};
@@ -187,7 +190,24 @@ impl State {
     fn unconfirmed_release(&self, name: &NamespacedName, record: &AssignmentRecord) -> Option<String> {
         let released = Some(record.released.as_ref()?.digest);
         let receipt = record.receipt.as_ref().filter(|it| it.ordinal == record.ordinal && record.operation.is_none());
+        let is_withdrawn = released.is_some_and(|it| self.withdrawn_bundles(&record.cluster, name).contains(&it));
+        let target = record.target.as_ref().map(|bundle| bundle.digest);
+        // The sync status describes the target, and the health describes the release.
+        let is_unreadable = |it: &AssignmentReceipt| {
+            (target.is_some() && it.sync == SyncStatus::Unknown)
+                || (target != released && it.health == HealthStatus::Unknown)
+        };
         match receipt {
+            Some(receipt) if is_unreadable(receipt) => Some(format!(
+                "the site cannot compare {name} with its manifests, for example because it cannot decrypt them; run \
+                 `windlass app get {name}` for details"
+            )),
+            Some(receipt) if is_withdrawn => {
+                let is_done = receipt.operation.as_ref().is_some_and(|it| it.phase == OperationPhase::Succeeded);
+                (!is_done || receipt.applied == released).then(|| {
+                    format!("the site has not completed the rollback of {name}; run `windlass app get {name}`")
+                })
+            }
             Some(receipt) if receipt.applied == released => {
                 self.is_awaited_by_rollout(name).then(|| format!("a rollout waits for a report that verifies {name}"))
             }

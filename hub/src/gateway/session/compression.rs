@@ -36,6 +36,7 @@ impl Session {
         }
         match message {
             AgentControl::Releases(report) => return Box::pin(self.store_releases(report)).await,
+            AgentControl::SiteActions(actions) => return Box::pin(self.audit_site_actions(actions)).await,
             AgentControl::Hello { ref hello, .. } => self.claim = HistoryClaim::of(hello),
             _ => {}
         }

@@ -130,6 +130,15 @@ proptest! {
     }
 }
 
+#[test]
+fn only_a_tag_that_points_at_another_image_is_named_as_moved() {
+    let (_directory, store) = store();
+    deliver(&store, 0, &BTreeSet::new());
+    store.publish(&pins(&name(0), 0), false).unwrap();
+    let moved = |tag: usize, version: usize| store.moved_tags(&pins(&name(tag), version)).unwrap();
+    assert_eq!([moved(0, 0), moved(1, 1), moved(0, 1)], [vec![], vec![], vec![name(0)]]);
+}
+
 #[tokio::test]
 async fn images_are_served_read_only_and_only_with_the_credential() {
     windlass_transport::install_crypto_provider();
@@ -138,7 +147,7 @@ async fn images_are_served_read_only_and_only_with_the_credential() {
     store.publish(&pins(&name(0), 0), false).unwrap();
     let listener = RegistryListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let base = format!("http://{}/v2/ghcr.io/acme/web", listener.address());
-    tokio::spawn(async move { listener.serve(store, "secret").await });
+    tokio::spawn(async move { listener.serve(store, "secret", None).await });
     let client = reqwest::Client::builder().no_proxy().build().unwrap();
     let layer = format!("blobs/{}", blob(b"top 0").digest());
     for (method, path, password, status, body) in [

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::*;
 use crate::{LAYOUT_DIRECTORY, Packer, Pins};
 
-/// The responses of a registry, by the path and query below `/v2/web/`.
+/// The responses of a registry, by the path and query below `/v2/web/`. An empty one is denied.
 #[derive(Default)]
 struct Content(BTreeMap<String, String>);
 
@@ -47,6 +47,9 @@ fn digest(descriptor: &Value) -> Digest {
 async fn serve(State(content): State<Arc<Content>>, request: Request) -> Response {
     let key = request.uri().to_string().replace("/v2/web/", "");
     let Some(body) = content.0.get(&key).cloned() else { return StatusCode::NOT_FOUND.into_response() };
+    if body.is_empty() {
+        return StatusCode::FORBIDDEN.into_response();
+    }
     if content.0.contains_key(&format!("{key}?page=1")) {
         return ([(header::LINK, format!("</v2/web/{key}?page=1>; rel=\"next\""))], body).into_response();
     }
@@ -103,6 +106,20 @@ async fn every_referrer_is_carried_or_its_loss_is_named() {
     let kept: Vec<&str> = names.into_iter().filter(|name| has(reduced.path(), name)).collect();
     assert_eq!(kept, ["amd64", "provenance", "signature of amd64"]);
     assert!(warnings.contains("--platform changes the digest"), "{warnings}");
+}
+
+#[tokio::test]
+async fn denied_referrers_are_named_and_tagged_ones_are_still_carried() {
+    let mut content = Content::default();
+    for (config, is_image) in [("image", true), ("signature", false)] {
+        let stored = content.add_image(config);
+        let text = content.0[&format!("manifests/{}", digest(&stored))].clone();
+        let subject = Digest::of(content.0.get("manifests/1").unwrap_or(&text).as_bytes());
+        let tag = if is_image { "1".to_owned() } else { format!("sha256-{}.sig", subject.hex()) };
+        content.0.extend([(format!("manifests/{tag}"), text), (format!("referrers/{subject}"), String::new())]);
+    }
+    let (export, _, warnings) = pack(&Arc::new(content), &[]).await;
+    assert!(has(export.path(), "signature") && warnings.contains("denies access to the referrers"), "{warnings}");
 }
 
 fn convert_names(directory: &Path) {

@@ -40,6 +40,17 @@ pub enum CustomCertificateError {
     NoName,
 }
 
+impl CustomCertificateError {
+    /// Returns the reason why rustls has refused a certificate with its key.
+    pub(super) fn of_pair(error: rustls::Error) -> Self {
+        match error {
+            rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => Self::Mismatch,
+            rustls::Error::InvalidCertificate(_) => Self::Certificate,
+            _ => Self::Key,
+        }
+    }
+}
+
 impl CustomCertificate {
     /// Parses a certificate chain (leaf first) and its private key, and checks that they belong together.
     pub fn from_pem(chain: &[u8], key: &[u8]) -> Result<Self, CustomCertificateError> {
@@ -48,11 +59,7 @@ impl CustomCertificate {
             CertificateDer::pem_slice_iter(chain).collect::<Result<_, _>>().map_err(|_| Error::Certificate)?;
         let (names, not_after_unix) = describe(&chain).ok_or(Error::Certificate)?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| Error::Key)?;
-        let key = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
-            rustls::Error::InconsistentKeys(InconsistentKeys::KeyMismatch) => Error::Mismatch,
-            rustls::Error::InvalidCertificate(_) => Error::Certificate,
-            _ => Error::Key,
-        })?;
+        let key = CertifiedKey::from_der(chain, key, &provider()).map_err(Error::of_pair)?;
         if names.is_empty() {
             return Err(Error::NoName);
         }

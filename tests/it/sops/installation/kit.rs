@@ -18,11 +18,18 @@ fn ensure_refused(result: Result<String>, reason: &str) -> Result<()> {
 /// Installs the kit in `drive` on a new host. Returns the site and its agent's key.
 async fn install(centre: &Centre, plane: &ControlPlane, host: &str) -> Result<(Plant, String)> {
     let plant = Plant { name: "north".to_owned(), agent: None, folder: Workdir::new(host)? };
-    let mut command = tokio::process::Command::new(Binaries::locate()?.path("windlass-agent")?);
-    command.args(["install", "drive", "--passphrase-file", "passphrase", "--listen-registry", "127.0.0.1:0"]);
-    command.arg("--kubeconfig").arg(plane.kubeconfig()).arg("--prefix").arg(plant.folder.path());
-    command.arg("--data").arg(plant.folder.join("data")).current_dir(centre.files.path());
-    let printed = output(command).await?;
+    let binary = Binaries::locate()?.path("windlass-agent")?;
+    let command = |flags: &[&str]| {
+        let mut command = tokio::process::Command::new(&binary);
+        command.args(["install", "drive", "--passphrase-file", "passphrase", "--listen-registry", "127.0.0.1:0"]);
+        command.arg("--kubeconfig").arg(plane.kubeconfig()).arg("--prefix").arg(plant.folder.path());
+        command.arg("--data").arg(plant.folder.join("data")).args(flags).current_dir(centre.files.path());
+        command
+    };
+    let planned = output(command(&["--dry-run"])).await?;
+    ensure!(planned.contains("new, at revision") && planned.contains("is valid"), "{planned}");
+    ensure!(fs::read_dir(plant.folder.path())?.next().is_none(), "the dry run has left files");
+    let printed = output(command(&[])).await?;
     ensure!(printed.contains("No service was installed or started"), "{printed}");
     Ok((plant, field(&printed, "Agent key:")?.to_owned()))
 }
@@ -56,7 +63,7 @@ async fn create_kit(centre: &Centre, sops: &Sops) -> Result<String> {
     })
     .await?;
     // The command copies the binary and never runs it.
-    fs::write(centre.files.join("binary"), b"\x7fELF")?;
+    fs::write(centre.files.join("binary"), b"\x7fELF WINDLASS_AGENT_LISTEN_REGISTRY")?;
     write_kit(centre, &["-o", "drive"]).await?;
     ensure_refused(write_kit(centre, &["-o", "second"]).await, "already has the kit")?;
     Ok(commit)
@@ -95,7 +102,9 @@ fn a_kit_enrols_one_agent_which_keeps_its_key_only_while_it_is_needed() -> Resul
         plant.import(&centre.export(&plant, "early", &commit).await?.0, &[]).await?;
         ensure!(has_kit_key()?, "the group's keys are still encrypted to the kit");
         centre.run(&["key-group", "add", "plants", "north", "--key-file", "plants.key"]).await?;
-        plant.import(&centre.export(&plant, "own", &commit).await?.0, &[]).await?;
+        let own = centre.export(&plant, "own", &commit).await?.0;
+        ensure!(plant.import(&own, &["--dry-run"]).await?.contains("would delete the kit's age key") && has_kit_key()?);
+        plant.import(&own, &[]).await?;
         ensure!(!has_kit_key()?, "the agent has kept the kit's key");
 
         centre.run(&["airgap", "revoke-kit", "--cluster", "north"]).await?;

@@ -135,7 +135,14 @@ fn only_other_manifests_or_a_users_sync_end_a_rollback() {
         import: Default::default(),
         trial: ReleaseTrial::Unhealthy,
         previous: SiteVersion::of(&automated("v1")),
-        rollback: Some(SiteRollback { reason: String::new(), at, operation, sequence: 0, is_requested: false }),
+        rollback: Some(SiteRollback {
+            reason: String::new(),
+            at,
+            operation,
+            sequence: 0,
+            is_requested: false,
+            precedes_sync: false,
+        }),
     });
     let listed = |new: Assignment| update(&rolled_back, Assignment { ordinal: new.ordinal.next(), ..new }, &own);
     assert_eq!(listed(automated("v2")), "stays rolled back to v1 at the site");

@@ -1,7 +1,7 @@
 //! The methods with which the caller passes on the requests and check results of an air-gapped site.
 
 use windlass_formats::time::Millis;
-use windlass_model::ids::Ordinal;
+use windlass_model::{ids::Ordinal, status::ResourceStatus};
 use windlass_protocol::{checks::CheckResult, message::OperationReport};
 
 use super::Reconciler;
@@ -58,6 +58,13 @@ impl Reconciler {
     #[must_use]
     pub fn site_sync(&self) -> Option<OperationReport> {
         self.operations.site_sync(&self.inputs, &self.record, &self.schedule)
+    }
+
+    /// Returns whether a sync at the site may prune a resource. Its status compares it with the newest commit, but the
+    /// site syncs the released or restored revision.
+    #[must_use]
+    pub fn is_prunable_at_site(&self, resource: &ResourceStatus) -> bool {
+        resource.requires_pruning && !self.has_own(&resource.key())
     }
 
     /// Returns the revision of the last successful full sync.

@@ -71,6 +71,7 @@ pub(super) async fn create(client: &Client, options: CreateKit, output: &mut Out
     let (cluster, file) = (&options.cluster, options.agent_binary.display());
     let binary = fs::read(&options.agent_binary).with_context(|| format!("cannot read the agent's binary {file}"))?;
     ensure!(binary.starts_with(ELF_MAGIC), "{file} is not a Linux executable; pass the unpacked file windlass-agent");
+    warnings::check_binary(&binary, &options.images.platforms).with_context(|| format!("cannot use {file}"))?;
     let keys = KitKeys::generate()?;
     let (id, recipient) = (keys.id()?, keys.age_key()?.recipient().to_string());
     let request = |is_dry_run: bool| json!({"id": id, "recipient": recipient, "replaceAgent": options.replace_agent, "dryRun": is_dry_run});
@@ -132,7 +133,6 @@ async fn write(
     let index = read_index(directory, cluster, keys.id()?)?;
     let found = Box::pin(warnings::of_applications(client, &index)).await;
     warn(found.unwrap_or_else(|error| vec![format!("cannot check the kit's Applications: {error:#}")]), output);
-    warn(warnings::of_binary(&binary, &options.images.platforms), output);
     let mut random = [0; PASSPHRASE_CHARS];
     SystemRandom::new().fill(&mut random).map_err(|_| anyhow!("the system's random source has failed"))?;
     let secrets = KitSecrets {

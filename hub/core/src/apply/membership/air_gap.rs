@@ -4,12 +4,14 @@ mod kit;
 
 use std::sync::Arc;
 
+use windlass_formats::json;
 use windlass_model::{
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
     resource::Kind,
+    sops::KIT_KEYS_FACT,
 };
 use windlass_protocol::{
-    message::Receipt,
+    message::{BundleRef, Receipt},
     site_status::{PAST_SYNCS_MAX, SITE_ACTIONS_MAX, SiteInventory, SiteStatus},
 };
 
@@ -25,7 +27,7 @@ use crate::{
     command::{Rejection, SessionChange},
     effect::Effect,
     feature::Feature,
-    state::{ClusterRecord, ObjectKey},
+    state::{AssignmentRecord, ClusterRecord, ObjectKey},
 };
 
 /// The node ID for session changes that no hub's session has made.
@@ -76,12 +78,15 @@ impl Transaction {
         let uid = command.cluster();
         // The Cluster may have been written before the state version was raised.
         self.follow_air_gap(uid);
-        // A drive can be lost after its site has got a link.
-        let is_revocation = match command {
-            AirGapCommand::Delivery { change, .. } => matches!(change.0, DeliveryChange::Kit(KitChange::Revoke { .. })),
+        // A drive can be lost, and actions can be unreported, after a site has got a link.
+        let outlasts_air_gap = match command {
+            AirGapCommand::Delivery { change, .. } => {
+                matches!(change.0, DeliveryChange::Kit(KitChange::Revoke { .. }) | DeliveryChange::Connected { .. })
+                    && self.state.site_delivery(uid).is_some()
+            }
             _ => false,
         };
-        if self.state.air_gap(uid).is_none() && !is_revocation {
+        if self.state.air_gap(uid).is_none() && !outlasts_air_gap {
             return Err(refused(ReportRefusal::NotAirGapped));
         }
         let (now, wall) = (self.state.meta.now, self.wall);
@@ -146,6 +151,10 @@ impl Transaction {
                 self.stored_parts(report)?;
                 self.edit_delivery(uid, |record| record.note_actions(actions));
             }
+            DeliveryChange::Connected { actions } => {
+                within_limit(actions.len())?;
+                self.edit_delivery(uid, |record| record.note_actions(actions));
+            }
             DeliveryChange::Reverted => self.edit_delivery(uid, |record| record.is_reverted = true),
             DeliveryChange::Listed { report, snapshot, syncs } => {
                 self.stored_parts(report)?;
@@ -162,10 +171,24 @@ impl Transaction {
         Ok(())
     }
 
-    /// Marks the releases in transit to a site that the hub has quarantined.
+    /// Records the releases that the hub has quarantined, which a site may run or may still import.
     pub(in crate::apply) fn follow_quarantines_in_transit(&mut self, uid: &str) {
-        if let Some(record) = self.state.site_delivery(uid).and_then(|record| record.with_quarantines(&self.state)) {
+        if let Some(record) = self.state.site_delivery(uid).and_then(|record| record.with_quarantines(&self.state, uid))
+        {
             self.state.site_deliveries.insert_mut(uid.to_owned(), Arc::new(record));
+        }
+    }
+
+    /// Records a user's full sync of `chosen`, if the Application is at an air-gapped site.
+    pub(in crate::apply) fn note_site_sync(
+        &mut self,
+        name: &NamespacedName,
+        record: &AssignmentRecord,
+        chosen: Digest,
+        is_rollback: bool,
+    ) {
+        if self.state.air_gap(&record.cluster).is_some() {
+            self.edit_delivery(&record.cluster, |delivery| delivery.note_sync(name, record, chosen, is_rollback));
         }
     }
 
@@ -223,6 +246,11 @@ impl Transaction {
         if self.state.air_gap(uid).is_none() || !self.state.has(Feature::SiteDeliveries) {
             return;
         }
+        if let Some(cluster) = self.state.cluster(uid).cloned() {
+            self.edit_status(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str()), |status| {
+                json::remove(status, &["facts", KIT_KEYS_FACT]);
+            });
+        }
         let names: Vec<NamespacedName> = self.state.assignments_of(uid).map(|(name, _)| name.clone()).collect();
         for name in names {
             if let Some(record) = self.state.assignment(&name).filter(|record| record.cluster == uid).cloned() {
@@ -269,7 +297,7 @@ impl Transaction {
         }
         let uid = report.cluster.as_str();
         let known = self.state.air_gaps.get(uid).cloned().unwrap_or_default();
-        let mut measured = Vec::new();
+        let (mut measured, mut running) = (Vec::new(), Vec::new());
         let mut ignored = if part == 0 { 0 } else { known.ignored };
         for status in statuses {
             ignored = ignored.saturating_add(u32::from(is_unknown(&self.state, uid, &status.current)));
@@ -290,8 +318,10 @@ impl Transaction {
                 let evidence = status.evidence.clone().unwrap_or_default();
                 let record = SiteApplication { uid: current.uid.clone(), report: report.number, evidence };
                 measured.push((current.application.clone(), record));
+                running.extend(applied_bundle(status).map(|bundle| (current.application.to_string(), bundle)));
             }
         }
+        self.edit_delivery(uid, |record| record.running.extend(running));
         self.edit_air_gap(uid, |site| {
             site.unfinished = (report.number, part.saturating_add(1));
             site.ignored = ignored;
@@ -306,6 +336,16 @@ impl Transaction {
         self.state.air_gaps.insert_mut(uid.to_owned(), Arc::new(site));
         self.dirty_clusters.insert(uid.to_owned());
     }
+}
+
+/// Returns the bundle that a site runs, if its history names the revision.
+fn applied_bundle(status: &SiteStatus) -> Option<BundleRef> {
+    let digest = status.current.assignment()?.applied?;
+    let sync = status.history.iter().rev().find(|sync| {
+        let operation = sync.status.assignment().and_then(|it| it.operation.as_ref());
+        !sync.revision.is_empty() && operation.is_some_and(|it| it.bundle == digest)
+    })?;
+    Some(BundleRef { digest, revision: sync.revision.clone() })
 }
 
 /// Returns whether a status describes an Application or a release that the hub neither assigns to the cluster nor is

@@ -30,6 +30,7 @@ impl Transaction {
         };
         let chosen = operation.bundle.clone().unwrap_or_else(|| target.clone());
         let is_back = chosen.digest != target.digest;
+        self.note_site_sync(application, record, chosen.digest, is_back);
         let owner = ObjectKey::application(application);
         // A rollout step has updated this Application and is waiting for it to become healthy.
         let track = self.state.ledger().track(application).map(|(_, _, track)| track.clone());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Result;
+use anyhow::{Result, bail, ensure};
 use serde_json::Value;
 use windlass_airgap::{export::SiteIndex, kit::knows_kits};
 use windlass_formats::json;
@@ -23,21 +23,19 @@ use crate::client::{Client, Query, path};
 const MACHINE_OFFSET: usize = 18;
 const MACHINES: [(u8, &str); 3] = [(0x3e, "amd64"), (0xb7, "arm64"), (0x28, "arm")];
 
-/// Returns the problems of the agent's binary.
-pub(super) fn of_binary(binary: &[u8], platforms: &[Platform]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if !knows_kits(binary) {
-        warnings.push(
-            "--agent-binary is not a windlass-agent that can install a kit; use this Windlass version".to_owned(),
-        );
-    }
+/// Checks that the agent's binary can install the kit.
+pub(super) fn check_binary(binary: &[u8], platforms: &[Platform]) -> Result<()> {
+    ensure!(knows_kits(binary), "it is not a windlass-agent that can install a kit; use that of this Windlass version");
     if let Some((_, name)) = MACHINES.iter().find(|(code, _)| binary.get(MACHINE_OFFSET) == Some(code))
         && !platforms.is_empty()
         && !platforms.iter().any(|platform| platform.to_string().split('/').nth(1) == Some(*name))
     {
-        warnings.push(format!("--agent-binary is for {name}, which no --platform selects"));
+        bail!(
+            "it is for {name}, which no --platform selects; if the agent's host is not a node, add --platform \
+             linux/{name}"
+        );
     }
-    warnings
+    Ok(())
 }
 
 /// Returns one line for each Application of the cluster that the site will not deploy from this index at once.
@@ -101,11 +99,11 @@ mod tests {
     const AGENT_MARKER: &[u8] = b"WINDLASS_AGENT_LISTEN_REGISTRY";
 
     #[test]
-    fn a_wrong_binary_is_named() {
+    fn a_wrong_binary_is_refused() {
         let binary = |rest: &[u8]| [[0; MACHINE_OFFSET].as_slice(), b"\xb7".as_slice(), rest].concat();
-        let count = |rest: &[u8], platform: &str| of_binary(&binary(rest), &[platform.parse().unwrap()]).len();
-        assert_eq!(count(AGENT_MARKER, "linux/arm64"), 0);
-        assert_eq!((count(AGENT_MARKER, "linux/arm/v7"), count(b"older", "linux/arm64")), (1, 1));
+        let accepts = |rest: &[u8], platform: &str| check_binary(&binary(rest), &[platform.parse().unwrap()]).is_ok();
+        assert!(accepts(AGENT_MARKER, "linux/arm64"));
+        assert!(!accepts(AGENT_MARKER, "linux/arm/v7") && !accepts(b"older", "linux/arm64"));
     }
 
     #[test]

@@ -118,3 +118,51 @@ fn a_pending_sync_keeps_its_revision_and_its_termination_names_the_export() {
     let message = application["status"]["operationState"]["message"].to_string();
     assert!(message.contains("an earlier export may carry it"), "{message}");
 }
+
+#[test]
+fn a_session_audits_the_actions_that_no_report_has_delivered() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    for command in site.state().site_action_commands(&header(&site, 1), &actions(1)) {
+        site.hub.apply(command).unwrap();
+    }
+    let (key, mut value) = (ObjectKey::new(Kind::Cluster, "", "a"), cluster(&site));
+    value["spec"] = json!({});
+    let write = Write::Replace { key, part: Part::Main, body: value.to_string(), sealed: None };
+    site.hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    let unreported = SiteAction::after(&actions(3), site.state().site_delivery("a").unwrap().last_audited()).to_vec();
+    assert_eq!(unreported.len(), 2);
+    let listed = DeliveryChange::Connected { actions: unreported };
+    assert!(site.hub.apply(listed.clone().command("b")).is_err(), "the cluster was never air-gapped");
+    site.hub.apply(listed.clone().command("a")).unwrap();
+    site.hub.apply(listed.command("a")).unwrap();
+    assert_eq!(site.state().decisions_after(0).filter(|link| link.decision.by == "site:a").count(), 3);
+}
+
+#[test]
+fn a_rollback_at_the_hub_withdraws_a_release_until_it_is_deployed_again() {
+    for is_by_user in [true, false] {
+        let mut site = air_gapped(if is_by_user { Site::without_policy(STATE_VERSION) } else { site(CANARY) }, "14d");
+        let released = |site: &Site| site.state().assignment(&app("a")).unwrap().released.clone();
+        let earlier = released(&site);
+        site.commit("v2");
+        let rejected = released(&site).unwrap();
+        let sync = |site: &mut Site, bundle| {
+            let uid = site.state().assignment(&app("a")).unwrap().uid.clone();
+            let operation = windlass_hub_core::operations::operation(&Default::default(), bundle);
+            site.hub.apply(Command::Operate { application: app("a"), uid, operation }).unwrap();
+        };
+        if is_by_user {
+            report(&mut site, Healthy, 1);
+            sync(&mut site, earlier);
+        } else {
+            report(&mut site, Degraded, 30);
+        }
+        site.commit("v3");
+        site.restart_from_snapshot();
+        assert_eq!(site.rules("a").withdrawn, [rejected.digest], "{is_by_user}");
+        if is_by_user {
+            site.commit("v2");
+            assert!(site.rules("a").withdrawn.is_empty());
+        }
+    }
+}

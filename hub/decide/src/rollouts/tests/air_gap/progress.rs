@@ -203,3 +203,29 @@ fn a_later_report_with_a_known_number_suggests_lost_data() {
         assert_eq!(record.lost_data_warning(number, Millis(created_at)), None);
     }
 }
+
+#[test]
+fn a_site_that_cannot_read_its_manifests_is_not_up_to_date() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    let mut receipt = site.receipt("a", HealthStatus::Unknown);
+    (receipt.sync, receipt.target) = (windlass_model::status::SyncStatus::Unknown, None);
+    import_next(&mut site, SiteStatus { current: Receipt::V1(receipt), evidence: None, history: Vec::new() });
+    assert_awaits(&site, "cannot compare argocd/a");
+    report(&mut site, Healthy, 1);
+    assert!(is_up_to_date(&site), "{}", cluster(&site));
+}
+
+#[test]
+fn the_running_revision_is_named_after_the_hub_has_forgotten_its_bundle() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    let (mut receipt, forgotten) = (site.receipt("a", Healthy), Digest::of(b"forgotten"));
+    receipt.applied = Some(forgotten);
+    receipt.operation.as_mut().unwrap().bundle = forgotten;
+    for (revision, expected) in [("old", "running revision old,"), ("commit-of-v1", "running other manifests")] {
+        let current = Receipt::V1(receipt.clone());
+        let history = vec![PastSync { report: 0, revision: revision.to_owned(), status: current.clone() }];
+        import_next(&mut site, SiteStatus { current, evidence: None, history });
+        let message = site.condition("a", "StatusOutdated");
+        assert!(message.contains(expected), "{message}");
+    }
+}

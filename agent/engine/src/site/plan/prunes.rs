@@ -1,0 +1,45 @@
+//! Finds the resources that a sync may prune, for the site's dry run and for the hub's check of an export.
+
+use std::collections::BTreeSet;
+
+use windlass_model::manifest::ResourceKey;
+
+/// Returns those of an Application's `live` resources that one of its `bundles` for the destination `namespace` lacks.
+#[must_use]
+pub fn extraneous_resources(
+    mut live: BTreeSet<ResourceKey>,
+    namespace: &str,
+    bundles: &[BTreeSet<ResourceKey>],
+) -> BTreeSet<ResourceKey> {
+    live.retain(|key| bundles.iter().any(|manifests| !has_resource(manifests, namespace, key)));
+    live
+}
+
+/// Returns whether manifests for the destination `namespace` contain a live resource, or need it as their namespace.
+fn has_resource(manifests: &BTreeSet<ResourceKey>, namespace: &str, live: &ResourceKey) -> bool {
+    let is_namesake = |key: &ResourceKey| (&key.group, &key.kind, &key.name) == (&live.group, &live.kind, &live.name);
+    manifests.contains(live)
+        || (live.namespace == namespace
+            && manifests.contains(&ResourceKey { namespace: String::new(), ..live.clone() }))
+        || (live.namespace.is_empty() && manifests.iter().any(is_namesake))
+        || (live.kind == "Namespace" && live.name == namespace)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resource_is_extraneous_in_the_previous_namespace_and_if_any_bundle_lacks_it() {
+        let claim = |namespace: &str| ResourceKey {
+            kind: "PersistentVolumeClaim".to_owned(),
+            namespace: namespace.to_owned(),
+            name: "orders".to_owned(),
+            ..ResourceKey::default()
+        };
+        let (live, manifests) = (BTreeSet::from([claim("mall"), claim("shop")]), BTreeSet::from([claim("")]));
+        let bundles = [manifests, BTreeSet::new()];
+        assert_eq!(extraneous_resources(live.clone(), "mall", &bundles[..1]), BTreeSet::from([claim("shop")]));
+        assert_eq!(extraneous_resources(live.clone(), "mall", &bundles), live);
+    }
+}

@@ -1,0 +1,63 @@
+//! `windlass-agent install --dry-run`: lists the files that would change, and makes a dry run of the kit's import.
+//!
+//! Invariant: the kit's keys are not stored. A host without an agent is left without a data directory.
+
+use std::{
+    fs,
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result};
+use windlass_airgap::kit::Kit;
+
+use super::{InstallArgs, host::Host};
+use crate::{
+    checkpoint::DATABASE,
+    commands::import::{self, ImportArgs, KitTrial},
+    config::{ClusterConfig, Config},
+    control::{Client, Request},
+    site::create_data_directory,
+};
+
+/// An empty data directory, which is deleted when the value is dropped.
+struct TemporaryData(PathBuf);
+
+impl TemporaryData {
+    /// Creates the directory on the disk that `data` will be on, so that the check of the free space applies.
+    fn near(data: &Path) -> Result<Self> {
+        let parent = data.ancestors().find(|path| path.exists()).unwrap_or(data);
+        let path = parent.join(format!(".windlass-dry-run-{}", std::process::id()));
+        fs::DirBuilder::new().mode(0o700).create(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for TemporaryData {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir_all(&self.0) {
+            tracing::warn!(path = %self.0.display(), %error, "failed to delete the directory of the dry run");
+        }
+    }
+}
+
+pub(super) async fn run(args: InstallArgs, (kit, index): (Kit, String), host: &Host) -> Result<String> {
+    let mut steps = Vec::new();
+    let is_changed = host.write_files(&kit, true, &mut steps)?;
+    steps.push(host.describe_start(is_changed).await?);
+    let cluster = ClusterConfig::Kubeconfig { path: Some(args.kubeconfig), context: args.context };
+    let mut config = Config { cluster, ..host.config.clone() };
+    let is_temporary = !config.data.join(DATABASE).exists();
+    let temporary = is_temporary.then(|| TemporaryData::near(&config.data)).transpose()?;
+    if let Some(TemporaryData(path)) = &temporary {
+        (config.data, config.checkpoint_key_file) = (path.clone(), None);
+        create_data_directory(&config)?;
+    }
+    let mut control = Box::pin(Client::open(config.clone(), None)).await?;
+    let knows_kits = control.call::<serde_json::Value>(Request::KitId).await;
+    knows_kits.context("the running agent cannot check a kit; stop it for the dry run")?;
+    let trial = KitTrial { keys: Box::new(kit.secrets.keys), index, is_temporary };
+    let import = ImportArgs::of_kit(args.directory, args.images, Some(trial));
+    let changes = Box::pin(import::run(import, &config, &mut control)).await?;
+    Ok(format!("{}\n\n{changes}\nNothing was installed (dry run).", steps.join("\n")))
+}
