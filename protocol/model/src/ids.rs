@@ -5,7 +5,7 @@
 //! increases with each restore or forced recovery. This module uses no clock or randomness; callers supply UIDs and
 //! nonces.
 
-use std::{fmt, str::FromStr};
+use std::{cmp::Ordering, fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
@@ -146,14 +146,64 @@ impl<'de> Deserialize<'de> for Digest {
     }
 }
 
+/// Compares two strings like [`str::cmp`], but faster if one is empty. An empty string points to no memory, and on CPUs with
+/// AVX-512 glibc's `memcmp` takes 30 times as long for such a pointer.
+#[inline]
+#[must_use]
+pub fn compare_names(left: &str, right: &str) -> Ordering {
+    if left.is_empty() || right.is_empty() { left.len().cmp(&right.len()) } else { left.cmp(right) }
+}
+
+/// Implements `Eq` and `Ord` with [`compare_names`] for a struct of strings. List all its fields, in sort order.
+#[macro_export]
+macro_rules! order_by_names {
+    ($type:ty: $($field:ident),+) => {
+        impl Ord for $type {
+            #[inline]
+            fn cmp(&self, other: &Self) -> ::std::cmp::Ordering {
+                if ::std::ptr::eq(self, other) {
+                    return ::std::cmp::Ordering::Equal;
+                }
+                let Self { $($field),+ } = self;
+                $(
+                    let order = $crate::ids::compare_names($field, &other.$field);
+                    if order.is_ne() {
+                        return order;
+                    }
+                )+
+                ::std::cmp::Ordering::Equal
+            }
+        }
+
+        impl PartialOrd for $type {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<::std::cmp::Ordering> {
+                Some(self.cmp(other))
+            }
+        }
+
+        impl PartialEq for $type {
+            #[inline]
+            fn eq(&self, other: &Self) -> bool {
+                $(self.$field.len() == other.$field.len())&&+ && self.cmp(other).is_eq()
+            }
+        }
+
+        impl Eq for $type {}
+    };
+}
+
 /// The namespace and name of an object in the hub API. Values sort by namespace, then by name.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Hash, Serialize, Deserialize)]
+#[allow(clippy::derived_hash_with_manual_eq, reason = "the comparison has the same results as a derived one")]
 pub struct NamespacedName {
     /// The namespace. Empty for cluster-scoped kinds.
     pub namespace: String,
     /// `metadata.name`.
     pub name: String,
 }
+
+order_by_names!(NamespacedName: namespace, name);
 
 impl NamespacedName {
     #[must_use]

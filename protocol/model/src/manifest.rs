@@ -18,7 +18,8 @@ pub const OWNER_LABEL: &str = "windlass.io/owner";
 pub const FIELD_MANAGER: &str = "windlass";
 
 /// Identifies a resource in a cluster by group, kind, namespace and name, independent of the API version.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Hash, Serialize, Deserialize)]
+#[allow(clippy::derived_hash_with_manual_eq, reason = "the comparison has the same results as a derived one")]
 pub struct ResourceKey {
     /// API group; empty for the core group.
     pub group: String,
@@ -29,6 +30,8 @@ pub struct ResourceKey {
     /// `metadata.name`.
     pub name: String,
 }
+
+crate::order_by_names!(ResourceKey: group, kind, namespace, name);
 
 impl ResourceKey {
     /// Returns the key of a manifest. A missing namespace stays empty.
