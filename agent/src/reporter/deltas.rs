@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_compression::{compress, compress_delta, decompress};
+use windlass_compression::{compress_delta, compress_delta_quickly, decompress};
 use windlass_model::ids::{Digest, NamespacedName, ReceiptSeq};
 use windlass_protocol::{
     message::{CHUNK_BYTES, DetailBase, ReceiptUpload},
@@ -19,6 +19,9 @@ use windlass_protocol::{
 
 /// The maximum total size of the compressed bases. Above it, an Application's status is compressed without a base.
 const BASES_BYTES_MAX: usize = 8 << 20;
+
+/// The size of a detailed status, about 400 resources, above which thorough compression would take longer than the sync.
+const THOROUGH_BYTES_MAX: usize = 128 << 10;
 
 /// The base of each Application.
 #[derive(Debug, Default)]
@@ -85,10 +88,11 @@ impl SentDetails {
             self.take(application).and_then(|sent| Some((decompress(&sent.frame, BLOB_BYTES_MAX).ok()?, sent)));
         let base = previous.as_ref().map(|(_, sent)| sent.base);
         let earlier = previous.as_ref().map(|(earlier, _)| earlier.as_slice()).unwrap_or_default();
-        let Ok(frame) = compress_delta(earlier, content) else { return super::chunks(digest, content).collect() };
+        let compress = if content.len() > THOROUGH_BYTES_MAX { compress_delta_quickly } else { compress_delta };
+        let Ok(frame) = compress(earlier, content) else { return super::chunks(digest, content).collect() };
         let next = match previous {
             Some((earlier, sent)) if is_transient && content.len() < earlier.len() => Some((sent.base, sent.frame)),
-            Some(_) => compress(content).ok().map(|whole| (DetailBase::of(content), whole)),
+            Some(_) => compress_delta_quickly(&[], content).ok().map(|whole| (DetailBase::of(content), whole)),
             None => Some((DetailBase::of(content), frame.clone())),
         };
         if let Some((base, frame)) = next.filter(|(_, frame)| self.bytes + frame.len() <= BASES_BYTES_MAX) {
@@ -159,6 +163,30 @@ mod tests {
         peers.commit();
         peers.agent.restart();
         assert!(peers.send("shop", 2).unwrap() < 60);
+    }
+
+    #[test]
+    fn one_change_in_a_large_status_is_sent_in_few_bytes() {
+        for count in [2_000, 10_000] {
+            let status = |changed: u32| {
+                let entry = |number: u32| {
+                    let name = Digest::of(&number.to_le_bytes()).short();
+                    let result = if number == changed { "configured" } else { "unchanged" };
+                    format!(
+                        r#"{{"version":"v1","kind":"ConfigMap","namespace":"shop","name":"{name}","status":"Synced","message":"configmap/{name} {result}"}},"#
+                    )
+                };
+                (0..count).map(entry).collect::<String>().into_bytes()
+            };
+            let (mut sent, application) = (SentDetails::default(), NamespacedName::new("argocd", "shop"));
+            let (earlier, content) = (status(10), status(count / 2));
+            assert!(content.len() > THOROUGH_BYTES_MAX);
+            sent.encode(&application, ReceiptSeq(1), (Digest::of(&earlier), &earlier), false);
+            let uploads = sent.encode(&application, ReceiptSeq(2), (Digest::of(&content), &content), false);
+            let [ReceiptUpload::CompressedDetail { frame, .. }] = uploads.as_slice() else { panic!("not one frame") };
+            assert!(frame.len() < 1_000, "{} bytes for {count} resources", frame.len());
+            assert_eq!(decompress_delta(&earlier, frame, BLOB_BYTES_MAX).unwrap(), content);
+        }
     }
 
     #[test]

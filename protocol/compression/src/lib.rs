@@ -16,6 +16,8 @@ pub use self::messages::{Compressible, MessageHistory, UnpackError};
 
 /// The compression level. Higher levels need much more time and memory, and gain little on manifests.
 const LEVEL: i32 = 6;
+/// The level for large content that changes often. It takes a tenth of the time, and finds long repetitions as well.
+const QUICK_LEVEL: i32 = 3;
 /// The base 2 logarithm of the smallest window that zstd supports.
 const WINDOW_LOG_MIN: u32 = 10;
 /// The base 2 logarithm of the largest window that zstd decoders accept by default.
@@ -23,6 +25,8 @@ const WINDOW_LOG_MAX: u32 = 27;
 /// The size of a base in bytes above which long-distance matching is used. The ordinary match finder forgets the start
 /// of a large base.
 const LONG_BASE_BYTES: usize = 128 << 10;
+/// The same for [`compress_delta_quickly`], whose match finder keeps few positions of a repetitive base.
+const QUICK_LONG_BASE_BYTES: usize = 1 << 20;
 
 /// The reason why content could not be compressed or decompressed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,14 +54,23 @@ pub fn decompress(frame: &[u8], limit: usize) -> Result<Vec<u8>, CompressionErro
 
 /// Returns `content` as one zstd frame that refers to `base` for the parts that both have in common.
 pub fn compress_delta(base: &[u8], content: &[u8]) -> Result<Vec<u8>, CompressionError> {
+    compress_at(LEVEL, LONG_BASE_BYTES, base, content)
+}
+
+/// Like [`compress_delta`], but faster for repetitive content such as a list of resources. The frame can be larger.
+pub fn compress_delta_quickly(base: &[u8], content: &[u8]) -> Result<Vec<u8>, CompressionError> {
+    compress_at(QUICK_LEVEL, QUICK_LONG_BASE_BYTES, base, content)
+}
+
+fn compress_at(level: i32, long_base_bytes: usize, base: &[u8], content: &[u8]) -> Result<Vec<u8>, CompressionError> {
     let failed = |code| CompressionError::Failed(zstd_safe::get_error_name(code));
     let mut context = CCtx::try_create().ok_or(CompressionError::Failed("out of memory"))?;
-    context.set_parameter(CParameter::CompressionLevel(LEVEL)).map_err(failed)?;
+    context.set_parameter(CParameter::CompressionLevel(level)).map_err(failed)?;
     context.set_parameter(CParameter::ChecksumFlag(true)).map_err(failed)?;
     if !base.is_empty() {
         let window = window_log(base.len().saturating_add(content.len()));
         context.set_parameter(CParameter::WindowLog(window)).map_err(failed)?;
-        context.set_parameter(CParameter::EnableLongDistanceMatching(base.len() > LONG_BASE_BYTES)).map_err(failed)?;
+        context.set_parameter(CParameter::EnableLongDistanceMatching(base.len() > long_base_bytes)).map_err(failed)?;
         context.ref_prefix(base).map_err(failed)?;
     }
     let mut frame: Vec<u8> = Vec::with_capacity(zstd_safe::compress_bound(content.len()));
