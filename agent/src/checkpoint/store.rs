@@ -2,12 +2,13 @@
 //!
 //! A value is split into chunks of at most 4,000 bytes, because sled moves larger pages to files that it never syncs.
 //! sled's `flush` alone is not durable on Linux either, so the database file is also synced. `flush_async` is never
-//! called, because it deadlocks under load.
+//! called, because it deadlocks under load. Only the chunks that have changed are written.
 //!
 //! After one failed write, sled rejects all later ones, and its memory shows records that are not on the disk. The store
 //! therefore closes the database until [`Store::reopen`]. Invariant: this process never reads a batch that has failed.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File, TryLockError},
     io::ErrorKind,
     os::unix::fs::DirBuilderExt as _,
@@ -60,38 +61,54 @@ struct StoreState {
 struct Database {
     tree: sled::Db,
     file: File,
+    /// Locked from the comparison with the stored chunks until their replacement, so that no record mixes two writes.
+    changing: Mutex<()>,
 }
 
 impl Database {
     fn new(tree: sled::Db, path: &Path) -> sled::Result<Self> {
-        Ok(Self { tree, file: File::options().read(true).write(true).open(path.join("db"))? })
+        let file = File::options().read(true).write(true).open(path.join("db"))?;
+        Ok(Self { tree, file, changing: Mutex::default() })
     }
 
     fn write(&self, batch: sled::Batch) -> sled::Result<()> {
         self.tree.apply_batch(batch)?;
+        self.sync()
+    }
+
+    fn sync(&self) -> sled::Result<()> {
         self.tree.flush()?;
         Ok(self.file.sync_data()?)
     }
 
     /// Writes records durably, and adds their previous content to `undo`.
     fn commit(&self, records: &[(String, Option<Vec<u8>>)], undo: &mut sled::Batch) -> sled::Result<()> {
+        // If a key is repeated, its last record applies.
+        let records: BTreeMap<&str, Option<&[u8]>> = records.iter().map(|(key, it)| (&**key, it.as_deref())).collect();
         let (mut batch, mut previous) = (sled::Batch::default(), sled::Batch::default());
+        let changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         for (key, record) in records {
-            let chunks: Vec<Vec<u8>> = record.as_deref().map(to_checksummed_chunks).unwrap_or_default();
-            for (number, chunk) in chunks.iter().enumerate() {
-                batch.insert(chunk_key(key, number), chunk.as_slice());
-                previous.remove(chunk_key(key, number));
-            }
-            for old in self.tree.scan_prefix(chunk_prefix(key)) {
-                let (old, content) = old?;
-                if chunk_number(&old).is_none_or(|number| number >= chunks.len()) {
-                    batch.remove(old.clone());
+            let stored = self.tree.scan_prefix(chunk_prefix(key));
+            let mut stored = stored.collect::<sled::Result<BTreeMap<sled::IVec, sled::IVec>>>()?;
+            let whole = record.map(with_checksum).unwrap_or_default();
+            for (number, chunk) in whole.chunks(CHUNK).enumerate() {
+                let name = sled::IVec::from(chunk_key(key, number));
+                match stored.remove(&name) {
+                    Some(old) if *old == *chunk => continue,
+                    Some(old) => previous.insert(name.clone(), old),
+                    None => previous.remove(name.clone()),
                 }
-                previous.insert(old, content);
+                batch.insert(name, chunk);
+            }
+            for (name, old) in stored {
+                batch.remove(name.clone());
+                previous.insert(name, old);
             }
         }
         *undo = previous;
-        self.write(batch)
+        self.tree.apply_batch(batch)?;
+        drop(changing);
+        self.sync()
     }
 }
 
@@ -299,14 +316,14 @@ fn with_lock_retries<T>(open: impl Fn() -> sled::Result<T>) -> sled::Result<T> {
 const LOCK_ATTEMPTS: u32 = 40;
 const LOCK_WAIT: std::time::Duration = std::time::Duration::from_millis(250);
 
-/// Prepends a checksum and length to a record, and splits the result into chunks.
-fn to_checksummed_chunks(record: &[u8]) -> Vec<Vec<u8>> {
+/// Returns a record preceded by its checksum and length.
+fn with_checksum(record: &[u8]) -> Vec<u8> {
     let mut whole = Vec::with_capacity(HEADER.saturating_add(record.len()));
     let length = u64::try_from(record.len()).unwrap_or(u64::MAX).to_le_bytes();
     whole.extend(blake3::hash(record).as_bytes().iter().take(16));
     whole.extend_from_slice(&length);
     whole.extend_from_slice(record);
-    whole.chunks(CHUNK).map(<[u8]>::to_vec).collect()
+    whole
 }
 
 fn verify_record(key: &str, whole: &[u8]) -> Result<Vec<u8>, CheckpointError> {
@@ -338,14 +355,9 @@ fn chunk_key(key: &str, number: usize) -> Vec<u8> {
     bytes
 }
 
-fn chunk_number(key: &[u8]) -> Option<usize> {
-    let bytes: [u8; 4] = *key.last_chunk::<4>()?;
-    usize::try_from(u32::from_be_bytes(bytes)).ok()
-}
-
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeMap, fs::Permissions, os::unix::fs::PermissionsExt as _};
+    use std::{fs::Permissions, os::unix::fs::PermissionsExt as _};
 
     use proptest::prelude::*;
 
@@ -366,14 +378,16 @@ mod tests {
         #[test]
         fn exactly_the_successful_batches_are_stored(
             batches in prop::collection::vec(
-                (prop::collection::btree_map("[abc]", prop::option::of(0..10_000_usize), 1..3), any::<bool>()),
+                (prop::collection::btree_map("[abc]", prop::option::of(0..20_000_usize), 1..3), any::<bool>()),
                 1..8,
             ),
         ) {
             let folder = tempfile::tempdir().unwrap();
             let (store, mut expected) = (Store::open(folder.path(), 1 << 20).unwrap(), BTreeMap::new());
             for (fill, (sizes, fails)) in (0_u8..).zip(batches) {
-                let batch: Vec<_> = sizes.into_iter().map(|(key, size)| (key, size.map(|it| vec![fill; it]))).collect();
+                // Records have whole chunks in common with their predecessors.
+                let content = |size: usize| (0..size).map(|at| if at % 9_000 == 8_500 { fill } else { 0 }).collect::<Vec<u8>>();
+                let batch: Vec<_> = sizes.into_iter().map(|(key, size)| (key, size.map(content))).collect();
                 if fails {
                     store.fail_next_write();
                     prop_assert!(store.commit(&batch).is_err() && store.read("a").is_err());
@@ -414,6 +428,22 @@ mod tests {
         store.commit(&[("a/x".into(), None)]).unwrap();
         assert_eq!(store.read("a/x").unwrap(), None);
         assert_eq!(store.read("b").unwrap(), Some(vec![7]));
+    }
+
+    #[test]
+    fn only_the_changed_chunks_of_a_record_are_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::open(folder.path(), 1 << 20).unwrap();
+        let record = |last: u8| [vec![0; 20 * CHUNK], vec![last]].concat();
+        store.commit(&[("a".into(), Some(record(1)))]).unwrap();
+        // Applying the undo batch to an empty tree shows which chunks it has.
+        let (database, mut undo) = (store.database().unwrap(), sled::Batch::default());
+        database.commit(&[("a".into(), Some(record(2)))], &mut undo).unwrap();
+        assert_eq!(store.read("a").unwrap(), Some(record(2)));
+        let replaced = database.tree.open_tree("replaced").unwrap();
+        replaced.apply_batch(undo).unwrap();
+        let names: Vec<Vec<u8>> = replaced.iter().keys().map(|name| name.unwrap().to_vec()).collect();
+        assert_eq!(names, [chunk_key("a", 0), chunk_key("a", 20)]);
     }
 
     #[test]
