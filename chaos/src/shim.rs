@@ -17,6 +17,7 @@
 //! ```
 
 mod clock;
+mod heap;
 mod trace;
 
 use std::{
@@ -31,6 +32,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 
 pub use self::clock::Clock;
+pub use self::heap::HeapMeter;
 pub use self::trace::{Event, Marker, read_trace};
 
 /// The disk faults to inject. The default injects none.

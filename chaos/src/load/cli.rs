@@ -57,7 +57,7 @@ enum LoadCommand {
         #[arg(long, default_value_t = 330, value_parser = clap::value_parser!(u64).range(1..=3_600))]
         seconds: u64,
     },
-    /// Measure the memory of one agent process per object, and its CPU time for one changed object
+    /// Measure the live heap of one agent process per object, and its CPU time for one changed object
     #[command(after_help = examples(&[("Change one of 2,000 objects", "load objects --objects 2000")]))]
     Objects(ObjectOptions),
     /// Measure the CPU time, memory and traffic of idle agent sessions

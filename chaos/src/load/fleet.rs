@@ -16,6 +16,7 @@ use super::{
 use crate::{
     cluster::{agent::AgentTask, fleet::CLUSTERS},
     host::{Process, wait_until},
+    shim::HeapMeter,
 };
 
 /// The implementation of the agents in a measurement.
@@ -50,13 +51,13 @@ impl Fleet {
             return Self::connect(AgentPool::enrol(fixture, options.agents).await?, options.agents, Pacing::Gradual)
                 .await;
         }
-        let starting = stream::iter(0..options.agents).map(|number| start_process(fixture, number, None));
+        let starting = stream::iter(0..options.agents).map(|number| start_process(fixture, number, None, None));
         Ok(Self { processes: starting.buffered(CONCURRENT_ENROLMENTS).try_collect().await?, ..Self::default() })
     }
 
     /// Starts one agent process, on the cluster of `kubeconfig` or else on a simulated one.
-    pub(super) async fn start_one(fixture: &LoadFixture, kubeconfig: Option<&Path>) -> Result<Self> {
-        Ok(Self { processes: vec![start_process(fixture, 0, kubeconfig).await?], ..Self::default() })
+    pub(super) async fn start_one(fixture: &LoadFixture, kubeconfig: Option<&Path>, heap: &HeapMeter) -> Result<Self> {
+        Ok(Self { processes: vec![start_process(fixture, 0, kubeconfig, Some(heap)).await?], ..Self::default() })
     }
 
     /// Starts `count` enrolled light agents, and waits until all are connected.
@@ -69,7 +70,12 @@ impl Fleet {
     }
 }
 
-async fn start_process(fixture: &LoadFixture, number: usize, kubeconfig: Option<&Path>) -> Result<Process> {
+async fn start_process(
+    fixture: &LoadFixture,
+    number: usize,
+    kubeconfig: Option<&Path>,
+    heap: Option<&HeapMeter>,
+) -> Result<Process> {
     let (join, name, group) = (fixture.register(number).await?, cluster_name(number), &fixture.group);
     // Real agents have their own machines. With equal priority, a thousand processes would leave the hubs no CPU time
     // for their Raft heartbeats.
@@ -81,6 +87,7 @@ async fn start_process(fixture: &LoadFixture, number: usize, kubeconfig: Option<
     };
     join.configure_agent(&mut command, &group.folder().join("agents").join(&name));
     command.env_remove("HTTPS_PROXY").env_remove("https_proxy");
+    command.envs(heap.into_iter().flat_map(HeapMeter::environment));
     let process = Process::start(&name, group.folder(), command)?;
     wait_until(PHASE_TIMEOUT, format!("the agent of {name} to connect"), async || {
         let cluster: Value = group.api().get(0, &format!("{CLUSTERS}/{name}")).await?;

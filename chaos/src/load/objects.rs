@@ -1,4 +1,6 @@
-//! Measures an agent process whose Application has many small objects: its memory, and its CPU time for one change.
+//! Measures an agent process whose Application has many small objects: its live heap, and its CPU time for one change.
+
+mod simulated_heap;
 
 use std::{
     path::PathBuf,
@@ -6,18 +8,18 @@ use std::{
 };
 
 use anyhow::Result;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{
     benchmark::{Benchmark, to_f64},
     cost::{IdleUsage, Measurement},
-    fixture::LoadFixture,
+    fixture::{LoadFixture, cluster_name},
     fleet::Fleet,
     synced::SyncWatch,
     usage::wait_for_quiet,
 };
-use crate::{cluster::group::GroupOptions, host::Process};
+use crate::{cluster::group::GroupOptions, shim::HeapMeter};
 
 /// The name of the ApplicationSet, and of the namespace that it deploys to.
 const SET: &str = "windlass-load";
@@ -41,19 +43,27 @@ pub(super) struct ObjectOptions {
 /// Deploys the objects, and then measures the commits together. The CPU time of a process has a resolution of 10 ms.
 pub(super) async fn measure(hubs: GroupOptions, options: &ObjectOptions, benchmark: &mut Benchmark<'_>) -> Result<()> {
     let fixture = LoadFixture::start(hubs).await?;
-    let fleet = Fleet::start_one(&fixture, options.kubeconfig.as_deref()).await?;
-    let memory = || fleet.processes.iter().map(Process::anonymous_kib).sum::<Result<u64>>();
+    let folder = tempfile::tempdir()?;
+    let heap = HeapMeter::new(&folder.path().join("heap"))?;
+    let fleet = Fleet::start_one(&fixture, options.kubeconfig.as_deref(), &heap).await?;
     sleep(SETTLE).await;
-    let (empty, watch) = (memory()?, SyncWatch::start(fixture.group.api(), SET).await?);
+    let (empty, watch) = (heap.read()?, SyncWatch::start(fixture.group.api(), SET).await?);
     let commit = commit_objects(&fixture, options.objects, 0)?;
     fixture.create_fleet_set(SET, json!({})).await?;
     watch.wait(1, &commit, Instant::now()).await?;
     sleep(SETTLE).await;
-    let name = match options.kubeconfig {
-        Some(_) => "anonymous memory of the agent per object, KiB",
-        None => "anonymous memory of the agent and its simulated cluster per object, KiB",
+    // The simulated cluster is in the agent's process.
+    let simulated_kib = match options.kubeconfig {
+        Some(_) => 0.0,
+        None => {
+            let application = format!("{SET}-{}", cluster_name(0));
+            to_f64(simulated_heap::object_bytes(config_map(0, 0), &application)?) / 1024.0
+        }
     };
-    benchmark.record(name, to_f64(memory()?.saturating_sub(empty)) / f64::from(options.objects));
+    let own_kib =
+        |bytes: u64| to_f64(bytes.saturating_sub(empty)) / 1024.0 / f64::from(options.objects) - simulated_kib;
+    benchmark.record("live heap of the agent per object, KiB", own_kib(heap.read()?));
+    benchmark.record("calculated heap of the simulated cluster subtracted from that, KiB", simulated_kib);
     let idle = IdleUsage::measure(&fixture, &fleet, benchmark).await?;
     let measurement = Measurement::start(&fixture, &fleet).await?;
     for value in 1..=options.commits {
@@ -64,16 +74,18 @@ pub(super) async fn measure(hubs: GroupOptions, options: &ObjectOptions, benchma
         wait_for_quiet(&fixture.group).await?;
     }
     let cost = idle.record_cost(measurement, (&fixture, &fleet), options.commits.into(), benchmark).await?;
+    benchmark.record("live heap of the agent per object after the commits, KiB", own_kib(heap.read()?));
     benchmark.print(format!("one changed object among {}: {cost}", options.objects));
     Ok(())
 }
 
 /// Commits `count` ConfigMaps, of which only the first depends on `value`. Returns the commit ID.
 fn commit_objects(fixture: &LoadFixture, count: u16, value: u16) -> Result<String> {
-    let config_map = |number: u16| {
-        let (name, value) = (format!("load-{number}"), format!("{:x>400}", if number == 0 { value } else { 0 }));
-        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": value}})
-            .to_string()
-    };
-    fixture.commit_text(SET, &(0..count).map(config_map).collect::<Vec<String>>().join("\n---\n"))
+    let manifests = (0..count).map(|number| config_map(number, if number == 0 { value } else { 0 }).to_string());
+    fixture.commit_text(SET, &manifests.collect::<Vec<String>>().join("\n---\n"))
+}
+
+fn config_map(number: u16, value: u16) -> Value {
+    let (name, value) = (format!("load-{number}"), format!("{value:x>400}"));
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"value": value}})
 }
