@@ -6,6 +6,7 @@
 mod embedded;
 mod exec;
 mod kubernetes;
+mod watched;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -407,7 +407,7 @@ impl Reporter {
             // Skip serializing too. With thousands of objects, that would be most of the work of a sync.
             return (None, Some(due));
         }
-        let Ok(content) = serde_json::to_vec(&view.detail()) else { return (None, None) };
+        let Ok(content) = view.detail_json() else { return (None, None) };
         let digest = Digest::of(&content);
         if before == Some(digest) {
             return (None, None);

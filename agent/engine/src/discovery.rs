@@ -7,15 +7,20 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_formats::json;
 pub use windlass_model::manifest::Scope;
-use windlass_model::manifest::{self, ResourceKey};
+use windlass_model::{
+    ids::compare_names,
+    manifest::{self, ResourceKey},
+};
 
 /// An API group and kind, without a version. There is one watch for each.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct GroupKind {
     /// The API group, which is empty for the core group.
     pub group: String,
     pub kind: String,
 }
+
+windlass_model::order_by_names!(GroupKind: group, kind);
 
 impl GroupKind {
     #[must_use]
@@ -27,6 +32,12 @@ impl GroupKind {
     #[must_use]
     pub fn of(key: &ResourceKey) -> Self {
         Self::new(&*key.group, &*key.kind)
+    }
+
+    /// Returns whether a resource is of this group and kind.
+    #[must_use]
+    pub fn is_kind_of(&self, key: &ResourceKey) -> bool {
+        self.kind == key.kind && compare_names(&self.group, &key.group).is_eq()
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod canonical;
 mod compression;
+mod edit;
 mod header;
 mod narrow;
 
@@ -18,8 +19,8 @@ use std::{
 use serde_json::Value;
 
 pub use self::canonical::CanonicalJson;
-use self::header::Header;
 pub(crate) use self::narrow::parse_for_comparison;
+use self::{edit::TextEdit, header::Header};
 use crate::{
     discovery::{GroupKind, Scope},
     metadata::Metadata as _,
@@ -51,7 +52,12 @@ struct PackedObject {
 
 enum Content {
     Plain(Box<str>),
-    Deflated { bytes: Box<[u8]>, text_len: usize },
+    Deflated {
+        bytes: Box<[u8]>,
+        text_len: usize,
+    },
+    /// The text of another object, with a small edit.
+    Edited(Box<(Packed, TextEdit)>),
 }
 
 impl Packed {
@@ -80,13 +86,24 @@ impl Packed {
         WeakPacked(Arc::downgrade(&self.0))
     }
 
-    /// Packs an edited copy of this object. If the edit changed nothing, both share their bytes.
+    /// Returns a number that only this object and its clones have, as long as one of them exists.
+    pub(crate) fn address(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+
+    /// Packs an edited copy of this object. Unless the edit is large, both share the bytes that it did not change.
     pub(crate) fn repack(&self, edited: &Value) -> Self {
-        let text = edited.to_string();
-        if text.len() == self.text_len() && text == self.text() {
-            self.clone()
-        } else {
-            Self::new(Header::of(edited), &text)
+        let (old, new) = (self.text(), edited.to_string());
+        if new == old {
+            return self.clone();
+        }
+        let header = Header::of(edited);
+        match TextEdit::between(&old, &new) {
+            Some(edit) => {
+                let content = Content::Edited(Box::new((self.clone(), edit)));
+                Self(Arc::new(PackedObject { header, content }))
+            }
+            None => Self::new(header, &new),
         }
     }
 
@@ -96,6 +113,7 @@ impl Packed {
         match &self.0.content {
             Content::Plain(text) => Cow::Borrowed(text),
             Content::Deflated { bytes, text_len } => Cow::Owned(compression::inflate(bytes, *text_len)),
+            Content::Edited(edited) => Cow::Owned(edited.1.apply(&edited.0.text())),
         }
     }
 
@@ -105,6 +123,7 @@ impl Packed {
         match &self.0.content {
             Content::Plain(text) => text.len(),
             Content::Deflated { text_len, .. } => *text_len,
+            Content::Edited(edited) => edited.1.new_len(edited.0.text_len()),
         }
     }
 

@@ -1,7 +1,10 @@
 //! The sync state of one Application that must survive a restart, so that hooks and operations do not run twice. It is
 //! kept small and stored as JSON.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
@@ -13,12 +16,14 @@ use windlass_model::{
 };
 use windlass_protocol::message::{BundleRef, Cascade, Operation, OperationReport, SyncResultResource};
 
-use crate::{order::Phase, site::SiteReleases};
+use crate::{order::Phase, scope::SharedKey, site::SiteReleases};
 
 /// The maximum number of per-resource sync results to store. They are written with every resume point.
 pub const RESULTS_KEPT_MAX: usize = 500;
 
 /// The persisted sync state of one Application, from which the agent continues after a restart.
+///
+/// The large lists come first, because the checkpoint does not write the unchanged start of a record again.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResumePoint {
@@ -26,6 +31,11 @@ pub struct ResumePoint {
     pub uid: String,
     /// The resources that this Application applied or tracks. A resource is saved here before it is created.
     pub inventory: Vec<InventoryItem>,
+    /// The per-resource results of the last finished operation, up to [`RESULTS_KEPT_MAX`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub results: Vec<SyncResultResource>,
+    /// The fields that the API server stored differently from the applied manifests.
+    pub baselines: Vec<Baseline>,
     /// The bundle of the last successful full sync.
     pub applied: Option<BundleRef>,
     /// The ID of the last requested operation that was started, so that it is not started again.
@@ -39,11 +49,6 @@ pub struct ResumePoint {
     pub running: Option<RunningPoint>,
     /// The report of the last finished operation.
     pub report: Option<OperationReport>,
-    /// The per-resource results of the last finished operation, up to [`RESULTS_KEPT_MAX`].
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub results: Vec<SyncResultResource>,
-    /// The fields that the API server stored differently from the applied manifests.
-    pub baselines: Vec<Baseline>,
     /// The cascade mode, once the Application is being deleted.
     pub ending: Option<Cascade>,
     /// The current stage of the Application's deletion.
@@ -227,10 +232,10 @@ pub enum DeletionStage {
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct InventoryItem {
-    pub key: ResourceKey,
+    pub key: SharedKey,
     /// The resource's UID, or "" if it has not been created yet.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub uid: String,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    pub uid: Arc<str>,
 }
 
 /// The record of an automatic sync attempt.

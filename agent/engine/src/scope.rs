@@ -3,8 +3,9 @@
 //! handle them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
     fmt,
+    sync::Arc,
 };
 
 use serde_json::Value;
@@ -27,15 +28,20 @@ use crate::{
     prepare,
 };
 
+/// A resource's key, which all maps of one Application share. Two references to the same key compare without reading it.
+pub type SharedKey = Arc<ResourceKey>;
+
 /// One manifest of a bundle, resolved for the destination cluster.
 #[derive(Clone, PartialEq)]
 pub struct ResolvedManifest {
     /// The resource's key. The name is empty for a hook with `generateName`, which gets a name for each run.
-    pub key: ResourceKey,
+    pub key: SharedKey,
     /// The manifest's API version, without the group.
-    pub version: String,
+    pub version: Arc<str>,
     /// The normalized manifest with its final namespace, but without tracking metadata.
     pub manifest: Packed,
+    /// The container images of a workload, for the sync result.
+    pub images: Box<[String]>,
     /// The reason why the manifest must not be applied, such as a project restriction or a missing namespace.
     pub denied: Option<String>,
     /// The project does not permit the object. Nothing that is reported may then depend on its live state.
@@ -55,7 +61,7 @@ impl fmt::Debug for ResolvedManifest {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ResolvedBundle {
     /// The resources that are not hooks.
-    pub items: BTreeMap<ResourceKey, ResolvedManifest>,
+    pub items: BTreeMap<SharedKey, Arc<ResolvedManifest>>,
     /// The hooks and their phases, in the order in which they were rendered.
     pub hooks: Vec<(ResolvedManifest, Vec<Phase>)>,
     /// The manifests that are neither applied nor pruned.
@@ -72,6 +78,13 @@ pub struct ResolvedBundle {
     pub complete: bool,
     /// The project restrictions that the manifests were checked against.
     pub permitted: Permitted,
+}
+
+impl ResolvedBundle {
+    /// Returns the sorted keys of the resources that are not hooks.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &ResourceKey> + Clone {
+        self.items.keys().map(|key| &**key)
+    }
 }
 
 /// The destination and the rules used to resolve a bundle's manifests.
@@ -91,28 +104,39 @@ pub struct ResolveContext<'a> {
 /// Resolves a bundle's manifests for the destination cluster.
 #[must_use]
 pub fn resolve_bundle(manifests: &[Value], place: &ResolveContext<'_>) -> ResolvedBundle {
-    resolve_packed_bundle(&manifests.iter().map(Packed::of).collect::<Vec<_>>(), place, None)
+    resolve_packed_bundle(&manifests.iter().map(Packed::of).collect::<Vec<_>>(), place, None, &Arc::new)
 }
 
 /// Resolves packed manifests like [`resolve_bundle`], parsing only one at a time to limit memory. `earlier` is a bundle
-/// that was resolved for the same `place`. The manifests that both share are not parsed again.
+/// that was resolved for the same `place`. The manifests that both share in memory are not parsed again.
+/// `share` returns the shared copy of a key.
 pub(crate) fn resolve_packed_bundle(
     manifests: &[Packed],
     place: &ResolveContext<'_>,
     earlier: Option<&ResolvedBundle>,
+    share: &dyn Fn(ResourceKey) -> SharedKey,
 ) -> ResolvedBundle {
     let mut placed = ResolvedBundle { complete: true, permitted: place.permitted.clone(), ..ResolvedBundle::default() };
     placed.defines = manifests.iter().filter_map(Packed::defined_kind).cloned().collect();
+    let positions: HashMap<usize, usize> = manifests.iter().map(Packed::address).zip(0..).collect();
+    let position_of = |item: &ResolvedManifest| positions.get(&item.source.as_ref()?.address()).copied();
+    let mut new: Vec<Option<&Packed>> = manifests.iter().map(Some).collect();
     // The CRDs of a bundle decide the scope of its other manifests.
-    let items =
-        earlier.filter(|earlier| earlier.defines == placed.defines).into_iter().flat_map(|it| it.items.values());
-    let known: BTreeMap<_, _> = items.filter_map(|item| Some((identity(item.source.as_ref()?), item))).collect();
-    for manifest in manifests {
-        match known.get(&identity(manifest)).filter(|item| item.source.as_ref() == Some(manifest)) {
-            Some(&item) => {
-                add_resource(&mut placed, ResolvedManifest { source: Some(manifest.clone()), ..item.clone() })
-            }
-            None => add(&mut placed, manifest, place),
+    if let Some(earlier) = earlier.filter(|earlier| earlier.defines == placed.defines) {
+        let reuse = |item: &Arc<ResolvedManifest>| {
+            *new.get_mut(position_of(item)?)? = None;
+            Some((Arc::clone(&item.key), Arc::clone(item)))
+        };
+        placed.items = earlier.items.values().filter_map(reuse).collect();
+    }
+    for (position, manifest) in new.into_iter().enumerate() {
+        let Some(item) = manifest.and_then(|it| resolve_manifest(&mut placed, it, place, share)) else { continue };
+        let Some(repeated) = placed.items.insert(Arc::clone(&item.key), Arc::new(item)) else { continue };
+        let text = format!("Resource {} appeared more than once among application resources.", repeated.key);
+        placed.conditions.push(Condition::new(conditions::REPEATED_RESOURCE_WARNING, text));
+        // The last manifest with a key applies, and that can be a reused one.
+        if position_of(&repeated) > Some(position) {
+            placed.items.insert(Arc::clone(&repeated.key), repeated);
         }
     }
     // A map that is built in one step has full nodes. Single insertions leave up to half of each empty.
@@ -122,10 +146,6 @@ pub(crate) fn resolve_packed_bundle(
     placed.conditions.sort();
     placed.conditions.dedup();
     placed
-}
-
-fn identity(manifest: &Packed) -> (&str, &str, &str) {
-    (manifest.name(), manifest.kind(), manifest.namespace())
 }
 
 /// Returns the key of a HorizontalPodAutoscaler's scale target, or `None` for any other object.
@@ -143,7 +163,13 @@ pub(crate) fn autoscaled(object: &Value) -> Option<ResourceKey> {
     })
 }
 
-fn add(placed: &mut ResolvedBundle, packed: &Packed, place: &ResolveContext<'_>) {
+/// Resolves one manifest, and returns it if it is an ordinary resource. Any other manifest is recorded in `placed`.
+fn resolve_manifest(
+    placed: &mut ResolvedBundle,
+    packed: &Packed,
+    place: &ResolveContext<'_>,
+    share: &dyn Fn(ResourceKey) -> SharedKey,
+) -> Option<ResolvedManifest> {
     let (raw, manifest) = (packed.key(), packed.parse());
     let (_, version) = packed.group_version();
     let role = hook::role(packed);
@@ -154,7 +180,7 @@ fn add(placed: &mut ResolvedBundle, packed: &Packed, place: &ResolveContext<'_>)
         placed.conditions.push(Condition::new(conditions::COMPARISON_ERROR, text.clone()));
         placed.unplaced.get_or_insert(text);
         placed.complete = false;
-        return;
+        return None;
     }
     let kind = GroupKind::of(&raw);
     let defined = placed.defines.get(&kind).copied();
@@ -179,7 +205,7 @@ fn add(placed: &mut ResolvedBundle, packed: &Packed, place: &ResolveContext<'_>)
         let text = format!("Resource {}/{} {} is excluded in the settings", key.group, key.kind, key.name);
         placed.conditions.push(Condition::new(conditions::EXCLUDED_RESOURCE_WARNING, text));
         placed.skipped.push(key);
-        return;
+        return None;
     }
     let warning = duplicate_key_warning(&key, &object);
     let checked = place.permitted.check(&key.group, &key.kind, scope, &key.namespace);
@@ -192,9 +218,10 @@ fn add(placed: &mut ResolvedBundle, packed: &Packed, place: &ResolveContext<'_>)
     let is_forbidden = checked.is_err();
     let denied = objection.or(homeless).or(misshapen).or_else(|| checked.err().map(|denied| denied.to_string()));
     let item = ResolvedManifest {
-        key: key.clone(),
-        version: version.to_owned(),
+        key: share(key.clone()),
+        version: version.into(),
         manifest: packed.repack(&object),
+        images: workload_images(&key, &object),
         source: (denied.is_none() && warning.is_none()).then(|| packed.clone()),
         denied,
         is_forbidden,
@@ -203,15 +230,15 @@ fn add(placed: &mut ResolvedBundle, packed: &Packed, place: &ResolveContext<'_>)
     match role {
         Role::Skipped => placed.skipped.push(key),
         Role::Hook(phases) => placed.hooks.push((item, phases)),
-        Role::Resource => add_resource(placed, item),
+        Role::Resource => return Some(item),
     }
+    None
 }
 
-fn add_resource(placed: &mut ResolvedBundle, item: ResolvedManifest) {
-    if let Some(repeated) = placed.items.insert(item.key.clone(), item) {
-        let text = format!("Resource {} appeared more than once among application resources.", repeated.key);
-        placed.conditions.push(Condition::new(conditions::REPEATED_RESOURCE_WARNING, text));
-    }
+/// Returns the container images of a manifest, if it is in one of the groups that have the common kinds with a Pod spec.
+fn workload_images(key: &ResourceKey, object: &Value) -> Box<[String]> {
+    let is_workload = matches!(key.group.as_str(), "apps" | "batch" | "argoproj.io") || key.kind == "Pod";
+    if is_workload { manifest::images([object]).into() } else { Box::default() }
 }
 
 /// Returns a warning if a list has duplicate merge keys. Merge keys are known only for built-in types, so groups with a
@@ -277,7 +304,8 @@ mod tests {
                 },
             )
         };
-        let denied = |placed: ResolvedBundle| placed.items.into_values().next().unwrap().denied.unwrap_or_default();
+        let denied =
+            |placed: ResolvedBundle| placed.items.into_values().next().unwrap().denied.clone().unwrap_or_default();
         assert!(denied(place_in("")).starts_with("Namespace for x v1, Kind=ConfigMap is missing"));
         assert_eq!(denied(place_in("web")), "");
     }
@@ -370,15 +398,20 @@ mod tests {
                 (manifest["metadata"]["name"], manifest["data"]) = (json!(format!("n{name}")), json!({"a": format!("{value}")}));
                 Packed::of(&manifest)
             };
-            let [first, second] = [0, 1].map(|index| bundles[index].iter().map(manifest).collect::<Vec<_>>());
+            let mut loaded = BTreeMap::new();
+            let mut load = |choice: &(usize, i32, i32)| loaded.entry(*choice).or_insert_with(|| manifest(choice)).clone();
+            let [first, second] = [0, 1].map(|index| bundles[index].iter().map(&mut load).collect::<Vec<Packed>>());
             let permitted = Permitted { namespaces: vec!["dest".to_owned()], ..permitted() };
             let (kinds, customizations) = (&kinds(), &Customizations::default());
             let place = ResolveContext { namespace: "dest", tracking_name: "shop", permitted: &permitted, kinds, customizations };
-            let earlier = resolve_packed_bundle(&first, &place, None);
+            let earlier = resolve_packed_bundle(&first, &place, None, &Arc::new);
             proptest::prop_assert_eq!(
-                resolve_packed_bundle(&second, &place, Some(&earlier)),
-                resolve_packed_bundle(&second, &place, None)
+                resolve_packed_bundle(&second, &place, Some(&earlier), &Arc::new),
+                resolve_packed_bundle(&second, &place, None, &Arc::new)
             );
+            let again = resolve_packed_bundle(&first, &place, Some(&earlier), &Arc::new);
+            let mut reusable = earlier.items.values().zip(again.items.values()).filter(|(item, _)| item.source.is_some());
+            proptest::prop_assert!(reusable.all(|(item, reused)| Arc::ptr_eq(item, reused)));
         }
     }
 

@@ -1,8 +1,9 @@
 //! The status of one Application, from which the short status report and the detailed report for the hub are built.
 
+mod list;
+
 use std::borrow::Cow;
 
-use serde::Serialize;
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, NamespacedName, Ordinal},
@@ -11,6 +12,13 @@ use windlass_model::{
 use windlass_protocol::message::{
     Assignment, AssignmentReceipt, OperationReport, RECEIPT_MESSAGE_MAX, Receipt, ReleaseHealth, SyncResultResource,
 };
+
+use self::list::write_field;
+pub(crate) use self::list::{ListEntry, resource_name, unchanged_message};
+pub use self::list::{ResourceEntry, ResourceList};
+
+/// The expected size of one resource's entry in a detailed report.
+const ENTRY_BYTES: usize = 160;
 
 /// A snapshot of one Application's status. Times come from the caller's clock.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,9 +50,9 @@ pub struct StatusView {
     /// [`crate::Reconciler::acknowledge_report`], oldest first.
     pub ended: Vec<OperationReport>,
     /// The status of every desired or managed resource, sorted by key.
-    pub resources: Vec<ResourceStatus>,
+    pub resources: ResourceList<ResourceStatus>,
     /// The per-resource results of the running or most recent operation.
-    pub sync_result: Vec<SyncResultResource>,
+    pub sync_result: ResourceList<SyncResultResource>,
     /// The Application's warnings and errors, sorted.
     pub conditions: Vec<Condition>,
     /// The container images of the live resources, sorted.
@@ -83,8 +91,8 @@ impl StatusView {
             operation: None,
             is_retrying: false,
             ended: Vec::new(),
-            resources: Vec::new(),
-            sync_result: Vec::new(),
+            resources: ResourceList::default(),
+            sync_result: ResourceList::default(),
             conditions: vec![Condition::new(conditions::COMPARISON_ERROR, reason)],
             images: Vec::new(),
             end: None,
@@ -129,26 +137,24 @@ impl StatusView {
         Receipt::of(receipt, release)
     }
 
-    /// Returns the content of the detailed report: resources, sync results, conditions and images.
-    #[must_use]
-    pub fn detail(&self) -> DetailView<'_> {
-        let Self { resources, sync_result, conditions, images, operation, .. } = self;
-        let sync_started_at = operation.as_ref().map(|operation| operation.started_at.rfc3339()).unwrap_or_default();
-        DetailView { resources, sync_result, sync_started_at, conditions, images }
+    /// Returns the detailed report, which is the JSON of a [`windlass_protocol::message::Detail`].
+    ///
+    /// # Errors
+    /// Returns the error of the serializer.
+    pub fn detail_json(&self) -> serde_json::Result<Vec<u8>> {
+        let mut json = Vec::with_capacity((self.resources.count() + self.sync_result.count()) * ENTRY_BYTES);
+        json.extend_from_slice(br#"{"resources":"#);
+        self.resources.write_json(&mut json)?;
+        json.extend_from_slice(br#","syncResult":"#);
+        self.sync_result.write_json(&mut json)?;
+        if let Some(operation) = &self.operation {
+            write_field(&mut json, r#","syncStartedAt":"#, &operation.started_at.rfc3339())?;
+        }
+        write_field(&mut json, r#","conditions":"#, &self.conditions)?;
+        write_field(&mut json, r#","images":"#, &self.images)?;
+        json.push(b'}');
+        Ok(json)
     }
-}
-
-/// A borrowed view that serializes like [`windlass_protocol::message::Detail`], to avoid copying thousands of resource
-/// entries.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct DetailView<'a> {
-    resources: &'a [ResourceStatus],
-    sync_result: &'a [SyncResultResource],
-    #[serde(skip_serializing_if = "String::is_empty")]
-    sync_started_at: String,
-    conditions: &'a [Condition],
-    images: &'a [String],
 }
 
 /// The number of characters kept from the start of a truncated message, where the resource is named.
@@ -233,24 +239,8 @@ fn shortened(word: &str) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use windlass_model::status::{HOOK_AWAITED, HOOK_STUCK};
-    use windlass_protocol::message::Detail;
 
     use super::*;
-
-    #[test]
-    fn the_detail_view_serializes_like_a_detail() {
-        let detail = Detail {
-            resources: vec![ResourceStatus { name: "a".to_owned(), ..ResourceStatus::default() }],
-            sync_result: vec![SyncResultResource { name: "b".to_owned(), ..SyncResultResource::default() }],
-            sync_started_at: "2026-01-02T03:04:05Z".to_owned(),
-            conditions: vec![Condition::new("SyncError", "c")],
-            images: Some(vec!["d".to_owned()]),
-        };
-        let Detail { resources, sync_result, sync_started_at, conditions, images } = &detail;
-        let (sync_started_at, images) = (sync_started_at.clone(), images.as_deref().unwrap_or_default());
-        let view = DetailView { resources, sync_result, sync_started_at, conditions, images };
-        assert_eq!(serde_json::to_string(&view).unwrap(), serde_json::to_string(&detail).unwrap());
-    }
 
     #[test]
     fn long_messages_keep_their_end() {

@@ -36,9 +36,6 @@ enum StoredDownload {
     V1(Vec<(NamespacedName, String, Vec<Digest>)>),
 }
 
-/// The index of an Application's stored bundle, and the digest of each manifest in it that can be a base.
-type BaseBundle = (Digest, BTreeMap<ResourceKey, Digest>);
-
 /// The key of a record and its new content, or `None` to remove it.
 type RecordWrite = (String, Option<Vec<u8>>);
 
@@ -163,11 +160,18 @@ impl Checkpoint {
     /// # Errors
     /// Fails if a read fails.
     pub(crate) fn offer_bases(&self, blobs: Vec<PlannedBlob>) -> Result<Vec<WantedBlob>, CheckpointError> {
-        let mut bundles: BTreeMap<NamespacedName, Option<BaseBundle>> = BTreeMap::new();
+        let mut keys: BTreeMap<&NamespacedName, BTreeSet<&ResourceKey>> = BTreeMap::new();
+        for blob in &blobs {
+            keys.entry(&blob.application).or_default().extend(blob.resource.iter().map(|resource| &resource.key));
+        }
+        let bases = keys.into_iter().filter_map(|(application, keys)| {
+            let index = self.base_index(application)?;
+            Some((application.clone(), (index, self.base_manifests(index, &keys).unwrap_or_default())))
+        });
+        let bases: BTreeMap<NamespacedName, (Digest, BTreeMap<ResourceKey, Digest>)> = bases.collect();
         let mut wanted = Vec::new();
         for PlannedBlob { digest, application, resource, resume } in blobs {
-            let bundle = bundles.entry(application).or_insert_with_key(|application| self.base_bundle(application));
-            let previous = bundle.as_ref().and_then(|(index, manifests)| match &resource {
+            let previous = bases.get(&application).and_then(|(index, manifests)| match &resource {
                 None => Some(*index),
                 Some(resource) => manifests.get(&resource.key).copied(),
             });
@@ -180,13 +184,21 @@ impl Checkpoint {
         Ok(wanted)
     }
 
-    /// Returns the stored bundle of an Application, if it is readable. Secrets are omitted, because the size of a delta
-    /// would reveal how much of the old value remains.
-    fn base_bundle(&self, application: &NamespacedName) -> Option<BaseBundle> {
+    /// Returns the digest of an Application's stored bundle, if its assignment is readable.
+    fn base_index(&self, application: &NamespacedName) -> Option<Digest> {
         let StoredAssignment::V1 { assignment, .. } = self.read_record(&assignment_key(application)).ok()??;
         // The hub keeps the applied bundle, but not a target that was superseded.
-        let index = assignment.released.or(assignment.target)?.digest;
+        Some(assignment.released.or(assignment.target)?.digest)
+    }
+
+    /// Returns the digests of the manifests with these keys, if the bundle is readable. Secrets are omitted, because the
+    /// size of a delta would reveal how much of the old value remains.
+    fn base_manifests(&self, index: Digest, keys: &BTreeSet<&ResourceKey>) -> Option<BTreeMap<ResourceKey, Digest>> {
+        if keys.is_empty() {
+            return None;
+        }
         let BundleIndex::V1 { resources } = codec::from_bytes(&self.blob(index).ok()??, BLOB_BYTES_MAX).ok()?;
-        Some((index, resources.into_iter().filter(|it| !it.sealed).map(|it| (it.key, it.digest)).collect()))
+        let bases = resources.into_iter().filter(|it| !it.sealed && keys.contains::<ResourceKey>(&it.key));
+        Some(bases.map(|it| (it.key, it.digest)).collect())
     }
 }

@@ -8,7 +8,6 @@ mod logs;
 mod unlabelled;
 
 use std::{
-    collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
@@ -32,7 +31,7 @@ use windlass_model::{
 
 use super::{
     Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ExecRequest, ExecSession, Freshness,
-    LogLines, LogRequest, ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
+    LogLines, LogRequest, ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions, watched::WatchedObjects,
 };
 use crate::clock::Clock;
 
@@ -268,7 +267,8 @@ impl ClusterPort for EmbeddedCluster {
     }
 
     fn watch(&self, resource: &ResourceType, changes: mpsc::Sender<Change>) -> WatchGuard {
-        let watch = Watch { cluster: self.clone(), resource: resource.clone(), changes, known: BTreeMap::new() };
+        let watch =
+            Watch { cluster: self.clone(), resource: resource.clone(), changes, known: WatchedObjects::default() };
         WatchGuard::new(tokio::spawn(watch.run()).abort_handle())
     }
 
@@ -288,7 +288,7 @@ struct Watch {
     cluster: EmbeddedCluster,
     resource: ResourceType,
     changes: mpsc::Sender<Change>,
-    known: BTreeMap<ResourceKey, String>,
+    known: WatchedObjects,
 }
 
 impl Watch {
@@ -334,7 +334,7 @@ impl Watch {
             before.remove(&ResourceKey::of(&object));
             changes.extend(self.filter(LiveChange::Present(object)));
         }
-        for (key, uid) in before {
+        for (key, uid) in before.into_objects(&self.resource) {
             changes.push(Change::Gone { resource: self.resource.clone(), key, uid });
         }
         changes.push(Change::Complete { resource: self.resource.clone() });
@@ -355,15 +355,15 @@ impl Watch {
                     return None;
                 }
                 if manifest::label(&object, OWNER_LABEL).is_some() {
-                    self.known.insert(key, json::text(&object, &["metadata", "uid"]).to_owned());
-                } else {
-                    self.known.remove(&key)?;
+                    self.known.insert(&key, json::text(&object, &["metadata", "uid"]));
+                } else if !self.known.remove(&key) {
+                    return None;
                 }
                 Some(Change::Present { resource, object: Packed::of(&object) })
             }
             LiveChange::Gone { key, uid } => {
-                self.known.remove(&key)?;
-                Some(Change::Gone { resource, key, uid })
+                let was_known = kind_of(&resource).is_kind_of(&key) && self.known.remove(&key);
+                was_known.then_some(Change::Gone { resource, key, uid })
             }
         }
     }

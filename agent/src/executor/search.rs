@@ -151,7 +151,7 @@ async fn find(
             let Some(name) = tracking::tracked_by(object).filter(|name| names.iter().any(|known| known == name)) else {
                 continue;
             };
-            let item = InventoryItem { key: object.key(), uid: tracking::uid(object).to_owned() };
+            let item = InventoryItem { key: object.key().into(), uid: tracking::uid(object).into() };
             found.entry(name.to_owned()).or_default().push(item);
         }
     }

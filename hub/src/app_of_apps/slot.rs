@@ -377,7 +377,7 @@ impl ParentSync {
         let told = self.told.as_ref().and_then(Receipt::assignment);
         let untold = view.receipt(now, None);
         let known = told.and_then(|told| told.detail);
-        let content = serde_json::to_vec(&view.detail()).unwrap_or_default();
+        let content = view.detail_json().unwrap_or_default();
         let digest = Digest::of(&content);
         let ended = view.operation.as_ref().is_some_and(|operation| operation.phase.is_final())
             && told

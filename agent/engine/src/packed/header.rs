@@ -27,7 +27,7 @@ const ANNOTATIONS: usize = 7;
 pub(super) struct Header {
     strings: Box<str>,
     /// The offset at which each string ends.
-    ends: Box<[usize]>,
+    ends: Box<[u32]>,
     finalizers: Box<[Box<str>]>,
     defined_kind: Option<Box<(GroupKind, Scope)>>,
     has_owner_label: bool,
@@ -53,7 +53,8 @@ impl Header {
         let mut end = 0;
         let ends = strings.iter().map(|string| {
             end += string.len();
-            end
+            // The limits of manifests and of the API server are far lower.
+            u32::try_from(end).unwrap_or(u32::MAX)
         });
         Self {
             ends: ends.collect(),
@@ -71,8 +72,9 @@ impl Header {
     }
 
     fn string(&self, index: usize) -> &str {
-        let start = index.checked_sub(1).and_then(|before| self.ends.get(before)).copied().unwrap_or(0);
-        self.ends.get(index).and_then(|end| self.strings.get(start..*end)).unwrap_or_default()
+        let end_of = |index: usize| usize::try_from(*self.ends.get(index)?).ok();
+        let start = index.checked_sub(1).and_then(end_of).unwrap_or(0);
+        end_of(index).and_then(|end| self.strings.get(start..end)).unwrap_or_default()
     }
 }
 

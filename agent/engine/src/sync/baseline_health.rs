@@ -41,7 +41,7 @@ pub(super) fn update(view: View<'_>, record: &mut Record, bundle_without_new_fai
     };
     let good = view.inputs.assignment.last_good.as_ref().map(|bundle| bundle.digest);
     let mut objects = initial_exemptions(view, comparison);
-    let jobs: Vec<ResourceKey> = comparison.placed.items.keys().filter(|key| expires(view, key)).cloned().collect();
+    let jobs: Vec<ResourceKey> = comparison.placed.keys().filter(|key| expires(view, key)).cloned().collect();
     let is_late = record.baseline_health.is_none() && record.has_begun(release);
     if is_late && bundle_without_new_failures != Some(release) {
         // After an agent upgrade or a lost disk, the sync has already started and the earlier health is unknown.
@@ -101,7 +101,7 @@ fn health_without_exempt_resources(
             Some(HealthExemption::While(_)) | None => &mut new,
         };
         if worst.as_ref().is_none_or(|(_, worst)| health.status > worst.status) {
-            *worst = Some((&item.key, health));
+            *worst = Some((&*item.key, health));
         }
     }
     let status = |worst: &Option<(_, Health)>| worst.as_ref().map_or(HealthStatus::Healthy, |(_, it)| it.status);
@@ -228,7 +228,11 @@ fn note_recovery(view: View<'_>, record: &mut Record, release: Digest) {
 fn initial_exemptions(view: View<'_>, comparison: &Comparison) -> Vec<(ResourceKey, HealthExemption)> {
     let there =
         unhealthy(view, comparison).filter(|(item, ..)| matches!(view.cache.find(&item.key), CacheLookup::Live(_)));
-    there.map(|(item, verdict, health)| (item.key.clone(), exemption_for(&item.key, verdict, health.status))).collect()
+    there
+        .map(|(item, verdict, health)| {
+            (ResourceKey::clone(&item.key), exemption_for(&item.key, verdict, health.status))
+        })
+        .collect()
 }
 
 /// Returns the bundle's unhealthy resources, sorted by key. Resources with `ignore-healthcheck` are excluded.
@@ -236,7 +240,7 @@ fn unhealthy<'a>(
     view: View<'a>,
     comparison: &'a Comparison,
 ) -> impl Iterator<Item = (&'a ResolvedManifest, &'a ResourceComparison, Health)> {
-    let known = comparison.items().zip(view.cache.find_all(comparison.placed.items.keys()));
+    let known = comparison.items().zip(view.cache.find_all(comparison.placed.keys()));
     known.filter_map(move |((item, verdict), known)| {
         let health = view.health_of(item, known).filter(|health| health.status != HealthStatus::Healthy)?;
         health::affects_application_health(&item.manifest).then_some((item, verdict, health))

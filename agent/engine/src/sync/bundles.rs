@@ -226,7 +226,8 @@ impl Bundles {
             }
             let Some(Ok(manifests)) = self.manifests.get(&digest) else { continue };
             let earlier = self.replaced.as_ref().or_else(|| self.comparisons.values().next());
-            let resolved = scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed));
+            let share = |key: ResourceKey| cache.share_key(key);
+            let resolved = scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed), &share);
             let customizations = Arc::clone(&environment.customizations);
             let comparison = Comparison::new(resolved, customizations, earlier, cache, &criteria);
             self.comparisons.insert(digest, comparison);
@@ -250,7 +251,7 @@ impl Bundles {
         is_match: &dyn Fn(&ResourceKey) -> bool,
     ) -> Option<bool> {
         if let Some(comparison) = self.comparison(digest) {
-            return Some(comparison.placed.items.keys().any(is_match));
+            return Some(comparison.placed.keys().any(is_match));
         }
         let (keys, kinds) = self.oversized.get(&digest).zip(kinds)?;
         Some(keys.iter().any(|key| {

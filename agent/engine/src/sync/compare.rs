@@ -101,9 +101,16 @@ impl Comparison {
         criteria: &Criteria<'_>,
     ) -> Self {
         let mut postponed = BTreeSet::new();
-        let unsynced = placed.items.iter().filter_map(|(key, item)| {
+        let no_items = BTreeMap::new();
+        let before = lookup_sorted(earlier.map_or(&no_items, |it| &it.placed.items), placed.keys());
+        let items = placed.items.values().zip(before).zip(cache.find_all(placed.keys()));
+        let unsynced = items.filter_map(|((item, before), known)| {
+            let key: &ResourceKey = &item.key;
             let is_autoscaled = placed.autoscaled.contains(key);
-            if earlier.is_some_and(|it| it.has_in_sync(item, is_autoscaled)) && cache.get(key).is_some() {
+            let had_in_sync =
+                |it: &Self| it.placed.autoscaled.contains(key) == is_autoscaled && !it.unsynced.contains_key(key);
+            let is_unchanged = before.is_some_and(|before| Arc::ptr_eq(before, item) || before == item);
+            if is_unchanged && earlier.is_some_and(had_in_sync) && matches!(known, CacheLookup::Live(_)) {
                 return None;
             }
             let verdict = verdict_in_turn(item, is_autoscaled, cache, criteria, &mut postponed);
@@ -111,12 +118,6 @@ impl Comparison {
         });
         let unsynced = unsynced.collect();
         Self { placed, customizations, unsynced, postponed }
-    }
-
-    fn has_in_sync(&self, item: &ResolvedManifest, is_autoscaled: bool) -> bool {
-        self.placed.items.get(&item.key) == Some(item)
-            && self.placed.autoscaled.contains(&item.key) == is_autoscaled
-            && !self.unsynced.contains_key(&item.key)
     }
 
     /// Compares the `changed` resources again. They must include the postponed ones.
@@ -137,14 +138,20 @@ impl Comparison {
         &self.postponed
     }
 
-    pub(super) fn verdicts(&self) -> impl Iterator<Item = (&ResourceKey, &ResourceComparison)> {
-        self.items().map(|(item, verdict)| (&item.key, verdict))
+    /// Returns the resources that are not in sync, sorted by key.
+    pub(super) fn unsynced(&self) -> impl Iterator<Item = (&ResourceKey, &ResourceComparison)> {
+        self.unsynced.iter()
+    }
+
+    /// Returns whether every resource is in sync.
+    pub(super) fn is_synced(&self) -> bool {
+        self.unsynced.is_empty()
     }
 
     /// Returns each manifest with its comparison result.
     pub(super) fn items(&self) -> impl Iterator<Item = (&ResolvedManifest, &ResourceComparison)> {
-        let verdicts = lookup_sorted(&self.unsynced, self.placed.items.keys());
-        self.placed.items.values().zip(verdicts.map(|verdict| verdict.unwrap_or(&SYNCED)))
+        let verdicts = lookup_sorted(&self.unsynced, self.placed.keys());
+        self.placed.items.values().zip(verdicts).map(|(item, verdict)| (&**item, verdict.unwrap_or(&SYNCED)))
     }
 
     pub(super) fn verdict(&self, key: &ResourceKey) -> Option<&ResourceComparison> {
@@ -174,7 +181,7 @@ impl Comparison {
 
     /// Returns whether the bundle contains this key as a resource or a hook.
     pub(super) fn has(&self, key: &ResourceKey) -> bool {
-        self.placed.items.contains_key(key) || self.placed.hooks.iter().any(|(item, _)| item.key == *key)
+        self.placed.items.contains_key(key) || self.placed.hooks.iter().any(|(item, _)| *item.key == *key)
     }
 }
 
@@ -188,7 +195,7 @@ fn verdict_in_turn(
 ) -> ResourceComparison {
     let is_ready = || !criteria.extension.has_postponed();
     is_ready().then(|| verdict(item, is_autoscaled, cache, criteria)).filter(|_| is_ready()).unwrap_or_else(|| {
-        postponed.insert(item.key.clone());
+        postponed.insert(ResourceKey::clone(&item.key));
         let message = "not compared yet, because the project's jqPathExpressions are slow; simplify them";
         ResourceComparison::Unknown(UnknownReason::Postponed, message.to_owned())
     })

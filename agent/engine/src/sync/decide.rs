@@ -5,7 +5,7 @@ mod automatic;
 mod local_hold;
 mod observe_mode;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_formats::time::Millis;
 use windlass_model::{ids::Digest, manifest::ResourceKey, resource::BY_STEP_OPTION, status::Condition};
@@ -30,6 +30,7 @@ use super::{
 use crate::{
     drift::SelfHealBackoff,
     resume::{Cause, RunningPoint, StopReason},
+    scope::SharedKey,
 };
 
 pub(super) use self::local_hold::ON_HOLD;
@@ -39,7 +40,7 @@ pub(super) use self::local_hold::ON_HOLD;
 pub(super) struct Decisions {
     heals: SelfHealBackoff,
     /// The resources that have been in sync with the released bundle. After a failed sync, only these are self-healed.
-    settled: BTreeSet<ResourceKey>,
+    settled: BTreeSet<SharedKey>,
     /// The bundle for which `settled` was computed.
     settled_with: Option<Digest>,
     /// The condition of a safeguard that prevents an automatic sync or its prunes.
@@ -84,14 +85,13 @@ impl Decisions {
         let Some(comparison) = view.bundles.comparison(released.digest) else { return };
         if has_new_bundle || self.settled_with != Some(released.digest) {
             self.settled_with = Some(released.digest);
-            let synced = comparison.verdicts().filter(|(_, verdict)| **verdict == ResourceComparison::Synced);
-            let mut new: BTreeSet<_> =
-                synced.map(|(key, _)| key).filter(|key| !self.settled.contains(*key)).cloned().collect();
+            let synced = comparison.items().filter(|(_, verdict)| **verdict == ResourceComparison::Synced);
+            let mut new: BTreeSet<SharedKey> = synced.map(|(item, _)| Arc::clone(&item.key)).collect();
             self.settled.append(&mut new);
             return;
         }
         let synced = changed.iter().filter(|key| comparison.verdict(key) == Some(&ResourceComparison::Synced));
-        self.settled.extend(synced.cloned());
+        self.settled.extend(synced.filter_map(|key| Some(Arc::clone(&comparison.placed.items.get(key)?.key))));
     }
 }
 
@@ -264,7 +264,7 @@ impl Decider<'_> {
         let is_lost = |(key, verdict): (&ResourceKey, &ResourceComparison)| {
             key.kind == "CustomResourceDefinition" && *verdict == ResourceComparison::Missing && !keys.contains(key)
         };
-        if comparison.verdicts().any(is_lost) && !self.operations.is_in_flight() {
+        if comparison.unsynced().any(is_lost) && !self.operations.is_in_flight() {
             self.operations.cancel(self.record);
         }
     }

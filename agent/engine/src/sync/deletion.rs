@@ -210,7 +210,7 @@ impl Deleter<'_> {
                 self.record.advance_deletion();
                 return None;
             }
-            let forbidden = self.cache.inventory().keys().find_map(|key| self.cache.error(&GroupKind::of(key)));
+            let forbidden = self.cache.inventory_keys().find_map(|key| self.cache.error(&GroupKind::of(key)));
             self.deletion.progress = match forbidden {
                 Some(error) => DeletionProgress::Failing(error.to_owned()),
                 None => DeletionProgress::Done,
@@ -243,8 +243,7 @@ impl Deleter<'_> {
     fn select_resources(&mut self) {
         let missing: Vec<ResourceKey> = self
             .cache
-            .inventory()
-            .keys()
+            .inventory_keys()
             .filter(|key| self.cache.knows(key) && self.cache.get(key).is_none())
             .cloned()
             .collect();

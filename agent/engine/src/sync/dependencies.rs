@@ -18,7 +18,6 @@ use windlass_protocol::{
 };
 
 use super::{
-    compare::ResourceComparison,
     freeze,
     inputs::Inputs,
     placement,
@@ -99,7 +98,7 @@ fn ready_bundle(view: View<'_>, record: &Record) -> Result<Digest, NotReady> {
         || (view.bundles.kept_while_waiting(view.inputs, record).is_some() && release_obstacle(view, record).is_some());
     let comparison = view.bundles.comparison(applied).filter(|it| is_current && it.placed.complete);
     let comparison = comparison.ok_or(NotReady::Unsynced)?;
-    if !comparison.verdicts().all(|(_, verdict)| *verdict == ResourceComparison::Synced) {
+    if !comparison.is_synced() {
         return Err(NotReady::Unsynced);
     }
     match view.health_with(comparison).unwrap_or(HealthStatus::Unknown) {

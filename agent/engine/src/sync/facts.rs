@@ -36,6 +36,10 @@ impl LiveFacts {
             can_be_taken_over: takeover::is_possible(live),
         }
     }
+
+    pub(super) fn has_images(&self) -> bool {
+        !self.images.is_empty()
+    }
 }
 
 /// Returns the sorted images of the objects.

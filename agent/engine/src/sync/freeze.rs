@@ -32,7 +32,7 @@ pub(super) fn blocks_request(inputs: &Inputs, requested: &RequestedOperation) ->
 
 /// Returns why a sync of `bundle` must wait, if it would take over a resource of a frozen Application.
 pub(super) fn takeover_obstacle(view: View<'_>, bundle: Digest) -> Option<String> {
-    view.bundles.comparison(bundle)?.verdicts().find_map(|(key, verdict)| match verdict {
+    view.bundles.comparison(bundle)?.unsynced().find_map(|(key, verdict)| match verdict {
         ResourceComparison::Shared(owner) if view.inputs.rules.frozen_owners.contains(owner) => {
             Some(format!("{key} is part of the frozen Application {owner}; see `windlass freeze list`"))
         }

@@ -21,11 +21,10 @@ pub(super) fn note_epoch(cache: &LiveCache, record: &mut Record, epoch: Epoch) {
     if epoch == Epoch::ZERO || record.epoch == Some(epoch) {
         return;
     }
-    let inventory = cache.inventory();
-    record.save_if(!inventory.is_empty());
+    record.save_if(!cache.inventory().is_empty());
     let record = record.edit_lazily();
     if record.epoch.replace(epoch).is_some() {
-        record.kept_after_restore = inventory.keys().filter(|key| may_own_data(key)).cloned().collect();
+        record.kept_after_restore = cache.inventory_keys().filter(|key| may_own_data(key)).cloned().collect();
     }
 }
 
@@ -43,10 +42,14 @@ pub(super) fn update(view: View<'_>, record: &mut Record) {
     let is_released = |key: &ResourceKey| released.is_some_and(|released| released.has(key));
     record.update(|point| {
         let Some((known, released)) = point.known_to_hub.as_mut().zip(released) else { return false };
+        let desired = || released.placed.keys().filter(|key| may_own_data(key));
+        if known.iter().eq(desired()) {
+            return false;
+        }
         let count = known.len();
         known.retain(|key| view.cache.inventory().contains_key(key) || released.has(key));
         let retained = known.len();
-        known.extend(released.placed.items.keys().filter(|key| may_own_data(key)).cloned());
+        known.extend(desired().cloned());
         retained != count || known.len() != retained
     });
     record.update(|point| {
@@ -55,7 +58,7 @@ pub(super) fn update(view: View<'_>, record: &mut Record) {
         kept.retain(|key| inventory.contains_key(key) && !is_released(key));
         let retained = kept.len();
         if view.inputs.rules.is_withheld {
-            kept.extend(inventory.keys().filter(|key| may_own_data(key) && !is_released(key)).cloned());
+            kept.extend(view.cache.inventory_keys().filter(|key| may_own_data(key) && !is_released(key)).cloned());
         }
         retained != count || kept.len() != retained
     });

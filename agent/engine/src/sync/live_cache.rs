@@ -1,6 +1,9 @@
 //! One Application's cache of live objects, with its inventory and the watch state of each kind.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use windlass_formats::time::Millis;
 use windlass_model::{
@@ -21,17 +24,18 @@ use crate::{
     packed::Packed,
     resume::{Baseline, InventoryItem},
     retries,
+    scope::SharedKey,
     tracking::{self, Owner},
 };
 
 /// The cached live objects, inventory and watch state of one Application.
 #[derive(Debug, Default)]
 pub(super) struct LiveCache {
-    live: BTreeMap<ResourceKey, Live>,
+    live: BTreeMap<SharedKey, Live>,
     kinds: BTreeMap<GroupKind, Watch>,
     /// The UID of each resource that the Application manages. The UID is empty if the resource has not been created
     /// yet.
-    inventory: BTreeMap<ResourceKey, String>,
+    inventory: BTreeMap<SharedKey, Arc<str>>,
     inventory_changed: bool,
     /// A counter that is incremented whenever the set of objects to observe may have changed.
     version: u64,
@@ -75,7 +79,7 @@ pub(super) enum CacheLookup<'a> {
 /// The state of listing and watching one kind.
 #[derive(Debug, Default)]
 struct Watch {
-    requested: BTreeSet<ResourceKey>,
+    requested: BTreeSet<SharedKey>,
     pending: Option<Request>,
     complete: bool,
     error: Option<String>,
@@ -89,13 +93,13 @@ struct Watch {
 #[derive(Debug)]
 struct Request {
     action: ActionId,
-    keys: BTreeSet<ResourceKey>,
+    keys: BTreeSet<SharedKey>,
     /// The keys that changed while the request was in flight, for which its response may be outdated.
     touched: BTreeSet<ResourceKey>,
 }
 
 impl LiveCache {
-    pub(super) fn new(inventory: impl IntoIterator<Item = (ResourceKey, String)>, baselines: Vec<Baseline>) -> Self {
+    pub(super) fn new(inventory: impl IntoIterator<Item = (SharedKey, Arc<str>)>, baselines: Vec<Baseline>) -> Self {
         let baselines = baselines.into_iter().map(|it| (it.key, (it.sent, it.fields))).collect();
         Self { inventory: inventory.into_iter().collect(), baselines, ..Self::default() }
     }
@@ -139,8 +143,20 @@ impl LiveCache {
         self.live.get(key).is_some_and(|live| matches!(live.owner, Owner::Other(_)))
     }
 
-    pub(super) const fn inventory(&self) -> &BTreeMap<ResourceKey, String> {
+    pub(super) const fn inventory(&self) -> &BTreeMap<SharedKey, Arc<str>> {
         &self.inventory
+    }
+
+    /// Returns the sorted keys of the inventory.
+    pub(super) fn inventory_keys(&self) -> impl Iterator<Item = &ResourceKey> + Clone {
+        self.inventory.keys().map(|key| &**key)
+    }
+
+    /// Returns the copy of a key that the cache has, or else a new one.
+    pub(super) fn share_key(&self, key: ResourceKey) -> SharedKey {
+        let managed = self.inventory.get_key_value(&key).map(|(shared, _)| shared);
+        let known = managed.or_else(|| self.watches(&key).find_map(|watch| watch.requested.get(&key))).cloned();
+        known.unwrap_or_else(|| Arc::new(key))
     }
 
     /// Returns a counter that changes whenever the set of objects to observe may have changed.
@@ -156,8 +172,9 @@ impl LiveCache {
     /// Adds resources to the inventory before they are created.
     pub(super) fn intend(&mut self, keys: impl IntoIterator<Item = ResourceKey>) {
         for key in keys {
-            if let std::collections::btree_map::Entry::Vacant(e) = self.inventory.entry(key) {
-                e.insert(String::new());
+            if !self.inventory.contains_key(&key) {
+                let key = self.share_key(key);
+                self.inventory.insert(key, Arc::default());
                 self.version += 1;
                 self.inventory_changed = true;
             }
@@ -170,7 +187,7 @@ impl LiveCache {
 
     /// Returns the live objects that this Application owns, sorted by key.
     pub(super) fn ours(&self) -> impl Iterator<Item = (&ResourceKey, &Live)> {
-        self.live.iter().filter(|(_, live)| live.owner == Owner::Ours)
+        self.live.iter().filter(|(_, live)| live.owner == Owner::Ours).map(|(key, live)| (&**key, live))
     }
 
     /// Returns the keys of this Application's hooks that still have a hook finalizer.
@@ -226,8 +243,7 @@ impl LiveCache {
 
     /// Returns the watch state of the object's kind. This is called very often, so it avoids allocating a lookup key.
     fn watches(&self, key: &ResourceKey) -> impl Iterator<Item = &Watch> {
-        let is_its = |kind: &GroupKind| kind.kind == key.kind && kind.group == key.group;
-        self.kinds.iter().filter(move |(kind, _)| is_its(kind)).map(|(_, watch)| watch)
+        self.kinds.iter().filter(move |(kind, _)| kind.is_kind_of(key)).map(|(_, watch)| watch)
     }
 
     /// Returns whether the kind has been listed successfully.
@@ -252,7 +268,7 @@ impl LiveCache {
     pub(super) fn request(
         &mut self,
         kind: &GroupKind,
-        keys: &BTreeSet<ResourceKey>,
+        keys: &BTreeSet<SharedKey>,
         action: ActionId,
         now: Millis,
     ) -> Option<Vec<ResourceKey>> {
@@ -268,8 +284,8 @@ impl LiveCache {
         if watch.pending.is_some() || now < watch.retry_at {
             return None;
         }
-        watch.pending = Some(Request { action, keys: keys.iter().cloned().collect(), touched: BTreeSet::new() });
-        Some(keys.iter().cloned().collect())
+        watch.pending = Some(Request { action, keys: keys.clone(), touched: BTreeSet::new() });
+        Some(owned_keys(keys).collect())
     }
 
     /// Returns whether a kind that is or was needed is recorded as not served.
@@ -337,11 +353,12 @@ impl LiveCache {
         let lost: Vec<ResourceKey> = self
             .live
             .keys()
-            .chain(self.inventory.keys())
-            .filter(|key| GroupKind::of(key) == *kind && !present.contains(*key) && !request.touched.contains(*key))
+            .map(|key| &**key)
+            .chain(self.inventory_keys())
+            .filter(|key| kind.is_kind_of(key) && !present.contains(*key) && !request.touched.contains(*key))
             .cloned()
             .collect();
-        self.changed.extend(self.kinds.get(kind).into_iter().flat_map(|watch| watch.requested.iter().cloned()));
+        self.changed.extend(self.kinds.get(kind).into_iter().flat_map(|watch| owned_keys(&watch.requested)));
         for key in lost {
             self.remove(&key, context);
         }
@@ -358,21 +375,21 @@ impl LiveCache {
         }
         self.version += 1;
         // Mark the requested objects as changed, so that their status shows the error.
-        self.changed.extend(watch.pending.take().into_iter().flat_map(|request| request.keys));
+        self.changed.extend(watch.pending.take().iter().flat_map(|request| owned_keys(&request.keys)));
         watch.error = Some(message);
         watch.retry_at = now.plus(retries::LIST.delay(watch.attempts));
         watch.attempts = watch.attempts.saturating_add(1);
-        self.changed.extend(self.live.keys().filter(|key| GroupKind::of(key) == *kind).cloned());
+        self.changed.extend(owned_keys(self.live.keys().filter(|key| kind.is_kind_of(key))));
     }
 
     /// Records that the API server does not serve a kind, so that its objects are absent.
-    pub(super) fn absent(&mut self, kind: &GroupKind, keys: &BTreeSet<ResourceKey>, context: &AssessmentContext<'_>) {
+    pub(super) fn absent(&mut self, kind: &GroupKind, keys: &BTreeSet<SharedKey>, context: &AssessmentContext<'_>) {
         let watch = self.kinds.entry(kind.clone()).or_default();
         if watch.nonexistent && keys.is_subset(&watch.requested) {
             return;
         }
         *watch = Watch { requested: keys.clone(), complete: true, nonexistent: true, ..Watch::default() };
-        self.changed.extend(keys.iter().cloned());
+        self.changed.extend(owned_keys(keys));
         for key in keys {
             self.remove(key, context);
         }
@@ -391,18 +408,19 @@ impl LiveCache {
             return;
         }
         self.gone.remove(&key);
-        let known_uid = self.inventory.get(&key).map(String::as_str);
+        let known_uid = self.inventory.get(&key).map(|uid| &**uid);
         let owner = tracking::owner(&object, context.tracking_name, known_uid);
         let parsed = object.parse();
         let (health, facts) = (health::assess(&parsed, context.extension), LiveFacts::of(&parsed));
         let ready = health.as_ref().is_some_and(|(health, _)| health.status == HealthStatus::Healthy);
         let was_ready = ready || self.live.get(&key).is_some_and(|known| known.was_ready);
+        let shared = self.share_key(key.clone());
         match &owner {
             Owner::Ours => {
-                let uid = tracking::uid(&object).to_owned();
-                if self.inventory.get(&key) != Some(&uid) {
+                let uid = tracking::uid(&object);
+                if self.inventory.get(&key).is_none_or(|known| **known != *uid) {
                     // A new inventory key changes the set of objects to observe.
-                    self.version += u64::from(self.inventory.insert(key.clone(), uid).is_none());
+                    self.version += u64::from(self.inventory.insert(Arc::clone(&shared), uid.into()).is_none());
                     self.inventory_changed = true;
                 }
             }
@@ -411,11 +429,11 @@ impl LiveCache {
         }
         self.changed.insert(key.clone());
         if owner == Owner::Ours && hook::has_hook_finalizer(&object) {
-            self.held.insert(key.clone());
+            self.held.insert(key);
         } else {
             self.held.remove(&key);
         }
-        self.live.insert(key, Live { object, facts, health, owner, was_ready });
+        self.live.insert(shared, Live { object, facts, health, owner, was_ready });
     }
 
     /// Assesses the health of all cached objects again, after the health checks have changed.
@@ -449,7 +467,7 @@ impl LiveCache {
         if !context.planned.intends(key) {
             self.drop_from_inventory(key);
         } else if let Some(uid) = self.inventory.get_mut(key) {
-            uid.clear();
+            *uid = Arc::default();
         }
     }
 
@@ -486,6 +504,10 @@ pub(super) trait PlannedWrites {
     /// Returns whether a task will create this resource, which keeps it in the inventory although it does not exist
     /// yet.
     fn intends(&self, key: &ResourceKey) -> bool;
+}
+
+fn owned_keys<'a>(keys: impl IntoIterator<Item = &'a SharedKey>) -> impl Iterator<Item = ResourceKey> {
+    keys.into_iter().map(|key| ResourceKey::clone(key))
 }
 
 /// Returns whether `object` is an older version of `known`. A `resourceVersion` that is not a number is treated as

@@ -96,13 +96,16 @@ pub(super) fn collect(view: View<'_>) -> BTreeMap<ResourceKey, ManagedObject> {
         let modified = !matches!(verdict, None | Some(ResourceComparison::Synced | ResourceComparison::Unknown(..)));
         let tracking_name = Some(view.inputs.assignment.tracking_name.clone());
         let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name };
-        all.insert(key.clone(), managed_one(view, key, item.version.clone(), Some(target), modified, false));
+        all.insert(
+            ResourceKey::clone(key),
+            managed_one(view, key, item.version.to_string(), Some(target), modified, false),
+        );
     }
     for (item, phases) in comparison.into_iter().flat_map(|comparison| &comparison.placed.hooks) {
         if !item.key.name.is_empty() && phases.iter().any(|phase| phase.is_of_sync()) {
             let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name: None };
-            let one = managed_one(view, &item.key, item.version.clone(), Some(target), false, true);
-            all.entry(item.key.clone()).or_insert(one);
+            let one = managed_one(view, &item.key, item.version.to_string(), Some(target), false, true);
+            all.entry(ResourceKey::clone(&item.key)).or_insert(one);
         }
     }
     if comparison.is_some_and(|comparison| namespace::differs(view, comparison)) {

@@ -26,7 +26,7 @@ use crate::{
     metadata::Metadata as _,
     order::Phase,
     retries,
-    scope::ResolvedManifest,
+    scope::{ResolvedManifest, SharedKey},
 };
 
 /// The hooks whose live objects are needed.
@@ -58,7 +58,8 @@ pub(super) struct NeededObjects(BTreeMap<GroupKind, NeededKind>);
 struct NeededKind {
     /// The API version of the last manifest of this kind, if there is one.
     version: Option<String>,
-    keys: BTreeSet<ResourceKey>,
+    /// The keys, in any order and with repetitions.
+    keys: Vec<SharedKey>,
 }
 
 impl NeededObjects {
@@ -67,43 +68,38 @@ impl NeededObjects {
     pub(super) fn collect<'a>(
         view: View<'_>,
         hooks: DueHooks,
-        tasks: impl Iterator<Item = (&'a ResourceKey, &'a str)>,
+        tasks: impl Iterator<Item = (&'a SharedKey, &'a str)>,
     ) -> Self {
         let mut needed = Self::default();
-        for key in view.cache.inventory().keys() {
-            needed.add(key, "");
-        }
+        needed.add(view.cache.inventory().keys().map(|key| (key, "")));
         for comparison in view.bundles.comparisons() {
-            for (key, manifest) in &comparison.placed.items {
-                needed.add(key, &manifest.version);
-            }
-            for hook in hooks.select(comparison) {
-                needed.add(&hook.key, &hook.version);
-            }
+            let manifests = comparison.placed.items.values().map(|item| &**item).chain(hooks.select(comparison));
+            needed.add(manifests.map(|manifest| (&manifest.key, &*manifest.version)));
         }
-        for (key, version) in tasks {
-            needed.add(key, version);
-        }
-        if let Some(key) = namespace_to_create(view.inputs) {
-            needed.add(&key, "v1");
-        }
+        needed.add(tasks);
+        let namespace = namespace_to_create(view.inputs).map(Arc::new);
+        needed.add(namespace.iter().map(|key| (key, "v1")));
         needed
     }
 
-    fn add(&mut self, key: &ResourceKey, version: &str) {
-        let kind = self.0.entry(GroupKind::of(key)).or_default();
-        if !version.is_empty() && kind.version.as_deref() != Some(version) {
-            kind.version = Some(version.to_owned());
-        }
-        // Most keys are added several times.
-        if !kind.keys.contains(key) {
-            kind.keys.insert(key.clone());
+    /// Adds objects with their API versions, of which an empty one is unknown.
+    fn add<'a>(&mut self, objects: impl Iterator<Item = (&'a SharedKey, &'a str)>) {
+        let mut objects = objects.peekable();
+        // Objects of one kind usually follow each other.
+        while let Some(kind) = objects.peek().map(|(key, _)| GroupKind::of(key)) {
+            let needed = self.0.entry(kind.clone()).or_default();
+            while let Some((key, version)) = objects.next_if(|(key, _)| kind.is_kind_of(key)) {
+                if !version.is_empty() && needed.version.as_deref() != Some(version) {
+                    needed.version = Some(version.to_owned());
+                }
+                needed.keys.push(Arc::clone(key));
+            }
         }
     }
 
     /// Returns whether every needed object of a kind exists and has the owner label.
     pub(super) fn are_labelled(&self, kind: &GroupKind, cache: &LiveCache) -> bool {
-        let is_labelled = |key| cache.object(key).is_some_and(|live| live.owner_label().is_some());
+        let is_labelled = |key: &SharedKey| cache.object(key).is_some_and(|live| live.owner_label().is_some());
         self.0.get(kind).is_none_or(|needed| needed.keys.iter().all(is_labelled))
     }
 }
@@ -225,6 +221,7 @@ impl Observer {
         let Some(kinds) = &self.kinds else { return Scan::Complete { has_new_absent_kind } };
         self.retry_at = None;
         for (kind, NeededKind { version, keys }) in needed.0 {
+            let keys: BTreeSet<SharedKey> = keys.into_iter().collect();
             if kinds.is_absent(&kind) {
                 has_new_absent_kind |= !cache.knows_kind(&kind);
                 cache.absent(&kind, &keys, context);
@@ -268,8 +265,8 @@ impl Observer {
 /// the sync.
 pub(super) fn is_ready(view: View<'_>, record: &Record, digest: Digest) -> bool {
     let Some(comparison) = view.bundles.comparison(digest) else { return false };
-    are_read(view.cache, comparison.placed.items.keys())
-        && are_read(view.cache, view.cache.inventory().keys())
+    are_read(view.cache, comparison.placed.keys())
+        && are_read(view.cache, view.cache.inventory_keys())
         && DueHooks::of(record).select(comparison).all(|hook| is_read(view.cache, &hook.key))
         && namespace_to_create(view.inputs).is_none_or(|key| is_read(view.cache, &key))
 }

@@ -59,6 +59,8 @@ use crate::{
     action::Action,
     packed::Packed,
     resume::{Cause, RESULTS_KEPT_MAX, ResumePoint, RunningPoint, StopReason},
+    scope::SharedKey,
+    status::ListEntry,
 };
 
 pub(super) use self::succession::{Successor, SupersedePolicy};
@@ -78,7 +80,7 @@ pub(super) struct Operations {
     /// The result of the last sync that a user at the site requested.
     site_sync: Option<OperationReport>,
     /// The per-resource results of the last finished operation.
-    results: Vec<SyncResultResource>,
+    results: Vec<ListEntry<SyncResultResource>>,
     /// The attempt count and next retry time for each hook whose finalizer could not be removed.
     finalizer_retries: BTreeMap<ResourceKey, (u32, Millis)>,
     /// The applied manifests and their results, while their baselines wait for a jq result.
@@ -150,7 +152,7 @@ impl Operations {
             began_at: None,
             unreported: rollback.into_iter().cloned().collect(),
             site_sync: None,
-            results,
+            results: results.into_iter().map(ListEntry::full).collect(),
             finalizer_retries: BTreeMap::new(),
             postponed_baselines: BTreeMap::new(),
         }
@@ -193,7 +195,7 @@ impl Operations {
     }
 
     /// Returns the key and the API version of each task's object.
-    pub(super) fn task_objects(&self) -> impl Iterator<Item = (&ResourceKey, &str)> {
+    pub(super) fn task_objects(&self) -> impl Iterator<Item = (&SharedKey, &str)> {
         self.tasks().iter().map(|task| (&task.key, &*task.version))
     }
 
@@ -201,7 +203,7 @@ impl Operations {
     pub(super) fn is_recreating_hook(&self, key: &ResourceKey) -> bool {
         self.tasks()
             .iter()
-            .any(|task| task.is_hook() && task.key == *key && matches!(task.state, TaskState::InFlight(_)))
+            .any(|task| task.is_hook() && *task.key == *key && matches!(task.state, TaskState::InFlight(_)))
     }
 
     /// Returns the running operation's message.
@@ -249,7 +251,7 @@ impl Operations {
     }
 
     /// Returns the per-resource results of the reported operation, or else of the last finished one.
-    pub(super) fn current_results(&self, record: &Record) -> Vec<SyncResultResource> {
+    pub(super) fn current_results(&self, record: &Record) -> Vec<ListEntry<SyncResultResource>> {
         if reported_operation(record).is_some() && !self.tasks().is_empty() {
             self.tasks().iter().map(Task::result).collect()
         } else {
@@ -259,7 +261,7 @@ impl Operations {
 
     /// Returns the results that a resume point stores.
     pub(super) fn saved_results(&self) -> Vec<SyncResultResource> {
-        self.results.iter().take(RESULTS_KEPT_MAX).cloned().collect()
+        self.results.iter().take(RESULTS_KEPT_MAX).map(ListEntry::expand).collect()
     }
 
     /// Returns the requested operations that have finished since the last acknowledged report.
@@ -282,7 +284,7 @@ impl Operations {
 
     /// Stores the per-resource results of the operation for the status report.
     fn note_results(&mut self, operation: &Operation) {
-        self.results = operation.tasks().iter().map(Task::result).collect::<Vec<SyncResultResource>>();
+        self.results = operation.tasks().iter().map(Task::result).collect();
     }
 }
 
@@ -290,7 +292,7 @@ impl PlannedWrites for Operations {
     fn intends(&self, key: &ResourceKey) -> bool {
         self.tasks()
             .iter()
-            .any(|task| task.key == *key && !task.is_prune() && !matches!(task.work, TaskWork::Namespace(_)))
+            .any(|task| *task.key == *key && !task.is_prune() && !matches!(task.work, TaskWork::Namespace(_)))
     }
 }
 

@@ -12,6 +12,7 @@ use crate::{
     options::SyncOptions,
     prune::{self, DeletionPermission},
     resume::Cause,
+    status::ListEntry,
     tracking,
 };
 
@@ -34,8 +35,9 @@ pub(super) fn update(view: View<'_>, record: &mut Record) {
 }
 
 /// Corrects the results that announce a prune which has been dropped since.
-pub(super) fn mark_cancelled(view: View<'_>, record: &Record, results: &mut [SyncResultResource]) {
-    for result in results.iter_mut().filter(|result| result.skip_reason == Some(PruneSkipReason::Postponed)) {
+pub(super) fn mark_cancelled(view: View<'_>, record: &Record, results: &mut [ListEntry<SyncResultResource>]) {
+    let results = results.iter_mut().filter_map(ListEntry::as_full_mut);
+    for result in results.filter(|result| result.skip_reason == Some(PruneSkipReason::Postponed)) {
         let (group, kind) = (result.group.clone(), result.kind.clone());
         let key = ResourceKey { group, kind, namespace: result.namespace.clone(), name: result.name.clone() };
         let is_kept = view.cache.get(&key).is_some_and(|live| !tracking::is_terminating(&live.object));

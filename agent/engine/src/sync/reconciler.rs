@@ -273,7 +273,7 @@ impl Reconciler {
             self.cache.retain(|key| {
                 key.kind == "Namespace"
                     || self.bundles.comparisons().any(|comparison| comparison.desires(key))
-                    || self.operations.task_objects().any(|(planned, _)| planned == key)
+                    || self.operations.task_objects().any(|(planned, _)| **planned == *key)
             });
         }
         self.decisions.note_settled(view_of!(self), &changed, has_new_bundle);

@@ -1,6 +1,6 @@
 //! Builds an Application's status: per-resource results, overall sync and health, conditions and messages.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_model::{
     manifest::ResourceKey,
@@ -17,7 +17,7 @@ use super::{
     deletion::Deletion,
     facts,
     health_history::HealthHistory,
-    live_cache::Live,
+    live_cache::CacheLookup,
     lost_takeovers, namespace,
     operation::{self, Operations},
     placement,
@@ -33,12 +33,16 @@ use crate::{
     hook::{self, Role},
     metadata::Metadata as _,
     order, prune,
-    status::{DeletionProgress, StatusView},
+    scope::ResolvedManifest,
+    status::{DeletionProgress, ListEntry, ResourceEntry as _, ResourceList, StatusView},
     tracking,
 };
 
 const UNMANAGED_SECRET: &str = "the Secret exists in the cluster, but this Application does not manage it yet, so it \
      is reported as different";
+
+/// An entry of `status.resources`, with the key by which it is sorted.
+type KeyedLine<'k> = (&'k ResourceKey, ListEntry<ResourceStatus>);
 
 /// The parts from which a status is built. All are only read.
 pub(super) struct Reporter<'a> {
@@ -60,7 +64,9 @@ impl Reporter<'_> {
         let mut results = self.operations.current_results(self.record);
         super::postponed::mark_cancelled(self.view, self.record, &mut results);
         let resources = comparison.map(|comparison| self.resources(comparison, &results)).unwrap_or_default();
-        let sync = comparison.map_or(SyncStatus::Unknown, |comparison| self.sync_status(comparison, &resources));
+        // The other resources are in sync, and have no health and no message.
+        let notable: Vec<&ResourceStatus> = resources.iter().filter_map(ListEntry::as_full).collect();
+        let sync = comparison.map_or(SyncStatus::Unknown, |comparison| self.sync_status(comparison, &notable));
         let current = self.view.health();
         let health = current.unwrap_or(HealthStatus::Unknown);
         let mut conditions = self.conditions(comparison);
@@ -81,15 +87,15 @@ impl Reporter<'_> {
             sync,
             health,
             worst_health: self.history.worst_with(health),
-            message: self.message(comparison, &resources, &conditions, health),
+            message: self.message(comparison, &notable, &conditions, health),
             release: self.history.release_health(self.view, self.record),
             operation: self.site.report(self.record).or_else(|| self.operation_report()),
             is_retrying: self.operations.is_retrying(self.record),
             ended: self.operations.unreported().to_vec(),
-            resources,
-            sync_result: results,
+            resources: ResourceList::new(resources),
+            sync_result: ResourceList::new(results),
             conditions,
-            images: facts::images(self.permitted_objects().map(|(_, live)| &live.facts)),
+            images: self.images(),
             end: self.deletion.map(|deletion| match deletion.progress() {
                 DeletionProgress::Pending(_) | DeletionProgress::Failing(_)
                     if self.view.inputs.rules.skip_reconcile =>
@@ -128,50 +134,86 @@ impl Reporter<'_> {
         self.operations.report(self.view.inputs, self.record, self.schedule)
     }
 
-    /// Returns the managed objects that the project permits.
-    fn permitted_objects(&self) -> impl Iterator<Item = (&ResourceKey, &Live)> {
-        self.view.cache.ours().filter(|(key, _)| self.view.inputs.assignment.policy.permitted.check_key(key).is_ok())
+    /// Returns the images of the managed objects that the project permits.
+    fn images(&self) -> Vec<String> {
+        let permitted = &self.view.inputs.assignment.policy.permitted;
+        let workloads =
+            self.view.cache.ours().filter(|(key, live)| live.facts.has_images() && permitted.check_key(key).is_ok());
+        facts::images(workloads.map(|(_, live)| &live.facts))
     }
 
-    fn resources(&self, comparison: &Comparison, results: &[SyncResultResource]) -> Vec<ResourceStatus> {
-        let failed = by_key(results.iter().filter(|result| result.status == "SyncFailed"));
-        let mut lines = Vec::with_capacity(comparison.placed.items.len());
-        let known = self.view.cache.find_all(comparison.placed.items.keys());
-        for ((item, verdict), known) in comparison.items().zip(known) {
-            let key = &item.key;
-            let status = match verdict {
-                ResourceComparison::Synced => SyncStatus::Synced,
-                ResourceComparison::Missing | ResourceComparison::Different(_) | ResourceComparison::Shared(_) => {
-                    SyncStatus::OutOfSync
-                }
-                ResourceComparison::Unknown(..) => SyncStatus::Unknown,
-            };
-            let message = match (failed.get(&key_parts(key)), verdict) {
-                (Some(result), _) => result.message.clone(),
-                (None, _) if item.is_forbidden => item.denied.clone().unwrap_or_default(),
-                // The differing keys would confirm a guess at the values.
-                (None, ResourceComparison::Different(_)) if self.is_unmanaged_secret(key) => {
-                    UNMANAGED_SECRET.to_owned()
-                }
-                (None, ResourceComparison::Different(difference)) => format!("differs: {}", difference.describe()),
-                (None, ResourceComparison::Shared(other)) => format!("part of application {other}"),
-                (None, ResourceComparison::Unknown(_, reason)) => reason.clone(),
-                (None, ResourceComparison::Synced | ResourceComparison::Missing) => String::new(),
-            };
-            let mut line = line(key, &item.version, status, message);
-            line.health = self.view.health_of(item, known);
-            line.was_unhealthy = line
-                .health
-                .as_ref()
-                .is_some_and(|health| baseline_health::was_unhealthy(self.record, key, health.status));
-            line.origin = lost_takeovers::origin(self.record, key);
-            line.sync_wave = order::wave(&item.manifest);
-            lines.push(line);
+    fn resources(
+        &self,
+        comparison: &Comparison,
+        results: &[ListEntry<SyncResultResource>],
+    ) -> Vec<ListEntry<ResourceStatus>> {
+        let failed = results.iter().filter_map(ListEntry::as_full).filter(|result| result.status == "SyncFailed");
+        let failed: BTreeMap<ResourceKey, &str> = failed.map(|it| (it.resource_key(), it.message.as_str())).collect();
+        let namespace_key = namespace::key(&self.view.inputs.assignment.namespace);
+        let mut lines: Vec<KeyedLine<'_>> = Vec::with_capacity(comparison.placed.items.len());
+        for ((item, verdict), known) in comparison.items().zip(self.view.cache.find_all(comparison.placed.keys())) {
+            lines.push((&*item.key, self.desired_line(item, verdict, known, failed.get(&*item.key).copied())));
         }
-        // There are usually no extra resources, so avoid indexing thousands of results.
-        let mut extra = self.view.cache.owned_outside_bundle(comparison).peekable();
-        let messages = if extra.peek().is_some() { by_key(results.iter()) } else { BTreeMap::new() };
-        for (key, live) in extra {
+        for (key, extra) in self.extra_lines(comparison, results) {
+            lines.push((key, ListEntry::full(extra)));
+        }
+        if namespace::differs(self.view, comparison) {
+            let message = "differs from managedNamespaceMetadata".to_owned();
+            lines.push((&namespace_key, ListEntry::full(line(&namespace_key, "v1", SyncStatus::OutOfSync, message))));
+        }
+        self.mark_pending_rollback(&mut lines);
+        if lines.len() > comparison.placed.items.len() {
+            lines.sort_by_key(|(key, _)| *key);
+        }
+        lines.into_iter().map(|(_, line)| line).collect()
+    }
+
+    /// Returns the status of a resource of the bundle. `failure` is the error of its last sync.
+    fn desired_line(
+        &self,
+        item: &ResolvedManifest,
+        verdict: &ResourceComparison,
+        known: CacheLookup<'_>,
+        failure: Option<&str>,
+    ) -> ListEntry<ResourceStatus> {
+        let key: &ResourceKey = &item.key;
+        let status = match verdict {
+            ResourceComparison::Synced => SyncStatus::Synced,
+            ResourceComparison::Missing | ResourceComparison::Different(_) | ResourceComparison::Shared(_) => {
+                SyncStatus::OutOfSync
+            }
+            ResourceComparison::Unknown(..) => SyncStatus::Unknown,
+        };
+        let message = match (failure, verdict) {
+            (Some(failure), _) => failure.to_owned(),
+            (None, _) if item.is_forbidden => item.denied.clone().unwrap_or_default(),
+            // The differing keys would confirm a guess at the values.
+            (None, ResourceComparison::Different(_)) if self.is_unmanaged_secret(key) => UNMANAGED_SECRET.to_owned(),
+            (None, ResourceComparison::Different(difference)) => format!("differs: {}", difference.describe()),
+            (None, ResourceComparison::Shared(other)) => format!("part of application {other}"),
+            (None, ResourceComparison::Unknown(_, reason)) => reason.clone(),
+            (None, ResourceComparison::Synced | ResourceComparison::Missing) => String::new(),
+        };
+        let health = self.view.health_of(item, known);
+        let (origin, sync_wave) = (lost_takeovers::origin(self.record, key), order::wave(&item.manifest));
+        if status == SyncStatus::Synced && message.is_empty() && health.is_none() && origin.is_none() && sync_wave == 0
+        {
+            return ListEntry::Unchanged { key: Arc::clone(&item.key), version: Arc::clone(&item.version) };
+        }
+        let was_unhealthy =
+            health.as_ref().is_some_and(|health| baseline_health::was_unhealthy(self.record, key, health.status));
+        let line = line(key, &item.version, status, message);
+        ListEntry::full(ResourceStatus { health, was_unhealthy, origin, sync_wave, ..line })
+    }
+
+    /// Returns the statuses of the hooks and of the resources to prune, with the messages of their last sync.
+    fn extra_lines<'k>(
+        &'k self,
+        comparison: &'k Comparison,
+        results: &[ListEntry<SyncResultResource>],
+    ) -> BTreeMap<&'k ResourceKey, ResourceStatus> {
+        let mut lines: BTreeMap<&ResourceKey, ResourceStatus> = BTreeMap::new();
+        for (key, live) in self.view.cache.owned_outside_bundle(comparison) {
             if comparison.placed.skipped.contains(key) || comparison.excludes(key) {
                 continue;
             }
@@ -181,29 +223,29 @@ impl Reporter<'_> {
                 continue;
             }
             let (_, version) = live.object.group_version();
-            let message = messages.get(&key_parts(key)).map(|result| result.message.clone()).unwrap_or_default();
             let status = if is_hook { SyncStatus::Synced } else { SyncStatus::OutOfSync };
-            let mut line = line(key, version, status, message);
+            let mut line = line(key, version, status, String::new());
             let health = live.health.as_ref().filter(|_| !self.operations.is_recreating_hook(key));
             line.health = health.map(|(health, _)| self.view.pods.with_cause(key, health.clone()));
             line.sync_wave = order::wave(&live.object);
             line.origin = lost_takeovers::origin(self.record, key).filter(|_| !is_hook);
             line.hook = is_hook;
             line.requires_pruning = !is_hook;
-            lines.push(line);
+            lines.insert(key, line);
         }
-        if namespace::differs(self.view, comparison) {
-            let key = namespace::key(&self.view.inputs.assignment.namespace);
-            let message = "differs from managedNamespaceMetadata".to_owned();
-            lines.push(line(&key, "v1", SyncStatus::OutOfSync, message));
+        if lines.is_empty() {
+            return lines;
         }
-        self.mark_pending_rollback(&mut lines);
-        lines.sort_by(|left, right| line_key(left).cmp(&line_key(right)));
+        for result in results {
+            if let Some(line) = lines.get_mut::<ResourceKey>(&result.key()) {
+                line.message = result.expand().message;
+            }
+        }
         lines
     }
 
     /// Marks the resources as OutOfSync that match the latest commit only because its rollback has not changed them yet.
-    fn mark_pending_rollback(&self, lines: &mut [ResourceStatus]) {
+    fn mark_pending_rollback(&self, lines: &mut [KeyedLine<'_>]) {
         let inputs = self.view.inputs;
         let released = inputs.assignment.released.as_ref().filter(|released| {
             rollback::digest(inputs.assignment.target.as_ref()) != Some(released.digest)
@@ -214,13 +256,14 @@ impl Reporter<'_> {
         else {
             return;
         };
-        for line in lines.iter_mut().filter(|line| line.status == SyncStatus::Synced && !line.hook) {
-            let key = line.key();
-            if matches!(restored.verdict(&key), Some(ResourceComparison::Different(_)))
-                || (!restored.desires(&key) && rollback::undoes(self.view, self.record, released.digest, &key))
+        for (key, line) in lines {
+            let is_synced = line.as_full().is_none_or(|line| line.status == SyncStatus::Synced && !line.hook);
+            if is_synced
+                && (matches!(restored.verdict(key), Some(ResourceComparison::Different(_)))
+                    || (!restored.desires(key) && rollback::undoes(self.view, self.record, released.digest, key)))
             {
-                line.status = SyncStatus::OutOfSync;
-                line.message = format!("not rolled back to revision {} yet", released.revision);
+                let message = format!("not rolled back to revision {} yet", released.revision);
+                *line = ListEntry::full(ResourceStatus { status: SyncStatus::OutOfSync, message, ..line.expand() });
             }
         }
     }
@@ -229,7 +272,7 @@ impl Reporter<'_> {
         secrets::is_secret_key(key) && self.view.cache.get(key).is_some_and(|live| live.owner != tracking::Owner::Ours)
     }
 
-    fn sync_status(&self, comparison: &Comparison, resources: &[ResourceStatus]) -> SyncStatus {
+    fn sync_status(&self, comparison: &Comparison, resources: &[&ResourceStatus]) -> SyncStatus {
         if !comparison.is_known() || !comparison.placed.complete {
             return SyncStatus::Unknown;
         }
@@ -267,7 +310,7 @@ impl Reporter<'_> {
                 conditions.push(Condition::new(conditions::INVALID_SPEC_ERROR, denied.clone()));
             }
         }
-        for (key, verdict) in comparison.verdicts() {
+        for (key, verdict) in comparison.unsynced() {
             match verdict {
                 ResourceComparison::Shared(other) => {
                     let text = format!(
@@ -296,7 +339,7 @@ impl Reporter<'_> {
     fn message(
         &self,
         comparison: Option<&Comparison>,
-        resources: &[ResourceStatus],
+        resources: &[&ResourceStatus],
         conditions: &[Condition],
         health: HealthStatus,
     ) -> String {
@@ -319,20 +362,21 @@ impl Reporter<'_> {
             }
             // Resources are missing because their sync failed or is blocked, so report that cause.
             HealthStatus::Missing => {
-                let refused = resources.iter().filter(|line| !line.message.is_empty()).find(known);
+                let refused = resources.iter().copied().filter(|line| !line.message.is_empty()).find(known);
                 let refused = refused.map(|line| format!("{}: {}", line.key(), line.message));
                 if let Some(why) = refused.or_else(|| self.decisions.blocked_reason().map(str::to_owned)) {
                     return why;
                 }
             }
             HealthStatus::Unknown => {
-                if let Some(line) = resources.iter().find(unknown) {
+                if let Some(line) = resources.iter().copied().find(unknown) {
                     return format!("{}: {}", line.key(), line.message);
                 }
             }
             HealthStatus::Suspended | HealthStatus::Progressing | HealthStatus::Degraded => {}
         }
-        let worst = resources.iter().find(known).and_then(|line| Some((line.key(), &line.health.as_ref()?.message)));
+        let worst =
+            resources.iter().copied().find(known).and_then(|line| Some((line.key(), &line.health.as_ref()?.message)));
         match worst {
             Some((key, words)) => unhealthy_message(&key, health, words),
             None => conditions.first().map(|condition| condition.message.clone()).unwrap_or_default(),
@@ -341,31 +385,5 @@ impl Reporter<'_> {
 }
 
 fn line(key: &ResourceKey, version: &str, status: SyncStatus, message: String) -> ResourceStatus {
-    ResourceStatus {
-        group: key.group.clone(),
-        version: version.to_owned(),
-        kind: key.kind.clone(),
-        namespace: key.namespace.clone(),
-        name: key.name.clone(),
-        status,
-        message,
-        ..ResourceStatus::default()
-    }
-}
-
-/// Returns a [`ResourceKey`]'s fields in sort order, borrowed to avoid copying every name several times per report.
-fn key_parts(ResourceKey { group, kind, namespace, name }: &ResourceKey) -> [&str; 4] {
-    [group, kind, namespace, name]
-}
-
-fn by_key<'a>(results: impl Iterator<Item = &'a SyncResultResource>) -> BTreeMap<[&'a str; 4], &'a SyncResultResource> {
-    results.map(|result| (result_key(result), result)).collect()
-}
-
-fn result_key(SyncResultResource { group, kind, namespace, name, .. }: &SyncResultResource) -> [&str; 4] {
-    [group, kind, namespace, name]
-}
-
-fn line_key(ResourceStatus { group, kind, namespace, name, .. }: &ResourceStatus) -> [&str; 4] {
-    [group, kind, namespace, name]
+    ResourceStatus { status, message, ..ResourceStatus::unchanged(key, version) }
 }

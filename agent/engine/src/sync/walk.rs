@@ -1,19 +1,19 @@
 //! Looks up sorted keys in a sorted map in a single pass. This takes one or two key comparisons per key, instead of
 //! twenty or more for separate lookups.
 
-use std::{cmp::Ordering, collections::BTreeMap};
+use std::{borrow::Borrow, cmp::Ordering, collections::BTreeMap};
 
 use windlass_model::manifest::ResourceKey;
 
 /// Returns the map's value for each key. The keys must be sorted.
-pub(super) fn lookup_sorted<'a, 'k, V>(
-    map: &'a BTreeMap<ResourceKey, V>,
+pub(super) fn lookup_sorted<'a, 'k, K: Borrow<ResourceKey>, V>(
+    map: &'a BTreeMap<K, V>,
     keys: impl Iterator<Item = &'k ResourceKey>,
 ) -> impl Iterator<Item = Option<&'a V>> {
     let mut entries = map.iter().peekable();
     keys.map(move |key| {
         loop {
-            match entries.peek().map(|(known, _)| (*known).cmp(key)) {
+            match entries.peek().map(|(known, _)| ResourceKey::cmp(<K as Borrow<ResourceKey>>::borrow(known), key)) {
                 Some(Ordering::Less) => drop(entries.next()),
                 Some(Ordering::Equal) => return entries.next().map(|(_, value)| value),
                 Some(Ordering::Greater) | None => return None,

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::{Value, json};
 use windlass_engine::{
-    DryRun, Environment, Failure, FailureReason, LiveChange, Outcome, Reconciler, ResumePoint, StatusView, Work,
-    hook::RUN_ANNOTATION, resume::Cause, sim::SimulatedCluster, tracking,
+    DryRun, Environment, Failure, FailureReason, LiveChange, Outcome, Packed, Reconciler, ResumePoint, StatusView,
+    Work, hook::RUN_ANNOTATION, resume::Cause, sim::SimulatedCluster, tracking,
 };
 use windlass_formats::time::Millis;
 use windlass_model::{
@@ -46,6 +46,8 @@ pub(crate) struct Driver {
     pub(crate) pods: Vec<Arc<Value>>,
     /// Whether deletions are postponed, as the hub does for an app-of-apps parent.
     pub(crate) postpones: bool,
+    /// The manifests that bundles share, by their text, as in the agent. With `None`, no bundle reuses any earlier result.
+    pub(crate) loaded: Option<BTreeMap<String, Packed>>,
     started: bool,
 }
 
@@ -100,6 +102,7 @@ impl Driver {
             admission: None,
             pods: Vec::new(),
             postpones: false,
+            loaded: Some(BTreeMap::new()),
             started: false,
         }
     }
@@ -212,7 +215,16 @@ impl Driver {
             }
             for digest in self.reconciler.missing_bundles() {
                 if let Some(manifests) = self.bundles.get(&digest) {
-                    self.reconciler.handle_desired(digest, Ok(manifests.clone()));
+                    if self.loaded.is_none() {
+                        self.reconciler.forget_replaced_bundle();
+                    }
+                    let load = |manifest: &Value| match &mut self.loaded {
+                        Some(loaded) => {
+                            loaded.entry(manifest.to_string()).or_insert_with(|| Packed::of(manifest)).clone()
+                        }
+                        None => Packed::of(manifest),
+                    };
+                    self.reconciler.handle_packed_desired(digest, Ok(manifests.iter().map(load).collect()));
                     busy = true;
                 }
             }
@@ -283,9 +295,9 @@ impl Driver {
         match work {
             Work::Delete { key, uid, .. } => {
                 let inventory = self.reconciler.resume_point().inventory;
-                let item = inventory.iter().find(|item| item.key == *key);
+                let item = inventory.iter().find(|item| *item.key == *key);
                 assert!(
-                    item.is_some_and(|item| Some(&item.uid) == uid.as_ref()),
+                    item.is_some_and(|item| Some(&*item.uid) == uid.as_deref()),
                     "deletes {key}, which is not in the inventory"
                 );
                 let live = self.cluster.get(key);
@@ -294,7 +306,7 @@ impl Driver {
             }
             Work::Apply(apply) if apply.key.kind != "Namespace" && apply.dry_run == DryRun::No => {
                 assert!(point.running.is_some(), "applies {} without an operation on the disk", apply.key);
-                let known = point.inventory.iter().any(|item| item.key == apply.key);
+                let known = point.inventory.iter().any(|item| *item.key == apply.key);
                 assert!(known, "creates {} before it is in the inventory on the disk", apply.key);
             }
             _ => {}

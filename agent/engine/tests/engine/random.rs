@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use windlass_engine::{DryRun, FailureReason, Propagation, tracking};
 use windlass_formats::time::Millis;
 use windlass_model::{manifest::ResourceKey, status::SyncStatus};
-use windlass_protocol::message::RetryPolicy;
+use windlass_protocol::message::{Detail, RetryPolicy, SyncResultResource};
 
 use crate::driver::*;
 
@@ -98,8 +98,50 @@ fn happen(driver: &mut Driver, event: &Event) {
     }
 }
 
+#[test]
+fn an_unchanged_resource_has_a_complete_result_and_keeps_its_message_once_it_leaves_git() {
+    let mut driver = Driver::new(None);
+    for value in ["1", "2"] {
+        driver.release(&[config("a", value), config("b", "1")]);
+        driver.sync(|_| ());
+        driver.run(Millis(5_000));
+    }
+    let results = driver.status().sync_result;
+    assert_eq!(results[0].message, "configmap/a configured");
+    let (name, message) = ("b".to_owned(), "configmap/b unchanged".to_owned());
+    assert_eq!(results[1], SyncResultResource { name, message, ..results[0].clone() });
+    driver.release(&[config("a", "2")]);
+    driver.run(Millis(5_000));
+    let line = driver.status().resources[1].clone();
+    assert_eq!((line.requires_pruning, line.message.as_str()), (true, "configmap/b unchanged"));
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 100, max_shrink_time: 20_000, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn reusing_earlier_results_changes_no_status_write_or_resume_point(events in prop::collection::vec(event(), 1..16)) {
+        let [mut reusing, mut plain] = [Driver::new(Some(ALL)), Driver::new(Some(ALL))];
+        plain.loaded = None;
+        for event in &events {
+            for driver in [&mut reusing, &mut plain] {
+                happen(driver, event);
+                driver.run(Millis(1));
+            }
+            let (status, expected) = (reusing.status(), plain.status());
+            let detail = Detail {
+                resources: expected.resources.to_vec(),
+                sync_result: expected.sync_result.to_vec(),
+                sync_started_at: expected.operation.as_ref().map(|it| it.started_at.rfc3339()).unwrap_or_default(),
+                conditions: expected.conditions.clone(),
+                images: Some(expected.images.clone()),
+            };
+            let json = String::from_utf8(status.detail_json().unwrap()).unwrap();
+            prop_assert_eq!(json, serde_json::to_string(&detail).unwrap());
+            prop_assert_eq!(status, expected);
+            prop_assert_eq!((&reusing.log, &reusing.disk), (&plain.log, &plain.disk));
+        }
+    }
 
     #[test]
     fn the_cluster_converges_to_the_release(events in prop::collection::vec(event(), 1..40)) {

@@ -6,7 +6,7 @@
 //! A watch with a label selector also reports DELETED when an object only loses the label. Each such event is therefore
 //! confirmed by reading the object, so that a removed label is treated as drift.
 
-use std::{collections::BTreeMap, pin::pin, time::Duration};
+use std::{pin::pin, time::Duration};
 
 use futures::{Stream, StreamExt as _};
 use kube::{
@@ -22,7 +22,7 @@ use windlass_formats::backoff::Backoff;
 use windlass_model::manifest::{OWNER_LABEL, ResourceKey};
 
 use super::{KubernetesCluster, collection, list::PageEnd, pack_live, translate};
-use crate::cluster::{Change, ClusterError, ResourceType, Target};
+use crate::cluster::{Change, ClusterError, ResourceType, Target, watched::WatchedObjects};
 
 /// A watch of the objects of one type that have the owner label. It runs until its receiver or its guard is dropped.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(super) struct Watch {
     failures: u32,
     /// The uid of each object that was reported as present. An object that is missing from a new list was deleted or
     /// has lost its label.
-    known: BTreeMap<ResourceKey, String>,
+    known: WatchedObjects,
 }
 
 /// The reason why a watch request ended.
@@ -49,8 +49,8 @@ enum WatchEnd {
 }
 
 impl Watch {
-    pub(super) const fn new(cluster: KubernetesCluster, resource: ResourceType, changes: mpsc::Sender<Change>) -> Self {
-        Self { cluster, resource, changes, failures: 0, known: BTreeMap::new() }
+    pub(super) fn new(cluster: KubernetesCluster, resource: ResourceType, changes: mpsc::Sender<Change>) -> Self {
+        Self { cluster, resource, changes, failures: 0, known: WatchedObjects::default() }
     }
 
     pub(super) async fn run(mut self) {
@@ -97,7 +97,7 @@ impl Watch {
                 PageEnd::Last { version } => break version,
             }
         };
-        for (key, uid) in before {
+        for (key, uid) in before.into_objects(&self.resource) {
             let change = self.check(key, uid).await;
             self.send(change).await?;
         }
@@ -180,7 +180,7 @@ impl Watch {
     }
 
     fn present(&mut self, object: Packed) -> Change {
-        self.known.insert(object.key(), object.uid().to_owned());
+        self.known.insert(&object.key(), object.uid());
         Change::Present { resource: self.resource.clone(), object }
     }
 

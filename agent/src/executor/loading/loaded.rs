@@ -1,6 +1,6 @@
 //! Finds the manifests that are in memory already, so that loading a bundle reads only those that have changed.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use windlass_engine::{Packed, WeakPacked};
 use windlass_model::ids::Digest;
@@ -10,7 +10,7 @@ use crate::checkpoint::{BundleError, Checkpoint};
 
 /// The loaded manifests by digest, each with the size of its parsed tree. It keeps none of them in memory.
 #[derive(Debug, Default)]
-pub(super) struct LoadedManifests(BTreeMap<Digest, (WeakPacked, usize)>);
+pub(super) struct LoadedManifests(HashMap<Digest, (WeakPacked, usize)>);
 
 impl LoadedManifests {
     /// Returns the manifests of a bundle, and the size of the largest parsed tree among them.
@@ -39,5 +39,6 @@ impl LoadedManifests {
     /// Drops the entries of manifests that are no longer in memory.
     pub(super) fn forget_unloaded(&mut self) {
         self.0.retain(|_, (manifest, _)| manifest.upgrade().is_some());
+        self.0.shrink_to(self.0.len().saturating_mul(2));
     }
 }

@@ -32,7 +32,7 @@ pub(super) async fn complete(
     for forgotten in forgotten {
         let Some(assignment) = &forgotten.assignment else { continue };
         let items = found.entry(assignment.tracking_name.clone()).or_default();
-        let mut seen: BTreeSet<ResourceKey> = items.iter().map(|item| item.key.clone()).collect();
+        let mut seen: BTreeSet<ResourceKey> = items.iter().map(|item| ResourceKey::clone(&item.key)).collect();
         for key in rendered_keys(checkpoint, assignment).await.into_iter().chain(forgotten.reported.clone()) {
             let Some(target) = locate(discovery, assignment, key) else { continue };
             if !seen.insert(target.key()) {
@@ -40,7 +40,7 @@ pub(super) async fn complete(
             }
             match port.get_packed(&target).await {
                 Ok(Some(live)) if tracking::tracked_by(&live) == Some(assignment.tracking_name.as_str()) => {
-                    items.push(InventoryItem { key: target.key(), uid: tracking::uid(&live).to_owned() });
+                    items.push(InventoryItem { key: target.key().into(), uid: tracking::uid(&live).into() });
                 }
                 Ok(_) => {}
                 Err(error) if error.is_transient() || error.is_unauthorized() => return Err(error),

@@ -44,8 +44,7 @@ impl Decider<'_> {
             return;
         }
         let Some(comparison) = self.bundles.comparison(released.digest) else { return };
-        let changes: BTreeSet<&ResourceKey> =
-            comparison.verdicts().filter(|(_, it)| is_change(it)).map(|it| it.0).collect();
+        let has_changes = comparison.unsynced().any(|(_, verdict)| is_change(verdict));
         let prunable = if automated.prune {
             self.pruning.prunable(view_of!(self), self.record, comparison, &released)
         } else {
@@ -74,7 +73,7 @@ impl Decider<'_> {
             let is_owed = spares
                 || self.needs_sync_without_diff(&released)
                 || placement::needs_sync(view_of!(self), self.record, comparison);
-            if !changes.is_empty() || !prunable.is_empty() || is_owed {
+            if has_changes || !prunable.is_empty() || is_owed {
                 self.begin(Cause::Automatic, released, now);
             } else {
                 self.finish_empty_site_rollback(&released);
@@ -106,7 +105,7 @@ impl Decider<'_> {
     fn decide_heal(&mut self, bundle: BundleRef, prunable: &BTreeSet<ResourceKey>, succeeded: bool, now: Millis) {
         let Some(comparison) = self.bundles.comparison(bundle.digest) else { return };
         let drifted = comparison
-            .verdicts()
+            .unsynced()
             .filter(|(_, verdict)| matches!(verdict, ResourceComparison::Missing | ResourceComparison::Different(_)))
             .map(|(key, _)| key)
             .filter(|key| succeeded || self.decisions.settled.contains(*key))
@@ -178,8 +177,7 @@ impl Decider<'_> {
             .attempt
             .as_ref()
             .is_some_and(|it| self.inputs.is_current_attempt(it, &released) && !it.succeeded);
-        let synced = comparison.verdicts().all(|(_, verdict)| *verdict == ResourceComparison::Synced)
-            && !placement::needs_sync(view_of!(self), self.record, comparison);
+        let synced = comparison.is_synced() && !placement::needs_sync(view_of!(self), self.record, comparison);
         let prune = self.inputs.assignment.policy.automated.is_some_and(|automated| automated.prune);
         let leftover = match self.inputs.assignment.policy.automated {
             // Without automated sync, any resource left to prune requires a manual sync.

@@ -10,7 +10,7 @@ use windlass_model::{resource::BY_STEP_OPTION, status::OperationPhase};
 use super::Decider;
 use crate::{
     resume::{Cause, StopReason},
-    sync::{compare::ResourceComparison, observe, operation::OperationStep, view::view_of},
+    sync::{observe, operation::OperationStep, view::view_of},
 };
 
 /// The reason that an automated sync shows while observe mode prevents it.
@@ -66,9 +66,10 @@ impl Decider<'_> {
         };
         let is_by_step = requested.sync_options.iter().any(|option| option == BY_STEP_OPTION);
         let is_synced = observe::is_ready(view_of!(self), self.record, bundle.digest)
-            && self.bundles.comparison(bundle.digest).is_some_and(|comparison| {
-                comparison.placed.complete && comparison.verdicts().all(|(_, it)| *it == ResourceComparison::Synced)
-            });
+            && self
+                .bundles
+                .comparison(bundle.digest)
+                .is_some_and(|comparison| comparison.placed.complete && comparison.is_synced());
         if is_by_step && !is_synced {
             self.decisions.blocked_reason = Some(WOULD_SYNC.to_owned());
             return false;

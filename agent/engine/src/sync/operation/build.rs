@@ -74,7 +74,7 @@ impl Runner<'_> {
             baseline_health::note_unhealthy_before_sync(view_of!(self), self.record, digest);
             let changed =
                 tasks.iter().filter(|task| task.affects_result && matches!(task.work, TaskWork::Apply { .. }));
-            restarts::note_started_workloads(self.inputs, self.record, changed.map(|task| &task.key));
+            restarts::note_started_workloads(self.inputs, self.record, changed.map(|task| &*task.key));
             self.record_planned_changes(&mut tasks, operation);
         }
         // Hooks and the namespace may not have been observed yet, unlike resources to apply or prune.
@@ -168,7 +168,9 @@ impl Runner<'_> {
     /// Records the resources that the attempt will change, and plans its dry run.
     fn record_planned_changes(&mut self, tasks: &mut [Task], operation: &mut Operation) {
         let writes = tasks.iter().filter(|task| !task.is_final() && !task.is_prune() && !task.is_settled);
-        let writes = writes.filter(|task| !matches!(task.work, TaskWork::Namespace(_))).map(|task| task.key.clone());
+        let writes = writes
+            .filter(|task| !matches!(task.work, TaskWork::Namespace(_)))
+            .map(|task| ResourceKey::clone(&task.key));
         self.cache.intend(writes.collect::<Vec<_>>());
         self.record.save_if(self.cache.take_inventory_changed());
         let is_tried = self.record.has_passed_dry_run();
@@ -192,7 +194,7 @@ impl Runner<'_> {
             }
             let mut has_new_changes = false;
             for task in tasks.iter().filter(|task| task.affects_result && !task.is_final()) {
-                has_new_changes |= running.changes.insert(task.key.clone());
+                has_new_changes |= running.changes.insert(ResourceKey::clone(&task.key));
             }
             running.tried |= operation.trial.is_over();
             has_new_changes

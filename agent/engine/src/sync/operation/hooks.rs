@@ -50,10 +50,10 @@ impl Runner<'_> {
             return None;
         }
         task.replacing = Some(uid.clone());
-        let version = Some(task.version.clone());
+        let version = Some(task.version.to_string());
         let cause = deletion_cause::new(self.inputs, self.record, DeletionReason::HookReplacement);
         Some(Work::Delete {
-            key: task.key.clone(),
+            key: ResourceKey::clone(&task.key),
             version,
             uid: Some(uid),
             propagation: Propagation::Background,
@@ -160,8 +160,8 @@ impl Runner<'_> {
                 continue;
             }
             let work = Work::Delete {
-                key: task.key.clone(),
-                version: Some(task.version.clone()),
+                key: ResourceKey::clone(&task.key),
+                version: Some(task.version.to_string()),
                 uid: Some(tracking::uid(live).to_owned()),
                 propagation: Propagation::Background,
                 cause: deletion_cause::new(self.inputs, self.record, DeletionReason::HookCleanup),
@@ -256,7 +256,7 @@ impl Runner<'_> {
     /// Returns whether the live object with this key belongs to the task, and not to an earlier run of the same hook.
     fn owns_live_object(&self, task: &Task, key: &ResourceKey) -> bool {
         let is_own = |live: &Packed| !matches!(&task.work, TaskWork::Hook { run, .. } if !is_from_run(live, run));
-        task.key == *key && self.cache.object(key).is_some_and(is_own)
+        *task.key == *key && self.cache.object(key).is_some_and(is_own)
     }
 }
 

@@ -8,7 +8,7 @@ use windlass_model::{deletion_cause::DeletionReason, manifest::ResourceKey};
 
 use super::{
     Runner,
-    task::{RECREATE, Task, TaskState, TaskWork, resource_name},
+    task::{RECREATE, Task, TaskState, TaskWork},
 };
 use crate::{
     action::{Apply, ApplyMode, DryRun, Failure, Validation, Work},
@@ -18,6 +18,7 @@ use crate::{
     packed::Packed,
     prepare,
     resume::Cause,
+    status::resource_name,
     sync::{deletion_cause, live_cache::CacheLookup},
     takeover, tracking,
 };
@@ -60,9 +61,7 @@ impl Runner<'_> {
                 Validation::Strict,
             ))),
             TaskWork::Apply { in_sync: true, .. } if let Some(live) = live => {
-                // A resource without a health check has nothing to wait for.
-                task.state = if live.health.is_none() { TaskState::Done } else { TaskState::Applied };
-                task.message = format!("{} unchanged", resource_name(&task.key));
+                task.note_unchanged(live.health.is_some());
                 None
             }
             TaskWork::Apply { manifest, .. } => Some(Work::Apply(self.issue_apply(task, &manifest))),

@@ -6,7 +6,7 @@ use windlass_model::manifest::ResourceKey;
 use super::{
     RESOURCE_RETRIES_MAX, Runner,
     prunes::MOVED_MESSAGE,
-    task::{RECREATE, Task, TaskState, TaskWork, resource_name},
+    task::{RECREATE, Task, TaskState, TaskWork},
 };
 use crate::{
     action::{ActionId, Failure, FailureReason, Outcome},
@@ -17,6 +17,7 @@ use crate::{
     order::Phase,
     packed::Packed,
     retries,
+    status::resource_name,
     sync::{compare, namespace},
     tracking,
 };
@@ -52,7 +53,7 @@ impl Runner<'_> {
             }
             Outcome::Applied(object) if task.is_prune() => {
                 task.state = TaskState::Done;
-                if self.record.adopted.contains(&task.key) { UNTRACKED_MESSAGE } else { MOVED_MESSAGE }
+                if self.record.adopted.contains(&*task.key) { UNTRACKED_MESSAGE } else { MOVED_MESSAGE }
                     .clone_into(&mut task.message);
                 self.cache.drop_from_inventory(&task.key);
                 self.cache.insert(object, &self.inputs.assessment(&*self.operations));
@@ -244,7 +245,7 @@ impl Runner<'_> {
     /// Returns whether this operation creates the namespace of the task's resource.
     fn makes_namespace_of(&self, task: &Task) -> bool {
         let namespace = namespace::key(&task.key.namespace);
-        let made = |other: &Task| other.key == namespace && !other.is_prune() && other.state != TaskState::Failed;
+        let made = |other: &Task| *other.key == namespace && !other.is_prune() && other.state != TaskState::Failed;
         !task.key.namespace.is_empty() && self.operations.tasks().iter().any(made)
     }
 

@@ -1,6 +1,6 @@
 //! Plans the ordered tasks of one sync attempt. The plan is built once, from the cluster state at that time.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_model::manifest::ResourceKey;
 use windlass_protocol::message::Operation as RequestedOperation;
@@ -109,17 +109,17 @@ impl TaskPlanner<'_> {
     }
 
     fn applies(&self) -> Vec<Task> {
-        let items = &self.comparison.placed.items;
-        let compared = self.comparison.items().zip(self.cache.find_all(items.keys()));
+        let compared = self.comparison.items().zip(self.cache.find_all(self.comparison.placed.keys()));
         compared
             .filter(|((item, _), _)| self.includes(&item.key))
             .map(|((item, verdict), known)| {
-                let key = &item.key;
+                let key: &ResourceKey = &item.key;
                 let synced = *verdict == ResourceComparison::Synced;
                 let in_sync = synced && !self.rewrites(key, &item.manifest) && !self.takes_over(&known, &item.manifest);
                 let work = TaskWork::Apply { manifest: item.manifest.clone(), in_sync };
                 let wave = order::wave(&item.manifest);
-                let mut task = Task::new(key.clone(), &item.version, Phase::Sync, wave, work);
+                let mut task = Task::new(Arc::clone(&item.key), Arc::clone(&item.version), Phase::Sync, wave, work);
+                task.images = item.images.to_vec();
                 task.is_settled = in_sync && matches!(known, CacheLookup::Live(live) if live.owner == Owner::Ours);
                 let was_changed = self.changes.contains(key);
                 task.changes = !synced || was_changed;
@@ -150,17 +150,17 @@ impl TaskPlanner<'_> {
     fn takes_over(&self, known: &CacheLookup<'_>, manifest: &Packed) -> bool {
         let CacheLookup::Live(live) = known else { return false };
         let is = |option: &str, value: &str| self.options.is(manifest, option, value);
-        let applies = !is("Replace", "true") && !is("ServerSideApply", "false") && !is("ApplyOutOfSyncOnly", "true");
-        applies
-            && live.facts.can_be_taken_over
+        let applies = || !is("Replace", "true") && !is("ServerSideApply", "false") && !is("ApplyOutOfSyncOnly", "true");
+        live.facts.can_be_taken_over
+            && applies()
             && takeover::migrates(manifest, self.options)
             && diff::duplicate_keys(&manifest.parse()).is_empty()
     }
 
     /// Fails the task if another Application tracks the resource and `FailOnSharedResource=true` is set.
     fn deny_if_shared(&self, task: &mut Task, manifest: &Packed, verdict: &ResourceComparison) {
-        if self.options.is(manifest, "FailOnSharedResource", "true")
-            && let ResourceComparison::Shared(other) = verdict
+        if let ResourceComparison::Shared(other) = verdict
+            && self.options.is(manifest, "FailOnSharedResource", "true")
         {
             task.state = TaskState::Failed;
             task.is_refused = true;
@@ -184,7 +184,7 @@ impl TaskPlanner<'_> {
             return None;
         }
         let work = TaskWork::Namespace(Packed::of(&wanted.object()));
-        let mut task = Task::new(key, "v1", Stage::FIRST.phase, Stage::FIRST.wave, work);
+        let mut task = Task::new(key.into(), "v1".into(), Stage::FIRST.phase, Stage::FIRST.wave, work);
         deny_task(&mut task, wanted.denied.as_deref());
         Some(task)
     }
@@ -197,9 +197,11 @@ pub(super) fn hooks(comparison: &Comparison, run: &str, is_due: impl Fn(Phase) -
         for phase in phases.iter().filter(|phase| is_due(**phase)) {
             let run = format!("{run}/{}/{index}", phase.as_str());
             let manifest = Packed::of(&hook::instance(&item.manifest.parse(), &run));
-            let key = ResourceKey { name: manifest.name().to_owned(), ..item.key.clone() };
+            let key = ResourceKey { name: manifest.name().to_owned(), ..ResourceKey::clone(&item.key) };
             let wave = order::wave(&manifest);
-            let mut task = Task::new(key, &item.version, *phase, wave, TaskWork::Hook { manifest, run });
+            let work = TaskWork::Hook { manifest, run };
+            let mut task = Task::new(key.into(), Arc::clone(&item.version), *phase, wave, work);
+            task.images = item.images.to_vec();
             deny_task(&mut task, item.denied.as_deref());
             tasks.push(task);
         }

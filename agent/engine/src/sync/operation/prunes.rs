@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::time::Millis;
-use windlass_model::{postponed::PostponedPrune, status::PruneSkipReason};
+use windlass_model::{manifest::ResourceKey, postponed::PostponedPrune, status::PruneSkipReason};
 
 use super::{
     Operation, Runner,
@@ -56,7 +56,7 @@ impl TaskPlanner<'_> {
                 mirrored.get(&wave).copied().unwrap_or(wave)
             };
             let (_, version) = live.object.group_version();
-            let mut task = Task::new(key.clone(), version, Phase::Sync, wave, TaskWork::Prune);
+            let mut task = Task::new(key.clone().into(), version.into(), Phase::Sync, wave, TaskWork::Prune);
             let verdict = prune::prune_permission(&live.object, self.options);
             let (reason, why) = match verdict {
                 _ if self.adopted.contains(key) && self.comparison.placed.complete => (None, ""),
@@ -110,7 +110,7 @@ impl Runner<'_> {
             (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::MayHaveMoved));
             task.message = format!("ignored (not pruned: {PENDING_MESSAGE})");
             if self.inputs.assignment.policy.automated.is_some_and(|automated| automated.prune) {
-                self.record.edit().spared.insert(task.key.clone());
+                self.record.edit().spared.insert(ResourceKey::clone(&task.key));
             }
         } else if let Some(last_wave) = last_wave {
             self.wait_behind(task, last_wave, PENDING_MESSAGE, now);
@@ -143,12 +143,12 @@ impl Runner<'_> {
             (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::Frozen));
             (task.needs_confirmation, task.message) = (false, format!("ignored (not pruned: {})", freeze::FROZEN));
             if self.inputs.assignment.policy.automated.is_some_and(|automated| automated.prune) {
-                self.record.edit().spared.insert(task.key.clone());
+                self.record.edit().spared.insert(ResourceKey::clone(&task.key));
             }
             return None;
         }
-        if self.record.adopted.contains(&task.key) {
-            return Some(Work::Untrack { key: task.key.clone(), uid });
+        if self.record.adopted.contains(&*task.key) {
+            return Some(Work::Untrack { key: ResourceKey::clone(&task.key), uid });
         }
         if !self.may_prune(&live.object) {
             task.needs_confirmation = true;
@@ -163,7 +163,13 @@ impl Runner<'_> {
             _ => Propagation::Foreground,
         };
         let cause = deletion_cause::of_prune(self.inputs, self.record, &live.object);
-        Some(Work::Delete { key: task.key.clone(), version: Some(task.version.clone()), uid, propagation, cause })
+        Some(Work::Delete {
+            key: ResourceKey::clone(&task.key),
+            version: Some(task.version.to_string()),
+            uid,
+            propagation,
+            cause,
+        })
     }
 
     /// Records a prune that must wait for a rollout, and lets the operation continue without it.
@@ -175,7 +181,7 @@ impl Runner<'_> {
         let is_requested = matches!(running.cause, Cause::Requested(_));
         let released = self.inputs.assignment.released.as_ref().map(|bundle| bundle.digest);
         let prune = PostponedPrune {
-            key: task.key.clone(),
+            key: ResourceKey::clone(&task.key),
             uid: tracking::uid(live).to_owned(),
             revision: running.bundle.revision.clone(),
             is_requested,

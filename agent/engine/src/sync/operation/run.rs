@@ -186,7 +186,7 @@ impl Runner<'_> {
         } else {
             "waiting for healthy state of"
         };
-        let ResourceKey { group, kind, name, .. } = &first.key;
+        let ResourceKey { group, kind, name, .. } = &*first.key;
         let more = match open.len() {
             0 | 1 => String::new(),
             count => format!(" and {} more resources", count - 1),
@@ -403,7 +403,8 @@ fn refreshes(cause: &Cause) -> bool {
 fn unconfirmed(tasks: &[Task]) -> Option<String> {
     let waits = |task: &&Task| task.state == TaskState::Pending && task.needs_confirmation;
     let mut waiting = tasks.iter().filter(waits);
-    let Task { key: ResourceKey { group, kind, name, .. }, version, .. } = waiting.next()?;
+    let Task { key, version, .. } = waiting.next()?;
+    let ResourceKey { group, kind, name, .. } = &**key;
     let slash = if group.is_empty() { "" } else { "/" };
     let more = match waiting.count() {
         0 => String::new(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use windlass_formats::time::Millis;
+use windlass_model::manifest::ResourceKey;
 
 use super::{
     Operation, OperationStep, Operations, Runner,
@@ -141,7 +142,7 @@ impl Runner<'_> {
                 HookStart::Waiting if live.kind() != "Pod" => {
                     if now >= check.at.plus(CHECK_INTERVAL) {
                         task.start_check = Some(check);
-                        let (owner, uid) = (task.key.clone(), tracking::uid(live).to_owned());
+                        let (owner, uid) = (ResourceKey::clone(&task.key), tracking::uid(live).to_owned());
                         let purpose = Purpose::HookPods { sequence: self.record.sequence, index };
                         let work = Work::Pods { owner, uid, selector: String::new() };
                         return HookCheckResult::Act(OperationStep::Act(self.schedule.start(work, purpose)));

@@ -1,11 +1,9 @@
 //! One apply, hook or prune within a sync attempt, and its progress.
 
+use std::sync::Arc;
+
 use windlass_formats::time::Millis;
-use windlass_model::{
-    deletion_cause::DeletionCause,
-    manifest::{self, ResourceKey},
-    status::PruneSkipReason,
-};
+use windlass_model::{deletion_cause::DeletionCause, manifest::ResourceKey, status::PruneSkipReason};
 use windlass_protocol::message::SyncResultResource;
 
 use super::succession::HookStartCheck;
@@ -13,13 +11,15 @@ use crate::{
     action::{ActionId, Work},
     order::{self, Phase},
     packed::Packed,
+    scope::SharedKey,
+    status::ListEntry,
 };
 
 /// One apply, hook or prune within a sync attempt.
 #[derive(Clone, Debug)]
 pub(super) struct Task {
-    pub(super) key: ResourceKey,
-    pub(super) version: String,
+    pub(super) key: SharedKey,
+    pub(super) version: Arc<str>,
     pub(super) phase: Phase,
     pub(super) wave: i64,
     /// The position of the kind in the apply order, cached because every step compares all tasks by it.
@@ -39,6 +39,8 @@ pub(super) struct Task {
     pub(super) replacing: Option<String>,
     /// Whether the resource exists, is in sync, and is owned by this Application.
     pub(super) is_settled: bool,
+    /// Whether the task is done without a request and has nothing else to report. Its result then replaces `message`.
+    pub(super) is_unchanged: bool,
     /// Whether this attempt, or an earlier attempt of the operation, changes the resource.
     pub(super) changes: bool,
     /// Whether the resource's health can fail the operation. This is true if the operation changes more than its
@@ -114,20 +116,12 @@ pub(super) enum TaskState {
 }
 
 impl Task {
-    pub(super) fn new(key: ResourceKey, version: &str, phase: Phase, wave: i64, work: TaskWork) -> Self {
-        // Parsing every manifest would be slow, and the common kinds with a Pod spec are in these groups.
-        let is_workload = matches!(key.group.as_str(), "apps" | "batch" | "argoproj.io") || key.kind == "Pod";
-        let images = match &work {
-            TaskWork::Apply { manifest: packed, .. } | TaskWork::Hook { manifest: packed, .. } if is_workload => {
-                manifest::images([&packed.parse()])
-            }
-            _ => Vec::new(),
-        };
+    pub(super) fn new(key: SharedKey, version: Arc<str>, phase: Phase, wave: i64, work: TaskWork) -> Self {
         Self {
-            images,
+            images: Vec::new(),
             rank: order::kind_rank(&key.kind),
             key,
-            version: version.to_owned(),
+            version,
             phase,
             wave,
             work,
@@ -139,6 +133,7 @@ impl Task {
             was_written: false,
             replacing: None,
             is_settled: false,
+            is_unchanged: false,
             changes: false,
             affects_result: false,
             is_cleaned_up: false,
@@ -151,6 +146,13 @@ impl Task {
             requested_deletion: None,
             deletion_cause: None,
         }
+    }
+
+    /// Records that the resource needs no write. One without a health check has nothing to wait for.
+    pub(super) fn note_unchanged(&mut self, has_health: bool) {
+        self.state = if has_health { TaskState::Applied } else { TaskState::Done };
+        self.is_unchanged = !has_health && self.images.is_empty() && self.deletion_cause.is_none();
+        self.message = if self.is_unchanged { String::new() } else { crate::status::unchanged_message(&self.key) };
     }
 
     /// Records the request that is being sent for this task.
@@ -196,7 +198,10 @@ impl Task {
     }
 
     /// Returns the task's entry in the operation's `syncResult`.
-    pub(super) fn result(&self) -> SyncResultResource {
+    pub(super) fn result(&self) -> ListEntry<SyncResultResource> {
+        if self.is_unchanged {
+            return ListEntry::Unchanged { key: Arc::clone(&self.key), version: Arc::clone(&self.version) };
+        }
         let status = match (&self.work, self.state) {
             (TaskWork::Prune, TaskState::Skipped) => "PruneSkipped",
             (TaskWork::Prune, TaskState::Applied | TaskState::Done) => "Pruned",
@@ -214,9 +219,9 @@ impl Task {
             TaskState::Done | TaskState::Skipped => "Succeeded",
             TaskState::Failed => "Failed",
         };
-        SyncResultResource {
+        ListEntry::full(SyncResultResource {
             group: self.key.group.clone(),
-            version: self.version.clone(),
+            version: self.version.to_string(),
             kind: self.key.kind.clone(),
             namespace: self.key.namespace.clone(),
             name: self.key.name.clone(),
@@ -227,7 +232,7 @@ impl Task {
             skip_reason: self.skip_reason,
             images: self.images.clone(),
             deletion_cause: self.deletion_cause.clone(),
-        }
+        })
     }
 }
 
@@ -235,12 +240,6 @@ impl Task {
 /// take over their resources.
 pub(super) fn is_application(key: &ResourceKey) -> bool {
     key.group == "argoproj.io" && matches!(&*key.kind, "Application" | "ApplicationSet")
-}
-
-/// Returns a name in kubectl's format, such as `deployment.apps/web`.
-pub(super) fn resource_name(key: &ResourceKey) -> String {
-    let kind = key.kind.to_lowercase();
-    if key.group.is_empty() { format!("{kind}/{}", key.name) } else { format!("{kind}.{}/{}", key.group, key.name) }
 }
 
 /// The value of [`Task::replacing`] for a resource that must be deleted and recreated. It cannot be mistaken for a UID.

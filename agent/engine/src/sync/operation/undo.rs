@@ -40,13 +40,13 @@ impl Runner<'_> {
             for task in tasks {
                 match &task.work {
                     TaskWork::Apply { .. } if matches!(self.cache.find(&task.key), CacheLookup::Absent) => {
-                        is_changed |= undo.created.insert(task.key.clone());
+                        is_changed |= undo.created.insert(ResourceKey::clone(&task.key));
                     }
                     TaskWork::Apply { .. }
                         if self.cache.get(&task.key).is_some_and(|live| live.owner != Owner::Ours) =>
                     {
                         point.adopted_after = Some(to);
-                        is_changed |= point.adopted.insert(task.key.clone());
+                        is_changed |= point.adopted.insert(ResourceKey::clone(&task.key));
                     }
                     TaskWork::Hook { manifest, .. } if hook::is_configuration_only(manifest) => {
                         is_changed |= !mem::replace(&mut undo.has_hooks, true);
