@@ -66,6 +66,11 @@ fn every_deletion_has_a_cause() -> Result<()> {
 }
 
 #[test]
+fn one_crate_makes_all_http_requests() -> Result<()> {
+    report(http_clients::check_owners(&sources()?))
+}
+
+#[test]
 fn http_clients_need_no_ca_certificates() -> Result<()> {
     report(http_clients::check(&sources()?))
 }

@@ -197,7 +197,7 @@ mod tests {
             let links = DeepLinks::parse(&settings, LinkLocation::Application);
             let (links, problems) = links.evaluate(&json!({"app": {"url": value}}), 0);
             prop_assert_eq!(links.len() + problems.len(), 1);
-            for url in links.iter().filter_map(|link| reqwest::Url::parse(&link.url).ok()) {
+            for url in links.iter().filter_map(|link| windlass_outgoing::Url::parse(&link.url).ok()) {
                 prop_assert!(["http", "https"].contains(&url.scheme()));
                 prop_assert_eq!((url.username(), url.password()), ("", None));
             }

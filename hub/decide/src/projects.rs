@@ -304,13 +304,14 @@ pub fn matches_namespace(pattern: &str, namespace: &str) -> bool {
     }
 }
 
-/// Removes the user name and password from an HTTP or HTTPS URL.
+/// Removes the user name and password from an HTTP or HTTPS URL, and masks its query, which can be a signature.
 #[must_use]
 pub fn without_password(url: &str) -> String {
-    if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://")
-        && let Some((user, _)) = rest.split('/').next().and_then(|server| server.rsplit_once('@'))
-    {
-        return format!("{scheme}://{}", rest.get(user.len() + 1..).unwrap_or_default());
+    if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://") {
+        let user = rest.split('/').next().and_then(|server| server.rsplit_once('@'));
+        let rest = user.and_then(|(user, _)| rest.get(user.len() + 1..)).unwrap_or(rest);
+        let (place, query) = rest.split_once('?').map_or((rest, ""), |(place, _)| (place, "?***"));
+        return format!("{scheme}://{place}{query}");
     }
     url.to_owned()
 }

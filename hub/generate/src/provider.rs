@@ -36,12 +36,11 @@ use windlass_model::resource::{
 };
 
 pub use self::{
-    app::GithubApp,
+    app::{AppInstallation, GithubApp},
     call::{Authorization, Call, HEADERS, Method, Reads, Response},
     error::{ProviderError, Reset, ServerMessage},
 };
 use self::{
-    app::Login,
     hosted::{HostedQuery, HostedSpec},
     plugin::Plugin,
     pulls::Pulls,
@@ -263,13 +262,13 @@ fn plugin_access(spec: &PluginGenerator, objects: &dyn Objects) -> Result<(Acces
 pub struct QueryRun {
     dialogue: QueryState,
     connection: Connection,
+    installation: Option<AppInstallation>,
     /// The total size of the response bodies received so far.
     received: usize,
 }
 
 #[derive(Debug)]
 enum QueryState {
-    Login(Box<Login>),
     Repositories(Box<Repositories>),
     Pulls(Box<Pulls>),
     Plugin(Box<Plugin>),
@@ -295,14 +294,24 @@ impl QueryRun {
         if let Some(spec) = HostedSpec::of(&request.question)? {
             let query = HostedQuery::new(&request.question, &spec, spec.authorization(&request.namespace, objects)?)?;
             let connection = spec.connection(&request.namespace, objects)?;
-            return Ok(Self { dialogue: QueryState::Hosted(Box::new(query)), connection, received: 0 });
+            return Ok(Self {
+                dialogue: QueryState::Hosted(Box::new(query)),
+                connection,
+                installation: None,
+                received: 0,
+            });
         }
         let (access, connection) = request.look_up(objects)?;
-        let dialogue = match request.app() {
-            Some(secret) => QueryState::Login(Box::new(Login::new(request.question.clone(), secret, objects)?)),
-            None => QueryState::new(&request.question, &access)?,
-        };
-        Ok(Self { dialogue, connection, received: 0 })
+        let mut question = request.question.clone();
+        let installation =
+            request.app().map(|secret| AppInstallation::read(&mut question, secret, objects)).transpose()?;
+        Ok(Self { dialogue: QueryState::new(&question, &access)?, connection, installation, received: 0 })
+    }
+
+    /// Returns the GitHub App installation whose token the caller must add to every request, if the query uses one.
+    #[must_use]
+    pub const fn installation(&self) -> Option<&AppInstallation> {
+        self.installation.as_ref()
     }
 
     /// Returns the connection settings for all HTTP requests of this query.
@@ -314,7 +323,6 @@ impl QueryRun {
     /// Returns the next HTTP request that is ready to be sent, if any.
     pub fn next_call(&mut self) -> Option<Call> {
         match &mut self.dialogue {
-            QueryState::Login(one) => one.next_call(),
             QueryState::Repositories(one) => one.next_call(),
             QueryState::Pulls(one) => one.next_call(),
             QueryState::Plugin(one) => one.next_call(),
@@ -332,12 +340,6 @@ impl QueryRun {
             return Err(ProviderError::Limit { name: "bytes of responses", limit: RESPONSES_BYTES_MAX });
         }
         match &mut self.dialogue {
-            QueryState::Login(one) => {
-                if let Some((question, token)) = one.handle(id, response)? {
-                    self.dialogue = QueryState::new(&question, &Access { token: Some(token), ..Access::default() })?;
-                }
-                Ok(())
-            }
             QueryState::Repositories(one) => one.handle(id, response),
             QueryState::Pulls(one) => one.handle(id, response),
             QueryState::Plugin(one) => one.handle(id, response),
@@ -349,7 +351,6 @@ impl QueryRun {
     #[must_use]
     pub fn is_done(&self) -> bool {
         match &self.dialogue {
-            QueryState::Login(_) => false,
             QueryState::Repositories(one) => one.is_done(),
             QueryState::Pulls(one) => one.is_done(),
             QueryState::Plugin(one) => one.is_done(),
@@ -366,7 +367,6 @@ impl QueryRun {
             return Err(ProviderError::Pending);
         }
         Ok(Arc::new(match self.dialogue {
-            QueryState::Login(_) => return Err(ProviderError::Pending),
             QueryState::Repositories(one) => one.parameters(),
             QueryState::Pulls(one) => one.parameters(),
             QueryState::Plugin(one) => one.parameters(),

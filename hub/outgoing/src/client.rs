@@ -14,7 +14,7 @@ use ring::digest;
 use tokio::{sync::Notify, time::timeout};
 
 use crate::{
-    Cause, Connection, Failure, FailureKind, Purpose, Reply, Request, Response, TimeLimit,
+    Cause, Connection, Failure, Purpose, Reply, Request, Response, TimeLimit,
     response::Timer,
     throttle::{Account, Pauses},
 };
@@ -65,12 +65,18 @@ impl Client {
         Self { account: Some(hash(credentials.as_ref())), ..self.clone() }
     }
 
-    /// Checks the connection settings for `url`, without connecting.
+    /// Returns a clone that uses the same settings for every URL.
+    #[must_use]
+    pub fn with_connection(&self, connection: Connection) -> Self {
+        self.with_connections(move |_| connection.clone())
+    }
+
+    /// Checks connection settings, without connecting.
     ///
     /// # Errors
     /// Fails if a certificate, a key or the proxy is unusable.
-    pub fn check_settings(&self, url: &Url) -> Result<(), Failure> {
-        self.pool(url).map(drop)
+    pub fn check_settings(&self, connection: Connection) -> Result<(), Failure> {
+        self.pool(connection).map(drop)
     }
 
     /// Sends a request and reads a response body of at most `bytes_max`.
@@ -128,7 +134,8 @@ impl Client {
         if let Some(account) = self.account {
             self.shared.pauses.check(url, account)?;
         }
-        let mut builder = self.pool(url)?.request(method.clone(), url.clone());
+        let connection = self.connections.as_ref().map(|connections| connections(url)).unwrap_or_default();
+        let mut builder = self.pool(connection)?.request(method.clone(), url.clone());
         if body.as_bytes().is_none_or(|bytes| !bytes.is_empty()) {
             builder = builder.body(body);
         } else if [Method::POST, Method::PUT, Method::PATCH].contains(method) {
@@ -139,16 +146,13 @@ impl Client {
 
     async fn receive(&self, sent: reqwest::Response, request: Request, timer: Timer) -> Response {
         let mut response = Box::pin(Response::receive(sent, &request.secrets, timer)).await;
-        if let (Some(account), Some(failure)) = (self.account, response.failure.as_deref_mut())
-            && let (FailureKind::Throttled, Some(pause)) = (failure.kind, failure.retry_after)
-        {
-            failure.reason = format!("{}: {}", failure.reason, self.shared.pauses.record(&request.url, account, pause));
+        if let (Some(account), Some(failure)) = (self.account, response.failure.as_deref_mut()) {
+            self.shared.pauses.record(&request.url, account, failure);
         }
         response
     }
 
-    fn pool(&self, url: &Url) -> Result<reqwest::Client, Failure> {
-        let connection = self.connections.as_ref().map(|connections| connections(url)).unwrap_or_default();
+    fn pool(&self, connection: Connection) -> Result<reqwest::Client, Failure> {
         let mut pools = self.shared.pools.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(pool) = pools.get(&connection) {
             return Ok(pool.clone());

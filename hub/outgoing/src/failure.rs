@@ -104,6 +104,12 @@ impl Failure {
         Self { kind, cause, status: None, retry_after: None, reason: reason.into(), detail: String::new() }
     }
 
+    /// Returns whether the same request can succeed later.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(self.kind, FailureKind::Throttled | FailureKind::Unavailable)
+    }
+
     /// Puts the name of the service in front of the description.
     #[must_use]
     pub fn of_service(self, service: &str) -> Self {

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use reqwest::{Method, header};
+use reqwest::{Method, StatusCode, header};
 use serde_json::Value;
 use tokio::time::Instant;
 use windlass_formats::{json, percent};
@@ -38,6 +38,8 @@ pub enum InstallationId<'a> {
     Known(&'a str),
     /// The installation for a repository, given as `OWNER/NAME`.
     OfRepository(&'a str),
+    /// The installation for an organization or a user.
+    OfOwner(&'a str),
 }
 
 impl fmt::Debug for Installation<'_> {
@@ -53,6 +55,7 @@ impl Installation<'_> {
     pub fn account(&self) -> [u8; 32] {
         let id = match self.id {
             InstallationId::Known(id) => ("id", id),
+            InstallationId::OfOwner(owner) => ("owner", owner),
             // An owner has one installation of an app.
             InstallationId::OfRepository(name) => ("owner", name.rsplit_once('/').map_or(name, |(owner, _)| owner)),
         };
@@ -67,7 +70,7 @@ impl Installation<'_> {
                 .secret(header::AUTHORIZATION, format!("Bearer {token}"))
                 .header(header::ACCEPT, "application/vnd.github+json")
                 .redirects(Redirects::SameOrigin);
-            client.for_account(self.account()).fetch(request, RESPONSE_BYTES_MAX).await?.json()
+            Box::pin(client.for_account(self.account()).fetch(request, RESPONSE_BYTES_MAX)).await?.json()
         };
         reply.await.map_err(|failure| failure.of_service(&format!("GitHub issued no token for app {}", self.app_id)))
     }
@@ -93,13 +96,19 @@ impl Tokens {
         if let Some(token) = self.fresh().get(&account).map(|(_, token)| token.clone()) {
             return Ok(token);
         }
-        let missing = |field| Failure::new(Cause::Malformed, format!("GitHub's API returned no installation {field}"));
+        let find = |path: String| async move {
+            let found = installation.call(client, Method::GET, &format!("{path}/installation")).await?;
+            found.get("id").and_then(Value::as_u64).map(|id| id.to_string()).ok_or_else(|| missing("ID"))
+        };
         let id = match installation.id {
             InstallationId::Known(id) => percent::encode(id),
-            InstallationId::OfRepository(name) => {
-                let found = installation.call(client, Method::GET, &format!("repos/{name}/installation")).await?;
-                found.get("id").and_then(Value::as_u64).ok_or_else(|| missing("ID"))?.to_string()
-            }
+            InstallationId::OfRepository(name) => find(format!("repos/{name}")).await?,
+            InstallationId::OfOwner(owner) => match find(format!("orgs/{}", percent::encode(owner))).await {
+                Err(Failure { status: Some(StatusCode::NOT_FOUND), .. }) => {
+                    find(format!("users/{}", percent::encode(owner))).await?
+                }
+                found => found?,
+            },
         };
         let issued = installation.call(client, Method::POST, &format!("app/installations/{id}/access_tokens")).await?;
         let token = json::text(&issued, &["token"]).to_owned();
@@ -123,4 +132,8 @@ impl Tokens {
         tokens.retain(|_, (issued, _)| issued.elapsed() < TOKEN_TTL);
         tokens
     }
+}
+
+fn missing(field: &str) -> Failure {
+    Failure::new(Cause::Malformed, format!("GitHub's API returned no installation {field}"))
 }

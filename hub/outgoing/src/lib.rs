@@ -5,13 +5,17 @@
 //! enforces limits on time and size, and obeys a server's request for a pause. Every error is a [`Failure`].
 
 mod addresses;
+pub mod aws;
 mod client;
 mod connection;
 mod failure;
 pub mod github;
 pub mod jwt;
+pub mod registry;
 mod request;
 mod response;
+#[cfg(test)]
+mod tests;
 mod throttle;
 
 pub use reqwest::{Method, StatusCode, Url, header};
@@ -21,7 +25,7 @@ pub use self::{
     client::Client,
     connection::{Connection, Purpose, Trust},
     failure::{Cause, Failure, FailureKind},
-    request::{Redirects, Request, TimeLimit},
+    request::{Redirects, Request, TimeLimit, basic},
     response::{Reply, Response},
     throttle::Attempts,
 };

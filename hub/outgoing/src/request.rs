@@ -12,6 +12,9 @@ use windlass_formats::percent;
 
 use crate::{Cause, Failure};
 
+/// The length from which a value in a query is treated as a secret.
+const SIGNATURE_BYTES_MIN: usize = 16;
+
 /// The redirects that a request follows. Any other redirect is returned as the response, which is not a success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Redirects {
@@ -19,6 +22,10 @@ pub enum Redirects {
     SameOrigin,
     /// Redirects to any server. Only the request's own server receives its secret headers.
     Anywhere,
+    /// Like `Anywhere`, but every redirect repeats the method and the body, as in Git LFS.
+    Resending,
+    /// Like `Anywhere`, but also from HTTPS to HTTP, for content that the caller checks against a digest.
+    Unprotected,
 }
 
 /// The limit on the duration of a request.
@@ -59,7 +66,7 @@ impl Request {
     pub fn new(method: Method, url: Url) -> Self {
         Self {
             method,
-            secrets: url.query().into_iter().chain(url.password()).map(str::to_owned).collect(),
+            secrets: query_secrets(&url).chain(url.password().map(str::to_owned)).collect(),
             url,
             headers: HeaderMap::new(),
             body: Bytes::new(),
@@ -94,6 +101,12 @@ impl Request {
         self.with_header(name.as_ref(), value.as_ref(), false)
     }
 
+    /// Replaces all headers, for a request that is passed on as it is.
+    #[must_use]
+    pub fn headers(self, headers: HeaderMap) -> Self {
+        Self { headers, ..self }
+    }
+
     /// Sets a header that only the request's own server receives, and that no error message contains.
     #[must_use]
     pub fn secret(mut self, name: impl AsRef<str>, value: impl AsRef<str>) -> Self {
@@ -112,6 +125,13 @@ impl Request {
             Some(value) => self.secret(header::AUTHORIZATION, value),
             None => self,
         }
+    }
+
+    /// Lets every target of a redirect see the secret headers that are set so far.
+    #[must_use]
+    pub fn passing_secrets(mut self) -> Self {
+        self.headers.values_mut().for_each(|value| value.set_sensitive(false));
+        self
     }
 
     #[must_use]
@@ -162,11 +182,13 @@ impl Request {
         if self.redirects == Redirects::SameOrigin && !is_same_origin {
             return Ok(false);
         }
-        if target.scheme() != "https" && target.scheme() != self.url.scheme() {
+        let may_be_plain = self.url.scheme() == "http" || self.redirects == Redirects::Unprotected;
+        if !(target.scheme() == "https" || (target.scheme() == "http" && may_be_plain)) {
             return Err(refuse("the server redirects to an insecure address, which does not use HTTPS"));
         }
         // Only 307 and 308 repeat the method and the body. The response to a GET would not be one to this request.
-        if !matches!(status.as_u16(), 307 | 308) && ![Method::GET, Method::HEAD].contains(&self.method) {
+        let keeps_body = self.redirects == Redirects::Resending || matches!(status.as_u16(), 307 | 308);
+        if !keeps_body && ![Method::GET, Method::HEAD].contains(&self.method) {
             return Err(refuse(&format!(
                 "the server responded to the {} request with a redirect (HTTP {status}) to {}, which would drop its \
                  body; configure the final URL, and check that it needs no sign-in",
@@ -174,13 +196,30 @@ impl Request {
                 target.origin().ascii_serialization()
             )));
         }
-        let is_upgrade = target.host() == self.url.host() && target.port().is_none() && self.url.port().is_none();
+        let has_default_ports = target.port().is_none() && self.url.port().is_none();
+        let is_upgrade = target.scheme() == "https" && target.host() == self.url.host() && has_default_ports;
         if !is_same_origin && !is_upgrade {
             let public = self.headers.iter().filter(|(_, value)| !value.is_sensitive());
             self.headers = public.map(|(name, value)| (name.clone(), value.clone())).collect();
         }
-        self.secrets.extend(target.query().map(str::to_owned));
+        self.secrets.extend(query_secrets(&target));
         self.url = target;
         Ok(true)
     }
+}
+
+/// Returns the `Authorization` value of HTTP basic authentication.
+#[must_use]
+pub fn basic(username: &str, password: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{username}:{password}")))
+}
+
+/// Returns the query of a URL and its long values, which can be signatures, both encoded and decoded.
+fn query_secrets(url: &Url) -> impl Iterator<Item = String> {
+    let values = url.query().unwrap_or_default().split('&').filter_map(|pair| Some(pair.split_once('=')?.1));
+    let values = values.filter(|value| value.len() >= SIGNATURE_BYTES_MIN);
+    url.query()
+        .map(str::to_owned)
+        .into_iter()
+        .chain(values.flat_map(|value| [value.to_owned(), percent::decode(value)]))
 }

@@ -21,12 +21,12 @@ const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Au
 
 /// The hash of the credentials that a rate limit applies to.
 pub(crate) type Account = [u8; 32];
-/// The end of a pause, on the monotonic clock and as a time of day.
-type PauseEnd = (Instant, Millis);
+/// The end of a pause, and the failure that requests get until then.
+type Pause = (Instant, Failure);
 
 /// The pauses that servers have requested, by origin and account.
 #[derive(Default)]
-pub(crate) struct Pauses(Mutex<BTreeMap<(String, Account), PauseEnd>>);
+pub(crate) struct Pauses(Mutex<BTreeMap<(String, Account), Pause>>);
 
 impl Pauses {
     /// Fails if the server of `url` must not be contacted yet.
@@ -34,30 +34,29 @@ impl Pauses {
         let pauses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         match pauses.get(&(url.origin().ascii_serialization(), account)).filter(|(end, _)| *end > now) {
-            Some((end, time)) => {
-                Err(Failure { retry_after: Some(*end - now), ..Failure::new(Cause::Paused, announce(*time)) })
+            Some((end, failure)) => {
+                Err(Failure { cause: Cause::Paused, retry_after: Some(*end - now), ..failure.clone() })
             }
             None => Ok(()),
         }
     }
 
-    /// Starts a pause, and returns a message that states its end.
-    pub(crate) fn record(&self, url: &Url, account: Account, pause: Duration) -> String {
+    /// Starts the pause that a failure requests, if any, and adds its end to the description.
+    pub(crate) fn record(&self, url: &Url, account: Account, failure: &mut Failure) {
+        let Some(pause) = failure.retry_after.filter(|_| failure.kind == FailureKind::Throttled) else { return };
+        let end = system_time().plus(Millis::from_secs(pause.as_secs())).rfc3339();
+        failure.reason = format!("{} and limits the rate of requests (Retry-After) until {end}", failure.reason);
         let mut pauses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         pauses.retain(|_, (end, _)| *end > now);
         if pauses.len() >= PAUSES_MAX {
             pauses.pop_first();
         }
-        let end = (now + pause, system_time().plus(Millis::from_secs(pause.as_secs())));
-        let known = pauses.entry((url.origin().ascii_serialization(), account)).or_insert(end);
-        *known = end.max(*known);
-        announce(known.1)
+        let key = (url.origin().ascii_serialization(), account);
+        if pauses.get(&key).is_none_or(|(end, _)| *end < now + pause) {
+            pauses.insert(key, (now + pause, failure.clone()));
+        }
     }
-}
-
-fn announce(end: Millis) -> String {
-    format!("the server limits the rate of requests (Retry-After); the hub sends the next one after {}", end.rfc3339())
 }
 
 /// Returns the pause that a response requests with `Retry-After`, or with the headers of an exhausted rate limit.
@@ -104,8 +103,7 @@ impl Attempts {
     /// or if the server requests too long a pause.
     pub async fn wait_after(&mut self, failure: &Failure) -> bool {
         let pause = failure.retry_after.unwrap_or_default();
-        let is_transient = matches!(failure.kind, FailureKind::Throttled | FailureKind::Unavailable);
-        if !is_transient || pause > self.wait_max || self.failed + 1 >= self.most {
+        if !failure.is_transient() || pause > self.wait_max || self.failed + 1 >= self.most {
             return false;
         }
         sleep(Self::DELAYS.delay(self.failed).max(pause)).await;

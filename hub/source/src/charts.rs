@@ -14,7 +14,6 @@ mod manifests;
 mod registry;
 mod source;
 mod store;
-mod throttle;
 mod transfer;
 
 use std::{
@@ -23,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use http::HeaderMap;
+use http::HeaderName;
 use tokio::time::Instant;
 
 use self::{
@@ -32,7 +31,6 @@ use self::{
     manifests::ManifestCache,
     source::ChartClient,
     store::{ArchiveCache, ArchiveKey},
-    throttle::Throttle,
     transfer::Transfer,
 };
 use super::{Chart, CommitId, SourceConfig, SourceError};
@@ -56,7 +54,6 @@ pub(super) struct Charts {
     indexes: Mutex<BTreeMap<(String, Fingerprint), (Instant, SharedIndex)>>,
     known: Mutex<BTreeMap<VersionKey, CachedVersion>>,
     manifests: ManifestCache,
-    throttle: Throttle,
     /// Whether a chart was found at its `oci://` URL itself rather than below it. The key's version is empty.
     is_at_url: Mutex<BTreeMap<VersionKey, bool>>,
 }
@@ -80,7 +77,7 @@ struct CachedIndex {
     /// The time at which the last request for the index started.
     began: Instant,
     /// The `If-None-Match` and `If-Modified-Since` headers for the next conditional request.
-    validators: HeaderMap,
+    validators: Vec<(HeaderName, String)>,
     /// The compressed text of the index. It is only parsed again when another chart of the repository is requested.
     packed: Arc<[u8]>,
     charts: BTreeMap<String, Option<Arc<[ChartVersion]>>>,
@@ -93,7 +90,6 @@ impl Charts {
             indexes: Mutex::default(),
             known: Mutex::default(),
             manifests: ManifestCache::default(),
-            throttle: Throttle::default(),
             is_at_url: Mutex::default(),
         }
     }
@@ -248,15 +244,7 @@ impl Backend {
                 "Helm charts cannot be read from a local path; use an https://, http:// or oci:// URL".to_owned();
             return Err(SourceError::Url { repository: label.clone(), reason });
         };
-        let own = (place, self.client().to(place, remote)?);
-        let transfer = Transfer {
-            label,
-            config: self.config(),
-            own,
-            others: self.client().get(&remote.access.for_others(), label)?,
-            throttle: &self.charts().throttle,
-            fingerprint: remote.fingerprint(),
-        };
+        let transfer = Transfer { label, config: self.config(), client: self.client().of(remote)? };
         let credentials = self.client().credentials(remote).await?;
         Ok(ChartClient { backend: self, remote, chart, credentials, base_url: place, transfer })
     }

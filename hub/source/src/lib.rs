@@ -37,7 +37,7 @@ pub mod providers;
 mod remote;
 pub mod webhook;
 
-pub use self::credentials::access::{Access, Installation};
+pub use self::credentials::access::{Access, Installation, ServiceAccount, ServicePrincipal};
 pub use self::credentials::identity::{CloudIdentity, IdentityEnvironment};
 pub use self::credentials::repository::{Chart, Credentials, Origin, Repository, Scope, TlsOptions};
 pub use self::git::authorship::Authorship;
@@ -54,7 +54,6 @@ pub use metrics::SourceMetrics;
 pub use poll::{RefState, Sources};
 pub use remote::{FetchedChart, Remotes};
 pub use windlass_outgoing::Addresses;
-pub(crate) use windlass_outgoing::describe;
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -3,9 +3,10 @@
 //! Requests use AWS Signature Version 4. Uploads are multipart, with one part in memory at a time, and a failed upload
 //! is aborted. Credentials are read for each run, so they can be rotated without a restart.
 
+mod addressing;
 mod credentials;
 mod error;
-mod metadata;
+mod provider;
 
 use std::{env, fs, io, sync::Arc, time::Duration};
 
@@ -17,14 +18,16 @@ use object_store::{
     aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum},
     path::Path,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{OnceCell, mpsc};
 use windlass_model::backup::is_backup_name;
+use windlass_outgoing::{Client, Connection, Failure, FailureKind, Purpose, Trust, aws::Sts};
 
 pub use self::error::S3Error;
 use self::{
+    addressing::Addressing,
     credentials::CredentialSource,
     error::{Operation, RequestFailure},
-    metadata::{MetadataProvider, MetadataService},
+    provider::Provider,
 };
 use crate::config::S3Settings;
 
@@ -43,6 +46,9 @@ const READ_TIMEOUT: &str = "300 seconds";
 #[derive(Clone, Debug)]
 pub(super) struct S3 {
     client: Arc<AmazonS3>,
+    /// A client with virtual-hosted URLs, if only the service can show whether the endpoint's host selects the bucket.
+    alternative: Option<Arc<AmazonS3>>,
+    uses_alternative: OnceCell<bool>,
     settings: S3Settings,
     source: CredentialSource,
 }
@@ -60,7 +66,7 @@ impl S3 {
 
     fn build(settings: &S3Settings, checksum: Option<Checksum>) -> Result<Self, S3Error> {
         let source = CredentialSource::select(settings, &variable)?;
-        let mut builder = builder_for(&source)?;
+        let mut builder = builder_for(settings, &source)?;
         if let Some(region) = &settings.region {
             builder = builder.with_region(region);
         }
@@ -68,29 +74,49 @@ impl S3 {
             builder = builder.with_checksum_algorithm(checksum);
         }
         let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() };
-        let (endpoint, is_in_host) = address(settings);
         builder = builder
             .with_bucket_name(&settings.bucket)
-            .with_virtual_hosted_style_request(is_in_host)
             .with_client_options(client_options(settings)?)
             .with_retry(retry)
             // Some S3-compatible services lack bulk delete, and retention usually deletes one file per day.
             .with_disable_bulk_delete(true);
+        let keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
+        let inherited = keys.iter().find_map(|key| builder.get_config_value(key));
+        let (endpoint, addressing) = addressing::of(settings, inherited.as_deref());
         if let Some(endpoint) = endpoint {
-            builder = builder.with_endpoint(endpoint);
+            let key =
+                if settings.endpoint.is_some() { AmazonS3ConfigKey::Endpoint } else { AmazonS3ConfigKey::S3Endpoint };
+            builder = builder.with_config(key, endpoint);
         }
-        let client =
-            builder.build().map_err(|error| S3Error::Settings { name: "endpoint", message: error.to_string() })?;
-        Ok(Self { client: Arc::new(client), settings: settings.clone(), source })
+        let build = |is_in_host: bool| {
+            let client = builder.clone().with_virtual_hosted_style_request(is_in_host).build();
+            client.map(Arc::new).map_err(|error| S3Error::Settings { name: "endpoint", message: error.to_string() })
+        };
+        Ok(Self {
+            client: build(addressing == Addressing::Host)?,
+            alternative: (addressing == Addressing::Unknown).then(|| build(true)).transpose()?,
+            uses_alternative: OnceCell::new(),
+            settings: settings.clone(),
+            source,
+        })
     }
 
-    /// Obtains the credentials before a request, so that a failure of the identity is not blamed on the bucket.
-    async fn authenticate(&self) -> Result<(), S3Error> {
-        self.client.credentials().get_credential().await.map(drop).map_err(|error| S3Error::Identity {
-            origin: self.source.description(),
-            advice: self.source.advice(),
-            detail: RequestFailure::of(&error).detail,
-        })
+    /// Returns the client that reaches the bucket. Obtains the credentials first, so that a failure of the identity is
+    /// not blamed on the bucket.
+    async fn connect(&self) -> Result<&AmazonS3, S3Error> {
+        if let Err(error) = self.client.credentials().get_credential().await {
+            let failure = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref::<Failure>());
+            let is_throttled = failure.is_some_and(|failure| failure.kind == FailureKind::Throttled);
+            return Err(S3Error::Identity {
+                origin: self.source.description(),
+                advice: if is_throttled { "this is a rate limit, so try again later" } else { self.source.advice() },
+                detail: RequestFailure::of(&error).detail,
+            });
+        }
+        let Some(alternative) = self.alternative.as_deref() else { return Ok(self.client.as_ref()) };
+        let probe =
+            || Box::pin(async { addressing::is_in_host(self.list(alternative).await, self.list(&self.client).await) });
+        Ok(if *self.uses_alternative.get_or_try_init(probe).await? { alternative } else { self.client.as_ref() })
     }
 
     /// Returns the URL `s3://bucket/prefix/NAME` for messages.
@@ -106,10 +132,10 @@ impl S3 {
         mut pieces: mpsc::Receiver<Bytes>,
         whole: impl Future<Output = bool>,
     ) -> Result<u64, S3Error> {
-        self.authenticate().await?;
+        let client = self.connect().await?;
         let path = self.path(name);
         let failed = |error| self.error(Operation::Put, name, &error);
-        let mut upload = self.client.put_multipart(&path).await.map_err(failed)?;
+        let mut upload = client.put_multipart(&path).await.map_err(failed)?;
         let mut part = BytesMut::new();
         let mut bytes = 0;
         let sent = async {
@@ -145,9 +171,9 @@ impl S3 {
     /// Downloads an object into `pieces`. If the download fails, the error is sent as the last item.
     pub(super) async fn get(&self, name: &str, pieces: mpsc::Sender<io::Result<Bytes>>) {
         let result = async {
-            self.authenticate().await?;
+            let client = self.connect().await?;
             let failed = |error| self.error(Operation::Get, name, &error);
-            let found = self.client.get(&self.path(name)).await.map_err(failed)?;
+            let found = client.get(&self.path(name)).await.map_err(failed)?;
             let mut stream = found.into_stream();
             while let Some(piece) = stream.next().await {
                 let piece = piece.map_err(failed)?;
@@ -164,11 +190,13 @@ impl S3 {
 
     /// Returns the names of the backups directly under the prefix, in no particular order. Other objects are skipped.
     pub(super) async fn names(&self) -> Result<Vec<String>, S3Error> {
-        self.authenticate().await?;
+        self.list(self.connect().await?).await
+    }
+
+    async fn list(&self, client: &AmazonS3) -> Result<Vec<String>, S3Error> {
         let prefix = Path::from(self.settings.prefix.as_str());
         let prefix = (!prefix.as_ref().is_empty()).then_some(prefix);
-        let listed: Vec<_> = self
-            .client
+        let listed: Vec<_> = client
             .list(prefix.as_ref())
             .take(NAMES_MAX)
             .try_collect()
@@ -183,8 +211,8 @@ impl S3 {
 
     /// Deletes an object. In a versioned bucket this only adds a delete marker, which Object Lock permits.
     pub(super) async fn delete(&self, name: &str) -> Result<(), S3Error> {
-        self.authenticate().await?;
-        self.client.delete(&self.path(name)).await.map_err(|error| self.error(Operation::Delete, name, &error))
+        let client = self.connect().await?;
+        client.delete(&self.path(name)).await.map_err(|error| self.error(Operation::Delete, name, &error))
     }
 
     fn path(&self, name: &str) -> Path {
@@ -197,20 +225,23 @@ impl S3 {
 }
 
 /// Returns a builder that takes its credentials from `source` and from nowhere else.
-fn builder_for(source: &CredentialSource) -> Result<AmazonS3Builder, S3Error> {
-    let from_metadata = |service, url: &reqwest::Url| {
-        builder_from_environment().with_credentials(Arc::new(MetadataProvider::new(service, url.clone())))
-    };
+fn builder_for(settings: &S3Settings, source: &CredentialSource) -> Result<AmazonS3Builder, S3Error> {
     Ok(match source {
         CredentialSource::KeyFiles { id, secret } => AmazonS3Builder::new()
             .with_access_key_id(read(id, "access_key_file")?)
             .with_secret_access_key(read(secret, "secret_key_file")?),
-        CredentialSource::KeyVariables => AmazonS3Builder::from_env(),
-        CredentialSource::WebIdentity { token_file, role } => builder_from_environment()
-            .with_config(AmazonS3ConfigKey::WebIdentityTokenFile, token_file)
-            .with_config(AmazonS3ConfigKey::RoleArn, role),
-        CredentialSource::Container { url } => from_metadata(MetadataService::Container, url),
-        CredentialSource::Instance { url } => from_metadata(MetadataService::Instance, url),
+        CredentialSource::Environment(source) => {
+            let builder = builder_from_environment();
+            let region = settings.region.clone().or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Region));
+            let roots = settings.ca_file.as_deref().map(fs::read_to_string).and_then(Result::ok);
+            let trust = roots.map_or(Trust::System, |roots| Trust::Also(roots.into()));
+            let sts = Sts {
+                client: Client::new(Purpose::Operator).with_connection(Connection::trusting(trust)),
+                url: format!("https://sts.{}.amazonaws.com", region.as_deref().unwrap_or("us-east-1")),
+                session_name: "WebIdentitySession",
+            };
+            builder.with_credentials(Arc::new(Provider::new(source.clone(), sts)))
+        }
     })
 }
 
@@ -248,49 +279,8 @@ fn client_options(settings: &S3Settings) -> Result<ClientOptions, S3Error> {
     Ok(options)
 }
 
-/// Returns the endpoint URL, and whether to use virtual-hosted-style requests. AWS expects the bucket in the host name,
-/// while most compatible services expect it in the path.
-fn address(settings: &S3Settings) -> (Option<String>, bool) {
-    let Some(url) = settings.endpoint.as_deref().map(|url| url.trim_end_matches('/')) else {
-        return (None, !settings.path_style);
-    };
-    let (scheme, host) = url.split_once("://").unwrap_or(("https", url));
-    let bucket = settings.bucket.as_str();
-    let has_bucket = host == bucket || host.strip_prefix(bucket).is_some_and(|rest| rest.starts_with('.'));
-    // A certificate for `*.s3...` does not cover a bucket with a dot.
-    let is_aws = host.contains(".amazonaws.com") && !bucket.contains('.');
-    match (settings.path_style, has_bucket, is_aws) {
-        (true, _, _) | (false, false, false) => (Some(url.to_owned()), false),
-        (false, true, _) => (Some(url.to_owned()), true),
-        (false, false, true) => (Some(format!("{scheme}://{bucket}.{host}")), true),
-    }
-}
-
 fn read(path: &std::path::Path, name: &'static str) -> Result<String, S3Error> {
     let text = windlass_transport::secret_files::read_to_string(path);
     let text = text.map_err(|error| S3Error::Settings { name, message: format!("{}: {error}", path.display()) })?;
     Ok(text.trim().to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_bucket_goes_in_the_host_or_the_path_as_the_service_expects() {
-        let at = |endpoint: Option<&str>, bucket: &str, path_style: bool| {
-            let endpoint = endpoint.map(str::to_owned);
-            let (endpoint, is_in_host) =
-                address(&S3Settings { endpoint, bucket: bucket.to_owned(), path_style, ..S3Settings::default() });
-            (endpoint.unwrap_or_default(), is_in_host)
-        };
-        let aws = "https://s3.eu-central-1.amazonaws.com";
-        assert_eq!(at(Some(aws), "b", false), ("https://b.s3.eu-central-1.amazonaws.com".to_owned(), true));
-        assert_eq!(at(Some(aws), "b", true), (aws.to_owned(), false));
-        assert_eq!(at(Some(aws), "b.example.com", false), (aws.to_owned(), false));
-        assert_eq!(at(Some("http://minio:9000/"), "b", false), ("http://minio:9000".to_owned(), false));
-        let own = "https://b.store.example.com";
-        assert_eq!(at(Some(own), "b", false), (own.to_owned(), true));
-        assert_eq!(at(None, "b", false), (String::new(), true));
-    }
 }

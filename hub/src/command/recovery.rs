@@ -65,6 +65,9 @@ struct SourceFlags {
     /// Use path-style S3 URLs, which have the bucket in the path instead of the host name.
     #[arg(long)]
     s3_path_style: bool,
+    /// Use virtual-hosted S3 URLs, which have the bucket in the host name.
+    #[arg(long, conflicts_with = "s3_path_style")]
+    s3_virtual_hosted: bool,
     /// PEM file with the CA certificates that verify the S3 service.
     #[arg(long, value_name = "FILE")]
     s3_ca_file: Option<PathBuf>,
@@ -92,7 +95,8 @@ impl SourceFlags {
         S3Settings {
             endpoint: self.s3_endpoint.clone().or(known.endpoint),
             region: self.s3_region.clone().or(known.region),
-            path_style: self.s3_path_style || known.path_style,
+            path_style: self.s3_path_style || (known.path_style && !self.s3_virtual_hosted),
+            virtual_hosted: self.s3_virtual_hosted || (known.virtual_hosted && !self.s3_path_style),
             ca_file: self.s3_ca_file.clone().or(known.ca_file),
             access_key_file: self.s3_access_key_file.clone().or(known.access_key_file),
             secret_key_file: self.s3_secret_key_file.clone().or(known.secret_key_file),

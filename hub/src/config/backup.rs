@@ -41,6 +41,8 @@ pub struct S3Settings {
     pub secret_key_file: Option<PathBuf>,
     /// Whether to put the bucket in the URL path instead of the host name, as most services other than AWS require.
     pub path_style: bool,
+    /// Whether to put the bucket in the host name, whatever the service is.
+    pub virtual_hosted: bool,
     /// The PEM file with the CA certificates that verify the S3 service.
     pub ca_file: Option<PathBuf>,
     pub credentials: S3Credentials,
@@ -82,6 +84,7 @@ struct S3File {
     access_key_file: Option<PathBuf>,
     secret_key_file: Option<PathBuf>,
     path_style: bool,
+    virtual_hosted: bool,
     ca_file: Option<PathBuf>,
     credentials: S3Credentials,
 }
@@ -134,6 +137,9 @@ fn s3(file: S3File) -> Result<S3Settings, ConfigError> {
     if file.endpoint.as_ref().is_some_and(|url| !url.starts_with("https://") && !url.starts_with("http://")) {
         return Err(bad("backup.s3.endpoint", "must be an http or https URL, such as https://s3.example.com"));
     }
+    if file.path_style && file.virtual_hosted {
+        return Err(bad("backup.s3.virtual_hosted", "set either this key or backup.s3.path_style, not both"));
+    }
     if file.access_key_file.is_some() != file.secret_key_file.is_some() {
         return Err(bad("backup.s3.access_key_file", "set both this key and backup.s3.secret_key_file, or neither"));
     }
@@ -152,6 +158,7 @@ fn s3(file: S3File) -> Result<S3Settings, ConfigError> {
         access_key_file: file.access_key_file,
         secret_key_file: file.secret_key_file,
         path_style: file.path_style,
+        virtual_hosted: file.virtual_hosted,
         ca_file: file.ca_file,
     })
 }

@@ -23,7 +23,10 @@ use windlass_model::{
     repository_url::{CredentialScope, RepositoryUrl},
     resource::{ApplicationSource, Kind, SECRET_TYPE_LABEL},
 };
-use windlass_source::{Access, Chart, CloudIdentity, Credentials, Installation, Origin, Repository, Scope, TlsOptions};
+use windlass_source::{
+    Access, Chart, CloudIdentity, Credentials, Installation, Origin, Repository, Scope, ServiceAccount,
+    ServicePrincipal, TlsOptions,
+};
 
 pub use self::fields::RepositoryFields;
 pub use self::reader::Reader;
@@ -207,7 +210,8 @@ impl Repositories {
             take_keys(&mut repository.access, &entry.access);
         }
         // A server that requires a client certificate may also require a password.
-        if repository.access.installation.is_none() && repository.access.identity.is_none() {
+        let Access { installation, service_account, identity, .. } = &repository.access;
+        if installation.is_none() && service_account.is_none() && identity.is_none() {
             repository.credentials = exact().chain(templates()).find_map(|entry| entry.credentials.clone());
         }
         let own = exact().find(|entry| entry.has_credentials()).or_else(|| exact().next());
@@ -224,11 +228,12 @@ impl Repositories {
 
 impl RepositorySecret {
     fn has_credentials(&self) -> bool {
-        let Access { tls, ssh_key, installation, identity, .. } = &self.access;
+        let Access { tls, ssh_key, installation, service_account, identity, .. } = &self.access;
         self.credentials.is_some()
             || tls.certificate.is_some()
             || !ssh_key.is_empty()
             || installation.is_some()
+            || service_account.is_some()
             || identity.is_some()
     }
 
@@ -282,6 +287,14 @@ fn access(field: &dyn Fn(&str) -> String) -> Access {
         id: given("githubAppInstallationID").filter(|id| id != "0").unwrap_or_default(),
         api: given("githubAppEnterpriseBaseUrl").unwrap_or_else(|| "https://api.github.com".to_owned()),
     });
+    let principal = given("azureServicePrincipalClientSecret").map(|client_secret| ServicePrincipal {
+        tenant_id: field("azureServicePrincipalTenantId"),
+        client_id: field("azureServicePrincipalClientId"),
+        client_secret,
+        authority: field("azureActiveDirectoryEndpoint"),
+    });
+    let account =
+        given("gcpServiceAccountKey").map(ServiceAccount::Google).or_else(|| principal.map(ServiceAccount::Azure));
     Access {
         tls: TlsOptions {
             certificate: given("tlsClientCertData").zip(given("tlsClientCertKey")),
@@ -291,6 +304,10 @@ fn access(field: &dyn Fn(&str) -> String) -> Access {
         no_proxy: field("noProxy"),
         ssh_key: field("sshPrivateKey").into(),
         installation: installation.map(Arc::new),
+        // As in Argo CD, a password or a token takes precedence.
+        service_account: account
+            .filter(|_| given("password").is_none() && given("bearerToken").is_none())
+            .map(Arc::new),
         identity: CloudIdentity::ALL.into_iter().find(|identity| is(identity.field())),
         has_lfs: is("enableLfs"),
         ..Access::default()
@@ -302,6 +319,7 @@ fn take_keys(access: &mut Access, from: &Access) {
     access.identity = from.identity;
     access.ssh_key.clone_from(&from.ssh_key);
     access.installation.clone_from(&from.installation);
+    access.service_account.clone_from(&from.service_account);
 }
 
 /// Copies the TLS verification, LFS and proxy options that are set in `from` to `access`.

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, io, path::Path, process::Stdio, time::Duration}
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::Deserialize;
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
+use windlass_outgoing::registry::Login;
 
 use crate::{ImageError, name::DOCKER_HUB};
 
@@ -14,13 +15,6 @@ const HELPER_TIME_MAX: Duration = Duration::from_secs(60);
 const DOCKER_HUB_KEY: &str = "https://index.docker.io/v1/";
 /// The response of every credential helper that has no entry for a registry.
 const HELPER_NOT_FOUND: &str = "credentials not found in native keychain";
-
-/// The credentials for one registry. The type has no `Debug`, so they cannot be logged.
-#[derive(PartialEq, Eq)]
-pub(crate) enum Credentials {
-    Password { username: String, password: String },
-    RefreshToken(String),
-}
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -47,7 +41,7 @@ struct HelperResponse {
 }
 
 /// Returns the credentials that the configuration file at `path` specifies for `registry`.
-pub(crate) async fn find(path: &Path, registry: &str) -> Result<Option<Credentials>, ImageError> {
+pub(crate) async fn find(path: &Path, registry: &str) -> Result<Option<Login>, ImageError> {
     let failed = |reason: String| ImageError::Credentials { registry: registry.to_owned(), reason };
     let bytes = match tokio::fs::read(path).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -67,17 +61,17 @@ pub(crate) async fn find(path: &Path, registry: &str) -> Result<Option<Credentia
     }
     let Some((_, entry)) = config.auths.into_iter().find(|(key, _)| host(key) == registry) else { return Ok(None) };
     if !entry.identitytoken.is_empty() {
-        return Ok(Some(Credentials::RefreshToken(entry.identitytoken)));
+        return Ok(Some(Login::RefreshToken(entry.identitytoken)));
     }
     if entry.auth.is_empty() {
         let Entry { username, password, .. } = entry;
-        return Ok((!username.is_empty()).then_some(Credentials::Password { username, password }));
+        return Ok((!username.is_empty()).then_some(Login::Password { username, password }));
     }
     let pair = STANDARD.decode(&entry.auth).ok().and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
     let (username, password) = pair
         .split_once(':')
         .ok_or_else(|| failed(format!("its field auth in {} is not USER:PASSWORD in Base64", path.display())))?;
-    Ok(Some(Credentials::Password { username: username.to_owned(), password: password.to_owned() }))
+    Ok(Some(Login::Password { username: username.to_owned(), password: password.to_owned() }))
 }
 
 /// Returns the registry of a key in the configuration file, which can be a URL.
@@ -89,7 +83,7 @@ fn host(key: &str) -> &str {
     }
 }
 
-async fn run_helper(program: &str, key: &str) -> io::Result<Option<Credentials>> {
+async fn run_helper(program: &str, key: &str) -> io::Result<Option<Login>> {
     let mut command = Command::new(program);
     let mut child = command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
     if let Some(mut input) = child.stdin.take() {
@@ -104,8 +98,8 @@ async fn run_helper(program: &str, key: &str) -> io::Result<Option<Credentials>>
         serde_json::from_slice(&output.stdout).map_err(|_| io::Error::other("its output is not valid"))?;
     Ok(match username.as_str() {
         "" => None,
-        "<token>" => Some(Credentials::RefreshToken(secret)),
-        _ => Some(Credentials::Password { username, password: secret }),
+        "<token>" => Some(Login::RefreshToken(secret)),
+        _ => Some(Login::Password { username, password: secret }),
     })
 }
 
@@ -129,9 +123,9 @@ mod tests {
             "credHelpers": {"helped.test": "windlass-absent"},
         });
         std::fs::write(&path, config.to_string()).unwrap();
-        let password = Credentials::Password { username: "user".to_owned(), password: "a:b".to_owned() };
+        let password = Login::Password { username: "user".to_owned(), password: "a:b".to_owned() };
         assert!(find(&path, DOCKER_HUB).await.unwrap() == Some(password));
-        assert!(find(&path, "azure.test").await.unwrap() == Some(Credentials::RefreshToken("refresh".to_owned())));
+        assert!(find(&path, "azure.test").await.unwrap() == Some(Login::RefreshToken("refresh".to_owned())));
         assert!(find(&path, "azure.test:5000").await.unwrap().is_none());
         assert!(!find(&path, "broken.test").await.err().unwrap().to_string().contains("secret"));
         let error = find(&path, "helped.test").await.err().unwrap().to_string();

@@ -71,9 +71,4 @@ impl ImageError {
     pub(crate) fn in_image(self, name: &str) -> Self {
         Self::Image { name: name.to_owned(), cause: Box::new(self) }
     }
-
-    /// Returns whether repeating the request can succeed.
-    pub(crate) fn is_transient(&self) -> bool {
-        matches!(self, Self::Connection { .. } | Self::Status { status: 408 | 429 | 500.., .. })
-    }
 }

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fmt, str::FromStr};
 use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::Value;
+pub(crate) use windlass_outgoing::registry::MEDIA_TYPES;
 
 use crate::{ImageError, digest::Digest};
 
@@ -15,12 +16,6 @@ pub(crate) const MANIFESTS_MAX: usize = 256;
 
 pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-pub(crate) const MEDIA_TYPES: [&str; 4] = [
-    OCI_INDEX,
-    OCI_MANIFEST,
-    "application/vnd.docker.distribution.manifest.list.v2+json",
-    "application/vnd.docker.distribution.manifest.v2+json",
-];
 
 /// An operating system and CPU architecture, such as `linux/arm/v7`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -37,7 +32,17 @@ impl Platform {
 
     pub(crate) fn selects(&self, offered: &Self) -> bool {
         let is_variant = self.variant.is_none() || offered.variant.is_none() || self.variant == offered.variant;
-        self.os == offered.os && self.architecture == offered.architecture && is_variant
+        self.os == offered.os && self.canonical_architecture() == offered.canonical_architecture() && is_variant
+    }
+
+    /// Returns Go's name for an architecture that has the name which `uname -m` prints.
+    fn canonical_architecture(&self) -> &str {
+        match self.architecture.as_str() {
+            "x86_64" | "x86-64" => "amd64",
+            "aarch64" => "arm64",
+            "i386" => "386",
+            other => other,
+        }
     }
 }
 

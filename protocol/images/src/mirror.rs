@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, str::FromStr};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use reqwest::Url;
+use windlass_outgoing::Url;
 
 use crate::{
     ImageError, Pins, RegistryOptions,

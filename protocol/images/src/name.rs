@@ -112,7 +112,7 @@ mod tests {
         fn normalizing_is_idempotent_and_safe_in_urls(text in "[ab1./:_-]{0,12}|\\PC{0,20}") {
             if let Ok(name) = text.parse::<ImageName>() {
                 let path = format!("/v2/{}/manifests/{}", name.repository, name.reference());
-                let url = reqwest::Url::parse(&format!("https://registry.test{path}")).unwrap();
+                let url = windlass_outgoing::Url::parse(&format!("https://registry.test{path}")).unwrap();
                 prop_assert_eq!(url.path(), path.as_str());
                 prop_assert_eq!(name.to_string().parse::<ImageName>().unwrap(), name);
             }

@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-use reqwest::Client;
+use windlass_outgoing::Client;
 
 use crate::{
     ImageError, LAYOUT_DIRECTORY, Pins, Platform, RegistryOptions,

@@ -41,6 +41,9 @@ async fn respond(State(mock): State<Arc<Mock>>, request: Request) -> Response {
             json!({"access_token": "opened"}).to_string().into_response()
         }
         (["store", behaviour], None) => serve_blob(behaviour, range.as_deref()),
+        (["v2", "strict", "blobs", "uploads", ""], Some("Bearer opened")) if !query.is_empty() => {
+            StatusCode::FORBIDDEN.into_response()
+        }
         (["v2", _, "blobs", "uploads", ""], Some("Bearer opened")) => {
             (StatusCode::ACCEPTED, [(header::LOCATION, "/upload?state=1")]).into_response()
         }
@@ -124,16 +127,17 @@ async fn content_that_does_not_match_its_digest_is_refused() {
 }
 
 #[tokio::test]
-async fn a_declined_mount_is_replaced_by_a_copy() {
-    let (mock, mut registry, _directory) = start().await;
-    registry.mount("web", &layer(), "intact").await.unwrap();
-    assert_eq!(*mock.uploaded.lock().unwrap(), CONTENT);
+async fn a_declined_or_refused_mount_is_replaced_by_a_copy() {
+    for repository in ["web", "strict"] {
+        let (mock, mut registry, _directory) = start().await;
+        registry.mount(repository, &layer(), "intact").await.unwrap();
+        assert_eq!(*mock.uploaded.lock().unwrap(), CONTENT);
+    }
 }
 
 #[test]
-fn retry_after_is_seconds_or_a_date() {
-    let now = windlass_formats::time::Millis::parse_rfc3339("2026-10-21T07:28:00Z").unwrap();
-    let seconds =
-        ["7", "Wed, 21 Oct 2026 07:28:09 GMT", "soon"].map(|value| crate::registry::retry_seconds(value, now));
-    assert_eq!(seconds, [Some(7), Some(9), None]);
+fn an_architecture_may_have_the_name_that_uname_prints() {
+    let platform = |text: &str| text.parse::<crate::Platform>().unwrap();
+    assert!(platform("linux/aarch64").selects(&platform("linux/arm64/v8")));
+    assert!(!platform("linux/x86_64").selects(&platform("linux/arm64")));
 }

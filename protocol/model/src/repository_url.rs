@@ -119,7 +119,10 @@ impl<'a> RepositoryUrl<'a> {
     #[must_use]
     pub fn metric_label(self) -> String {
         let url = self.0.trim().to_lowercase();
-        let url = url.strip_suffix(".git").unwrap_or(&url);
+        // The query of a Helm repository is a credential. A `?` between `:` and `@` can be part of a password.
+        let is_query = |(base, rest): &(&str, &str)| !rest.contains('@') || base.matches(':').count() < 2;
+        let url = url.split_once('?').filter(is_query).map_or(url.as_str(), |(base, _)| base);
+        let url = url.strip_suffix(".git").unwrap_or(url);
         match url.split_once("://") {
             Some(("ssh", rest)) => {
                 let user =

@@ -124,7 +124,8 @@ async fn respond(
             );
             (
                 "web-identity",
-                query.get("WebIdentityToken").is_some_and(|token| token.trim() == IDENTITY_TOKEN),
+                windlass_formats::percent::decode(&String::from_utf8_lossy(&body))
+                    .ends_with(&format!("&WebIdentityToken={IDENTITY_TOKEN}")),
                 response,
             )
         }

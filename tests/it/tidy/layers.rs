@@ -17,7 +17,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("windlass-sops", &["windlass-protocol"]),
     ("windlass-encryption", &["windlass-sops"]),
     ("windlass-airgap", &["windlass-protocol", "windlass-transport", "windlass-compression", "windlass-encryption"]),
-    ("windlass-images", &["windlass-protocol", "windlass-transport"]),
+    ("windlass-images", &["windlass-protocol", "windlass-transport", "windlass-outgoing"]),
     (
         "windlass-hub-metrics",
         &["windlass-protocol", "windlass-metrics", "windlass-hub-core", "windlass-decide", "windlass-rollout"],
@@ -101,6 +101,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "windlass-hub-api",
         &[
+            "windlass-outgoing",
             "windlass-protocol",
             "windlass-transport",
             "windlass-raft",
@@ -121,6 +122,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "windlass-hub",
         &[
+            "windlass-outgoing",
             "windlass-plugin",
             "windlass-sops",
             "windlass-encryption",

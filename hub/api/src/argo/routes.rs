@@ -186,6 +186,10 @@ const CREDENTIALS: &[Parameter] = &[
     any("githubAppID"),
     any("githubAppInstallationID"),
     any("inheritedCreds"),
+    plain("azureActiveDirectoryEndpoint", Shape::Text),
+    plain("azureServicePrincipalClientId", Shape::Text),
+    plain("azureServicePrincipalClientSecret", Shape::Text),
+    plain("azureServicePrincipalTenantId", Shape::Text),
     plain("bearerToken", Shape::Text),
     plain("enableLfs", Shape::Flag),
     plain("enableOCI", Shape::Flag),
@@ -212,7 +216,12 @@ const CERTIFICATE: &[Parameter] = &[selecting("hostNamePattern"), selecting("cer
 const FORCE_REFRESH: Parameter = plain("forceRefresh", Shape::Flag);
 /// The options and credentials of a connection test. `name` does not affect the connection.
 const ACCESS: &[Parameter] = &[
+    any("azureActiveDirectoryEndpoint"),
+    any("azureServicePrincipalClientId"),
+    any("azureServicePrincipalClientSecret"),
+    any("azureServicePrincipalTenantId"),
     any("bearerToken"),
+    any("gcpServiceAccountKey"),
     any("githubAppEnterpriseBaseUrl"),
     any("githubAppID"),
     any("githubAppInstallationID"),

@@ -142,9 +142,9 @@ async fn a_repository_check_reports_the_problem_without_the_password() {
         answer.body["status"],
         json!({"connection": "Failed", "message": "repository https://git.example/r: no"})
     );
-    let answer = hub.post(place, &json!({"url": "x", "credentials": {"gcpServiceAccountKey": "key"}})).await;
+    let answer = hub.post(place, &json!({"url": "x", "credentials": {"kerberosKeytab": "key"}})).await;
     assert_eq!(answer.code, 422);
-    assert!(answer.failure().contains("gcpServiceAccountKey"), "{}", answer.failure());
+    assert!(answer.failure().contains("kerberosKeytab"), "{}", answer.failure());
     assert_eq!(hub.post(place, &json!({"spec": {}})).await.code, 422);
     assert_eq!(hub.get(place).await.code, 405);
 }

@@ -189,14 +189,13 @@ async fn settings_without_effect_are_reported_on_write_and_afterwards() {
         &hub.post(&format!("{CONTROL}/configmaps?fieldValidation=Ignore"), &settings).await,
         "11 more warnings",
     );
-    let repository =
-        json!({"repo": "https://git.example/shop", "gcpServiceAccountKey": "hunter2", "forceHttpBasicAuth": false});
+    let repository = json!({"repo": "https://git.example/shop", "password": "hunter2", "forceHttpBasicAuth": true});
     let registered = rest(&hub, "POST repositories", repository).await;
     assert_warns(&registered, "not supported");
 
     let stored = rest(&hub, "GET settings/warnings", Value::Null).await.body;
     assert_eq!(stored["items"].as_array().unwrap().len(), 31, "{stored}");
-    assert!(stored.to_string().contains("gcpServiceAccountKey") && !stored.to_string().contains("hunter2"));
+    assert!(stored.to_string().contains("forceHttpBasicAuth") && !stored.to_string().contains("hunter2"));
     let request = http::Request::get("/api/v1/settings/warnings").header(header::AUTHORIZATION, "Bearer guest-token");
     let guest = super::fixture::read(hub.send(request.body(axum::body::Body::empty()).unwrap()).await).await;
     assert_eq!(guest.body["items"], json!([]));

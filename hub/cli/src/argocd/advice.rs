@@ -93,11 +93,6 @@ const ADVICE: &[(&[&str], &[&str], &str)] = &[
     (&["login", "relogin"], &["--callback"], "the callback is always on localhost. Choose its port with --sso-port"),
     (&["repo add"], &["--depth"], "the hub keeps a mirror of the repository. Remove the flag"),
     (&["repo add"], &["--insecure-ignore-host-key"], "register the host key with `windlass cert add-ssh`"),
-    (
-        &["repo add", "repocreds add"],
-        &["--gcp-service-account-key-path"],
-        "service account keys are not read. Use --use-gcp-identity, or --username and --password",
-    ),
     (&["repo get", "repo list"], &["--refresh"], "the hub polls repositories automatically. Remove the flag"),
 ];
 

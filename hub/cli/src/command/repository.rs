@@ -59,6 +59,21 @@ pub(crate) struct CredentialOptions {
     /// API URL of GitHub Enterprise, such as https://github.example.com/api/v3
     #[arg(long, value_name = "URL", requires = "github_app_id")]
     github_app_enterprise_base_url: Option<String>,
+    /// File with the JSON key of a Google service account
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["username", "password", "password_stdin", "bearer_token", "github_app_id", "hub_identity"])]
+    gcp_service_account_key_path: Option<PathBuf>,
+    /// Client secret of a service principal for Azure Repos; visible to other local users
+    #[arg(long, value_name = "SECRET", requires_all = ["azure_service_principal_client_id", "azure_service_principal_tenant_id"], conflicts_with_all = ["username", "password", "password_stdin", "bearer_token", "github_app_id", "hub_identity"])]
+    azure_service_principal_client_secret: Option<String>,
+    /// Client ID of the service principal
+    #[arg(long, value_name = "ID", requires = "azure_service_principal_client_secret")]
+    azure_service_principal_client_id: Option<String>,
+    /// Tenant ID of the service principal
+    #[arg(long, value_name = "ID", requires = "azure_service_principal_client_secret")]
+    azure_service_principal_tenant_id: Option<String>,
+    /// URL of Microsoft Entra ID [default: https://login.microsoftonline.com]
+    #[arg(long, value_name = "URL", requires = "azure_service_principal_client_secret")]
+    azure_active_directory_endpoint: Option<String>,
     /// Sign in to Amazon ECR with the hub's own identity (administrators only)
     #[arg(long, group = "hub_identity", conflicts_with_all = ["username", "password", "password_stdin", "bearer_token", "github_app_id"])]
     use_aws_identity: bool,
@@ -118,6 +133,11 @@ impl CredentialOptions {
         put("githubAppInstallationID", self.github_app_installation_id.map(|id| id.to_string()));
         put("githubAppPrivateKey", read(self.github_app_private_key_path.as_ref())?);
         put("githubAppEnterpriseBaseUrl", self.github_app_enterprise_base_url.clone());
+        put("gcpServiceAccountKey", read(self.gcp_service_account_key_path.as_ref())?);
+        put("azureServicePrincipalClientSecret", self.azure_service_principal_client_secret.clone());
+        put("azureServicePrincipalClientId", self.azure_service_principal_client_id.clone());
+        put("azureServicePrincipalTenantId", self.azure_service_principal_tenant_id.clone());
+        put("azureActiveDirectoryEndpoint", self.azure_active_directory_endpoint.clone());
         put("useAwsIdentity", self.use_aws_identity.then(|| "true".to_owned()));
         put("useGcpIdentity", self.use_gcp_identity.then(|| "true".to_owned()));
         put("useAzureWorkloadIdentity", self.use_azure_workload_identity.then(|| "true".to_owned()));

@@ -30,8 +30,17 @@ use crate::{
 };
 
 /// The fields of a repository or cluster Secret that determine which projects use it, and which server they reach.
-const SCOPE_FIELDS: [&str; 8] =
-    ["githubAppEnterpriseBaseUrl", "insecure", "insecureIgnoreHostKey", "name", "project", "proxy", "server", "url"];
+const SCOPE_FIELDS: [&str; 9] = [
+    "azureActiveDirectoryEndpoint",
+    "githubAppEnterpriseBaseUrl",
+    "insecure",
+    "insecureIgnoreHostKey",
+    "name",
+    "project",
+    "proxy",
+    "server",
+    "url",
+];
 
 impl Authorizer<'_> {
     /// Returns the extra permission for a Secret of the control namespace. Having created a Secret does not allow a parent to

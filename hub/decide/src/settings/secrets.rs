@@ -12,9 +12,14 @@ type Field = (&'static str, &'static [&'static str]);
 
 /// The fields of a repository Secret that the hub reads.
 pub(super) const REPOSITORY_FIELDS: &[Field] = &[
+    ("azureActiveDirectoryEndpoint", &[]),
+    ("azureServicePrincipalClientId", &[]),
+    ("azureServicePrincipalClientSecret", &[]),
+    ("azureServicePrincipalTenantId", &[]),
     ("bearerToken", &[]),
     ("enableLfs", GO_BOOLEANS),
     ("enableOCI", GO_BOOLEANS),
+    ("gcpServiceAccountKey", &[]),
     ("githubAppEnterpriseBaseUrl", &[]),
     ("githubAppID", &[]),
     ("githubAppInstallationID", &[]),

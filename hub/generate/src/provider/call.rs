@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use windlass_formats::{json, time::Millis};
+use windlass_formats::time::Millis;
 
 use super::{
-    GithubApp, ProviderError,
+    ProviderError,
     error::{Reset, ServerMessage},
 };
 
@@ -50,9 +50,6 @@ pub struct Call {
 pub enum Authorization {
     /// The name and value of an HTTP header that carries a token.
     Header(&'static str, String),
-    /// A GitHub App, for which the caller sends an RS256 JWT as a bearer token. `iss` is the app ID, and `iat` and
-    /// `exp` are at most ten minutes apart.
-    App(GithubApp),
     /// HTTP basic authentication.
     Basic { username: String, password: String },
 }
@@ -89,7 +86,6 @@ impl std::fmt::Debug for Authorization {
         match self {
             Self::Header(name, _) => f.debug_tuple("Header").field(name).finish_non_exhaustive(),
             Self::Basic { username, .. } => f.debug_tuple("Basic").field(username).finish_non_exhaustive(),
-            Self::App(app) => f.debug_tuple("App").field(app).finish(),
         }
     }
 }
@@ -186,11 +182,12 @@ impl Response {
         Some(after.or_else(|| at().map(|seconds| Reset::At(milliseconds(seconds)))).unwrap_or(Reset::Unknown))
     }
 
-    /// Returns the `message` or `error` field of a JSON body, truncated. No other part of a body is quoted in errors.
+    /// Returns the error message of a JSON body, truncated. No other part of a body is quoted in errors.
     fn server_message(&self) -> ServerMessage {
         let body: Value = serde_json::from_slice(&self.body).unwrap_or_default();
-        let text = [json::text(&body, &["message"]), json::text(&body, &["error"])];
-        let text = text.into_iter().find(|text| !text.is_empty()).unwrap_or_default();
+        let places = ["/message", "/error", "/error/message", "/errors/0/message"];
+        let text = places.into_iter().filter_map(|place| body.pointer(place)?.as_str()).find(|text| !text.is_empty());
+        let text = text.unwrap_or_default();
         ServerMessage(text.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect())
     }
 }

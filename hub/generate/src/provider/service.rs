@@ -27,7 +27,7 @@ pub(super) enum ScmProviderKind {
 pub(super) struct Service {
     pub(super) forge: ScmProviderKind,
     /// The base URL of the API, which ends with a slash.
-    base: String,
+    pub(super) base: String,
     token: Option<String>,
 }
 

@@ -331,28 +331,16 @@ fn tokens_come_from_secrets_and_use_each_providers_header() {
 }
 
 #[test]
-fn a_github_app_gets_its_token_first() {
-    let check = |secret: &str, first: &[&str]| {
+fn a_github_app_names_the_installation_whose_token_is_needed() {
+    for (secret, id) in [("app", Some("77".to_owned())), ("searching", None)] {
         let spec = json!({"github": {"owner": "acme", "repo": "shop", "appSecretName": secret}});
         let mut inquiry = QueryRun::new(&pulls(spec), &stored()).unwrap();
-        for name in first {
-            let call = inquiry.next_call().unwrap();
-            assert_eq!(call.name(), format!("{name}"));
-            let app = GithubApp { id: "12".to_owned(), private_key: "KEY".to_owned() };
-            assert_eq!(call.authorization, Some(Authorization::App(app)));
-            assert!(!inquiry.is_done());
-            inquiry.handle(call.id, &ok(&json!({"id": 77, "token": "short-lived"}))).unwrap();
-        }
+        let app = GithubApp { id: "12".to_owned(), private_key: "KEY".to_owned() };
+        let api = "https://ghe.acme.io/api/v3/".to_owned();
+        assert_eq!(inquiry.installation(), Some(&AppInstallation { app, api, id, owner: "acme".to_owned() }));
         let call = inquiry.next_call().unwrap();
         assert!(call.url.starts_with("https://ghe.acme.io/api/v3/repos/acme/shop/pulls"), "{}", call.url);
-        assert_eq!(call.authorization, Some(Authorization::Header("authorization", "Bearer short-lived".to_owned())));
-        inquiry.handle(call.id, &ok(&json!([]))).unwrap();
-        assert_eq!(inquiry.finish().unwrap().len(), 0);
-    };
-    let api = "https://ghe.acme.io/api/v3";
-    let token = format!("POST {api}/app/installations/77/access_tokens");
-    check("app", &[&token]);
-    check("searching", &[&format!("GET {api}/orgs/acme/installation"), &token]);
+    }
     let spec = json!({"github": {"owner": "acme", "repo": "shop", "appSecretName": "none"}});
     let error = QueryRun::new(&pulls(spec), &stored()).unwrap_err().to_string();
     assert!(error.contains("Secret none has no githubAppID"), "{error}");
@@ -527,17 +515,10 @@ fn gitlab_lists_archived_projects_in_addition_to_active_ones() {
 }
 
 #[test]
-fn a_github_app_may_be_installed_for_a_user() {
-    let request = pulls(json!({"github": {"owner": "ada", "repo": "shop", "appSecretName": "searching"}}));
-    let mut inquiry = QueryRun::new(&request, &stored()).unwrap();
-    for (path, response) in [
-        ("orgs/ada/installation", status(404)),
-        ("users/ada/installation", ok(&json!({"id": 5}))),
-        ("app/installations/5/access_tokens", ok(&json!({"token": "short-lived"}))),
-    ] {
-        let call = inquiry.next_call().unwrap();
-        assert_eq!(call.url, format!("https://ghe.acme.io/api/v3/{path}"));
-        inquiry.handle(call.id, &response).unwrap();
+fn the_messages_of_bitbucket_are_shown() {
+    for body in [json!({"type": "error", "error": {"message": "why"}}), json!({"errors": [{"message": "why"}]})] {
+        let error = Response { status: 403, ..ok(&body) }.check("GET").unwrap_err().to_string();
+        assert!(error.contains("why"), "{error}");
     }
 }
 

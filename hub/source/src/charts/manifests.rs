@@ -6,10 +6,10 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use reqwest::Url;
 use serde::Deserialize;
 use serde_json::Value;
 use windlass_formats::json;
+use windlass_outgoing::Url;
 
 use super::{CACHED_VERSIONS_MAX, archive::ArchiveDigest};
 

@@ -8,9 +8,11 @@ use std::{
 };
 
 use flate2::{Compression, read::ZlibDecoder, write::ZlibEncoder};
-use http::{HeaderMap, StatusCode, header};
-use reqwest::Url;
 use tokio::time::Instant;
+use windlass_outgoing::{
+    Request, Response, StatusCode, Url,
+    header::{self, HeaderName},
+};
 
 use super::{
     CachedIndex, CachedVersion,
@@ -18,14 +20,13 @@ use super::{
     index::{self, ChartVersion},
     registry::Registry,
     store::ArchiveKey,
-    transfer::{DownloadRequest, DownloadResponse, SizeLimit, Transfer},
+    transfer::{SizeLimit, Transfer},
     version_key,
 };
 use crate::{
     Chart, CommitId, Credentials, SourceError,
     credentials::repository::Remote,
     git::{backend::Backend, reference::TargetRevision},
-    network::http::status_error,
 };
 
 /// The size limit of a chart archive. Most have a few hundred kilobytes, or a few megabytes with dependencies.
@@ -159,20 +160,28 @@ impl ChartClient<'_> {
         // The trailing slash makes a relative URL resolve against the repository, not against its parent directory.
         place.set_path(&format!("{}/", place.path().trim_end_matches('/')));
         let url = place.join(&release.location);
-        let url = url.map_err(|error| {
+        let mut url = url.map_err(|error| {
             self.archive_error(&release.version, &format!("the chart's URL in index.yaml is invalid: {error}"))
         })?;
         if url.scheme() == "oci" {
             return self.fetch_from_registry(release).await;
         }
-        let answer = self.get(&url, HeaderMap::new(), ARCHIVE).await?;
-        if !answer.status.is_success() {
+        // As in Helm, a relative URL inherits the query of the repository.
+        if place.query().is_some() && Url::parse(&release.location).is_err() && url.origin() == place.origin() {
+            url.set_query(place.query());
+        }
+        let answer = self.get(&url, &[]).await?;
+        if let Some(failure) = answer.failure() {
+            if failure.is_transient() {
+                return Err(self.transfer.error(None, failure));
+            }
             // Omit the query from the message: it can contain a signature that grants access to the file.
             let shown = url.as_str().split('?').next().unwrap_or_default();
-            return Err(self.archive_error(&release.version, &format!("{shown} returned HTTP {}", answer.status)));
+            return Err(self.archive_error(&release.version, &format!("{shown} returned HTTP {}", answer.status())));
         }
+        let content = self.transfer.read(answer, ARCHIVE).await?;
         // Helm does not compare the digest, and public repositories repack archives without updating their index.
-        let archive = self.verify_and_cache(&release.version, answer.content, None).await?;
+        let archive = self.verify_and_cache(&release.version, content, None).await?;
         if release.digest.is_some_and(|listed| listed != archive) {
             tracing::warn!(
                 repository = %self.remote.label,
@@ -270,28 +279,22 @@ impl ChartClient<'_> {
         url.set_path(&format!("{}/index.yaml", url.path().trim_end_matches('/')));
         let validators = index.as_ref().map(|last| last.validators.clone()).unwrap_or_default();
         let limit = SizeLimit { name: "max_listing_bytes", bytes: self.backend.config().max_listing_bytes };
-        let answer = self.get(&url, validators, limit).await?;
-        if answer.status == StatusCode::NOT_MODIFIED
+        let answer = self.get(&url, &validators).await?;
+        if answer.status() == StatusCode::NOT_MODIFIED
             && let Some(last) = index
         {
             last.began = began;
             return Ok(began);
         }
-        if !answer.status.is_success() {
-            let subject = self.remote.credentials.as_ref().map(Credentials::subject);
-            return Err(status_error(&self.remote.label, subject.as_deref(), answer.status));
-        }
-        let mut validators = HeaderMap::new();
-        for (given, shown) in
-            [(header::ETAG, header::IF_NONE_MATCH), (header::LAST_MODIFIED, header::IF_MODIFIED_SINCE)]
-        {
-            if let Some(value) = answer.headers.get(given) {
-                validators.insert(shown, value.clone());
-            }
-        }
+        let answer =
+            answer.success().map_err(|failure| self.transfer.error(self.remote.credentials.as_ref(), &failure))?;
+        let validators = [("etag", header::IF_NONE_MATCH), ("last-modified", header::IF_MODIFIED_SINCE)].into_iter();
+        let validators: Vec<_> =
+            validators.filter_map(|(given, sent)| Some((sent, answer.header(given)?.to_owned()))).collect();
+        let content = self.transfer.read(answer, limit).await?;
         let packing = tokio::task::spawn_blocking(move || {
             let mut packer = ZlibEncoder::new(Vec::new(), Compression::fast());
-            packer.write_all(&answer.content).and_then(|()| packer.finish())
+            packer.write_all(&content).and_then(|()| packer.finish())
         });
         let packed = packing.await.map_err(std::io::Error::other).and_then(|packed| packed);
         let packed = packed.map_err(|error| self.transfer.protocol_error(error.to_string()))?.into();
@@ -301,17 +304,19 @@ impl ChartClient<'_> {
 
     /// Sends a GET request, trying each form of the credentials. Credentials are sent to servers other than the
     /// repository's only if `passCredentials` is set.
-    async fn get(&self, url: &Url, headers: HeaderMap, limit: SizeLimit) -> Result<DownloadResponse, SourceError> {
-        let mut answers = self.remote.authorizations(self.remote.credentials.as_ref()).into_iter().peekable();
-        while let Some(form) = answers.next() {
-            let authorization = |url: &Url| {
-                let is_safe = url.scheme() == "https" || self.base_url.scheme() == "http";
-                let is_own = url.origin() == self.base_url.origin();
-                form.clone().filter(|_| is_own || (self.chart.passes_credentials && is_safe))
-            };
-            let wish = DownloadRequest { url, headers: headers.clone(), authorization: &authorization, limit };
-            let answer = self.transfer.get(wish).await?;
-            if answer.status != StatusCode::UNAUTHORIZED || answers.peek().is_none() {
+    async fn get(&self, url: &Url, headers: &[(HeaderName, String)]) -> Result<Response, SourceError> {
+        let is_safe = url.scheme() == "https" || self.base_url.scheme() == "http";
+        let is_passed = self.chart.passes_credentials && is_safe;
+        let is_sent = is_passed || url.origin() == self.base_url.origin();
+        let plain = Request::get(url.clone()).time(self.transfer.time());
+        let plain = headers.iter().fold(plain, |request, (name, value)| request.header(name, value));
+        let mut forms = self.remote.authorizations(self.remote.credentials.as_ref()).into_iter().peekable();
+        while let Some(form) = forms.next() {
+            let request = plain.clone().authorization(form.as_deref().filter(|_| is_sent));
+            let request = if is_passed { request.passing_secrets() } else { request };
+            let answer = Box::pin(self.transfer.client.send(request)).await;
+            let answer = answer.map_err(|failure| self.transfer.error(None, &failure))?;
+            if answer.status() != StatusCode::UNAUTHORIZED || forms.peek().is_none() {
                 return Ok(answer);
             }
         }

@@ -2,8 +2,8 @@
 
 use std::{fmt, sync::Arc};
 
-use reqwest::Url;
 use windlass_generate::provider::GithubApp;
+use windlass_outgoing::{Connection, Trust, Url};
 
 use crate::{CloudIdentity, TlsOptions};
 
@@ -21,6 +21,7 @@ pub struct Access {
     pub ssh_key: Arc<str>,
     pub known_hosts: Arc<str>,
     pub installation: Option<Arc<Installation>>,
+    pub service_account: Option<Arc<ServiceAccount>>,
     /// The cloud identity of the hub that replaces the repository's own credentials.
     pub identity: Option<CloudIdentity>,
     /// Whether Git LFS is enabled. If so, reading an LFS pointer file returns the content that it points to.
@@ -37,6 +38,36 @@ pub struct Installation {
     pub api: String,
 }
 
+/// A repository's own account at a cloud provider, whose secret is exchanged for a token.
+#[derive(Clone, PartialEq, Eq)]
+pub enum ServiceAccount {
+    /// The JSON key of a Google service account.
+    Google(String),
+    Azure(ServicePrincipal),
+}
+
+/// A service principal in Microsoft Entra ID.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ServicePrincipal {
+    pub tenant_id: String,
+    pub client_id: String,
+    pub client_secret: String,
+    /// The URL of Entra ID. It is empty for Azure's public cloud.
+    pub authority: String,
+}
+
+impl fmt::Debug for ServiceAccount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServiceAccount").finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for ServicePrincipal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServicePrincipal").field("client_id", &self.client_id).finish_non_exhaustive()
+    }
+}
+
 impl fmt::Debug for Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Access").finish_non_exhaustive()
@@ -44,10 +75,15 @@ impl fmt::Debug for Access {
 }
 
 impl Access {
-    /// Returns the settings for other servers that the repository redirects to: the same proxy, but no credentials or
-    /// TLS settings.
-    pub(crate) fn for_others(&self) -> Self {
-        Self { proxy: self.proxy.clone(), no_proxy: self.no_proxy.clone(), ..Self::default() }
+    /// Returns the settings for connections to the repository's own server.
+    pub(crate) fn connection(&self) -> Result<Connection, String> {
+        let trust = match (self.tls.is_unverified, self.roots.is_empty()) {
+            (true, _) => Trust::Unverified,
+            (false, true) => Trust::System,
+            (false, false) => Trust::Also(Arc::clone(&self.roots)),
+        };
+        let proxy = self.proxy_url()?.map(|url| (url, self.no_proxy.clone()));
+        Ok(Connection { trust, certificate: self.tls.certificate.clone(), proxy, pinned: None })
     }
 
     pub(crate) fn proxy_url(&self) -> Result<Option<Url>, String> {
@@ -63,7 +99,18 @@ impl Access {
     /// Returns a hash of all settings. It is part of cache keys, so that access granted with one set of keys is never
     /// reused for another.
     pub(crate) fn digest(&self) -> [u8; 32] {
-        let Self { tls, roots, proxy, no_proxy, ssh_key, known_hosts, installation, identity, has_lfs } = self;
+        let Self {
+            tls,
+            roots,
+            proxy,
+            no_proxy,
+            ssh_key,
+            known_hosts,
+            installation,
+            service_account,
+            identity,
+            has_lfs,
+        } = self;
         let mut parts: Vec<&str> = vec![roots, proxy, no_proxy, ssh_key, known_hosts];
         parts.push(identity.map(CloudIdentity::field).unwrap_or_default());
         if let Some((certificate, key)) = &tls.certificate {
@@ -71,6 +118,14 @@ impl Access {
         }
         if let Some(Installation { app, id, api }) = installation.as_deref() {
             parts.extend([&app.id, &app.private_key, id, api].map(String::as_str));
+        }
+        match service_account.as_deref() {
+            Some(ServiceAccount::Google(key)) => parts.extend(["google", key.as_str()]),
+            Some(ServiceAccount::Azure(ServicePrincipal { tenant_id, client_id, client_secret, authority })) => {
+                parts.push("azure");
+                parts.extend([tenant_id, client_id, client_secret, authority].map(String::as_str));
+            }
+            None => {}
         }
         let mut hasher = blake3::Hasher::new();
         hasher.update(&[tls.is_unverified, *has_lfs].map(u8::from));

@@ -4,6 +4,8 @@
 //! Such a token opens more than one repository. It is therefore sent only to the cloud provider's own hosts over
 //! verified TLS, or to a host that the hub's environment lists. No repository Secret can change that, or name the
 //! services that issue tokens.
+//!
+//! A repository can also have a service account of its own. Its token is requested under the address rules for users.
 
 mod aws;
 mod azure;
@@ -17,13 +19,12 @@ use std::{
     time::Duration,
 };
 
-use reqwest::Url;
 use tokio::time::Instant;
 use windlass_model::repository_settings::IDENTITY_FIELDS;
+use windlass_outgoing::{Cause, Failure, Method, Purpose, Request, Url};
 
-use self::issuer::Issuer;
 use super::repository::{Remote, RepositoryLocation};
-use crate::{Credentials, SourceError, network::http::Client};
+use crate::{Credentials, ServiceAccount, SourceError, network::http::Client};
 
 /// The variable that lists further hosts that may receive a token, such as private endpoints.
 const HOSTS_VARIABLE: &str = "WINDLASS_IDENTITY_HOSTS";
@@ -63,7 +64,7 @@ impl CloudIdentity {
                 .any(|rest| rest.is_empty() || rest.ends_with('.'))
         };
         match self {
-            Self::Aws => aws::registry_region(host).is_some(),
+            Self::Aws => aws::Endpoints::of_registry(host).is_some(),
             Self::Gcp => is_in(&["pkg.dev", "gcr.io"]),
             Self::Azure if is_git => is_in(&["dev.azure.com", "visualstudio.com"]),
             Self::Azure => is_in(&["azurecr.io", "azurecr.cn", "azurecr.us"]),
@@ -134,19 +135,24 @@ impl IdentityEnvironment {
     }
 }
 
-/// The key of cached credentials: the identity, the server, and whether they are for Git.
-type CacheKey = (CloudIdentity, String, bool);
+/// The key of cached credentials: the hash of the repository's settings, the server, and whether they are for Git.
+type CacheKey = ([u8; 32], String, bool);
+/// Credentials that a token service has issued, with their lifetime if it is known.
+type Issued = (Credentials, Option<Duration>);
 
 /// The credentials that the hub's identities have obtained, each with the end of its reuse.
 #[derive(Debug)]
 pub(crate) struct Identities {
     environment: IdentityEnvironment,
+    /// The client for the token services that the environment names.
+    client: windlass_outgoing::Client,
     cached: Mutex<BTreeMap<CacheKey, (Instant, Credentials)>>,
 }
 
 impl Identities {
-    pub(crate) const fn new(environment: IdentityEnvironment) -> Self {
-        Self { environment, cached: Mutex::new(BTreeMap::new()) }
+    pub(crate) fn new(environment: IdentityEnvironment) -> Self {
+        let client = windlass_outgoing::Client::new(Purpose::Operator).for_account("identity");
+        Self { environment, client, cached: Mutex::default() }
     }
 
     /// Removes the credentials of a repository after its server has rejected them.
@@ -166,27 +172,60 @@ impl Identities {
 
 fn cache_key(remote: &Remote) -> Option<(CacheKey, &Url)> {
     let RepositoryLocation::Http(url) = &remote.location else { return None };
-    Some(((remote.access.identity?, url.origin().ascii_serialization(), remote.chart.is_none()), url))
+    let has_issuer = remote.access.identity.is_some() || remote.access.service_account.is_some();
+    has_issuer.then(|| ((remote.access.digest(), url.origin().ascii_serialization(), remote.chart.is_none()), url))
+}
+
+/// Returns a request to a token service that a repository Secret names. It must use HTTPS if the repository does.
+fn token_request(url: &str, repository: &Url) -> Result<Request, Failure> {
+    let request = Request::parse(Method::POST, url)?;
+    if ![repository.scheme(), "https"].contains(&request.url().scheme()) {
+        return Err(Failure::new(Cause::Settings, "the URL of the token service must use HTTPS"));
+    }
+    Ok(request)
+}
+
+/// Converts the failure of a token service to an error. `settings` names what to check after a refusal.
+pub(super) fn token_error(label: &str, failure: &Failure, settings: &str) -> SourceError {
+    let (repository, reason) = (label.to_owned(), failure.with_advice(settings));
+    if failure.is_transient() {
+        SourceError::Unreachable { repository, reason }
+    } else {
+        SourceError::Unauthorized { repository, reason }
+    }
 }
 
 impl Client {
-    /// Returns the credentials of the repository's cloud identity or, if it has none, the repository's own.
+    /// Returns the credentials of the repository's cloud identity or service account, or else the repository's own.
     pub(crate) async fn credentials(&self, remote: &Remote) -> Result<Option<Credentials>, SourceError> {
         let Some((key, url)) = cache_key(remote) else { return Ok(remote.credentials.clone()) };
         let known = self.identities.fresh().get(&key).map(|(_, known)| known.clone());
         if known.is_some() {
             return Ok(known);
         }
-        let issuer = Issuer { environment: &self.identities.environment, label: &remote.label, identity: key.0 };
-        let (credentials, lifetime) = match key.0 {
-            CloudIdentity::Aws => (Box::pin(aws::registry_login(&issuer, remote.location.host())).await?, None),
-            CloudIdentity::Gcp => Box::pin(gcp::registry_login(&issuer)).await?,
-            CloudIdentity::Azure if remote.chart.is_none() => Box::pin(azure::git_login(&issuer)).await?,
-            CloudIdentity::Azure => {
-                self.addresses.check_host(url).map_err(|reason| issuer.refused(&reason))?;
-                (Box::pin(azure::registry_login(&issuer, &self.to(url, remote)?, url)).await?, None)
+        let (identities, client, is_git) = (&self.identities, self.of(remote)?, remote.chart.is_none());
+        let is_index = remote.chart.as_ref().is_some_and(|chart| !chart.is_oci);
+        let (field, issued) = match (remote.access.identity, remote.access.service_account.as_deref()) {
+            (Some(identity), _) => {
+                let issued = match identity {
+                    CloudIdentity::Aws => Box::pin(aws::registry_login(identities, remote.location.host())).await,
+                    CloudIdentity::Gcp => Box::pin(gcp::registry_login(&identities.environment)).await,
+                    CloudIdentity::Azure if is_git => Box::pin(azure::git_login(identities)).await,
+                    CloudIdentity::Azure => Box::pin(azure::registry_login(identities, &client, url)).await,
+                };
+                (identity.field(), issued)
             }
+            (None, Some(ServiceAccount::Google(account))) if !is_index => {
+                ("gcpServiceAccountKey", Box::pin(gcp::key_login(&client, account, url, is_git)).await)
+            }
+            (None, Some(ServiceAccount::Azure(principal))) if is_git => {
+                ("azureServicePrincipalClientSecret", Box::pin(azure::principal_login(&client, principal, url)).await)
+            }
+            (None, _) => return Ok(remote.credentials.clone()),
         };
+        let (credentials, lifetime) = issued.map_err(|failure| {
+            token_error(&remote.label, &failure.of_service(field), "the identity and its permissions")
+        })?;
         // Half of the lifetime leaves time for the operations that start with these credentials.
         let reuse = lifetime.map_or(REUSE_TIME_MAX, |lifetime: Duration| (lifetime / 2).min(REUSE_TIME_MAX));
         let mut cached = self.identities.fresh();
@@ -214,6 +253,7 @@ mod tests {
         };
         for (owner, scheme, host) in [
             (CloudIdentity::Aws, "oci", "123456789012.dkr.ecr.eu-west-1.amazonaws.com"),
+            (CloudIdentity::Aws, "oci", "123456789012.dkr-ecr.eu-west-1.on.aws"),
             (CloudIdentity::Gcp, "oci", "europe-docker.pkg.dev"),
             (CloudIdentity::Azure, "oci", "acme.azurecr.io"),
             (CloudIdentity::Azure, "https", "dev.azure.com"),

@@ -3,9 +3,9 @@
 
 use std::{fmt, path::PathBuf};
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use windlass_formats::percent;
 use windlass_model::{repository_url::RepositoryUrl, resource::ApplicationSource};
+use windlass_outgoing::{Url, basic};
 
 use crate::{Access, SourceError, network::ssh};
 
@@ -179,7 +179,6 @@ impl fmt::Debug for Credentials {
 impl Credentials {
     /// Returns the `Authorization` header values to try, in order.
     pub(crate) fn authorizations(&self) -> Vec<String> {
-        let basic = |user: &str, password: &str| format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
         match self {
             Self::Basic { username, password } => vec![basic(username, password)],
             Self::Token(token) => vec![format!("Bearer {token}"), basic("x-access-token", token)],
@@ -200,8 +199,9 @@ impl Credentials {
 pub(crate) enum RepositoryLocation {
     /// A directory on the hub's own disk.
     Local(PathBuf),
-    /// An HTTP or HTTPS URL, with any credentials removed.
-    Http(reqwest::Url),
+    /// An HTTP or HTTPS URL without a user or password. That of a Helm repository can have a query, which is a
+    /// credential.
+    Http(Url),
     Ssh(ssh::Address),
 }
 
@@ -221,7 +221,7 @@ pub(crate) struct Remote {
     pub(crate) location: RepositoryLocation,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) access: Access,
-    /// The URL without a password. It is shown in messages and determines the mirror's directory name.
+    /// The URL without a password or a query. It is shown in messages and determines the mirror's directory name.
     pub(crate) label: String,
     pub(crate) chart: Option<Chart>,
     /// Whether `credentials` is only the user name in the URL. That name may be a token, or mean nothing to the server.
@@ -232,6 +232,12 @@ pub(crate) struct Remote {
 /// without storing their secrets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Fingerprint([u8; 32]);
+
+impl AsRef<[u8]> for Fingerprint {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
 
 impl Remote {
     /// The maximum length of a URL. Servers and proxies reject longer ones.
@@ -256,7 +262,7 @@ impl Remote {
             remote.access.tls = chart.tls.clone();
         }
         // A user name in the URL must not replace the token of a cloud identity with an anonymous request.
-        remote.is_bare_user &= remote.access.identity.is_none();
+        remote.is_bare_user &= remote.access.identity.is_none() && remote.access.service_account.is_none();
         if repository.scope.is_unlisted && matches!(remote.location, RepositoryLocation::Local(_)) {
             let reason = "it is on the hub's own disk, and the project does not permit it in sourceRepos".to_owned();
             return Err(SourceError::Url { repository: remote.label, reason });
@@ -351,7 +357,12 @@ impl Remote {
         let chart =
             Some(Chart { is_oci, is_below_url: chart.is_below_url || !url.starts_with("oci://"), ..chart.clone() });
         if !is_oci {
-            return Ok(Self { chart, ..Self::http(url, credentials, refuse)? });
+            let (base, query) = url.split_once('?').filter(|_| !url.contains('#')).unzip();
+            let mut remote = Self { chart, ..Self::http(base.unwrap_or(url), credentials, refuse)? };
+            if let RepositoryLocation::Http(location) = &mut remote.location {
+                location.set_query(query);
+            }
+            return Ok(remote);
         }
         let scheme =
             if chart.as_ref().is_some_and(|chart| chart.is_plain) || scheme == "http" { "http" } else { "https" };
@@ -365,12 +376,12 @@ impl Remote {
         credentials: Option<Credentials>,
         refuse: impl Fn(&str) -> SourceError,
     ) -> Result<Self, SourceError> {
-        let mut parsed = reqwest::Url::parse(url).map_err(|error| refuse(&error.to_string()))?;
+        let mut parsed = Url::parse(url).map_err(|error| refuse(&error.to_string()))?;
         if parsed.host_str().is_none_or(str::is_empty) {
             return Err(refuse("the URL has no host"));
         }
         if parsed.query().is_some() || parsed.fragment().is_some() {
-            return Err(refuse("a repository URL must have no query (?) and no fragment (#)"));
+            return Err(refuse("the URL must have no fragment (#), and no query (?) unless it is a Helm repository's"));
         }
         let embedded = match (parsed.username(), parsed.password()) {
             ("", None) => None,
@@ -418,6 +429,9 @@ impl Remote {
             hasher.update(part.as_bytes());
             hasher.update(&[0]);
         }
+        if let RepositoryLocation::Http(url) = &self.location {
+            hasher.update(url.query().unwrap_or_default().as_bytes()).update(&[0]);
+        }
         if let Some(Chart { tls, passes_credentials, is_oci, is_plain, is_below_url, .. }) = &self.chart {
             let (certificate, key) = tls.certificate.as_ref().map_or(("", ""), |(certificate, key)| (certificate, key));
             for part in [certificate, key] {
@@ -432,7 +446,7 @@ impl Remote {
     }
 }
 
-/// Removes the `user:password@` part from a URL. Also works on strings that are not valid URLs.
+/// Removes the `user:password@` part from a URL and masks its query. Also works on strings that are not valid URLs.
 pub(crate) fn redact(url: &str) -> String {
     let start = url.find("://").map_or(0, |at| at + 3);
     let (head, rest) = url.split_at(start);
@@ -443,8 +457,9 @@ pub(crate) fn redact(url: &str) -> String {
         None if start > 0 => rest.rfind('@').filter(|at| rest.get(..*at).is_some_and(|text| text.contains(':'))),
         None => None,
     };
-    match cut.and_then(|at| rest.get(at + 1..)) {
-        Some(rest) => format!("{head}{rest}"),
-        None => url.to_owned(),
+    let rest = cut.and_then(|at| rest.get(at + 1..)).unwrap_or(rest);
+    match rest.split_once('?') {
+        Some((path, _)) => format!("{head}{path}?***"),
+        None => format!("{head}{rest}"),
     }
 }

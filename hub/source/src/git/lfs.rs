@@ -7,23 +7,16 @@ use std::{
     path::Path,
 };
 
-use http::{Method, StatusCode, header};
-use reqwest::{RequestBuilder, Response, Url};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use windlass_outgoing::{Failure, Method, Redirects, Request, StatusCode, Url, header};
 
 use super::{fetch::Server, mirror, resolve::Job};
-use crate::{
-    SourceError,
-    credentials::repository::RepositoryLocation,
-    network::{http::status_error, request::RESPONSE_BYTES_MAX},
-};
+use crate::{SourceError, credentials::repository::RepositoryLocation, network::request::RESPONSE_BYTES_MAX};
 
 /// The size limit of a pointer file, from the Git LFS specification.
 const POINTER_BYTES_MAX: usize = 1024;
-/// The maximum number of redirects to follow. Git requests have the same limit.
-const REDIRECTS_MAX: usize = 5;
 const MEDIA_TYPE: &str = "application/vnd.git-lfs+json";
 
 /// A Git LFS pointer, which a commit stores in place of a large file.
@@ -42,8 +35,8 @@ struct Link {
 }
 
 impl Link {
-    fn with_headers(&self, request: RequestBuilder) -> RequestBuilder {
-        self.header.iter().flatten().fold(request, |request, (name, value)| request.header(name, value))
+    fn with_headers(&self, request: Request) -> Request {
+        self.header.iter().flatten().fold(request, |request, (name, value)| request.secret(name, value))
     }
 }
 
@@ -105,37 +98,17 @@ impl Server<'_> {
         Ok(self.remote.authorizations(self.credentials()?.as_ref()).into_iter().map(link).collect())
     }
 
-    /// Sends a batch request. It follows redirects, such as those of a renamed repository, but sends the endpoint's
-    /// headers only to the endpoint's own server.
-    fn post_batch(self, endpoint: &Link, first: &Url, body: &Value) -> Result<Response, SourceError> {
-        let mut url = first.clone();
-        for _ in 0..=REDIRECTS_MAX {
-            let request = self.request(Method::POST, &url)?.body(body.to_string());
-            let request = request.header(header::ACCEPT, MEDIA_TYPE).header(header::CONTENT_TYPE, MEDIA_TYPE);
-            let response =
-                self.send(if url.origin() == first.origin() { endpoint.with_headers(request) } else { request })?;
-            let target = response.headers().get(header::LOCATION).filter(|_| response.status().is_redirection());
-            match target.and_then(|target| target.to_str().ok()) {
-                Some(target) => url = self.address(Some(&url), target)?,
-                None => return Ok(response),
-            }
-        }
-        Err(self.protocol_error(format!("the Git LFS server sent more than {REDIRECTS_MAX} redirects")))
-    }
-
     fn locate(self, Pointer { oid, size }: &Pointer) -> Result<Link, SourceError> {
         let question =
             json!({"operation": "download", "transfers": ["basic"], "objects": [{"oid": oid, "size": size}]});
         for endpoint in self.endpoints()? {
             let url = self.address(None, &format!("{}/objects/batch", endpoint.href.trim_end_matches('/')))?;
-            let response = self.post_batch(&endpoint, &url, &question)?;
-            match response.status() {
-                StatusCode::UNAUTHORIZED => continue,
-                status if !status.is_success() => {
-                    return Err(self.unreachable(format!("the Git LFS server returned HTTP {status}")));
-                }
-                _ => {}
-            }
+            let request = endpoint.with_headers(Request::new(Method::POST, url.clone())).body(question.to_string());
+            let request = request.header(header::ACCEPT, MEDIA_TYPE).header(header::CONTENT_TYPE, MEDIA_TYPE);
+            let response = match self.send(request.redirects(Redirects::Resending))?.success() {
+                Err(Failure { status: Some(StatusCode::UNAUTHORIZED), .. }) => continue,
+                response => response.map_err(|failure| self.lfs_error(&failure))?,
+            };
             let answer: Value = self.json(response)?;
             let link = answer.pointer("/objects/0/actions/download").and_then(|link| Link::deserialize(link).ok());
             let mut link = link.ok_or_else(|| {
@@ -147,23 +120,16 @@ impl Server<'_> {
             }
             return Ok(link);
         }
-        Err(status_error(&self.remote.label, Some("this repository for Git LFS"), StatusCode::UNAUTHORIZED))
+        Err(self.unauthorized("the server refuses the credentials of this repository for Git LFS"))
     }
 
     fn download(self, link: &Link, size: u64) -> Result<Vec<u8>, SourceError> {
-        let mut url = self.address(None, &link.href)?;
-        let origin = url.origin();
-        for _ in 0..=REDIRECTS_MAX {
-            let request = self.request(Method::GET, &url)?;
-            let response = self.send(if url.origin() == origin { link.with_headers(request) } else { request })?;
-            let target = response.headers().get(header::LOCATION).and_then(|target| target.to_str().ok());
-            match (response.status(), target) {
-                (status, _) if status.is_success() => return self.content(response, size),
-                (status, Some(target)) if status.is_redirection() => url = self.address(Some(&url), target)?,
-                (status, _) => return Err(self.unreachable(format!("the Git LFS server returned HTTP {status}"))),
-            }
-        }
-        Err(self.protocol_error(format!("the Git LFS server sent more than {REDIRECTS_MAX} redirects")))
+        let response = self.send(link.with_headers(Request::get(self.address(None, &link.href)?)))?;
+        self.content(response.success().map_err(|failure| self.lfs_error(&failure))?, size)
+    }
+
+    fn lfs_error(self, failure: &Failure) -> SourceError {
+        self.unreachable(format!("Git LFS: {failure}"))
     }
 
     /// Resolves `target` against `from`, and rejects a downgrade from HTTPS to HTTP. The error omits the URL, which can

@@ -6,119 +6,62 @@
 
 use std::{
     any::Any,
-    collections::BTreeMap,
     io::{self, BufRead, Read, Write},
     sync::{Arc, Mutex, PoisonError},
-    time::Duration,
 };
 
 use bytes::{Buf, Bytes};
 use gix::protocol::transport::client::blocking_io::http::{GetResponse, Http, PostBodyDataKind, PostResponse};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
-use reqwest::{Identity, NoProxy, Proxy, Url};
-use windlass_model::repository_settings::certificates::TLS_CERTS_CONFIG_MAP;
-use windlass_outgoing::{Addresses, describe};
-use windlass_transport::servers::{self, ExtraRoots};
+use windlass_outgoing::{
+    Addresses, Cause, Connection, Failure, FailureKind, Method, Purpose, Redirects, Request, Response, StatusCode,
+    TimeLimit, Url, github,
+};
 
 use super::guard::Guard;
 use crate::{
-    Access, IdentityEnvironment, SourceError,
+    IdentityEnvironment, SourceError,
     credentials::{
         identity::Identities,
-        installation::TokenCache,
-        repository::{Credentials, Remote},
+        repository::{Credentials, Remote, RepositoryLocation},
     },
 };
 
-/// The maximum number of cached HTTP clients. Each has its own settings and connection pool.
-const CLIENTS_MAX: usize = 64;
-/// The `User-Agent` of requests that set none. Some servers refuse requests without one.
-pub(crate) const USER_AGENT: &str = concat!("windlass-hub/", env!("CARGO_PKG_VERSION"));
-
-/// A cache of HTTP clients, created on first use. Repositories with the same connection settings share a connection
-/// pool.
+/// The HTTP client for repositories, with the tokens that it has obtained for them.
 #[derive(Debug)]
 pub(crate) struct Client {
-    clients: Mutex<BTreeMap<[u8; 32], reqwest::Client>>,
+    http: windlass_outgoing::Client,
     pub(crate) addresses: Addresses,
-    pub(crate) tokens: TokenCache,
+    pub(crate) tokens: github::Tokens,
     pub(crate) identities: Identities,
 }
 
 impl Client {
     pub(crate) fn new(addresses: Addresses, environment: IdentityEnvironment) -> Self {
         Self {
-            clients: Mutex::default(),
+            http: windlass_outgoing::Client::new(Purpose::Tenant(addresses.clone())),
             addresses,
-            tokens: TokenCache::default(),
+            tokens: github::Tokens::default(),
             identities: Identities::new(environment),
         }
     }
 
-    /// Returns the client for a request to `url` on behalf of `remote`. The repository's TLS settings apply only to its
-    /// own host.
-    pub(crate) fn to(&self, url: &Url, remote: &Remote) -> Result<reqwest::Client, SourceError> {
-        let mut access = remote.access.for_others();
-        if url.host_str() == Some(remote.location.host()) {
-            (access.tls, access.roots) = (remote.access.tls.clone(), Arc::clone(&remote.access.roots));
-        }
-        self.get(&access, &remote.label)
-    }
-
-    pub(crate) fn get(&self, access: &Access, label: &str) -> Result<reqwest::Client, SourceError> {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(client) = clients.get(&access.digest()) {
-            return Ok(client.clone());
-        }
-        let client =
-            self.build(access).map_err(|reason| SourceError::Unauthorized { repository: label.to_owned(), reason })?;
-        if clients.len() >= CLIENTS_MAX {
-            clients.pop_first();
-        }
-        clients.insert(access.digest(), client.clone());
-        Ok(client)
-    }
-
-    fn build(&self, access: &Access) -> Result<reqwest::Client, String> {
-        let unusable =
-            |what: &'static str| move |error: reqwest::Error| format!("{what} cannot be used: {}", describe(&error));
-        let mut builder = self.builder().tls_danger_accept_invalid_certs(access.tls.is_unverified);
-        if let Some((certificate, key)) = &access.tls.certificate {
-            let identity = Identity::from_pem(format!("{certificate}\n{key}\n").as_bytes());
-            builder = builder.identity(identity.map_err(unusable("the repository's TLS client certificate"))?);
-        }
-        if !access.tls.is_unverified && !access.roots.is_empty() {
-            let own = access.tls.certificate.as_ref().map(|(chain, key)| (chain.as_str(), key.as_str()));
-            let tls = servers::client(&access.roots, ExtraRoots::System, own).map_err(|error| {
-                format!(
-                    "the certificates in {TLS_CERTS_CONFIG_MAP} or the repository's TLS client certificate cannot be \
-                     used: {error}"
-                )
-            })?;
-            builder = builder.tls_backend_preconfigured(tls);
-        }
-        if let Some(url) = access.proxy_url()? {
-            self.addresses
-                .check_host(&url)
-                .map_err(|reason| format!("the repository's proxy cannot be used: {reason}"))?;
-            builder = builder.proxy(
-                Proxy::all(url)
-                    .map_err(unusable("the repository's proxy"))?
-                    .no_proxy(NoProxy::from_string(&access.no_proxy)),
-            );
-        }
-        builder.build().map_err(unusable("the repository's TLS certificates"))
-    }
-
-    /// Returns a builder with the settings that all clients share.
-    fn builder(&self) -> reqwest::ClientBuilder {
-        servers::http_client()
-            .user_agent(USER_AGENT)
-            .connect_timeout(Duration::from_secs(20))
-            .pool_idle_timeout(Duration::from_secs(30))
-            .pool_max_idle_per_host(4)
-            .redirect(reqwest::redirect::Policy::none())
-            .dns_resolver(Arc::new(self.addresses.clone()))
+    /// Returns the client for requests on behalf of `remote`. The repository's TLS settings apply only to its own
+    /// server, and its proxy applies to all.
+    pub(crate) fn of(&self, remote: &Remote) -> Result<windlass_outgoing::Client, SourceError> {
+        let unusable = |reason| SourceError::Unauthorized { repository: remote.label.clone(), reason };
+        let own = remote.access.connection().map_err(unusable)?;
+        let others = Connection { proxy: own.proxy.clone(), ..Connection::default() };
+        let host = remote.location.host().to_owned();
+        // Git LFS can use another port of the repository's host.
+        let origin = match &remote.location {
+            RepositoryLocation::Http(url) if remote.chart.is_some() => Some(url.origin()),
+            _ => None,
+        };
+        Ok(self.http.for_account(remote.fingerprint()).with_connections(move |url| {
+            let is_own =
+                url.host_str() == Some(host.as_str()) && origin.as_ref().is_none_or(|own| *own == url.origin());
+            if is_own { own.clone() } else { others.clone() }
+        }))
     }
 
     /// Returns the HTTP backend for one gix operation on the repository at `origin`.
@@ -144,29 +87,37 @@ impl Client {
     }
 }
 
-/// Converts an unsuccessful HTTP status to an error. `subject` describes the credentials that were sent, if any.
-pub(crate) fn status_error(label: &str, subject: Option<&str>, status: StatusCode) -> SourceError {
-    let repository = label.to_owned();
-    match status {
-        StatusCode::UNAUTHORIZED => SourceError::Unauthorized {
-            repository,
-            reason: match subject {
-                Some(subject) => format!("the server refuses the credentials of {subject}"),
-                None => "the server requires credentials, but none are configured for this repository, or the \
-                     project's sourceRepos does not permit it; some servers also respond this way if the \
-                     repository does not exist"
-                    .to_owned(),
-            },
-        },
-        StatusCode::FORBIDDEN => SourceError::Unauthorized {
-            repository,
-            reason: match subject {
-                Some(subject) => format!("the server denied access to {subject} (HTTP 403)"),
-                None => "the server denied access without credentials (HTTP 403)".to_owned(),
-            },
-        },
-        StatusCode::NOT_FOUND | StatusCode::GONE => SourceError::NotFound { repository },
-        other => SourceError::Unreachable { repository, reason: format!("the server returned HTTP {other}") },
+/// Converts the failure of a request to an error. `subject` describes the credentials that were sent, if any.
+pub(crate) fn failure_error(label: &str, subject: Option<&str>, failure: &Failure) -> SourceError {
+    let (repository, reason) = (label.to_owned(), failure.to_string());
+    match (&failure.cause, failure.status) {
+        (_, Some(status)) if failure.kind == FailureKind::Refused => {
+            let detail = if failure.detail.is_empty() { String::new() } else { format!(" ({})", failure.detail) };
+            SourceError::Unauthorized { repository, reason: refusal(subject, status) + &detail }
+        }
+        (_, Some(StatusCode::NOT_FOUND | StatusCode::GONE)) => SourceError::NotFound { repository },
+        (Cause::Settings, _) => SourceError::Unauthorized { repository, reason },
+        (Cause::Redirect | Cause::Malformed | Cause::TooLarge, _) => SourceError::Protocol { repository, reason },
+        (Cause::UnknownIssuer(host), _) => {
+            let reason = format!(
+                "the server's certificate is signed by an unknown CA ({reason}); if you trust that CA, add it with \
+                 `windlass cert add-tls {host} --from ca.pem`"
+            );
+            SourceError::Unreachable { repository, reason }
+        }
+        _ => SourceError::Unreachable { repository, reason },
+    }
+}
+
+fn refusal(subject: Option<&str>, status: StatusCode) -> String {
+    match (subject, status.as_u16()) {
+        (Some(subject), 401) => format!("the server refuses the credentials of {subject}"),
+        (None, 401) => "the server requires credentials, but none are configured for this repository, or the \
+                        project's sourceRepos does not permit it; some servers also respond this way if the \
+                        repository does not exist"
+            .to_owned(),
+        (Some(subject), status) => format!("the server denied access to {subject} (HTTP {status})"),
+        (None, status) => format!("the server denied access without credentials (HTTP {status})"),
     }
 }
 
@@ -222,14 +173,14 @@ struct Exchange {
     url: String,
     /// The part of `url` after the repository's base URL.
     tail: String,
-    headers: HeaderMap,
+    headers: Vec<(String, String)>,
     body: Vec<u8>,
     state: State,
 }
 
 enum State {
     Prepared,
-    Received(reqwest::Response),
+    Received(Response),
     Ended,
 }
 
@@ -257,20 +208,20 @@ impl Exchange {
         Ok(lines)
     }
 
-    fn execute(&mut self) -> Result<reqwest::Response, SourceError> {
+    fn execute(&mut self) -> Result<Response, SourceError> {
         let mut url = self.parse_url(&self.url)?;
         let body = Bytes::from(std::mem::take(&mut self.body));
         let mut redirects = 0;
         loop {
             let response = self.attempt(&url, body.clone())?;
             let status = response.status();
-            if status.is_success() {
+            let Some(failure) = response.failure() else {
                 if redirects > 0 {
                     let base = url.as_str().strip_suffix(&self.tail).map(str::to_owned);
                     self.session().redirected = base;
                 }
                 return Ok(response);
-            }
+            };
             let redirected = status.is_redirection() && self.method == Method::GET && redirects < Self::MAX_REDIRECTS;
             if redirected {
                 redirects += 1;
@@ -282,46 +233,27 @@ impl Exchange {
                      Authorization header"
                 );
             } else {
-                return Err(self.guard.fail(status_error(
-                    self.guard.label(),
-                    self.session().subject.as_deref(),
-                    status,
-                )));
+                return Err(self.failed(failure));
             }
         }
     }
 
-    fn attempt(&self, url: &Url, body: Bytes) -> Result<reqwest::Response, SourceError> {
-        self.client.addresses.check_host(url).map_err(|reason| {
-            self.guard.fail(SourceError::Unreachable { repository: self.guard.label().to_owned(), reason })
-        })?;
-        let client = self.client.to(url, &self.remote).map_err(|error| self.guard.fail(error))?;
-        let mut request = client.request(self.method.clone(), url.clone()).headers(self.headers.clone());
-        if let Some(value) = self.session().authorization(url) {
-            let mut value = HeaderValue::from_str(value).map_err(|_| {
-                self.guard.fail(SourceError::Unauthorized {
-                    repository: self.guard.label().to_owned(),
-                    reason: "the credentials contain characters that are not allowed in an HTTP header".to_owned(),
-                })
-            })?;
-            value.set_sensitive(true);
-            request = request.header(header::AUTHORIZATION, value);
-        }
-        if self.method == Method::POST {
-            request = request.body(body);
-        }
-        self.guard.wait(request.send())?.map_err(|error| self.unreachable(&error))
+    fn attempt(&self, url: &Url, body: Bytes) -> Result<Response, SourceError> {
+        let client = self.client.of(&self.remote).map_err(|error| self.guard.fail(error))?;
+        let request = Request::new(self.method.clone(), url.clone()).body(body);
+        let request = self.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
+        let request = request.authorization(self.session().authorization(url));
+        let request = request.redirects(Redirects::Never).time(TimeLimit::External);
+        self.guard.wait(client.send(request))?.map_err(|failure| self.failed(&failure))
     }
 
-    fn redirect(&self, from: &Url, response: &reqwest::Response) -> Result<Url, SourceError> {
+    fn redirect(&self, from: &Url, response: &Response) -> Result<Url, SourceError> {
         let refuse = |reason: &str| {
             self.guard
                 .fail(SourceError::Protocol { repository: self.guard.label().to_owned(), reason: reason.to_owned() })
         };
         let target = response
-            .headers()
-            .get(header::LOCATION)
-            .and_then(|location| location.to_str().ok())
+            .header("location")
             .and_then(|location| from.join(location).ok())
             .ok_or_else(|| refuse("the server sent a redirect without a valid Location header"))?;
         if !matches!(target.scheme(), "http" | "https") || (from.scheme() == "https" && target.scheme() == "http") {
@@ -362,15 +294,12 @@ impl Exchange {
                 self.state = State::Ended;
                 Ok(Bytes::new())
             }
-            Err(error) => Err(self.unreachable(&error)),
+            Err(failure) => Err(self.failed(&failure)),
         }
     }
 
-    fn unreachable(&self, error: &reqwest::Error) -> SourceError {
-        self.guard.fail(SourceError::Unreachable {
-            repository: self.guard.label().to_owned(),
-            reason: describe_send_error(error),
-        })
+    fn failed(&self, failure: &Failure) -> SourceError {
+        self.guard.fail(failure_error(self.guard.label(), self.session().subject.as_deref(), failure))
     }
 
     fn parse_url(&self, url: &str) -> Result<Url, SourceError> {
@@ -392,17 +321,9 @@ impl GitHttp {
         base_url: &str,
         headers: impl IntoIterator<Item = H>,
     ) -> Arc<Mutex<Exchange>> {
-        let mut map = HeaderMap::new();
-        for line in headers {
-            let Some((name, value)) = line.as_ref().split_once(':') else {
-                continue;
-            };
-            let name = HeaderName::try_from(name.trim());
-            let value = HeaderValue::try_from(value.trim());
-            if let (Ok(name), Ok(value)) = (name, value) {
-                map.append(name, value);
-            }
-        }
+        let parse = |line: H| {
+            line.as_ref().split_once(':').map(|(name, value)| (name.trim().to_owned(), value.trim().to_owned()))
+        };
         Arc::new(Mutex::new(Exchange {
             client: Arc::clone(&self.client),
             remote: Arc::clone(&self.remote),
@@ -411,7 +332,7 @@ impl GitHttp {
             method,
             url: url.to_owned(),
             tail: url.strip_prefix(base_url).unwrap_or(url).to_owned(),
-            headers: map,
+            headers: headers.into_iter().filter_map(parse).collect(),
             body: Vec::new(),
             state: State::Prepared,
         }))
@@ -555,18 +476,4 @@ fn lock(exchange: &Mutex<Exchange>) -> std::sync::MutexGuard<'_, Exchange> {
 
 fn to_io(error: SourceError) -> io::Error {
     io::Error::other(error)
-}
-
-/// Formats the error of a request to a repository server, and explains how to trust an unknown CA. Not for SCM
-/// providers, to which `windlass cert` does not apply.
-pub(crate) fn describe_send_error(error: &reqwest::Error) -> String {
-    let reason = describe(error);
-    if !servers::is_unknown_issuer(error) {
-        return reason;
-    }
-    let host = error.url().and_then(Url::host_str).unwrap_or("HOST");
-    format!(
-        "the server's certificate is signed by an unknown CA ({reason}); if you trust that CA, add it with \
-         `windlass cert add-tls {host} --from ca.pem`"
-    )
 }

@@ -1,31 +1,24 @@
-//! Blocking HTTP requests outside the Git protocol, for Git LFS and GitHub App tokens. They share the limits of the
-//! current operation.
+//! Blocking HTTP requests outside the Git protocol, for Git LFS. They share the limits of the current operation.
 
-use http::Method;
-use reqwest::{RequestBuilder, Response, Url};
 use serde::de::DeserializeOwned;
+use windlass_outgoing::{Request, Response, TimeLimit};
 
-use crate::{SourceError, describe, git::fetch::Server};
+use super::http::failure_error;
+use crate::{SourceError, git::fetch::Server};
 
-/// The maximum size of a JSON response. A token or a download link has only a few kilobytes.
+/// The maximum size of a JSON response. A download link has only a few kilobytes.
 pub(crate) const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 impl Server<'_> {
-    pub(crate) fn request(self, method: Method, url: &Url) -> Result<RequestBuilder, SourceError> {
-        self.client.addresses.check_host(url).map_err(|reason| self.unreachable(reason))?;
-        let client = self.client.to(url, self.remote)?;
-        Ok(client.request(method, url.clone()))
-    }
-
-    pub(crate) fn send(self, request: RequestBuilder) -> Result<Response, SourceError> {
-        self.guard.wait(request.send())?.map_err(|error| self.unreachable(describe(&error)))
+    pub(crate) fn send(self, request: Request) -> Result<Response, SourceError> {
+        let client = self.client.of(self.remote)?;
+        let sent = self.guard.wait(client.send(request.time(TimeLimit::External)))?;
+        sent.map_err(|failure| failure_error(&self.remote.label, None, &failure))
     }
 
     pub(crate) fn content(self, mut response: Response, most: u64) -> Result<Vec<u8>, SourceError> {
         let mut content = Vec::new();
-        while let Some(chunk) =
-            self.guard.wait(response.chunk())?.map_err(|error| self.unreachable(describe(&error)))?
-        {
+        while let Some(chunk) = self.guard.wait(response.chunk())?.map_err(|error| self.unreachable(error.reason))? {
             self.guard.received(chunk.len())?;
             content.extend_from_slice(&chunk);
             if u64::try_from(content.len()).unwrap_or(u64::MAX) > most {

@@ -101,7 +101,7 @@ impl Drop for Server {
 }
 
 async fn answer(State(state): State<Arc<Files>>, request: Request) -> Response {
-    let path = request.uri().path().to_owned();
+    let path = request.uri().to_string();
     let given = |name| request.headers().get(name).map(|value| value.to_str().unwrap().to_owned());
     let authorization = given(header::AUTHORIZATION);
     let is_let_in = state.wanted.lock().unwrap().as_ref().is_none_or(|wanted| authorization.as_ref() == Some(wanted));
@@ -184,6 +184,20 @@ async fn versions_and_ranges_are_resolved_as_helm_does() {
     let names: Vec<String> = tree.list("").unwrap().unwrap().into_iter().map(|entry| entry.name).collect();
     assert_eq!(names, ["Chart.yaml", "templates"], "the chart's directory is the root");
     assert!(tree.object_id("templates").unwrap().is_some() && tree.object_id("absent").unwrap().is_none());
+}
+
+#[tokio::test]
+async fn the_query_of_a_repository_is_a_credential() {
+    let (server, (_dir, sources), archive) = (Server::start().await, start(), chart("1.2.0"));
+    let index = format!("apiVersion: v1\nentries:\n  web:\n{}", entry("1.2.0", "web.tgz", &archive));
+    server.put("/stable/index.yaml?sig=hunter2", index);
+    server.put("/stable/web.tgz?sig=hunter2", archive);
+    let signed = web(&server.url("/stable?sig=hunter2"));
+    assert_eq!(sources.resolve(&signed, "1.2.0").await.unwrap().as_str(), "1.2.0");
+    for other in ["/stable", "/stable?sig=hunter3", "/stable?sig=hunter2#a"] {
+        let error = sources.resolve(&web(&server.url(other)), "1.2.0").await.unwrap_err();
+        assert!(!format!("{error} {signed:?}").contains("hunter"), "{error}");
+    }
 }
 
 #[tokio::test]

@@ -15,8 +15,13 @@ use serde_json::json;
 use super::{
     charts::{chart, hex},
     fixture::{Behaviour, Server, Work, config, start, start_in},
+    keys::keygen,
+    transports::with,
 };
-use crate::{Chart, CloudIdentity, Credentials, IdentityEnvironment, Repository, SourceConfig, SourceError, Sources};
+use crate::{
+    Chart, CloudIdentity, Credentials, IdentityEnvironment, Repository, ServiceAccount, ServicePrincipal, SourceConfig,
+    SourceError, Sources,
+};
 
 #[derive(Default)]
 struct Mock {
@@ -143,10 +148,13 @@ fn issue(request: &str, headers: &HeaderMap, body: &str) -> Option<String> {
         "GET /computeMetadata/v1/instance/service-accounts/default/token" if header("metadata-flavor") == "Google" => {
             json!({"access_token": "google", "expires_in": 3599}).to_string()
         }
-        "POST /tenant/oauth2/v2.0/token" if has("client_id=client") && has("client_assertion=pod-token") => {
+        "POST /tenant/oauth2/v2.0/token"
+            if has("client_id=client") && (has("client_assertion=pod-token") || has("client_secret=right")) =>
+        {
             let token = if body.contains("scope=499b84ac-") { "devops" } else { "entra" };
             json!({"access_token": token, "expires_in": "3599"}).to_string()
         }
+        "POST /google" if body.contains("jwt-bearer&assertion=eyJ") => json!({"access_token": "google"}).to_string(),
         "POST /oauth2/exchange" if has("access_token=entra") => json!({"refresh_token": "acr"}).to_string(),
         _ => return None,
     })
@@ -242,6 +250,32 @@ async fn the_azure_identity_opens_a_git_repository_only_on_an_allowed_host() {
         .unwrap_err();
     assert!(error.to_string().contains("WINDLASS_IDENTITY_HOSTS") && mock.count("") == 0, "{error}");
     assert_eq!(mock.sources(dir.path(), &[]).resolve(&repository, "main").await, Ok(work.head()));
+}
+
+#[tokio::test]
+async fn a_service_account_opens_only_its_own_repository() {
+    let (mock, work, (dir, sources)) = (Mock::start().await, Work::new(), start());
+    let (server, url) = (Server::start(work.dir.path()).await, format!("http://{}", mock.address));
+    let azure = |secret: &str| {
+        let [tenant_id, client_id, client_secret, authority] =
+            ["tenant", "client", secret, url.as_str()].map(str::to_owned);
+        ServiceAccount::Azure(ServicePrincipal { tenant_id, client_id, client_secret, authority })
+    };
+    let key = keygen(&dir.path().join("key"), "-t rsa -b 2048 -m PEM").unwrap();
+    let google = |kind: &str| {
+        let key = json!({"type": kind, "client_email": "ci", "private_key": key, "token_uri": format!("{url}/google")});
+        ServiceAccount::Google(key.to_string())
+    };
+    for (right, wrong, authorization) in [
+        (azure("right"), azure("wrong"), "Bearer devops".to_owned()),
+        (google("service_account"), google("external_account"), format!("Basic {}", STANDARD.encode("ci:google"))),
+    ] {
+        server.behave(Behaviour::Demand(authorization));
+        let [right, wrong] = [right, wrong]
+            .map(|account| with(&server.repository(), |access| access.service_account = Some(Arc::new(account))));
+        assert_eq!(sources.resolve(&right, "main").await, Ok(work.head()));
+        assert!(matches!(sources.resolve(&wrong, "main").await, Err(SourceError::Unauthorized { .. })));
+    }
 }
 
 #[tokio::test]

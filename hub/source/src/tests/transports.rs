@@ -186,7 +186,7 @@ async fn a_github_app_keeps_its_token_until_that_is_refused() {
     demand("0");
     sources.resolve(&app("", &key), "main").await.unwrap();
     refused(&sources, &app("", "another"), &work, "githubAppPrivateKey is not an RSA").await;
-    refused(&sources, &app("8", &key), &work, "token for app 1 (404").await;
+    refused(&sources, &app("8", &key), &work, "token for app 1: the server returned HTTP 404").await;
     demand("1");
     sources.resolve(&app("", &key), "main").await.unwrap_err();
     sources.resolve(&app("", &key), "main").await.unwrap();

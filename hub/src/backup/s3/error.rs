@@ -51,6 +51,9 @@ pub enum S3Error {
          ({detail})"
     )]
     Unreachable { service: String, detail: String },
+    /// The service limits the rate of requests.
+    #[error("S3 at {service} limits the rate of requests: try again later ({detail})")]
+    Throttled { service: String, detail: String },
     /// The upload was aborted because writing the backup failed.
     #[error("aborted the S3 upload because the backup could not be written")]
     Aborted,
@@ -135,7 +138,8 @@ impl RequestFailure {
                 let advice = "set backup.s3.region and backup.s3.endpoint for the region of the bucket";
                 S3Error::Rejected { service, advice, detail }
             }
-            (Some(408 | 429), _) | (_, "RequestTimeout") => S3Error::Unreachable { service, detail },
+            (Some(429), _) | (_, "SlowDown") => S3Error::Throttled { service, detail },
+            (Some(408), _) | (_, "RequestTimeout") => S3Error::Unreachable { service, detail },
             (Some(400..=499), _) if operation == Operation::Delete => S3Error::Protected { service, name, detail },
             (Some(403), _) => S3Error::Denied { service, bucket, action: operation.action(), origin, detail },
             (Some(400..=499 | 501), _) => {
@@ -154,7 +158,7 @@ mod tests {
     use super::*;
 
     fn message(operation: Operation, text: &str) -> String {
-        let source = CredentialSource::KeyVariables;
+        let source = CredentialSource::Environment(windlass_outgoing::aws::Source::KeyVariables);
         RequestFailure::parse(text).classify(&S3Settings::default(), &source, (operation, "a")).to_string()
     }
 
@@ -170,7 +174,8 @@ mod tests {
             (Operation::Put, 403, "RequestTimeTooSkewed", "clock"),
             (Operation::Put, 400, "AuthorizationHeaderMalformed", "backup.s3.region"),
             (Operation::List, 404, "NoSuchBucket", "has no bucket"),
-            (Operation::Delete, 503, "SlowDown", "network"),
+            (Operation::Delete, 503, "SlowDown", "limits the rate"),
+            (Operation::Delete, 503, "ServiceUnavailable", "network"),
         ] {
             let body = format!("<Error><Code>{code}</Code><Message>why</Message><Token-0>hidden</Token-0></Error>");
             let message = message(operation, &format!("Server returned non-2xx status code: {status} Text: {body}"));

@@ -39,7 +39,7 @@ impl Field {
 }
 
 /// Every field except `url`.
-const FIELDS: [Field; 26] = {
+const FIELDS: [Field; 30] = {
     use CheckPlace::{Absent, Credentials, Spec};
     use ValueType::{Confidential, Flag, Number, Text};
     [
@@ -53,6 +53,11 @@ const FIELDS: [Field; 26] = {
         Field::argo("githubAppInstallationID", Number, Credentials),
         Field::argo("githubAppPrivateKey", Confidential, Credentials),
         Field::argo("githubAppEnterpriseBaseUrl", Text, Credentials),
+        Field::argo("gcpServiceAccountKey", Confidential, Credentials),
+        Field::argo("azureServicePrincipalTenantId", Text, Credentials),
+        Field::argo("azureServicePrincipalClientId", Text, Credentials),
+        Field::argo("azureServicePrincipalClientSecret", Confidential, Credentials),
+        Field::argo("azureActiveDirectoryEndpoint", Text, Credentials),
         Field::native("useAwsIdentity", Flag, Credentials),
         Field::native("useGcpIdentity", Flag, Credentials),
         Field::argo("useAzureWorkloadIdentity", Flag, Credentials),
@@ -68,7 +73,6 @@ const FIELDS: [Field; 26] = {
         Field::argo("enableLfs", Flag, Absent),
         Field::argo("forceHttpBasicAuth", Flag, Absent),
         Field::argo("insecureIgnoreHostKey", Flag, Absent),
-        Field::argo("gcpServiceAccountKey", Confidential, Absent),
     ]
 };
 

@@ -167,9 +167,18 @@ impl RepositoryEntry {
     /// Returns whether the Secret contains a user name, password, token, certificate or key.
     #[must_use]
     pub fn has_credentials(&self) -> bool {
-        ["username", "password", "bearerToken", "sshPrivateKey", "tlsClientCertData", "githubAppPrivateKey"]
-            .iter()
-            .any(|key| !self.text(key).is_empty())
+        [
+            "username",
+            "password",
+            "bearerToken",
+            "sshPrivateKey",
+            "tlsClientCertData",
+            "githubAppPrivateKey",
+            "gcpServiceAccountKey",
+            "azureServicePrincipalClientSecret",
+        ]
+        .iter()
+        .any(|key| !self.text(key).is_empty())
     }
 
     /// Returns whether the Secret has exactly this data.

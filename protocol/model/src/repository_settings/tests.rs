@@ -74,7 +74,8 @@ fn every_field_of_the_argo_api_is_stored_and_no_confidential_one_is_returned() {
         "repo": "u", "type": "helm", "name": "n", "project": "p", "username": "ci", "proxy": "x", "noProxy": "y",
         "githubAppEnterpriseBaseUrl": "g", "githubAppID": 7, "githubAppInstallationID": 8, "insecure": true,
         "insecureIgnoreHostKey": true, "enableLfs": true, "enableOCI": true, "forceHttpBasicAuth": true,
-        "useAzureWorkloadIdentity": true, "insecureOCIForceHttp": true,
+        "useAzureWorkloadIdentity": true, "insecureOCIForceHttp": true, "azureServicePrincipalTenantId": "t",
+        "azureServicePrincipalClientId": "c", "azureActiveDirectoryEndpoint": "e",
     });
     let confidential = [
         "password",
@@ -84,12 +85,13 @@ fn every_field_of_the_argo_api_is_stored_and_no_confidential_one_is_returned() {
         "tlsClientCertKey",
         "githubAppPrivateKey",
         "gcpServiceAccountKey",
+        "azureServicePrincipalClientSecret",
     ];
     let mut object = public.clone();
     confidential.iter().for_each(|key| object[key] = json!("hidden"));
     let secret = Repository.new_secret("argocd", &Repository.data_from_argo(&object), &[]);
     let stored = RepositoryEntry::decode(Repository, &secret);
-    assert_eq!(confidential.map(|key| stored.text(key)), ["hidden"; 7]);
+    assert_eq!(confidential.map(|key| stored.text(key)), ["hidden"; 8]);
     let mut returned = stored.to_argo();
     returned.as_object_mut().unwrap().remove("connectionState").unwrap();
     assert_eq!(returned, public);
@@ -105,7 +107,8 @@ fn an_update_through_the_argo_api_clears_only_the_options_that_it_has() {
         "useAzureWorkloadIdentity": null, "insecureOCIForceHttp": null, "name": null, "password": null, "bearerToken": null,
         "tlsClientCertData": null, "tlsClientCertKey": null, "sshPrivateKey": null, "githubAppID": null,
         "githubAppInstallationID": null, "githubAppPrivateKey": null, "githubAppEnterpriseBaseUrl": null,
-        "gcpServiceAccountKey": null,
+        "gcpServiceAccountKey": null, "azureServicePrincipalTenantId": null, "azureServicePrincipalClientId": null,
+        "azureServicePrincipalClientSecret": null, "azureActiveDirectoryEndpoint": null,
     });
     let specified = json!({"username": "ci", "insecure": "false", "enableLfs": "true"});
     assert_eq!(RepositoryEntry::patch_from_argo(&object), json!({"data": cleared, "stringData": specified}));

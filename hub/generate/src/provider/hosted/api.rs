@@ -134,6 +134,20 @@ impl Api {
         self.get(&format!("{}/{path}", repository.path), &query, Reads::Status)
     }
 
+    /// Returns whether a response shows that a repository has no default branch, because it is empty or was deleted.
+    pub(super) fn lacks_default_branch(&self, response: &Response) -> bool {
+        // Bitbucket Cloud has already named the branch in the list of repositories.
+        response.status == 204
+            || (self.host != Host::BitbucketCloud && self.is_absent(response, "GitRepositoryNotFoundException"))
+    }
+
+    /// Returns whether a response reports a missing object. Azure DevOps has many reasons for 404, so its response must
+    /// name `azure_type`.
+    pub(super) fn is_absent(&self, response: &Response, azure_type: &str) -> bool {
+        let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        response.status == 404 && (self.host != Host::AzureDevOps || json::text(&body, &["typeKey"]) == azure_type)
+    }
+
     /// Returns the matching error unless the request succeeded.
     pub(super) fn check(&self, response: &Response, call: &str) -> Result<(), ProviderError> {
         // Azure DevOps answers an invalid token with 203 and its sign-in page.

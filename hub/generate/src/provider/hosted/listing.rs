@@ -176,8 +176,7 @@ impl BranchListing {
                 }
                 entries.iter().try_for_each(|entry| self.add_repository(entry, &call))
             }
-            // An empty repository has no default branch.
-            BranchStep::DefaultBranch(_) if matches!(response.status, 204 | 404) => Ok(()),
+            BranchStep::DefaultBranch(_) if self.api.lacks_default_branch(response) => Ok(()),
             BranchStep::DefaultBranch(repository) => {
                 self.api.check(response, &call)?;
                 self.add_branch(repository, &response.read::<Value>(&call)?, &call)
@@ -190,7 +189,7 @@ impl BranchListing {
                 entries.iter().try_for_each(|entry| self.add_branch(repository, entry, &call))
             }
             BranchStep::Path(index, path) => {
-                let exists = response.status != 404;
+                let exists = !self.api.is_absent(response, "GitItemNotFoundException");
                 if exists {
                     self.api.check(response, &call)?;
                 }

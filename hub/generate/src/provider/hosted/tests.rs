@@ -44,7 +44,8 @@ fn run(
     while let Some(call) = query.next_call() {
         assert_eq!(call.authorization.as_ref(), Some(login));
         let page = pages.get(call.url.strip_prefix(base).unwrap()).cloned().unwrap_or_else(|| json!(404));
-        let status = u16::try_from(page.as_u64().unwrap_or(200)).unwrap();
+        let status = if page.get("typeKey").is_some() { 404 } else { page.as_u64().unwrap_or(200) };
+        let status = u16::try_from(status).unwrap();
         query.handle(call.id, &Response { status, headers: BTreeMap::new(), body: page.to_string().into_bytes() })?;
     }
     let results = query.finish()?;
@@ -79,6 +80,9 @@ fn bitbucket_cloud_lists_all_pages_without_leaving_its_server() {
         "filters": [{"pathsExist": ["deploy"]}]}));
     let expect = json!([["acme", "shop", "{1}", "shell", "main", "s1"]]);
     assert_eq!(run(&request, &basic("ann"), base, &pages, BRANCH), Ok(expect));
+    let mut damaged = pages.clone();
+    damaged["/shop/refs/branches/main"] = json!(404);
+    assert!(matches!(run(&request, &basic("ann"), base, &damaged, BRANCH), Err(ProviderError::NotFound { .. })));
     let request =
         pulls(json!({"bitbucket": {"owner": "acme", "repo": "shop", "bearerToken": {"tokenRef": reference}}}));
     let bearer = Authorization::Header("authorization", "Bearer pass".to_owned());
@@ -164,6 +168,16 @@ fn azure_devops_lists_branches_and_labelled_pull_requests() {
     let request = scm(json!({"filters": [{"branchMatch": "^main$"}],
         "azureDevOps": {"organization": "acme", "teamProject": "My Shop", "allBranches": true, "accessTokenRef": reference}}));
     assert_eq!(run(&request, &basic(""), base, &pages, BRANCH), Ok(json!([["acme", "a1", "a1", "web", "main", "s1"]])));
+    let filtered = scm(json!({"filters": [{"branchMatch": "^main$", "pathsExist": ["a"]}],
+        "azureDevOps": {"organization": "acme", "teamProject": "My Shop", "allBranches": true, "accessTokenRef": reference}}));
+    for (kind, expected) in [("GitItemNotFoundException", Some(json!([]))), ("GitRepositoryNotFoundException", None)] {
+        let mut pages = pages.clone();
+        for sha in ["s1", "s2"] {
+            let version = format!("versionDescriptor.version={sha}&versionDescriptor.versionType=commit");
+            pages[format!("/a1/items?path=/a&{version}&api-version=6.0")] = json!({"typeKey": kind});
+        }
+        assert_eq!(run(&filtered, &basic(""), base, &pages, BRANCH).ok(), expected, "{kind}");
+    }
     let refused = run(&request, &basic(""), base, &json!({"?api-version=6.0": 203}), BRANCH);
     assert!(matches!(refused, Err(ProviderError::Unauthorized { .. })));
     let request = pulls(

@@ -1,8 +1,8 @@
 //! Parses `oidc.config` in `argocd-cm`. Error messages contain field names but never values.
 
-use reqwest::Url;
 use serde_json::Value;
 use windlass_formats::{json, yaml};
+use windlass_outgoing::Url;
 
 use super::{Frontend, OidcError};
 

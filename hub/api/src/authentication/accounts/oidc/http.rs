@@ -1,12 +1,12 @@
 //! The HTTP client for requests to the identity provider. It enforces the hub's restrictions on outbound connections.
 
-use std::{error::Error, net::IpAddr, sync::Arc, time::Duration};
+use std::{error::Error, net::IpAddr, time::Duration};
 
 use futures::future::BoxFuture;
 use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
-use reqwest::{Url, redirect::Policy};
-use windlass_source::Addresses;
-use windlass_transport::servers::{self, ExtraRoots};
+use windlass_outgoing::{
+    Addresses, Cause, Client, Connection, Failure, Purpose, Redirects, Request, TimeLimit, Trust, Url,
+};
 
 use super::{DEX_PATH, OidcConfig, OidcError, config::wrong};
 
@@ -14,77 +14,54 @@ use super::{DEX_PATH, OidcConfig, OidcError, config::wrong};
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(10);
 /// The maximum size of a response from the identity provider. It is ample for a key set or a token with hundreds of
 /// groups, and keeps a session within one Raft log entry.
-const ANSWER_BYTES_MAX: usize = 256 * 1024;
+const ANSWER_BYTES_MAX: u64 = 256 * 1024;
 
 pub(super) struct Http {
-    client: reqwest::Client,
-    addresses: Addresses,
+    client: Client,
     /// The Dex server that receives all requests, whatever host their URLs name.
     dex_server: Option<Url>,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum HttpError {
-    #[error("{0}")]
-    Address(String),
-    #[error("the response is larger than {ANSWER_BYTES_MAX} bytes")]
-    TooLarge,
-    #[error(transparent)]
-    Request(#[from] reqwest::Error),
 }
 
 impl Http {
     pub(super) fn new(config: &OidcConfig, addresses: Addresses) -> Result<Self, OidcError> {
         // The address of Dex comes from the configuration file, which the limits for user-supplied URLs do not cover.
         let dex_server = config.dex_server.clone();
-        let addresses = if dex_server.is_some() { Addresses::default() } else { addresses };
-        let mut builder = servers::http_client()
-            .user_agent("windlass-hub")
-            .timeout(REQUEST_TIME_MAX)
-            .redirect(Policy::none())
-            .dns_resolver(Arc::new(addresses.clone()));
-        if dex_server.is_some() {
-            builder = builder.no_proxy();
-        }
-        if let Some(pem) = config.root_ca.as_deref() {
-            let tls = servers::client(pem, ExtraRoots::Nobody, None);
-            builder = builder
-                .tls_backend_preconfigured(tls.map_err(|_| wrong("rootCA", "must contain PEM-encoded certificates"))?);
-        }
-        Ok(Self { client: builder.build().map_err(|error| unavailable(&error))?, addresses, dex_server })
+        let client = Client::new(if dex_server.is_some() { Purpose::Sidecar } else { Purpose::Tenant(addresses) });
+        let trust = config.root_ca.as_deref().map_or(Trust::System, |pem| Trust::Only(pem.into()));
+        let connection = Connection::trusting(trust);
+        client
+            .check_settings(connection.clone())
+            .map_err(|_| wrong("rootCA", "must contain PEM-encoded certificates"))?;
+        Ok(Self { client: client.with_connection(connection), dex_server })
     }
 
-    pub(super) async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let mut request = reqwest::Request::try_from(request)?;
-        if let Some(server) = &self.dex_server {
-            let (given, mut url) = (request.url(), server.clone());
+    pub(super) async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
+        let (parts, body) = request.into_parts();
+        let mut request = Request::parse(parts.method.clone(), &parts.uri.to_string())?;
+        let given = request.url().clone();
+        if let Some(mut url) = self.dex_server.clone() {
             if !given.path().starts_with(DEX_PATH) {
-                return Err(HttpError::Address(format!("{given} is not below {DEX_PATH}")));
+                return Err(Failure::new(Cause::Address, format!("{given} is not below {DEX_PATH}")));
             }
             url.set_path(given.path());
             url.set_query(given.query());
-            *request.url_mut() = url;
-        } else if !is_protected(request.url()) {
-            return Err(HttpError::Address(format!("{} does not use HTTPS", request.url())));
+            request = Request::new(parts.method, url);
+        } else if !is_protected(&given) {
+            return Err(Failure::new(Cause::Address, format!("{given} does not use HTTPS")));
         }
-        self.addresses.check_host(request.url()).map_err(HttpError::Address)?;
-        let mut answer = self.client.execute(request).await?;
-        let mut response = HttpResponse::new(Vec::new());
-        *response.status_mut() = answer.status();
-        *response.headers_mut() = answer.headers().clone();
-        while let Some(chunk) = answer.chunk().await? {
-            if response.body().len() + chunk.len() > ANSWER_BYTES_MAX {
-                return Err(HttpError::TooLarge);
-            }
-            response.body_mut().extend_from_slice(&chunk);
-        }
+        let request = request.headers(parts.headers).body(body);
+        let request = request.redirects(Redirects::Never).time(TimeLimit::Total(REQUEST_TIME_MAX));
+        let reply = Box::pin(self.client.send(request)).await?.read(ANSWER_BYTES_MAX).await?;
+        let mut response = HttpResponse::new(reply.body);
+        *response.status_mut() = reply.status;
+        *response.headers_mut() = reply.headers;
         Ok(response)
     }
 }
 
 impl<'c> AsyncHttpClient<'c> for Http {
-    type Error = HttpError;
-    type Future = BoxFuture<'c, Result<HttpResponse, HttpError>>;
+    type Error = Failure;
+    type Future = BoxFuture<'c, Result<HttpResponse, Failure>>;
 
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         Box::pin(self.send(request))
