@@ -5,6 +5,7 @@ mod held;
 mod identities;
 mod incomplete;
 mod lost_hub;
+mod minio;
 mod object_lock;
 mod restore;
 mod runbook;
