@@ -9,7 +9,9 @@
 //! | module | purpose |
 //! |---|---|
 //! | `children` | The view of a child Application that decides whether its parent waits for it |
+//! | `claims` | The ownership of the fields that an import or a user wrote, and that Git has too |
 //! | `compare` | Read-only comparison of desired and live objects, for API requests |
+//! | `cycles` | The objects of a parent that contain the parent in turn |
 //! | `deletions` | The deletions of children that wait, or that their parent takes back |
 //! | `denials` | The condition of a parent that lacks the right to write one of its objects |
 //! | `holds` | The parents that are held after a restore |
@@ -19,7 +21,9 @@
 //! | `part` | The resources of the same Application that the `in-cluster` agent applies, wave by wave |
 
 mod children;
+mod claims;
 mod compare;
+mod cycles;
 mod deletions;
 mod denials;
 mod dependencies;

@@ -393,6 +393,35 @@ fn a_root_that_contains_itself_follows_git_and_prunes_itself_only_after_an_appro
     })
 }
 
+/// The child is created first, as an import may do, and the root never syncs it.
+#[test]
+fn deleting_the_older_application_of_a_cycle_keeps_the_other() -> Result<()> {
+    scenario(async {
+        let setting = Fixture::start().await?;
+        let (group, git) = (&setting.group, &setting.repository);
+        let data = json!({"windlass.trustedProjects": "default", "windlass.waitForChildren": "none"});
+        let settings =
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"}, "data": data});
+        group.request_until_accepted(Method::POST, "/api/v1/namespaces/argocd/configmaps", Some(&settings)).await?;
+        let (mut root, mut child) = (parent(&setting.url()), parent(&setting.url()));
+        root["spec"]["syncPolicy"] = json!({});
+        (child["metadata"]["name"], child["spec"]["source"]["path"]) = (json!("child"), json!("child"));
+        git.write("apps/child.yaml", &child.to_string())?;
+        git.write("child/root.yaml", &root.to_string())?;
+        git.commit("a cycle")?;
+        group.request_until_accepted(Method::POST, APPLICATIONS, Some(&child)).await?;
+        setting.until("child", |it| is(it, "/status/operationState/phase", "Succeeded")).await?;
+        setting.until("platform", |it| is(it, "/status/sync/status", "OutOfSync")).await?;
+
+        group.request_until_accepted(Method::DELETE, &format!("{APPLICATIONS}/child"), None).await?;
+        wait_until(WAIT_DEADLINE, "the child to be deleted", async || {
+            Ok(setting.application("child").await?.is_none().then_some(()))
+        })
+        .await?;
+        is(&setting.application("platform").await?.context("the root was deleted")?, "/metadata/deletionTimestamp", "")
+    })
+}
+
 /// Checks that the showcase app-of-apps is denied by its project, and deploys once the project permits it.
 #[test]
 fn the_guides_platform_is_deployed() -> Result<()> {

@@ -16,6 +16,7 @@ mod trust;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_model::{
+    application::is_skipped,
     application_status::ApplicationStatus,
     ids::NamespacedName,
     manifest::{self, TRACKING_ANNOTATION},
@@ -24,7 +25,7 @@ use windlass_model::{
 };
 
 pub use self::{
-    cycles::{encloses, is_back_edge},
+    cycles::{encloses, is_back_edge, lineage},
     installation::installs_argo_cd,
     ownership::{
         AUTHOR_ANNOTATION, Author, BOUND_KINDS, HUB_DATA_PREFIX, HUB_SETTINGS, KEPT_SETTINGS, PARENT_ANNOTATION,
@@ -40,6 +41,7 @@ pub use self::{
 };
 use crate::{
     applications::{has_automated_sync, parameters},
+    cluster_modes::observe::ObservedCluster,
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
     status,
 };
@@ -194,7 +196,8 @@ pub fn is_awaited(state: &State, awaited: AwaitedChildren, name: &NamespacedName
     let has_target = state.assignment(name).is_some_and(|it| it.uid == record.uid && it.target.is_some());
     let throttled = windlass_model::status::conditions::THROTTLED;
     let is_blocked = !has_target && ApplicationStatus::of(&value).conditions().any(|it| it.kind() != throttled);
-    !is_blocked && (has_automated_sync(&value) || record.has_operation())
+    let is_left_to_others = is_skipped(&value) || ObservedCluster::of_application(state, name).is_some();
+    !is_blocked && !is_left_to_others && (has_automated_sync(&value) || record.has_operation())
 }
 
 /// Returns the health of a child Application as its parent should see it. An automated child is Progressing until it

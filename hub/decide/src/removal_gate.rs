@@ -156,7 +156,14 @@ impl<'a> RemovalGate<'a> {
             let child = state.object(key).filter(|child| child.has_annotation(SYNC_OPTIONS));
             child.is_some_and(|child| manifest::annotation_has(&child.value(), SYNC_OPTIONS, "Delete=false"))
         };
-        children.get(parent).into_iter().flatten().copied().filter(|key| !is_kept(key)).collect()
+        let above = app_of_apps::lineage(state, parent);
+        children
+            .get(parent)
+            .into_iter()
+            .flatten()
+            .copied()
+            .filter(|key| !is_kept(key) && !above.contains(*key))
+            .collect()
     }
 
     /// Returns a string that changes when a recorded deletion is released, blocked again or dropped, or a freeze ends.

@@ -19,7 +19,7 @@ mod walk;
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::schema::Schema;
+use windlass_model::{manifest::FIELD_MANAGER, schema::Schema};
 
 pub use self::set::FieldSet;
 
@@ -30,6 +30,9 @@ const UPDATERS_MAX: usize = 10;
 const ANCIENT_CHANGES_MANAGER: &str = "ancient-changes";
 /// Manager name for the fields that were set before the object had any `managedFields`, as in Kubernetes.
 const BEFORE_FIRST_APPLY_MANAGER: &str = "before-first-apply";
+/// Manager name for the fields that [`claim`] assigns to a parent that has not written the object yet. The sync engine regards
+/// this manager's fields as inherited, and the parent's first apply takes them over.
+const PREDECESSOR_MANAGER: &str = "argocd-controller";
 const MANAGED_FIELDS_PATH: &[&str] = &["metadata", "managedFields"];
 /// Identity and server-set fields, which are never attributed to a field manager.
 const UNOWNED: &[&[&str]] = &[
@@ -149,7 +152,11 @@ pub fn server_side_apply(
         set_entry(&mut entries, &before, false, ownable_fields(all, author.scope));
     }
     let configured = ownable_fields(walk::fields(schema, &config), author.scope);
-    let last = entries.iter().find(|entry| entry.is_of(author, true)).map(|entry| entry.fields.clone());
+    let mut last = entries.iter().find(|entry| entry.is_of(author, true)).map(|entry| entry.fields.clone());
+    let predecessor = FieldWriter { manager: PREDECESSOR_MANAGER, ..*author };
+    for entry in entries.extract_if(.., |entry| author.manager == FIELD_MANAGER && entry.is_of(&predecessor, true)) {
+        last = Some(last.unwrap_or_default().union(&entry.fields));
+    }
     set_entry(&mut entries, author, true, configured);
     let mut merged = walk::merge(schema, &before, &config);
     let all = entries.iter().fold(FieldSet::default(), |all, entry| all.union(&entry.fields));
@@ -168,6 +175,35 @@ pub fn server_side_apply(
     }
     store(&mut merged, entries);
     Ok(merged)
+}
+
+/// Returns the `managedFields` in which a parent alone owns the fields that other writers have updated to the values of its
+/// `config`, or `None` if there are no such fields. An apply that omits one of them then removes it.
+#[must_use]
+pub fn claim(schema: &Schema, live: &Value, config: &Value) -> Option<Value> {
+    let (mut entries, mut before) = (entries_of(live), live.clone());
+    json::remove(&mut before, MANAGED_FIELDS_PATH);
+    let differences = walk::compare(schema, &before, &walk::merge(schema, &before, config));
+    let configured = ownable_fields(walk::fields(schema, config), WriteScope::Main);
+    let equal = configured.difference(&differences.added.union(&differences.modified));
+    // The time of the newest of those writes stays visible.
+    let mut time = None;
+    for entry in entries.iter_mut().filter(|it| !it.applies && it.subresource.is_empty() && it.manager != FIELD_MANAGER)
+    {
+        if !entry.fields.intersection(&equal).is_empty() {
+            entry.fields = entry.fields.outside(&equal);
+            time = time.max(Some(entry.time.clone()));
+        }
+    }
+    let time = time?;
+    let is_written = entries.iter().any(|entry| entry.manager == FIELD_MANAGER);
+    let manager = if is_written { FIELD_MANAGER } else { PREDECESSOR_MANAGER };
+    let api_version = json::text(live, &["apiVersion"]);
+    let author = FieldWriter { manager, api_version, scope: WriteScope::Main, time: &time };
+    let owned = entries.iter().find(|entry| entry.is_of(&author, true)).map(|entry| entry.fields.union(&equal));
+    set_entry(&mut entries, &author, true, owned.unwrap_or(equal));
+    store(&mut before, entries);
+    json::remove(&mut before, MANAGED_FIELDS_PATH)
 }
 
 /// Returns whether two objects are equal when the timestamps and order of their `managedFields` entries are ignored.

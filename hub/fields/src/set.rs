@@ -78,6 +78,11 @@ impl FieldSet {
         self.combine(other, |ours, theirs| ours && !theirs, true)
     }
 
+    /// Returns the paths of this set that are neither in `other` nor a prefix of one of its paths.
+    pub(super) fn outside(&self, other: &Self) -> Self {
+        self.combine(other, |_, _| false, true)
+    }
+
     /// Returns the paths that are in both sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {

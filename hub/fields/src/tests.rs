@@ -172,3 +172,27 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_claimed_field_is_removed_with_its_manifest_and_other_fields_stay() {
+    let schema = schema::of(Kind::Application);
+    let application =
+        |spec: Value| json!({"apiVersion": "v1", "kind": "Application", "metadata": {"name": "a"}, "spec": spec});
+    let policy = json!({"automated": {"prune": true}});
+    let git = application(json!({"project": "p", "syncPolicy": policy}));
+    for is_synced_before in [false, true] {
+        let mut live = application(json!({"project": "p", "syncPolicy": policy, "revisionHistoryLimit": 3}));
+        record_update(schema, None, &mut live, &author("unknown"));
+        let sync = |live: &Value, config: &Value| {
+            server_side_apply(schema, Some(live), config, &author(FIELD_MANAGER), true).unwrap()
+        };
+        if is_synced_before {
+            live = sync(&live, &git);
+        }
+        let entries = claim(schema, &live, &git).unwrap();
+        json::set(&mut live, MANAGED_FIELDS_PATH, entries);
+        assert_eq!(claim(schema, &live, &git), None);
+        let synced = sync(&live, &application(json!({"project": "p"})));
+        assert_eq!(synced["spec"], json!({"project": "p", "revisionHistoryLimit": 3}));
+    }
+}

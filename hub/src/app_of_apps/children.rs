@@ -4,17 +4,46 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use windlass_engine::health::AWAITED_ANNOTATION;
+use windlass_engine::{
+    health::AWAITED_ANNOTATION,
+    hook::{self, Role},
+    order::Phase,
+};
 use windlass_formats::json as fields;
 use windlass_hub_core::{
     ObjectKey, State,
     app_of_apps::{self, AwaitedChildren},
 };
-use windlass_model::{ids::NamespacedName, resource::Kind};
+use windlass_model::{ids::NamespacedName, manifest, resource::Kind};
 
 /// The annotations that make the reconciler keep an object when its manifest or its parent is removed.
 const KEPT: [(&str, &str); 2] =
     [("helm.sh/resource-policy", "keep"), ("argocd.argoproj.io/compare-options", "IgnoreExtraneous")];
+
+pub(super) fn is_settings_secret(state: &State, key: &ObjectKey) -> bool {
+    key.kind == Kind::Secret
+        && is_setting(state, key)
+        && app_of_apps::SETTINGS_SECRETS.contains(&key.name.name.as_str())
+}
+
+pub(super) fn is_setting(state: &State, key: &ObjectKey) -> bool {
+    matches!(key.kind, Kind::ConfigMap | Kind::Secret)
+        && key.name.namespace == state.control_namespace()
+        && app_of_apps::HUB_SETTINGS.contains(&key.name.name.as_str())
+}
+
+/// Makes a setting that is a sync hook an ordinary resource. Each run of a hook would delete the values that are not in Git.
+pub(super) fn unhook_setting(object: &mut Value) {
+    let is_synced = |phase: &Phase| matches!(phase, Phase::PreSync | Phase::Sync | Phase::PostSync);
+    if matches!(manifest::kind(object), "ConfigMap" | "Secret")
+        && app_of_apps::HUB_SETTINGS.contains(&manifest::name(object))
+        && matches!(hook::role(&*object), Role::Hook(phases) if phases.iter().any(is_synced))
+    {
+        for annotation in [hook::HOOK_ANNOTATION, "helm.sh/hook"] {
+            fields::remove(object, &["metadata", "annotations", annotation]);
+        }
+    }
+}
 
 /// Returns a live object as the reconciler of `parent` should see it.
 pub(super) fn as_seen_by(
@@ -23,7 +52,7 @@ pub(super) fn as_seen_by(
     key: &ObjectKey,
     mut object: Arc<Value>,
 ) -> Arc<Value> {
-    if app_of_apps::SETTINGS_SECRETS.iter().any(|name| *key == state.control_key(Kind::Secret, *name)) {
+    if is_settings_secret(state, key) {
         for (annotation, value) in KEPT {
             fields::set(Arc::make_mut(&mut object), &["metadata", "annotations", annotation], json!(value));
         }
@@ -42,4 +71,21 @@ pub(super) fn as_seen_by(
     };
     fields::set(Arc::make_mut(&mut object), &["metadata", "annotations", AWAITED_ANNOTATION], json!(mark));
     object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_is_never_a_sync_hook() {
+        for (annotation, phase) in [("helm.sh/hook", "pre-install,pre-upgrade"), (hook::HOOK_ANNOTATION, "PostSync")] {
+            for (name, is_resource) in [("argocd-secret", true), ("repository", false)] {
+                let mut secret =
+                    json!({"kind": "Secret", "metadata": {"name": name, "annotations": {annotation: phase}}});
+                unhook_setting(&mut secret);
+                assert_eq!(hook::role(&secret) == Role::Resource, is_resource, "{secret}");
+            }
+        }
+    }
 }

@@ -154,6 +154,7 @@ impl AgentWaves {
         let namespaces = (parent.namespace.as_str(), state.control_namespace());
         let Shares { hub: mut own, agent, kept_by_hub, kept_by_agent } =
             divide(&port.bundles, manifests, namespaces, running).await;
+        own.iter_mut().for_each(super::children::unhook_setting);
         let hub_waves: Vec<i64> = own.iter().map(order::wave).collect();
         own.extend(kept_by_hub);
         if is_empty || (agent.is_empty() && part.is_none()) {

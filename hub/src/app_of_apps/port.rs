@@ -165,6 +165,13 @@ impl HubApiAdapter {
         propagation: Propagation,
         cause: &DeletionCause,
     ) -> Outcome {
+        // A sync and a postponed prune can both request a deletion before the reconciler sees its result.
+        let state = self.replica.state();
+        match object_key(key).map(|key| state.object(&key).filter(|it| uid.is_none_or(|uid| it.uid == uid))) {
+            Ok(None) => return Outcome::Gone,
+            Ok(Some(record)) if record.deleting => return Outcome::Deleting,
+            Ok(Some(_)) | Err(_) => {}
+        }
         tracing::info!(%application, object = %key, uid, reason = ?cause.reason, cause = cause.to_string(), "deleting a resource");
         let deleted = async {
             let key = object_key(key)?;

@@ -9,42 +9,47 @@ use windlass_engine::{
     hook::{self, Role},
 };
 use windlass_formats::time::Millis;
-use windlass_hub_core::{ObjectKey, State, app_of_apps};
+use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
     deletion_cause::{DeletionCause, DeletionOrigin, DeletionReason},
-    manifest::ResourceKey,
     postponed::PostponedPrune,
     resource::Kind,
     status::{Condition, conditions},
 };
 
-use super::port::{self, HubApiAdapter};
+use super::{
+    children, cycles,
+    port::{self, HubApiAdapter},
+};
 
 /// Returns the failure for a deletion that must wait for a rollout or a restraint. The deletion of the parent itself has
-/// passed the gate or is a user's, and a hook is deleted by its own policy.
+/// passed the gate or is a user's, and a hook is deleted by its own policy. `encloses` is the result of [`cycles::encloses`].
 pub(super) fn refusal(
     state: &State,
     parent: &Reconciler,
-    key: &ResourceKey,
+    (key, encloses): (&ObjectKey, bool),
     propagation: Propagation,
     reason: DeletionReason,
 ) -> Option<Failure> {
-    let key = port::object_key(key).ok()?;
     if parent.is_ending() {
         let why = state.restraint_message(&key.name).filter(|_| key.kind == Kind::Application)?;
-        let is_living = state.object(&key).is_some_and(|child| !child.deleting);
+        let is_living = state.object(key).is_some_and(|child| !child.deleting);
         return is_living.then(|| Failure::new(FailureReason::Rejected, format!("cannot delete {key} yet: {why}")));
     }
     let is_prune = matches!(reason, DeletionReason::Prune | DeletionReason::Rollback);
-    if !is_prune && app_of_apps::encloses(state, &parent.assignment().application, &key) {
+    if children::is_settings_secret(state, key) || (!is_prune && children::is_setting(state, key)) {
+        let message = format!("cannot delete {key}, which contains hub settings: remove its hook annotations");
+        return Some(Failure::new(FailureReason::Rejected, message));
+    }
+    if !is_prune && encloses {
         let message = format!("cannot delete {key}, which contains this Application: remove its hook or Force option");
         return Some(Failure::new(FailureReason::Rejected, message));
     }
-    if let Some(message) = missing_approval(state, parent, &key) {
+    if let Some(message) = missing_approval(parent, key).filter(|_| encloses) {
         return Some(Failure::new(FailureReason::Postponed, message));
     }
     let dependents = if propagation == Propagation::Orphan { Dependents::Kept } else { Dependents::Deleted };
-    let obstacle = RemovalGate::new(state).obstacle(&key, dependents)?;
+    let obstacle = RemovalGate::new(state).obstacle(key, dependents)?;
     let message = if reason == DeletionReason::HookReplacement && state.restraint(&obstacle).is_none() {
         format!(
             "cannot delete and recreate {key}: a RolloutPolicy gates the deletion of Application {obstacle}. Delete \
@@ -53,16 +58,15 @@ pub(super) fn refusal(
     } else {
         waiting_message(state, &obstacle, 0)
     };
-    (hook::role(&state.object(&key)?.value()) == Role::Resource)
-        .then(|| Failure::new(FailureReason::Postponed, message))
+    (hook::role(&state.object(key)?.value()) == Role::Resource).then(|| Failure::new(FailureReason::Postponed, message))
 }
 
 /// Returns why a parent may not prune itself or an object above it yet. That one prune can delete all of its children.
-fn missing_approval(state: &State, parent: &Reconciler, key: &ObjectKey) -> Option<String> {
+fn missing_approval(parent: &Reconciler, key: &ObjectKey) -> Option<String> {
     let (assignment, name) = (parent.assignment(), &parent.assignment().application);
     let target = assignment.target.as_ref().map(|bundle| bundle.digest.to_string());
     let is_approved = target.is_some() && assignment.policy.prune_approval == target;
-    (!is_approved && app_of_apps::encloses(state, name, key)).then(|| {
+    (!is_approved).then(|| {
         format!(
             "pruning {key} can delete this Application and all of its children: restore the manifest in Git, or run \
              `windlass app sync {name} --prune --approve-prune`"
@@ -74,14 +78,29 @@ fn missing_approval(state: &State, parent: &Reconciler, key: &ObjectKey) -> Opti
 pub(super) async fn resume_prunes(port: &HubApiAdapter, parent: &Reconciler, now: Millis) -> Option<Condition> {
     let state = port.replica.state();
     let (mut due, mut waiting, mut unapproved) = (Vec::new(), Vec::new(), None);
+    let mut approved = Vec::new();
+    for prune in parent.postponed_prunes().iter().filter(|_| !parent.is_ending()) {
+        let key = port::object_key(&prune.key).ok();
+        if let Some(key) = &key
+            && let Some(message) = missing_approval(parent, key)
+        {
+            match cycles::encloses(&state, &port.bundles, &parent.assignment().application, key).await {
+                Ok(false) => {}
+                Ok(true) => {
+                    unapproved = Some(message);
+                    continue;
+                }
+                Err(error) => {
+                    unapproved = Some(format!("failed to prune {key}: {error}"));
+                    continue;
+                }
+            }
+        }
+        approved.push((prune, key));
+    }
     {
         let gate = RemovalGate::new(&state);
-        for prune in parent.postponed_prunes().iter().filter(|_| !parent.is_ending()) {
-            let key = port::object_key(&prune.key).ok();
-            if let Some(message) = key.as_ref().and_then(|key| missing_approval(&state, parent, key)) {
-                unapproved = Some(message);
-                continue;
-            }
+        for (prune, key) in approved {
             match key.and_then(|key| gate.obstacle(&key, prune.into())) {
                 Some(obstacle) => waiting.push(obstacle),
                 None if parent.may_resume_prune(prune, now) => due.push(prune),

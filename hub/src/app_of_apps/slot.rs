@@ -4,8 +4,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_engine::{
-    DeletionProgress, Environment, GroupKind, LiveChange, Outcome, Reconciler, ResumePoint, Work,
-    hook::finalizer_removal_patch, prepare::owner_label, sync::TimeOfDay, tracking::untracking_patch,
+    DeletionProgress, Environment, Failure, FailureReason, GroupKind, LiveChange, Outcome, Propagation, Reconciler,
+    ResumePoint, Work, hook::finalizer_removal_patch, prepare::owner_label, sync::TimeOfDay,
+    tracking::untracking_patch,
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
@@ -15,6 +16,7 @@ use windlass_hub_core::{
 };
 use windlass_interpreter::{JqScheduler, ScheduledScripts, Scripts};
 use windlass_model::{
+    deletion_cause::DeletionCause,
     ids::{Digest, Incarnation},
     manifest::{OWNER_LABEL, ResourceKey},
     status::Condition,
@@ -27,7 +29,9 @@ use windlass_protocol::{
 use windlass_store::blobs::BlobLease;
 
 use super::{
-    Clock, children, denials,
+    Clock, children,
+    claims::FieldClaims,
+    cycles, denials,
     part::{self, AgentWaves},
     port::{self, HubApiAdapter, LiveHubObject},
     removals,
@@ -60,6 +64,9 @@ pub(super) struct ParentSync {
     failed: BTreeSet<Digest>,
     /// Child Applications and ApplicationSets whose status does not reflect their latest spec yet. They are polled.
     unready: BTreeSet<ObjectKey>,
+    /// The objects that the parent's deletion neither deletes nor waits for.
+    spared: BTreeSet<ObjectKey>,
+    claims: FieldClaims,
     /// The setting with which the reconciler's children were read.
     awaited: AwaitedChildren,
     /// The condition about prunes that wait for a rollout. They are polled.
@@ -99,6 +106,8 @@ impl ParentSync {
             parts: AgentWaves::default(),
             failed: BTreeSet::new(),
             unready: BTreeSet::new(),
+            spared: BTreeSet::new(),
+            claims: FieldClaims::default(),
             awaited: AwaitedChildren::All,
             postponed: None,
             denial: None,
@@ -138,7 +147,8 @@ impl ParentSync {
 
     pub(super) fn end(&mut self, cascade: Cascade) {
         if !self.reconciler.is_ending() {
-            // The deletion must not see the top of a cycle.
+            // The deletion must not wait for the parent itself, which is terminating.
+            self.spared.insert(ObjectKey::application(&self.reconciler.assignment().application));
             self.reconciler.handle_refresh();
         }
         self.reconciler.end(cascade);
@@ -166,6 +176,7 @@ impl ParentSync {
         self.denial_prunes.take_if(|_| denials::changes_permission(change));
         if change.change == ChangeType::Deleted {
             self.unready.remove(&change.key);
+            self.claims.forget(&change.key);
             self.reconciler.handle_live(LiveChange::Gone { key, uid: change.object.uid.clone() });
         } else {
             self.reload_object(port, state, &change.key);
@@ -183,12 +194,43 @@ impl ParentSync {
     fn present(&mut self, state: &State, key: &ObjectKey, live: LiveHubObject) -> Option<Arc<serde_json::Value>> {
         self.note_unready(key, live.is_unready);
         let parent = (&self.reconciler.assignment().application, self.awaited);
+        self.claims.note(state, parent.0, key, &live.object);
         (!self.is_spared(state, key)).then(|| children::as_seen_by(state, parent, key, live.object))
     }
 
-    /// Returns whether the parent is being deleted, and the object is the top of a cycle.
+    /// Returns whether the parent is being deleted, and must leave the object alone. An object above it may be terminating too.
     fn is_spared(&self, state: &State, key: &ObjectKey) -> bool {
-        self.reconciler.is_ending() && app_of_apps::is_back_edge(state, &self.reconciler.assignment().application, key)
+        self.reconciler.is_ending()
+            && (self.spared.contains(key)
+                || app_of_apps::encloses(state, &self.reconciler.assignment().application, key))
+    }
+
+    /// Deletes an object, unless it contains the parent or a safeguard applies.
+    async fn delete(
+        &mut self,
+        port: &HubApiAdapter,
+        (key, uid): (&ResourceKey, Option<&str>),
+        propagation: Propagation,
+        cause: &DeletionCause,
+    ) -> Outcome {
+        let (state, application) = (port.replica.state(), self.reconciler.assignment().application.clone());
+        let object = match port::object_key(key) {
+            Ok(object) => object,
+            Err(failure) => return Outcome::Failed(failure),
+        };
+        let encloses = match cycles::encloses(&state, &port.bundles, &application, &object).await {
+            Ok(encloses) => encloses,
+            Err(error) => return Outcome::Failed(Failure::new(FailureReason::Unavailable, error.to_string())),
+        };
+        if self.reconciler.is_ending() && (encloses || children::is_settings_secret(&state, &object)) {
+            tracing::info!(%application, %object, "keeping an object that contains the deleted Application or hub settings");
+            self.spared.insert(object);
+            return Outcome::Gone;
+        }
+        match removals::refusal(&state, &self.reconciler, (&object, encloses), propagation, cause.reason) {
+            Some(failure) => Outcome::Failed(failure),
+            None => port.delete(&application, key, uid, propagation, cause).await,
+        }
     }
 
     fn note_unready(&mut self, key: &ObjectKey, is_unready: bool) {
@@ -248,6 +290,9 @@ impl ParentSync {
                 self.scripts_due = earliest_report.map(|_| clock.now().plus(SCRIPT_POLL_INTERVAL));
                 self.report_at = self.report_at.max(earliest_report);
                 self.postponed = removals::resume_prunes(port, &self.reconciler, clock.now()).await;
+                if !self.reconciler.is_ending() {
+                    self.dirty = self.claims.run(port, self.reconciler.assignment()).await;
+                }
                 return;
             };
             let outcome = self.perform(action.work, port, clock.now(), incarnation).await;
@@ -295,19 +340,8 @@ impl ParentSync {
                 }
                 (outcome, _) => outcome,
             },
-            Work::Delete { ref key, .. }
-                if port::object_key(key).is_ok_and(|key| self.is_spared(&port.replica.state(), &key)) =>
-            {
-                Outcome::Gone
-            }
-            Work::Delete { ref key, propagation, ref cause, .. }
-                if let Some(failure) =
-                    removals::refusal(&port.replica.state(), &self.reconciler, key, propagation, cause.reason) =>
-            {
-                Outcome::Failed(failure)
-            }
             Work::Delete { key, uid, propagation, cause, .. } => {
-                port.delete(&application, &key, uid.as_deref(), propagation, &cause).await
+                self.delete(port, (&key, uid.as_deref()), propagation, &cause).await
             }
             Work::Untrack { key, uid } => {
                 let name = self.reconciler.assignment().tracking_name.clone();

@@ -10,7 +10,7 @@ use windlass_decide::access::{Identity, Rights, check_manifest, replacement};
 use windlass_engine::{Apply, ApplyMode, DryRun, Failure, FailureReason, Propagation, action::Validation};
 use windlass_formats::json as fields;
 use windlass_hub_core::{ObjectKey, State, app_of_apps::SETTINGS_SECRETS};
-use windlass_model::{ids::NamespacedName, manifest::FIELD_MANAGER, resource::Kind};
+use windlass_model::{ids::NamespacedName, manifest::FIELD_MANAGER, resource::Kind, schema};
 
 use super::query::Query;
 use crate::server::{
@@ -96,6 +96,24 @@ impl ApiServer {
         )?;
         let patched = self.patch(&request, key, TargetPart::Whole, &Bytes::from(patch.to_string())).await;
         self.object_of(patched).await
+    }
+
+    /// Makes an Application the only owner of the fields that have the same value in `live` and in its `manifest`.
+    pub async fn claim_for(
+        &self,
+        application: &NamespacedName,
+        key: &ObjectKey,
+        live: &Value,
+        manifest: &Value,
+    ) -> Result<(), Failure> {
+        let Some(entries) = windlass_fields::claim(schema::of(key.kind), live, manifest) else { return Ok(()) };
+        let version = fields::text(live, &["metadata", "resourceVersion"]);
+        let patch = json!({"metadata": {"resourceVersion": version, "managedFields": entries}});
+        // The sync engine must not take this for a write of the manifest.
+        let (state, query) = (self.context.replica.state(), "fieldManager=windlass-claim");
+        let request = internal_request(&state, application, Method::PATCH, query, "application/merge-patch+json")?;
+        let patched = self.patch(&request, key, TargetPart::Whole, &Bytes::from(patch.to_string())).await;
+        patched.map(drop).map_err(failure)
     }
 
     /// Starts the deletion of one object on behalf of an Application. If `uid` is set, the object must have that UID.

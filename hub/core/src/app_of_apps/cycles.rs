@@ -1,7 +1,9 @@
 //! Parents that contain themselves or one of their ancestors.
 //!
-//! Invariant: every cycle has one back edge, which leads to its oldest Application. Health, sync waves and cascading deletions
-//! do not follow it, so no Application waits for itself.
+//! Invariants: no cascading deletion follows an edge of a cycle, because nothing shows which of its Applications is the root.
+//! Health and sync waves omit only the edge to the oldest Application, so no Application waits for itself.
+
+use std::collections::BTreeSet;
 
 use windlass_model::{ids::NamespacedName, resource::Kind};
 
@@ -11,15 +13,26 @@ use crate::{
     state::{ObjectKey, State},
 };
 
+/// Returns a parent and the Applications and ApplicationSets above it, including one that no longer exists.
+#[must_use]
+pub fn lineage(state: &State, parent: &NamespacedName) -> BTreeSet<ObjectKey> {
+    let chain = |name: &NamespacedName| [vec![name.clone()], ancestors(state, name)].concat();
+    let mut names = chain(parent);
+    // An ApplicationSet can be gone before its Applications are.
+    let top = names.last().and_then(|name| state.object(&ObjectKey::application(name)));
+    let deleted: Vec<_> = top.iter().flat_map(|it| &it.owners).filter_map(|uid| state.deletion(uid)).collect();
+    names.extend(deleted.iter().filter_map(|set| set.parent()).flat_map(|name| chain(&name)));
+    let applications = names.iter().map(ObjectKey::application);
+    applications.flat_map(|key| [owner(state, &key), key]).chain(deleted.iter().map(|set| set.object.clone())).collect()
+}
+
 /// Returns whether an object is the parent itself, or an Application or ApplicationSet above it.
 #[must_use]
 pub fn encloses(state: &State, parent: &NamespacedName, key: &ObjectKey) -> bool {
-    let mut chain = std::iter::once_with(|| [vec![parent.clone()], ancestors(state, parent)].concat()).flatten();
-    (key.kind == Kind::Application && chain.any(|name| name == key.name))
-        || (key.kind == Kind::ApplicationSet && chain.any(|name| owner(state, &ObjectKey::application(&name)) == *key))
+    matches!(key.kind, Kind::Application | Kind::ApplicationSet) && lineage(state, parent).contains(key)
 }
 
-/// Returns whether an object of a parent is the top of a cycle that the parent closes.
+/// Returns whether a parent's health and sync waves omit one of its objects, because they would wait for the parent itself.
 #[must_use]
 pub fn is_back_edge(state: &State, parent: &NamespacedName, key: &ObjectKey) -> bool {
     let Some(record) = state.object(key).filter(|_| state.has(Feature::ParentSettings)) else { return false };

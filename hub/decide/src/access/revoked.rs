@@ -14,7 +14,10 @@ use windlass_hub_core::{
     },
     state::{ObjectKey, State},
 };
-use windlass_model::resource::{Kind, SETTINGS_CONFIG_MAP};
+use windlass_model::{
+    manifest::FIELD_MANAGER,
+    resource::{Kind, SETTINGS_CONFIG_MAP},
+};
 
 /// Returns whether a glob can match the name of a setting, or of an object with the hub's own data.
 #[must_use]
@@ -51,15 +54,23 @@ pub(super) fn keep_revocations(state: &State, key: &ObjectKey, old: &Value, new:
     }
 }
 
-/// Returns the manifest with which a parent replaces an object. For `argocd-cm`, it keeps the stored trust and the settings for
-/// parents unless it has these keys, and fails if they change in the meantime.
+/// Returns the manifest with which a parent replaces an object. For `argocd-cm`, it keeps the stored trust, the settings for
+/// parents, and the other `windlass.` keys that did not come from Git, unless it has these keys. The write fails if they change in the meantime.
 #[must_use]
 pub fn replacement(state: &State, key: &ObjectKey, manifest: &Value) -> Value {
     let mut result = manifest.clone();
     let record = state.object(key).filter(|_| *key == state.control_key(Kind::ConfigMap, SETTINGS_CONFIG_MAP));
     let Some(record) = record else { return result };
     let stored = record.value();
-    for setting in [TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, ROUTING_SETTING, SKIP_ARGO_CD_SETTING, WAIT_SETTING] {
+    let always = [TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, ROUTING_SETTING, SKIP_ARGO_CD_SETTING, WAIT_SETTING];
+    let entries = json::at(&stored, &["metadata", "managedFields"]).and_then(Value::as_array).into_iter().flatten();
+    let own: Vec<&Value> = entries.filter(|entry| json::text(entry, &["manager"]) == FIELD_MANAGER).collect();
+    let is_from_git = |key: &str| {
+        let field = format!("f:{key}");
+        own.iter().any(|entry| json::at(entry, &["fieldsV1", "f:data", field.as_str()]).is_some())
+    };
+    let keys = stored.get("data").and_then(Value::as_object).into_iter().flatten().map(|(key, _)| key.as_str());
+    for setting in keys.filter(|key| always.contains(key) || (key.starts_with("windlass.") && !is_from_git(key))) {
         let path = ["data", setting];
         if let (None, Some(value)) = (json::at(manifest, &path), json::at(&stored, &path)) {
             json::set(&mut result, &path, value.clone());

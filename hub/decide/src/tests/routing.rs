@@ -144,9 +144,13 @@ fn argo_cds_own_application_gives_only_its_settings() {
 fn a_wave_waits_only_for_children_that_will_be_synced() {
     let mut automated = application("automated", "p", "");
     json::set(&mut automated, &["spec", "syncPolicy", "automated"], json!({}));
-    let state = hub(&[automated, application("manual", "p", "")]);
+    let mut paused = automated.clone();
+    paused["metadata"] = json!({"name": "paused", "annotations": {"argocd.argoproj.io/skip-reconcile": "true"}});
+    let state = hub(&[automated, paused, application("manual", "p", "")]);
     let awaited = [AwaitedChildren::All, AwaitedChildren::Automated, AwaitedChildren::None];
-    for (name, expected) in [("automated", [true, true, false]), ("manual", [true, false, false])] {
+    for (name, expected) in
+        [("automated", [true, true, false]), ("manual", [true, false, false]), ("paused", [true, false, false])]
+    {
         let key = state.control_key(Kind::Application, name);
         assert_eq!(awaited.map(|it| is_awaited(&state, it, &key.name, state.object(&key).unwrap())), expected);
     }
@@ -173,7 +177,30 @@ fn only_a_trusted_parent_closes_a_cycle() {
 
 #[test]
 fn replacing_the_settings_keeps_trust_and_revocations() {
-    let state = hub(&[settings(&json!({TRUSTED_PROJECTS: "ops", UNTRUSTED_PROJECTS: "shop", "url": "old"}))]);
+    let kept = json!({TRUSTED_PROJECTS: "ops", UNTRUSTED_PROJECTS: "shop", "windlass.observeNewClusters": "true"});
+    let mut stored = settings(&kept);
+    for key in ["url", "windlass.mirrorSecrets"] {
+        json::set(&mut stored, &["data", key], json!("old"));
+    }
+    let own = json!([{"manager": "windlass", "fieldsV1": {"f:data": {"f:windlass.mirrorSecrets": {}}}}]);
+    json::set(&mut stored, &["metadata", "managedFields"], own);
+    let state = hub(&[stored]);
     let replaced = replacement(&state, &state.control_key(Kind::ConfigMap, "argocd-cm"), &settings(&json!({})));
-    assert_eq!(replaced["data"], json!({TRUSTED_PROJECTS: "ops", UNTRUSTED_PROJECTS: "shop"}));
+    assert_eq!(replaced["data"], kept);
+}
+
+#[test]
+fn every_application_of_a_cycle_encloses_the_others_whichever_is_older() {
+    for names in [&["a", "b"][..], &["b", "a"], &["a", "b", "c"], &["c", "b", "a"]] {
+        let parents = names.iter().cycle().skip(1);
+        let mut all: Vec<Value> =
+            names.iter().zip(parents).map(|(name, parent)| application(name, "p", parent)).collect();
+        all.push(application("leaf", "p", "a"));
+        let state = hub(&all);
+        let key = |name: &str| state.control_key(Kind::Application, name);
+        for parent in names {
+            let above = lineage(&state, &key(parent).name);
+            assert!(names.iter().all(|name| above.contains(&key(name))) && !above.contains(&key("leaf")), "{above:?}");
+        }
+    }
 }
