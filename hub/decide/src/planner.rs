@@ -64,7 +64,7 @@ pub use self::{
     renders::{ApplicationRender, Renders, SetOutcome, SetRender},
     rerendering::{OutdatedTarget, rollback_version},
     revision_sweep::RevisionSweep,
-    routes::ApplicationRoutes,
+    routes::{ApplicationRoutes, Rerouted},
     tried::{SourceResolution, refreshed_revision, tried},
 };
 pub use crate::legacy::{Comparison, begin, comparisons};

@@ -170,6 +170,19 @@ impl Routing {
         warnings
     }
 
+    /// Like [`Self::mark`], for manifests that were marked with other settings. Returns `None` if the hub now needs components of
+    /// Argo CD of which only placeholders are left.
+    pub fn mark_again(&self, manifests: &mut Vec<Value>, place: &Placement<'_>) -> Option<Vec<String>> {
+        let is_placeholder = |object: &Value| Route::recorded(object) == Some(Route::Nowhere);
+        if !self.skips_argo_cd && manifests.iter().any(is_placeholder) {
+            return None;
+        }
+        let placeholders: Vec<Value> = manifests.extract_if(.., |object| is_placeholder(object)).collect();
+        let warnings = self.mark(manifests, place);
+        manifests.extend(placeholders);
+        Some(warnings)
+    }
+
     /// Adds the references in a trusted parent's manifests, so that one sync writes a reference together with its object.
     fn add_own_references(&self, read: &mut BTreeSet<ObjectKey>, manifests: &[Value], namespace: &str) {
         for set in manifests.iter().filter(|it| kind_of(it) == Some(Kind::ApplicationSet)) {

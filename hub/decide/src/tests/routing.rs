@@ -115,6 +115,19 @@ fn no_change_of_route_makes_an_object_prunable() {
 }
 
 #[test]
+fn a_stored_bundle_gets_the_routes_and_warnings_of_a_new_render() {
+    let all = [plain("Secret", "argocd-secret"), plain("Secret", "sso"), plain("ConfigMap", "argocd-other")];
+    let settings = [("prefix", "*"), ("references", "*"), ("references", "other")];
+    for (before, (mode, grant)) in settings.into_iter().flat_map(|before| settings.map(|after| (before, after))) {
+        let mut stored = marked(&routing(before.0), before.1, &all).0;
+        let place = Placement { namespace: "argocd", grants: &[grant.to_owned()], has_agent: true };
+        let warnings = routing(mode).mark_again(&mut stored, &place).unwrap();
+        let (fresh, count) = marked(&routing(mode), grant, &all);
+        assert_eq!((routes(&stored), warnings.len()), (routes(&fresh), count), "{before:?} to {mode} {grant}");
+    }
+}
+
+#[test]
 fn argo_cds_own_application_gives_only_its_settings() {
     let labelled = |kind: &str, name: &str| {
         let mut object = plain(kind, name);

@@ -1,13 +1,15 @@
 //! Renders Applications whose sources use a config management plugin, or may be discovered by one.
 //!
 //! Invariant: the planner uses a plugin's manifests only through a run in the replicated state
-//! ([`PluginRun`]). The same inputs therefore give the same bundle under every leader, whatever the plugin prints.
+//! ([`PluginRun`]). The same inputs therefore give the same bundle under every leader, whatever the plugin prints. A change of
+//! routes replaces the run's bundle, and does not call the plugin.
 
 use std::sync::{Arc, Mutex};
 
+use serde_json::Value;
 use tokio::sync::Semaphore;
 use windlass_decide::{
-    planner::{RenderableApplication, RenderedSources, inputs},
+    planner::{ApplicationRoutes, RenderableApplication, RenderedSources, Rerouted, inputs},
     projects::PLUGINS_ANNOTATION,
 };
 use windlass_hub_core::{
@@ -27,7 +29,7 @@ use super::{
     NotRendered, OpenedSource, Renderer, Rendering, build_environment,
     memo::Memo,
     plugin_jobs::{JobKey, JobResult, PluginJobs, Purpose, lock},
-    revision,
+    revision, sops,
     work::{self, SourceInput},
 };
 
@@ -46,7 +48,8 @@ pub(super) struct PluginRenders {
     jobs: PluginJobs,
     /// Limits the jobs that repeat a failure, so that they leave room for other Applications of the same plugin.
     retries: Semaphore,
-    /// The contents of recorded bundles, by the digest of the run's inputs.
+    /// The contents of recorded bundles, by the digest of the run's inputs and the routes. Their warnings are those about
+    /// the routes.
     observed: Mutex<Memo<RenderedSources>>,
 }
 
@@ -287,7 +290,7 @@ impl PluginWork {
         runs.iter().any(|run| run.inputs == self.inputs && run.is_refreshing)
     }
 
-    /// Returns the rendering that is recorded for these inputs, if its bundle still exists.
+    /// Returns the rendering that is recorded for these inputs, if its bundle still exists and has the current routes.
     async fn restore(&self, renderer: &Renderer) -> Result<Option<Rendering>, NotRendered> {
         let Some(run) = self.recorded() else { return Ok(None) };
         run.plugins.iter().try_for_each(|plugin| self.check_permitted(plugin))?;
@@ -296,27 +299,53 @@ impl PluginWork {
             let bundles = bundles.clone();
             async move { tokio::task::spawn_blocking(move || bundles.lease(&digest)).await.ok()?.ok()? }
         };
-        let known = lock(&self.shared.observed).get(&self.inputs).filter(|known| known.bundle.digest == digest);
+        let routes = self.application.routes().map(ApplicationRoutes::fingerprint);
+        let memo = Digest::of(format!("{} {routes:?}", self.inputs).as_bytes());
+        let known = lock(&self.shared.observed).get(&memo).filter(|known| known.bundle.digest == digest);
         let (mut observed, lease) = match (known, lease().await) {
             (Some(known), Some(lease)) => (RenderedSources::clone(&known), lease),
             (_, None) if !self.shared.replica.state().bundles().any(|used| used == digest) => return Ok(None),
             _ => {
                 // This also fetches the manifests that only other hubs have.
                 let manifests = bundles.manifests(&digest).await.map_err(|error| transient(&error))?;
+                let Some(Rerouted { manifests: None, warnings }) = self.reroute(&manifests) else { return Ok(None) };
                 let bundle = BundleRef { digest, revision: revision(self.opened.iter().map(|it| &it.commit)) };
                 let namespace = self.application.namespace();
                 let observed =
-                    work::observe(renderer, &manifests, bundle, run.source_type.clone(), namespace, Vec::new());
+                    work::observe(renderer, &manifests, bundle, run.source_type.clone(), namespace, warnings);
                 let bytes = manifests.len().saturating_mul(BYTES_PER_MANIFEST);
-                lock(&self.shared.observed).insert(self.inputs, observed.clone(), bytes);
+                lock(&self.shared.observed).insert(memo, observed.clone(), bytes);
                 let Some(lease) = lease().await else { return Ok(None) };
                 (observed, lease)
             }
         };
-        observed.warnings.clone_from(&run.warnings);
+        observed.warnings.retain(|warning| !run.warnings.contains(warning));
+        observed.warnings.extend(run.warnings.iter().cloned());
         let unreadable = run.unreadable.clone().into();
         let inputs = self.commit_inputs();
         Ok(Some(Rendering { observed, unreadable, lease: Some(lease), read: None, is_volatile: true, inputs }))
+    }
+
+    fn reroute(&self, manifests: &[Value]) -> Option<Rerouted> {
+        match self.application.routes() {
+            Some(routes) => routes.reroute(manifests, self.shared.replica.state().control_namespace()),
+            None => Some(Rerouted { manifests: None, warnings: Vec::new() }),
+        }
+    }
+
+    /// Records the existing output with the current routes. Returns `false` if the plugins must run instead.
+    async fn record_new_routes(&self, renderer: &Renderer) -> Result<bool, NotRendered> {
+        let Some(run) = self.recorded().filter(|_| self.application.routes().is_some()) else { return Ok(false) };
+        let Ok(stored) = renderer.bundles.manifests(&run.bundle).await else { return Ok(false) };
+        let Some(Rerouted { manifests: Some(manifests), .. }) = self.reroute(&stored) else { return Ok(false) };
+        let state = self.shared.replica.state();
+        let checked = sops::check_hub_objects(&manifests, self.application.namespace(), state.control_namespace());
+        checked.map_err(|problem| vec![problem])?;
+        let bundles = renderer.bundles.clone();
+        let storing = tokio::task::spawn_blocking(move || bundles.put(&manifests));
+        let (bundle, lease) = storing.await.map_err(|error| transient(&error))?.map_err(|error| transient(&error))?;
+        renderer.bundles.replicate([&lease]).await.map_err(|error| transient(&error))?;
+        self.propose(Some(PluginRun { bundle, ..run.clone() })).await.map(|()| true)
     }
 
     /// Returns the inputs for rollouts. A plugin can read the whole commit and its ID.
@@ -428,6 +457,14 @@ impl PluginWork {
             self.shared.jobs.finish(&key, JobResult::Failed { problems, is_transient });
             return;
         }
+        let rerouted = if is_refreshing { Ok(false) } else { self.record_new_routes(&renderer).await };
+        match rerouted {
+            Ok(false) => {}
+            Ok(true) => return self.shared.jobs.finish(&key, JobResult::Recorded),
+            Err(NotRendered { problems, is_transient }) => {
+                return self.shared.jobs.finish(&key, JobResult::Failed { problems, is_transient });
+            }
+        }
         let _permit = if is_retry { self.shared.retries.acquire().await.ok() } else { None };
         let repositories = Repositories::new(&self.shared.replica.state(), &renderer.surroundings.sealer);
         let result = match self.run(&renderer, &repositories, is_refreshing).await {
@@ -458,12 +495,20 @@ impl PluginWork {
             Some(run) if is_refreshing && run.bundle != rendering.observed.bundle.digest => self.replaced_output(),
             recorded => recorded.and_then(|run| run.replaced.clone()),
         };
+        // The warnings about routes follow the settings, so they are not recorded.
+        let mut warnings = rendering.observed.warnings.clone();
+        if self.application.routes().is_some() {
+            let manifests = renderer.bundles.manifests(&rendering.observed.bundle.digest).await;
+            let routed = self.reroute(&manifests.map_err(|error| transient(&error))?);
+            warnings.retain(|warning| routed.as_ref().is_none_or(|routed| !routed.warnings.contains(warning)));
+        }
+        warnings.truncate(WARNINGS_MAX);
         let run = PluginRun {
             inputs: self.inputs,
             bundle: rendering.observed.bundle.digest,
             plugins,
             source_type: rendering.observed.source_type.clone(),
-            warnings: rendering.observed.warnings.iter().take(WARNINGS_MAX).cloned().collect(),
+            warnings,
             unreadable: rendering.unreadable.to_vec(),
             replaced,
             is_refreshing: false,
