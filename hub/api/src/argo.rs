@@ -22,6 +22,7 @@ mod expectations;
 mod fields;
 mod gpg_keys;
 pub(crate) mod grpc;
+mod hub_annotations;
 mod links;
 mod listing;
 mod live;

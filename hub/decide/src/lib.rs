@@ -41,6 +41,7 @@ pub mod access;
 pub mod adoption;
 pub mod agent_upgrade;
 pub mod change_plan;
+pub mod cluster_settings;
 pub mod deletions;
 pub mod desired;
 pub mod event_messages;

@@ -242,7 +242,12 @@ impl ClusterMatch {
     fn of(item: &Destination, destination: &ResolvedDestination) -> Self {
         // Unlike in Argo CD, a Cluster may have no URL, and `*` must still match it.
         let is_half = |pattern: &str, text: &str| pattern == "*" || (!text.is_empty() && is_match(pattern, text));
-        let name = is_half(&item.name, &destination.name);
+        // A pattern applies to a Cluster if it matches either of its names.
+        let name = match (is_half(&item.name, &destination.name), destination.alias.as_str()) {
+            (by_name, "") => by_name,
+            (by_name, alias) if is_deny(&item.name) => by_name && is_half(&item.name, alias),
+            (by_name, alias) => by_name || is_half(&item.name, alias),
+        };
         let server = is_half(&item.server, &destination.server);
         // An unknown name or URL does not trigger a `!` pattern.
         let denied = (!destination.name.is_empty() && !name && is_deny(&item.name))

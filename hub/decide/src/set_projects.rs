@@ -1,12 +1,17 @@
 //! The projects that an ApplicationSet deploys to, and the clusters that they let its generators see.
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_generate::ClusterView;
 use windlass_hub_core::state::State;
-use windlass_model::{resource::AppProjectSpec, secrets};
+use windlass_model::{
+    resource::{AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, Kind},
+    secrets,
+};
 
-use crate::projects::{self, ResolvedDestination};
+use crate::projects::{self, ClusterEntry, ResolvedDestination};
 
 /// The path of the annotation that limits an ApplicationSet's generators to the clusters that its project may deploy
 /// to.
@@ -37,9 +42,14 @@ pub fn own_clusters(state: &State, set: &Value, all: &[ClusterView]) -> Option<V
         Some((name, serde_json::from_value::<AppProjectSpec>(project).ok()?))
     };
     let own: Vec<_> = projects(set).into_iter().filter_map(spec).collect();
+    // A view has only the name that Applications use, and a project may list the Cluster's own.
+    let aliased = state.objects(Kind::Cluster, None).filter(|(_, it)| it.has_annotation(CLUSTER_ALIAS_ANNOTATION));
+    let entries = aliased.map(|(key, _)| ClusterEntry::stored(state, &key.name.name));
+    let own_names: BTreeMap<String, String> = entries.map(|entry| (entry.alias, entry.name)).collect();
     let is_own = |cluster: &&ClusterView| {
-        let (server, name, project) = (cluster.server.clone(), cluster.name.clone(), cluster.project.clone());
-        let destination = ResolvedDestination { server, name, project };
+        let (server, alias, project) = (cluster.server.clone(), cluster.name.clone(), cluster.project.clone());
+        let name = own_names.get(&alias).unwrap_or(&alias).clone();
+        let destination = ResolvedDestination { server, name, project, alias };
         own.iter().any(|(name, spec)| projects::is_cluster_permitted(name, spec, &destination))
     };
     let masked = masked_names(state);

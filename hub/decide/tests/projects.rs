@@ -21,7 +21,7 @@ fn project(spec: Value) -> AppProjectSpec {
 }
 
 fn to(server: &str, name: &str) -> ResolvedDestination {
-    ResolvedDestination { server: server.into(), name: name.into(), project: String::new() }
+    ResolvedDestination { server: server.into(), name: name.into(), ..ResolvedDestination::default() }
 }
 
 fn check(project: Option<&AppProjectSpec>, app: &str, spec: Value, destination: &ResolvedDestination) -> Vec<Denial> {
@@ -101,6 +101,16 @@ fn destinations_match_by_server_or_name_and_support_negation() {
     assert!(!check_one(not_here.clone(), &here, "n"));
     assert!(check_one(not_here, &to("https://b", "b"), "n"));
     assert!(!check_one(json!([]), &here, "n"));
+}
+
+#[test]
+fn a_project_permits_and_denies_a_cluster_by_either_of_its_names() {
+    let cluster = ResolvedDestination { alias: "gke_acme".into(), ..to("https://a", "gke-acme") };
+    for name in ["gke_acme", "gke-acme"] {
+        assert!(check_one(json!([{"name": name, "namespace": "*"}]), &cluster, "n"), "{name}");
+        let denying = json!([{"name": "*", "namespace": "*"}, {"name": format!("!{name}"), "namespace": "*"}]);
+        assert!(!check_one(denying, &cluster, "n"), "{name}");
+    }
 }
 
 #[test]

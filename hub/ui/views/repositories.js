@@ -92,7 +92,8 @@ function edit(existing) {
       // An update clears the options that it omits, such as the proxy.
       const body = { ...existing, ...withoutEmpty({ ...values, unchecked: "" }) };
       const options = { body, query: { appProject: existing?.project } };
-      await (existing ? api.argo("PUT", ["repositories", existing.repo], options) : api.argo("POST", ["repositories"], options));
+      if (existing) await api.argo("PUT", ["repositories", existing.repo], options);
+      else await api.argo("POST", ["repositories"], { body, query: { validate: "false" } });
       return "Repository saved.";
     },
   });

@@ -172,10 +172,11 @@ fn default_project(spec: &mut Value) {
     }
 }
 
-/// Returns an Application with the project that it is deployed in. Argo CD's clients request that project by name.
+/// Returns an Application with the project that it is deployed in. Argo CD's clients request that project by name. The
+/// hub's own annotations are omitted.
 pub(super) fn with_project(mut application: Value) -> Value {
     application.get_mut("spec").into_iter().for_each(default_project);
-    application
+    super::hub_annotations::omitted(application)
 }
 
 /// Completes the spec that replaces the spec of the Application `stored`.
@@ -240,7 +241,7 @@ pub(super) fn copy_spec_and_metadata(existing: &mut Value, wanted: &Value, merge
         let wanted = json::at(wanted, &["metadata", field]).and_then(Value::as_object).cloned().unwrap_or_default();
         let mut map = json::at(existing, &["metadata", field]).and_then(Value::as_object).cloned().unwrap_or_default();
         if !merge {
-            map.clear();
+            map.retain(|name, _| field == "annotations" && super::hub_annotations::contains(name));
         }
         map.extend(wanted);
         if map.is_empty() {

@@ -2,7 +2,10 @@
 //! discarded.
 
 use serde_json::{Value, json};
-use windlass_decide::planner::cluster_secrets;
+use windlass_decide::{
+    cluster_settings::{SETTINGS_ANNOTATION, public_settings},
+    planner::cluster_secrets,
+};
 use windlass_formats::json;
 use windlass_model::resource::{CLUSTER_ALIAS_ANNOTATION, ClusterSecret, Kind};
 
@@ -26,6 +29,7 @@ pub(super) async fn create(gate: &ArgoRequest<'_>, wanted: &Value) -> Result<Val
     let given = Some(json::text(wanted, &["name"])).filter(|name| !name.is_empty()).unwrap_or(server);
     let identity = ClusterSecret { name: given.to_owned(), server: server.to_owned(), ..ClusterSecret::default() };
     let name = cluster_secrets::object_name(&identity);
+    clusters::check_wanted(gate, &name, wanted)?;
     let mut cluster = json!({
         "apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": {"name": name}, "spec": {"servers": [server]},
     });
@@ -34,13 +38,9 @@ pub(super) async fn create(gate: &ArgoRequest<'_>, wanted: &Value) -> Result<Val
             json::set(&mut cluster, &[parent, field], value);
         }
     }
-    let settings = clusters::public_settings(wanted);
+    let settings = public_settings(wanted);
     if settings != json!({}) {
-        json::set(
-            &mut cluster,
-            &["metadata", "annotations", clusters::SETTINGS_ANNOTATION],
-            json!(settings.to_string()),
-        );
+        json::set(&mut cluster, &["metadata", "annotations", SETTINGS_ANNOTATION], json!(settings.to_string()));
     }
     if given == server {
         json::set(&mut cluster, &["metadata", "annotations", clusters::UNNAMED_ANNOTATION], json!("true"));

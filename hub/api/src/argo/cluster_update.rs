@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 use windlass_decide::{
+    cluster_settings::{SETTINGS_ANNOTATION, public_settings},
     planner::cluster_secrets,
     settings::{closest, is_unset, shorten},
 };
@@ -34,6 +35,8 @@ pub(super) async fn update(gate: &ArgoRequest<'_>, stored: &Value, body: &Value)
              cluster set --server-url`"
         )));
     }
+    let renamed = changes.get("name").filter(|wanted| current.get("name") != Some(*wanted));
+    clusters::check_wanted(gate, name, &json!({"name": renamed, "config": changes.get("config")}))?;
     for field in ["config", "shard"] {
         if changes.get(field).is_some_and(|value| !is_unset(value)) {
             gate.warn(format!("the field {field} of a cluster is not supported and has no effect"));
@@ -128,10 +131,10 @@ fn metadata_patch(name: &str, current: &Value, changes: &Map<String, Value>) -> 
             json::set(&mut wanted, &[field], value.clone());
         }
     }
-    let settings = clusters::public_settings(&wanted);
-    if settings != clusters::public_settings(current) {
+    let settings = public_settings(&wanted);
+    if settings != public_settings(current) {
         let text = (settings != json!({})).then(|| settings.to_string());
-        json::set(&mut patch, &["annotations", clusters::SETTINGS_ANNOTATION], json!(text));
+        json::set(&mut patch, &["annotations", SETTINGS_ANNOTATION], json!(text));
     }
     patch
 }

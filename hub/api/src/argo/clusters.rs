@@ -2,11 +2,15 @@
 
 use axum::body::Body;
 use serde_json::{Value, json};
-use windlass_decide::secret_mirror::MIRRORED_FROM_ANNOTATION;
+use windlass_decide::{
+    cluster_settings::{PUBLIC_SETTINGS, SETTINGS_ANNOTATION},
+    secret_mirror::MIRRORED_FROM_ANNOTATION,
+};
 use windlass_formats::json;
+use windlass_hub_core::fleet_tokens::FLEET_TOKEN_ANNOTATION;
 use windlass_model::{
     manifest,
-    resource::{CLUSTER_ALIAS_ANNOTATION, ClusterPhase, Kind, SECRET_TYPE_LABEL, own_server},
+    resource::{CLUSTER_ALIAS_ANNOTATION, ClusterPhase, KUBE_SYSTEM_ANNOTATION, Kind, SECRET_TYPE_LABEL, own_server},
     sops::GROUP_ANNOTATION_PREFIX,
     views::{ClusterRef, FactsRef},
 };
@@ -21,23 +25,9 @@ use super::{
 const ADD_CLUSTER_HINT: &str = "Windlass stores no cluster credentials, because each cluster's agent connects to the hub. To add a cluster, \
      run `windlass cluster add`";
 
-/// The Cluster annotation with the [`public_settings`] that a client has sent. They have no effect, but Terraform and
-/// Crossplane compare them.
-pub(super) const SETTINGS_ANNOTATION: &str = "windlass.io/argocd-settings";
 /// The annotation of a Cluster that was created without a name, so that its name is its URL. Unlike an alias, it needs no
 /// administrator.
 pub(super) const UNNAMED_ANNOTATION: &str = "windlass.io/argocd-unnamed";
-/// The settings that Argo CD returns (`Cluster.Sanitized`).
-const PUBLIC_SETTINGS: [&[&str]; 7] = [
-    &["config", "awsAuthConfig", "clusterName"],
-    &["config", "awsAuthConfig", "profile"],
-    &["config", "awsAuthConfig", "roleARN"],
-    &["config", "disableCompression"],
-    &["config", "proxyUrl"],
-    &["config", "tlsClientConfig", "insecure"],
-    &["shard"],
-];
-
 /// Dispatches requests under `/api/v1/clusters`.
 pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) -> ArgoResult {
     match (gate.method.as_str(), path) {
@@ -126,22 +116,29 @@ fn given_name(cluster: &Value) -> &str {
 pub(super) fn is_managed_key(key: &str) -> bool {
     [CLUSTER_ALIAS_ANNOTATION, MIRRORED_FROM_ANNOTATION, SECRET_TYPE_LABEL, SETTINGS_ANNOTATION, UNNAMED_ANNOTATION]
         .contains(&key)
+        || [FLEET_TOKEN_ANNOTATION, KUBE_SYSTEM_ANNOTATION].contains(&key)
         || key.starts_with(GROUP_ANNOTATION_PREFIX)
 }
 
-/// Returns the `config` and `shard` of a cluster in Argo CD's format, without empty fields and credentials.
-pub(super) fn public_settings(cluster: &Value) -> Value {
-    let mut settings = json!({});
-    for path in PUBLIC_SETTINGS {
-        let is_empty = |value: &Value| [Value::Null, json!(""), json!(false)].contains(value);
-        // A proxy's URL can contain a password.
-        let has_password =
-            |value: &Value| path.ends_with(&["proxyUrl"]) && value.as_str().is_none_or(|url| url.contains('@'));
-        if let Some(value) = json::at(cluster, path).filter(|value| !is_empty(value) && !has_password(value)) {
-            json::set(&mut settings, path, value.clone());
-        }
+/// Refuses a name of another Cluster, and a setting that no response could contain. `own` is the Cluster that the request is for.
+pub(super) fn check_wanted(gate: &ArgoRequest<'_>, own: &str, wanted: &Value) -> Result<(), ArgoError> {
+    if json::text(wanted, &["config", "proxyUrl"]).contains('@') {
+        return Err(ArgoError::invalid(
+            "config.proxyUrl contains credentials, which the hub neither stores nor returns: remove them. The field has no \
+             effect, because the agent connects to the hub",
+        ));
     }
-    settings
+    let (state, name) = (gate.api.context.replica.state(), json::text(wanted, &["name"]));
+    let is_taken = state.objects(Kind::Cluster, None).any(|(key, record)| {
+        key.name.name != own
+            && (key.name.name == name || record.has_annotation_where(CLUSTER_ALIAS_ANNOTATION, |alias| alias == name))
+    });
+    if is_taken && !name.is_empty() {
+        return Err(ArgoError::invalid(format!(
+            "another Cluster has the name {name:?}, or had it when it was created: choose another name"
+        )));
+    }
+    Ok(())
 }
 
 pub(super) fn to_argo_cluster(object: &Value) -> Value {

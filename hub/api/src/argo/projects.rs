@@ -55,14 +55,17 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
 
 fn shown(gate: &ArgoRequest<'_>, mut project: Value) -> http::Response<Body> {
     role_tokens::show(gate, &mut project);
-    request::json(&project)
+    request::json(&super::hub_annotations::omitted(project))
 }
 
 async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
     let mut list = gate.get(&collection(Kind::AppProject, gate.control_namespace())).await?;
     let name = gate.query("name");
-    let mut items: Vec<Value> =
-        request::items(&mut list).into_iter().filter(|one| name.is_empty() || request::name(one) == name).collect();
+    let mut items: Vec<Value> = request::items(&mut list)
+        .into_iter()
+        .filter(|one| name.is_empty() || request::name(one) == name)
+        .map(super::hub_annotations::omitted)
+        .collect();
     items.iter_mut().for_each(|project| role_tokens::show(gate, project));
     let revision = json::text(&list, &["metadata", "resourceVersion"]);
     Ok(request::json(&json!({"metadata": {"resourceVersion": revision}, "items": items})))

@@ -4,7 +4,7 @@
 use axum::body::Body;
 use http::Method;
 use serde_json::{Value, json};
-use windlass_formats::{json, percent};
+use windlass_formats::json;
 use windlass_model::{
     repository_settings::{
         RepositoryEntry,
@@ -111,8 +111,14 @@ async fn create(gate: &ArgoRequest<'_>, kind: SecretType, wanted: &Value) -> Arg
     }
     let entries = secrets::list(gate, kind).await?;
     let stored = match select(gate, &entries, url, Some(json::text(wanted, &["project"])))? {
-        None => secrets::create(gate, kind, wanted, &entries).await?,
-        Some(known) if gate.flag("upsert") == Some(true) => secrets::update(gate, known, wanted).await?,
+        None => {
+            test_new(gate, kind, wanted).await?;
+            secrets::create(gate, kind, wanted, &entries).await?
+        }
+        Some(known) if gate.flag("upsert") == Some(true) => {
+            test_new(gate, kind, wanted).await?;
+            secrets::update(gate, known, wanted).await?
+        }
         Some(known) if known.equals_argo(wanted) => known.clone(),
         Some(_) => {
             let noun = if kind == Repository { "repository" } else { "repository credentials" };
@@ -121,6 +127,23 @@ async fn create(gate: &ArgoRequest<'_>, kind: SecretType, wanted: &Value) -> Arg
         }
     };
     Ok(request::json(&stored.to_argo()))
+}
+
+/// Tests the connection to a repository before it is stored, as Argo CD does.
+async fn test_new(gate: &ArgoRequest<'_>, kind: SecretType, wanted: &Value) -> Result<(), ArgoError> {
+    if kind != Repository || gate.flag("validate") == Some(false) {
+        return Ok(());
+    }
+    let is_set = |value: &&Value| ![Value::Null, json!(false), json!(""), json!(0), json!("0")].contains(*value);
+    let mut spec = json!({"url": json::text(wanted, &["repo"])});
+    for field in fields::check_options() {
+        wanted.get(field).filter(is_set).into_iter().for_each(|value| json::set(&mut spec, &[field], value.clone()));
+    }
+    for field in fields::check_credentials() {
+        let given = wanted.get(field).filter(is_set);
+        given.into_iter().for_each(|value| json::set(&mut spec, &["credentials", field], value.clone()));
+    }
+    test_connection(gate, &spec).await
 }
 
 async fn update(gate: &ArgoRequest<'_>, kind: SecretType, url: &str, wanted: &Value) -> ArgoResult {
@@ -152,10 +175,13 @@ async fn validate(gate: &ArgoRequest<'_>, url: &str, body: Body) -> ArgoResult {
             json::set(&mut spec, &["credentials", field], json!(gate.query(field)));
         }
     }
-    let path = format!("/apis/windlass.io/v1alpha1/repositorychecks?url={}", percent::encode(url));
-    let check = gate.post(path.split('?').next().unwrap_or_default(), &json!({"spec": spec})).await?;
+    test_connection(gate, &spec).await.map(|()| request::json(&json!({})))
+}
+
+async fn test_connection(gate: &ArgoRequest<'_>, spec: &Value) -> Result<(), ArgoError> {
+    let check = gate.post("/apis/windlass.io/v1alpha1/repositorychecks", &json!({"spec": spec})).await?;
     if json::text(&check, &["status", "connection"]) == "Successful" {
-        return Ok(request::json(&json!({})));
+        return Ok(());
     }
     Err(ArgoError::invalid(json::text(&check, &["status", "message"])))
 }

@@ -395,7 +395,7 @@ const ROUTES: &[Route] = &[
     ),
     route("DELETE repocreds/*", Any(Resource::Repositories, "delete"), &[&[APP_PROJECT]]),
     route("GET repositories", List(Kind::Secret), &[&[any("repo"), APP_PROJECT, FORCE_REFRESH]]),
-    with_body("POST repositories", List(Kind::Secret), &[&[UPSERT]], &[CREDENTIALS, &[any("repo")]]),
+    with_body("POST repositories", List(Kind::Secret), &[&[UPSERT, VALIDATE]], &[CREDENTIALS, &[any("repo")]]),
     route("GET repositories/*", List(Kind::Secret), &[&[APP_PROJECT, FORCE_REFRESH]]),
     with_body(
         "PUT repositories/*",

@@ -15,6 +15,7 @@ use super::{
     ArgoResult,
     applications::{copy_spec_and_metadata, labels},
     error::{ArgoError, Code},
+    hub_annotations::omitted,
     request::{self, ArgoRequest, collection, object},
 };
 
@@ -26,7 +27,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
         ("POST", []) => create(gate, &gate.body(body).await?).await,
         ("POST", ["generate"]) => generate(gate, &gate.body(body).await?).await,
         ("GET", [name]) => {
-            gate.get(&object(Kind::ApplicationSet, namespace, name)).await.map(|set| request::json(&set))
+            gate.get(&object(Kind::ApplicationSet, namespace, name)).await.map(|set| request::json(&omitted(set)))
         }
         ("GET", [name, "resource-tree"]) => resource_tree(gate, namespace, name).await,
         ("GET", [name, "events"]) => super::projects::events(gate, Kind::ApplicationSet, namespace, name).await,
@@ -46,7 +47,7 @@ async fn list(gate: &ArgoRequest<'_>) -> ArgoResult {
         let project = json::text(set, &["spec", "template", "spec", "project"]);
         projects.is_empty() || projects.contains(&project)
     };
-    let items: Vec<Value> = request::items(&mut list).into_iter().filter(takes).collect();
+    let items: Vec<Value> = request::items(&mut list).into_iter().filter(takes).map(omitted).collect();
     let revision = json::text(&list, &["metadata", "resourceVersion"]);
     Ok(request::json(&json!({"metadata": {"resourceVersion": revision}, "items": items})))
 }

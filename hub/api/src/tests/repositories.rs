@@ -32,7 +32,9 @@ async fn secrets_with_any_name_are_updated_and_removed_and_keep_the_fields_of_th
 
         let wanted = json!({field: format!("{URL}.git"), "username": "ci"});
         assert_eq!(hub.post(route, &wanted).await.code, 400, "{name}");
-        let updated = hub.post(&format!("{route}?upsert=true"), &wanted).await;
+        let updated = hub
+            .post(&format!("{route}?upsert=true{}", if field == "repo" { "&validate=false" } else { "" }), &wanted)
+            .await;
         assert_eq!((updated.code, &updated.body[field]), (200, &json!(URL)), "{}", updated.body);
         assert_eq!(secret_names(&hub, secret_type).await, [name]);
         let stored = hub.get(&format!("{SECRETS}/{name}")).await.body;
@@ -50,7 +52,7 @@ async fn secrets_with_any_name_are_updated_and_removed_and_keep_the_fields_of_th
 async fn repositories_whose_secret_names_collide_are_both_stored() {
     let hub = Hub::start().await;
     for repository in [json!({"repo": "foobar"}), json!({"repo": "foo", "project": "bar"})] {
-        let created = hub.post("/api/v1/repositories", &repository).await;
+        let created = hub.post("/api/v1/repositories?validate=false", &repository).await;
         assert_eq!(created.code, 200, "{}", created.body);
     }
     assert_eq!(secret_names(&hub, "repository").await, ["repo-3214735720", "repo-3214735720-1"]);
@@ -74,4 +76,27 @@ async fn a_host_key_is_added_once_and_replaced_only_with_upsert() {
     let removed = hub.delete("/api/v1/certificates?hostNamePattern=git.*", &json!({})).await;
     assert_eq!(removed.body["items"].as_array().unwrap().len(), 1, "{}", removed.body);
     assert_eq!(hub.get("/api/v1/certificates").await.body["items"], json!([]));
+}
+
+#[tokio::test]
+async fn a_repository_is_stored_only_if_it_can_be_reached() {
+    let hub = Hub::start().await;
+    for (password, code, count) in [("wrong", 400, 0), ("right", 200, 1)] {
+        let created =
+            hub.post("/api/v1/repositories", &json!({"repo": URL, "username": "ci", "password": password})).await;
+        assert_eq!((created.code, secret_names(&hub, "repository").await.len()), (code, count), "{}", created.body);
+    }
+}
+
+#[tokio::test]
+async fn a_repository_without_credentials_reports_those_of_its_template() {
+    let hub = Hub::start().await;
+    assert_eq!(hub.post("/api/v1/repocreds", &json!({"url": URL, "username": "ci", "password": "p"})).await.code, 200);
+    for (url, user, expected) in [(URL, "", json!(true)), (URL, "own", Value::Null), ("https://other", "", Value::Null)]
+    {
+        let url = format!("{url}/{user}r");
+        hub.post("/api/v1/repositories?validate=false", &json!({"repo": url, "username": user})).await;
+        let read = hub.get(&format!("/api/v1/repositories/{}", percent::encode(&url))).await;
+        assert_eq!((read.code, &read.body["inheritedCreds"]), (200, &expected), "{url}");
+    }
 }

@@ -35,7 +35,7 @@ async fn write_credentials_never_touch_read_credentials() {
     let hub = Hub::start().await;
     let url = "https://git.example/shop";
     for (root, field) in [("repocreds", "url"), ("repositories", "repo")] {
-        let credentials = |user: &str| json!({field: url, "username": user, "password": "p"});
+        let credentials = |user: &str| json!({field: url, "username": user, "password": "right"});
         assert_eq!(rest(&hub, &format!("POST {root}"), credentials("reader")).await.code, 200);
         let one = format!("write-{root}/{}", percent::encode(url));
         for request in [
@@ -57,7 +57,7 @@ async fn a_repository_is_selected_by_url_and_project() {
     let one = format!("repositories/{}", percent::encode(url));
     let entry = |project: &str, user: &str| json!({"repo": url, "project": project, "username": user});
     for project in ["", "a", "b"] {
-        assert_eq!(rest(&hub, "POST repositories", entry(project, "old")).await.code, 200);
+        assert_eq!(rest(&hub, "POST repositories?validate=false", entry(project, "old")).await.code, 200);
     }
     for project in ["", "a", "b"] {
         assert_eq!(rest(&hub, &format!("PUT {one}"), entry(project, &format!("new-{project}"))).await.code, 200);
@@ -113,6 +113,42 @@ async fn a_cluster_is_returned_as_it_was_written_except_for_its_credentials() {
         assert!(wanted.as_object().unwrap().iter().all(|(field, value)| read[field] == *value), "{read}");
         let stored = hub.get(&format!("{CLUSTERS}/gke-acme-eu")).await;
         assert!(stored.code == 200 && !stored.body.to_string().contains("not-to-be-stored"));
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_gets_neither_the_name_of_another_nor_a_proxy_password() {
+    let hub = Hub::start().await;
+    for name in ["blue", "green"] {
+        hub.create(CLUSTERS, &cluster(name, &json!({}))).await;
+    }
+    for (request, body, code) in [
+        ("PUT clusters/blue?id.type=name", json!({"name": "Old"}), 200),
+        ("PUT clusters/green?id.type=name", json!({"name": "Old"}), 400),
+        ("PUT clusters/green?id.type=name", json!({"name": "blue"}), 400),
+        ("POST clusters", json!({"server": "https://new", "name": "Old"}), 400),
+        ("POST clusters", json!({"server": "https://new", "config": {"proxyUrl": "http://u:p@proxy"}}), 400),
+        ("PUT clusters/green?id.type=name", json!({"config": {"proxyUrl": "http://u:p@proxy"}}), 400),
+        ("PUT clusters/green?id.type=name", json!({"config": {"proxyUrl": "http://proxy"}}), 200),
+    ] {
+        assert_eq!(rest(&hub, request, body.clone()).await.code, code, "{request} {body}");
+    }
+}
+
+#[tokio::test]
+async fn the_hubs_annotations_are_neither_returned_nor_removed() {
+    let hub = Hub::start().await;
+    let projects = "/apis/argoproj.io/v1alpha1/namespaces/argocd/appprojects";
+    for (collection, root, query, annotation) in [
+        (CLUSTERS, "clusters", "?id.type=name", "windlass.io/kube-system-uid"),
+        (projects, "projects", "", "windlass.io/kept-settings"),
+    ] {
+        hub.create(collection, &json!({"metadata": {"name": "a", "annotations": {annotation: "x"}}, "spec": {}})).await;
+        let read = rest(&hub, &format!("GET {root}/a{query}"), Value::Null).await.body;
+        assert!(!read.to_string().contains(&format!("\"{annotation}\"")), "{read}");
+        let body = if root == "projects" { json!({"project": read}) } else { read };
+        assert_eq!(rest(&hub, &format!("PUT {root}/a{query}"), body).await.code, 200);
+        assert_eq!(hub.get(&format!("{collection}/a")).await.body["metadata"]["annotations"][annotation], "x");
     }
 }
 
@@ -190,7 +226,7 @@ async fn settings_without_effect_are_reported_on_write_and_afterwards() {
         "11 more warnings",
     );
     let repository = json!({"repo": "https://git.example/shop", "password": "hunter2", "forceHttpBasicAuth": true});
-    let registered = rest(&hub, "POST repositories", repository).await;
+    let registered = rest(&hub, "POST repositories?validate=false", repository).await;
     assert_warns(&registered, "not supported");
 
     let stored = rest(&hub, "GET settings/warnings", Value::Null).await.body;

@@ -15,7 +15,7 @@ use windlass_hub_core::{
 use windlass_model::{
     application::project_or_default,
     manifest,
-    resource::{AppProjectSpec, ClusterSpec, Destination, Kind},
+    resource::{AppProjectSpec, CLUSTER_ALIAS_ANNOTATION, Destination, Kind},
 };
 
 use super::{
@@ -93,13 +93,13 @@ impl Rights {
 /// Resolves one destination without reading the other Clusters.
 fn resolve(state: &State, destination: &Destination) -> ResolvedDestination {
     let server = destination.server.trim_end_matches('/');
-    let named = state
-        .objects(Kind::Cluster, None)
-        .filter(|(key, record)| key.name.name == destination.name || (!server.is_empty() && record.has_server(server)));
-    let entries = named.map(|(key, record)| {
-        let spec = record.spec().and_then(|spec| ClusterSpec::deserialize(spec).ok()).unwrap_or_default();
-        ClusterEntry { name: key.name.name.clone(), servers: spec.servers, project: spec.project, alias: String::new() }
+    let named = state.objects(Kind::Cluster, None).filter(|(key, record)| {
+        key.name.name == destination.name
+            || record
+                .has_annotation_where(CLUSTER_ALIAS_ANNOTATION, |alias| !alias.is_empty() && alias == destination.name)
+            || (!server.is_empty() && record.has_server(server))
     });
+    let entries = named.map(|(key, _)| ClusterEntry::stored(state, &key.name.name));
     Destinations::new(entries).resolve(destination).unwrap_or_else(|_| ResolvedDestination::as_written(destination))
 }
 

@@ -7,10 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize as _;
 use serde_json::Value;
-use windlass_formats::{
-    glob::{self, Dialect},
-    json,
-};
+use windlass_formats::glob::{self, Dialect};
 use windlass_hub_core::{
     app_of_apps::{
         Author, CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns, binding, binding_of, is_hub_setting,
@@ -31,7 +28,7 @@ use super::{
     objects::scoped,
     sets,
 };
-use crate::projects::{self, ResolvedDestination};
+use crate::projects::{self, ClusterEntry, ResolvedDestination};
 
 /// The AppProject annotations that grant access outside the project.
 pub const GRANT_ANNOTATIONS: [&str; 5] =
@@ -204,10 +201,8 @@ pub(super) fn grant_for(need: &Need) -> Option<ProjectGrant> {
 
 fn permitted_at_hub(state: &State, project: &str) -> Option<Permitted> {
     let spec = AppProjectSpec::deserialize(projects::effective_spec(state, project)?).ok()?;
-    let cluster = state.object(&ObjectKey::new(Kind::Cluster, "", IN_CLUSTER_NAME)).map(|record| record.value());
-    let cluster = cluster.unwrap_or_default();
-    let scope = json::text(&cluster, &["spec", "project"]);
-    let destination = ResolvedDestination { project: scope.to_owned(), ..ResolvedDestination::in_cluster() };
+    let ClusterEntry { project: scope, alias, .. } = ClusterEntry::stored(state, IN_CLUSTER_NAME);
+    let destination = ResolvedDestination { project: scope, alias, ..ResolvedDestination::in_cluster() };
     Some(projects::permitted(project, &spec, &destination))
 }
 

@@ -211,7 +211,12 @@ impl Admission {
         let free = halves.filter(|half| self.resolve(half).1.is_some_and(|error| error.is_unknown_cluster()));
         let mut results = free.map(|half| {
             let (server, cluster) = (half.server + &written.server, half.name + &written.name);
-            self.check_at(name, spec, ResolvedDestination { server, name: cluster, project: String::new() }, None)
+            self.check_at(
+                name,
+                spec,
+                ResolvedDestination { server, name: cluster, ..ResolvedDestination::default() },
+                None,
+            )
         });
         results.find(is_permitted).map_or(as_written, |it| AdmissionResult {
             is_assumed: true,

@@ -6,9 +6,12 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize as _;
 use serde_json::Value;
+use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{
     manifest,
-    resource::{CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Destination, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, OWN_SCHEME},
+    resource::{
+        CLUSTER_ALIAS_ANNOTATION, ClusterSpec, Destination, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, OWN_SCHEME,
+    },
 };
 
 /// A destination that has been resolved to a Cluster.
@@ -20,19 +23,21 @@ pub struct ResolvedDestination {
     pub name: String,
     /// The project that the Cluster is scoped to, or empty if there is none.
     pub project: String,
+    /// The Cluster's name in Argo CD if that differs from `name`, or else empty.
+    pub alias: String,
 }
 
 impl ResolvedDestination {
     /// Returns the destination's own fields, for use when it cannot be resolved.
     #[must_use]
     pub fn as_written(destination: &Destination) -> Self {
-        Self { server: destination.server.clone(), name: destination.name.clone(), project: String::new() }
+        Self { server: destination.server.clone(), name: destination.name.clone(), ..Self::default() }
     }
 
     /// Returns the destination for `in-cluster`, for use when that Cluster is not registered.
     #[must_use]
     pub fn in_cluster() -> Self {
-        Self { server: IN_CLUSTER_SERVER.to_owned(), name: IN_CLUSTER_NAME.to_owned(), project: String::new() }
+        Self { server: IN_CLUSTER_SERVER.to_owned(), name: IN_CLUSTER_NAME.to_owned(), ..Self::default() }
     }
 
     /// Returns whether this is `in-cluster`, the destination that includes the hub's own API.
@@ -63,6 +68,14 @@ impl ClusterEntry {
         let alias = manifest::annotation(cluster, CLUSTER_ALIAS_ANNOTATION).unwrap_or_default().to_owned();
         Self { name: manifest::name(cluster).to_owned(), servers: spec.servers, project: spec.project, alias }
     }
+
+    /// Reads the stored Cluster with this name. A missing one has only that name.
+    #[must_use]
+    pub fn stored(state: &State, name: &str) -> Self {
+        let record = state.object(&ObjectKey::new(Kind::Cluster, "", name));
+        let entry = record.map(|record| Self::of_object(&record.value_without_status())).unwrap_or_default();
+        Self { name: name.to_owned(), ..entry }
+    }
 }
 
 /// The reason why a destination cannot be resolved, with Argo CD's messages.
@@ -83,6 +96,9 @@ pub enum DestinationError {
     /// Several Clusters list this URL. The API rejects that, but a restored state can contain it.
     #[error("there are {} clusters with the same server {server:?}: [{}]", .names.len(), .names.join(" "))]
     Ambiguous { server: String, names: Vec<String> },
+    /// Several Clusters have this name or alias.
+    #[error("there are {} clusters with the same name {name:?}: [{}]", .names.len(), .names.join(" "))]
+    AmbiguousName { name: String, names: Vec<String> },
 }
 
 impl DestinationError {
@@ -98,6 +114,7 @@ impl DestinationError {
 pub struct Destinations {
     by_name: BTreeMap<String, ClusterEntry>,
     names_by_server: BTreeMap<String, Vec<String>>,
+    names_by_alias: BTreeMap<String, Vec<String>>,
 }
 
 impl Destinations {
@@ -111,8 +128,8 @@ impl Destinations {
                     names.push(cluster.name.clone());
                 }
             }
-            if !cluster.alias.is_empty() {
-                index.by_name.entry(cluster.alias.clone()).or_insert_with(|| cluster.clone());
+            if !cluster.alias.is_empty() && cluster.alias != cluster.name {
+                index.names_by_alias.entry(cluster.alias.clone()).or_default().push(cluster.name.clone());
             }
             index.by_name.insert(cluster.name.clone(), cluster);
         }
@@ -128,11 +145,21 @@ impl Destinations {
         match (server.is_empty(), name.is_empty()) {
             (false, false) => Err(DestinationError::Both { name: name.clone(), server: server.clone() }),
             (true, true) => Err(DestinationError::Missing),
-            (true, false) => {
-                let cluster = self.by_name.get(name).ok_or_else(|| DestinationError::UnknownName(name.clone()))?;
-                Ok(resolved(cluster, None))
-            }
+            (true, false) => Ok(resolved(self.named(name)?, None)),
             (false, true) => Ok(resolved(self.by_server(server)?, Some(server))),
+        }
+    }
+
+    fn named(&self, name: &str) -> Result<&ClusterEntry, DestinationError> {
+        let aliased = self.names_by_alias.get(name).into_iter().flatten().filter_map(|it| self.by_name.get(it));
+        let found: Vec<&ClusterEntry> = self.by_name.get(name).into_iter().chain(aliased).collect();
+        match found.as_slice() {
+            [] => Err(DestinationError::UnknownName(name.to_owned())),
+            [cluster] => Ok(*cluster),
+            _ => {
+                let names = found.iter().map(|cluster| cluster.name.clone()).collect();
+                Err(DestinationError::AmbiguousName { name: name.to_owned(), names })
+            }
         }
     }
 
@@ -147,7 +174,7 @@ impl Destinations {
             _ if plain(server) == IN_CLUSTER_SERVER => IN_CLUSTER_NAME,
             _ => plain(server).strip_prefix(OWN_SCHEME).ok_or_else(unknown)?,
         };
-        self.by_name.get(name).ok_or_else(unknown)
+        self.by_name.get(name).or_else(|| self.named(name).ok()).ok_or_else(unknown)
     }
 }
 
@@ -160,6 +187,7 @@ fn resolved(cluster: &ClusterEntry, written: Option<&str>) -> ResolvedDestinatio
         server: written.unwrap_or_else(fallback).to_owned(),
         name: cluster.name.clone(),
         project: cluster.project.clone(),
+        alias: cluster.alias.clone(),
     }
 }
 
@@ -197,7 +225,12 @@ mod tests {
     #[test]
     fn a_destination_is_a_server_or_a_name() {
         let index = index(&[]);
-        let expect = ResolvedDestination { server: "https://a:6443".into(), name: "a".into(), project: "p".into() };
+        let expect = ResolvedDestination {
+            server: "https://a:6443".into(),
+            name: "a".into(),
+            project: "p".into(),
+            alias: "Old_A".into(),
+        };
         assert_eq!(index.resolve(&to("", "a")), Ok(expect));
         assert_eq!(index.resolve(&to("https://a:6443/", "")).map(|found| found.name), Ok("a".to_owned()));
         assert_eq!(index.resolve(&to("windlass://a", "")).map(|found| found.name), Ok("a".to_owned()));
@@ -210,6 +243,16 @@ mod tests {
             error("https://b", ""),
             "error getting cluster by server \"https://b\": cluster \"https://b\" not found"
         );
+    }
+
+    #[test]
+    fn a_name_of_two_clusters_is_no_destination() {
+        let cluster =
+            |name: &str, alias: &str| ClusterEntry { name: name.into(), alias: alias.into(), ..Default::default() };
+        for (first, second) in [(cluster("a", "x"), cluster("b", "x")), (cluster("x", "old"), cluster("b", "x"))] {
+            let found = Destinations::new([first, second]).resolve(&to("", "x"));
+            assert!(matches!(found, Err(DestinationError::AmbiguousName { .. })), "{found:?}");
+        }
     }
 
     #[test]

@@ -4,16 +4,13 @@
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_hub_core::{
-    app_of_apps,
-    state::{ObjectKey, State},
-};
+use windlass_hub_core::{app_of_apps, state::State};
 use windlass_hub_core::{cluster_modes::observe::ObservedCluster, names::cluster_aliases};
 use windlass_model::{
     application,
     manifest::{self, ResourceKey, Scope},
     permitted::{NotPermitted, Permitted},
-    resource::{AppProjectSpec, ClusterSpec, Destination, IN_CLUSTER_NAME, Kind},
+    resource::{AppProjectSpec, Destination, IN_CLUSTER_NAME},
     secrets,
 };
 use windlass_protocol::{
@@ -195,17 +192,11 @@ fn destination(state: &State, application: &Value, cluster: &str) -> ResolvedDes
         Some(record) if cluster != app_of_apps::CLUSTER => record.name.as_str(),
         Some(_) | None => IN_CLUSTER_NAME,
     };
-    let ClusterSpec { servers, project, .. } = spec(state, &ObjectKey::new(Kind::Cluster, "", name));
-    let index = Destinations::new([ClusterEntry { name: name.to_owned(), servers, project, alias: String::new() }]);
+    let index = Destinations::new([ClusterEntry::stored(state, name)]);
     let server = json::text(application, &["spec", "destination", "server"]).to_owned();
     let by_server = index.resolve(&Destination { server, ..Destination::default() });
     let by_name = |_| index.resolve(&Destination { name: name.to_owned(), ..Destination::default() });
     by_server.or_else(by_name).unwrap_or_default()
-}
-
-fn spec<T: serde::de::DeserializeOwned + Default>(state: &State, key: &ObjectKey) -> T {
-    let spec = state.object(key).and_then(|record| json::remove(&mut record.value(), &["spec"]));
-    spec.and_then(|spec| serde_json::from_value(spec).ok()).unwrap_or_default()
 }
 
 #[cfg(test)]

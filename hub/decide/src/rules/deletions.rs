@@ -7,11 +7,7 @@ use windlass_formats::{fair::FairShare, json};
 use windlass_hub_core::names::cluster_aliases;
 use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
-    application,
-    ids::NamespacedName,
-    manifest::Scope,
-    permitted::Permitted,
-    resource::{AppProjectSpec, ClusterSpec, Kind},
+    application, ids::NamespacedName, manifest::Scope, permitted::Permitted, resource::AppProjectSpec,
 };
 
 use crate::projects::{self, ResolvedDestination};
@@ -52,17 +48,13 @@ fn project_and_destination(
     let record = state.cluster(cluster)?;
     let value = application.value();
     let name = application::project(&value);
-    let spec = |kind: Kind, namespace: &str, name: &str| {
-        let object = state.object(&ObjectKey::new(kind, namespace, name))?.value();
-        object.get("spec").cloned()
-    };
     let project = projects::effective_spec(state, name);
     let project: AppProjectSpec = project.and_then(|spec| serde_json::from_value(spec).ok()).unwrap_or_default();
-    let cluster = spec(Kind::Cluster, "", &record.name);
-    let cluster: ClusterSpec = cluster.and_then(|spec| serde_json::from_value(spec).ok()).unwrap_or_default();
+    let cluster = projects::ClusterEntry::stored(state, &record.name);
     let written = json::text(&value, &["spec", "destination", "server"]).to_owned();
     let server = if written.is_empty() { cluster.servers.first().cloned().unwrap_or_default() } else { written };
-    let destination = ResolvedDestination { server, name: record.name.clone(), project: cluster.project };
+    let destination =
+        ResolvedDestination { server, name: record.name.clone(), project: cluster.project, alias: cluster.alias };
     Some((name.to_owned(), project, destination))
 }
 

@@ -114,6 +114,8 @@ impl ClusterPhase {
 pub const CLUSTER_ALIAS_ANNOTATION: &str = "windlass.io/cluster-name";
 /// The annotation on an Argo CD cluster Secret that contains the UID of the Cluster created from it.
 pub const CLUSTER_MADE_ANNOTATION: &str = "windlass.io/cluster";
+/// The Cluster annotation with the UID of the namespace `kube-system`, which identifies a Kubernetes cluster.
+pub const KUBE_SYSTEM_ANNOTATION: &str = "windlass.io/kube-system-uid";
 
 /// Argo CD's label that requests [`KUBERNETES_VERSION_LABEL`] for a cluster if its value is `true`.
 pub const AUTO_LABEL_CLUSTER_INFO_LABEL: &str = "argocd.argoproj.io/auto-label-cluster-info";

@@ -248,7 +248,12 @@ fn check_redemption(hub: &mut Hub, removed: &BTreeSet<&str>, (token, name, agent
     let added = check_only_granted_clusters_are_added(&before, &hub.state);
     let is_new = result.is_ok() && !is_known;
     assert_eq!(hub.uses(), uses + u32::from(is_new));
+    // An alias of several Clusters selects none, but it is taken.
+    let is_alias = before
+        .objects(Kind::Cluster, None)
+        .any(|(_, cluster)| cluster.value()["metadata"]["annotations"][CLUSTER_ALIAS_ANNOTATION] == name);
     let is_free = destinations(&before).keys().all(|(taken, _)| *taken != name)
+        && !is_alias
         && before.pending_clusters().all(|(_, request)| request.cluster != name);
     assert_eq!(is_new, !is_known && usable.is_some() && labels < 3 && NAMES[..4].contains(&name) && is_free);
     let needs_approval = usable.is_some_and(|record| record.grant.needs_approval) || removed.contains(name);

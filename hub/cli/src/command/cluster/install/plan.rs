@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
+pub(super) use windlass_model::resource::KUBE_SYSTEM_ANNOTATION;
 use windlass_model::{
     manifest,
     resource::{ClusterPhase, SECRET_TYPE_LABEL},
@@ -15,8 +16,6 @@ use windlass_model::{
 
 use super::{contexts::Candidate, target::TargetFacts};
 
-/// The Cluster annotation with the UID of the namespace `kube-system`, which identifies a Kubernetes cluster.
-pub(super) const KUBE_SYSTEM_ANNOTATION: &str = "windlass.io/kube-system-uid";
 /// The time for which the join token of an earlier run must remain valid in order to be used again.
 const TOKEN_REMAINING_MIN: Millis = Millis::from_secs(300);
 
