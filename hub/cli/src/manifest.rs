@@ -43,6 +43,8 @@ pub(crate) struct ParsedManifests {
     pub(crate) problems: Vec<String>,
     /// Whether the last file ends with the document separator `---`.
     pub(crate) ends_with_separator: bool,
+    /// Whether the last file has such a line after its first one.
+    pub(crate) has_separator: bool,
     /// The limits for each file.
     limits: Limits,
 }
@@ -92,7 +94,8 @@ fn parse(file: &str, bytes: &[u8], read: &mut ParsedManifests, output: &mut Outp
         Ok(text) => text,
         Err(advice) => return read.problems.push(format!("{file}: {advice}")),
     };
-    read.ends_with_separator = text.trim_ascii_end().ends_with(b"\n---");
+    read.ends_with_separator = text.trim_ascii_end().ends_with(b"\n---") && !text.ends_with(b"-");
+    read.has_separator = text.windows(4).any(|window| window == b"\n---");
     let documents = match yaml::values(&text, &options) {
         Ok(documents) => documents,
         Err(error) => return read.problems.push(format!("{file}: {error}")),

@@ -37,7 +37,7 @@ mod writes;
 pub use windlass_hub_core::audit::POLICY_CONFIG_MAP;
 
 pub use self::{
-    gate::{WriteDenied, check_enrolment, check_hub_object, check_manifest, check_sync},
+    gate::{WriteDenied, check_enrolment, check_hub_object, check_manifest, check_sync, first_denied_write},
     generated::{ADOPTION_ANNOTATION, authorize_run},
     grants::{GRANT_ANNOTATIONS, ProjectGrant},
     identity::{ADMIN_ACCOUNT, Identity, Origin},

@@ -106,7 +106,8 @@ impl ApiServer {
         if request.method == Method::GET {
             return self.show_credentials(route).await;
         }
-        if request.query.mode()? == WriteMode::DryRun {
+        let is_import = request.method == Method::PUT && matches!(route, CredentialRoute::Tokens(_, None));
+        if request.query.mode()? == WriteMode::DryRun && !is_import {
             return Err(ApiError::bad_request("dryRun is not supported for tokens and passwords: nothing was changed"));
         }
         let input = self.small_body(body).await?;

@@ -15,9 +15,12 @@ use super::{
     },
     credentials::{TokenHolderPath, author, holder, primary_id},
 };
-use crate::server::{
-    entry::{ApiRequest, ApiServer},
-    error::ApiError,
+use crate::{
+    kubernetes::query::WriteMode,
+    server::{
+        entry::{ApiRequest, ApiServer},
+        error::ApiError,
+    },
 };
 
 /// The maximum length of an imported token's ID. Argo CD accepts any string as an ID.
@@ -115,7 +118,7 @@ impl ApiServer {
         if !withheld.is_empty() {
             windlass_formats::json::set(&mut result, &["withheld"], withheld.into());
         }
-        if imported > 0 || !unlisted.is_empty() {
+        if (imported > 0 || !unlisted.is_empty()) && request.query.mode()? != WriteMode::DryRun {
             revocations.add(vault, author(request), state, &unlisted).await?;
             all.save(vault, author(request), state).await?;
         }

@@ -413,6 +413,7 @@ fn refuse_unsupported_dry_run(route: &Route, request: &ApiRequest) -> Result<(),
     let is_safe = matches!(
         route,
         Route::Resource(_)
+            | Route::Credential(_)
             | Route::Review(_)
             | Route::Generate { .. }
             | Route::Manifests { .. }

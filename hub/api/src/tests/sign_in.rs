@@ -414,6 +414,10 @@ async fn a_repeated_import_revokes_tokens_and_restores_none() {
     let answer = with_token(&hub, "admin-token", "PUT /apis/windlass.io/v1alpha1/accounts/ci/tokens", repeated).await;
     assert_eq!((answer.body, user("kept").await), (json!({"imported": 0, "withheld": ["kept"]}), "401".to_owned()));
     assert_eq!(import(&all).await, json!({"imported": 3}));
+    let none = json!({"signingKey": STANDARD.encode("key"), "items": [], "complete": true});
+    let dry =
+        with_token(&hub, "admin-token", "PUT /apis/windlass.io/v1alpha1/accounts/ci/tokens?dryRun=All", none).await;
+    assert_eq!((dry.body, user("kept").await), (json!({"imported": 0, "revoked": 3}), "ci".to_owned()));
     assert_eq!(hub.delete("/api/v1/account/ci/token/deleted", &Value::Null).await.code, 200);
     assert_eq!(import(&["kept", "deleted"]).await, json!({"imported": 0, "revoked": 1, "skipped": 1}));
     assert_eq!(import(&all).await, json!({"imported": 0, "skipped": 2}));

@@ -9,6 +9,7 @@ pub(crate) mod fleet;
 mod image_updater;
 pub(crate) mod installation;
 pub(crate) mod live;
+pub(crate) mod parents;
 mod readiness;
 
 use std::path::Path;

@@ -66,6 +66,25 @@ async fn each_finding_names_its_next_step() {
 }
 
 #[tokio::test]
+async fn a_project_is_trusted_only_for_a_write_that_the_hub_denies_and_argo_cd_permits() {
+    for (kind, name, destination, is_trusted) in [
+        ("AppProject", "other", "argocd", true),
+        ("Application", "web", "argocd", true),
+        ("AppProject", "other", "shop", false),
+        ("ConfigMap", "argocd-image-updater-config", "argocd", false),
+    ] {
+        let group = if kind == "ConfigMap" { "" } else { "argoproj.io" };
+        let listed = json!([{"group": group, "kind": kind, "namespace": "argocd", "name": name}]);
+        let mut parent = application(&["status", "resources"], listed);
+        parent["spec"]["destination"]["namespace"] = json!(destination);
+        let spec = json!({"sourceRepos": ["*"], "destinations": [{"name": "*", "namespace": destination}]});
+        let project = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "ops"}, "spec": spec});
+        let ended = check(&format!("{project}\n---\n{parent}")).await;
+        assert_eq!(ended.stdout.contains("the import trusts"), is_trusted, "{kind} {name} {destination}: {ended:?}");
+    }
+}
+
+#[tokio::test]
 async fn damaged_objects_are_reported() {
     let object = |version: &str, kind: &str, name: &str, data: Value| {
         let field = if kind == "AppProject" { "spec" } else { "data" };
@@ -113,6 +132,17 @@ async fn an_export_that_is_cut_off_is_an_error() {
     let settings = names.map(|name| format!("{}\n---\n", config_map(name, &json!({})))).concat();
     let last = windlass_formats::yaml::to_yaml(&application(&["status", "sourceType"], json!("Helm")));
     assert_eq!(check(&format!("{settings}{last}---\n")).await.code, 0);
+    assert_eq!(check(&format!("{settings}{last}---")).await.code, 20);
+    for count in 1..=names.len() {
+        assert_eq!(check(&settings.split_inclusive("---\n").take(count).collect::<String>()).await.code, 20, "{count}");
+    }
+    // An export is sorted, so only a child that would follow its last object shows a cut.
+    for (kind, name, code) in [("Application", "zoo", 20), ("ApplicationSet", "all", 20), ("Application", "ant", 0)] {
+        let child =
+            json!([{"group": "argoproj.io", "kind": kind, "namespace": "argocd", "name": name, "status": "Synced"}]);
+        let parent = application(&["status", "resources"], child);
+        assert_eq!(check(&format!("{settings}{parent}\n---\n")).await.code, code, "{name}");
+    }
     for length in (1..=last.len()).step_by(7) {
         assert_eq!(check(&format!("{settings}{}", last.get(..length).unwrap())).await.code, 20, "{length}");
     }

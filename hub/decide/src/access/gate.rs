@@ -7,7 +7,10 @@
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_hub_core::{
-    app_of_apps::{CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, ancestors, is_hub_setting, is_trusted, tracker},
+    app_of_apps::{
+        CHILD_PROJECTS, DEPTH_MAX, HUB_OBJECTS, Placement, Routing, ancestors, hub_object_grants, is_hub_object,
+        is_hub_setting, is_trusted, tracker,
+    },
     command::Part,
     feature::Feature,
     fleet_tokens::FleetEnrolment,
@@ -260,6 +263,33 @@ pub fn check_sync(
         rights.authorize_change(state, key, old.as_ref(), Some(&new))?;
     }
     prunes.iter().try_for_each(|key| rights.authorize_change(state, key, live(key).as_ref(), None))
+}
+
+/// Returns the first write that the gate denies to a parent, for checks that have its rendered manifests and no hub. `namespace`
+/// is the parent's destination namespace.
+#[must_use]
+pub fn first_denied_write(
+    state: &State,
+    routing: &Routing,
+    (parent, namespace): (&NamespacedName, &str),
+    mut manifests: Vec<Value>,
+) -> Option<(ObjectKey, WriteDenied)> {
+    let (project, control) = (state.object(&ObjectKey::application(parent))?.project(), state.control_namespace());
+    if is_trusted(state, project) {
+        return None;
+    }
+    routing.mark(&mut manifests, &Placement { namespace, grants: &hub_object_grants(state, project), has_agent: true });
+    let live = |key: &ObjectKey| state.object(key).map(|record| record.value());
+    manifests.into_iter().filter(|object| is_hub_object(object, namespace, control)).find_map(|mut object| {
+        let kind = settings::kind_of(&object)?;
+        if kind.info().namespaced && manifest::namespace(&object).is_empty() {
+            let default = if namespace.is_empty() { control } else { namespace };
+            json::set(&mut object, &["metadata", "namespace"], default.into());
+        }
+        let write = (ObjectKey::new(kind, manifest::namespace(&object), manifest::name(&object)), object);
+        let denied = check_sync(state, parent, (std::slice::from_ref(&write), &[]), live).err()?;
+        Some((write.0, denied))
+    })
 }
 
 /// Authorizes the Cluster that an agent would create with a fleet token.

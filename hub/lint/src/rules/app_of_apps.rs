@@ -1,15 +1,10 @@
 //! Rules for Applications that create projects, hub settings or Argo CD itself.
 
 use serde_json::{Value, json};
-use windlass_decide::{access::check_sync, change_plan::Draft, settings::kind_of};
+use windlass_decide::{access::first_denied_write, change_plan::Draft, settings::kind_of};
 use windlass_formats::json;
-use windlass_hub_core::{
-    ObjectKey, State,
-    app_of_apps::{
-        Placement, Routing, SKIP_ARGO_CD_SETTING, hub_object_grants, installs_argo_cd, is_hub_object, is_trusted,
-    },
-};
-use windlass_model::{manifest, resource::AppProjectSpec};
+use windlass_hub_core::app_of_apps::{Routing, SKIP_ARGO_CD_SETTING, installs_argo_cd};
+use windlass_model::resource::AppProjectSpec;
 
 use crate::{
     finding::{Finding, Findings, Rule, Severity},
@@ -49,7 +44,9 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
         let Ok(hub) = Draft::of_objects(fleet.control_namespace, &objects_before(fleet, settings, parent)) else {
             continue;
         };
-        if let Some(denied) = first_denied_write(hub.state(), &routing, parent) {
+        let manifests: Vec<Value> = parent.objects().map(|(_, object, _)| object.clone()).collect();
+        let place = (&parent.name, parent.spec.destination.namespace.as_str());
+        if let Some((denied, _)) = first_denied_write(hub.state(), &routing, place, manifests) {
             let (kind, name) = (denied.kind.info().name, denied.name.name);
             let message =
                 format!("{} creates {kind} {name}, so its project '{project}' must be trusted", parent.title());
@@ -88,26 +85,4 @@ fn objects_before(fleet: &Fleet<'_>, settings: Option<&Value>, parent: &Applicat
         "spec": {"project": name},
     });
     settings.cloned().into_iter().chain([project, application]).collect()
-}
-
-/// Returns the first object that the hub's write gate denies to a parent whose project is not trusted.
-fn first_denied_write(hub: &State, routing: &Routing, parent: &Application<'_>) -> Option<ObjectKey> {
-    let (project, namespace) = (parent.spec.project_name(), parent.spec.destination.namespace.as_str());
-    if is_trusted(hub, project) {
-        return None;
-    }
-    let mut manifests: Vec<Value> = parent.objects().map(|(_, object, _)| object.clone()).collect();
-    routing.mark(&mut manifests, &Placement { namespace, grants: &hub_object_grants(hub, project), has_agent: true });
-    let own = manifests.into_iter().filter(|object| is_hub_object(object, namespace, hub.control_namespace()));
-    let mut writes = own.filter_map(|mut object| {
-        let kind = kind_of(&object)?;
-        if kind.info().namespaced && manifest::namespace(&object).is_empty() {
-            let default = if namespace.is_empty() { hub.control_namespace() } else { namespace };
-            json::set(&mut object, &["metadata", "namespace"], json!(default));
-        }
-        Some((ObjectKey::new(kind, manifest::namespace(&object), manifest::name(&object)), object))
-    });
-    let live = |key: &ObjectKey| hub.object(key).map(|record| record.value());
-    let denied = writes.find(|write| check_sync(hub, &parent.name, (std::slice::from_ref(write), &[]), live).is_err());
-    denied.map(|(key, _)| key)
 }

@@ -30,7 +30,7 @@ use self::{
 };
 use super::{
     export::is_accounts,
-    tokens::{ArgoTokens, ImportedTokens, signing_key},
+    tokens::{ArgoTokens, ImportedTokens, TokenImport, signing_key},
 };
 use crate::{
     args::Global,
@@ -47,6 +47,9 @@ use crate::{
     failure::Failure,
     output::{Output, clean},
 };
+
+const OTHER_INSTALLATION: &str = "the hub was imported from another Argo CD, whose settings, accounts and policies this import \
+     would remove: import a file without argocd-cm, argocd-rbac-cm and argocd-secret, or pass --overwrite to replace them";
 
 #[derive(Args, Debug)]
 pub(crate) struct Import {
@@ -68,6 +71,9 @@ pub(crate) struct Import {
     /// Discard the changes that were made on the hub to the specs and data of the imported objects, and create deleted ones again
     #[arg(long)]
     overwrite: bool,
+    /// Create the matching objects although they were or may have been deleted on the hub; accepts globs, and can be repeated
+    #[arg(long, value_name = "KIND/NAME")]
+    create: Vec<String>,
     /// Delete Applications, ApplicationSets, AppProjects, Rollouts and RolloutPolicies that are not in the file; their
     /// deployed resources stay in the clusters
     #[arg(long)]
@@ -102,17 +108,24 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
         return Err(Failure::new("the file contains no objects to import").into());
     }
     let hub = read_hub(&client).await?;
+    let mut record = ImportRecord::read(|name| hub.control_object(Kind::Secret, name))?;
+    if options.observe || record.exists() {
+        installation.assume_argo_cd();
+    }
     let is_argo_cd = installation.is_argo_cd();
     let namespace =
         if is_argo_cd && global.namespace.is_none() { hub.control_namespace.as_str() } else { client.namespace() };
-    let mut record = ImportRecord::read(|name| hub.control_object(Kind::Secret, name))?;
     let request = ImportRequest {
         installation: &installation,
         namespace,
         observe: options.observe,
         overwrite: options.overwrite,
+        create: &options.create,
     };
     let plan = plan::plan(request, &hub, &record);
+    if !options.overwrite && plan::is_other_installation(&plan, &hub) {
+        return Err(Failure::new(OTHER_INSTALLATION).into());
+    }
     let is_known = |(step, _): &(ImportStep, Result<Outcome, SkipReason>)| {
         step.kind == Kind::Application && hub.objects.contains_key(&step.id)
     };
@@ -124,7 +137,7 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
         namespace,
         hub: &hub,
         plan: &plan,
-        record: (is_argo_cd && !options.dry_run).then_some(record),
+        record: ((is_argo_cd || options.observe) && !options.dry_run).then_some(record),
         absent_namespaces: BTreeSet::new(),
         failures: plan.unknown.clone(),
     };
@@ -176,7 +189,7 @@ impl Importer<'_> {
                  may still name {theirs}. To keep them working, import into a new hub with the control namespace {theirs}"
             ));
         }
-        for project in installation.projects_to_trust().intersection(&rules.revoked) {
+        for project in &rules.still_revoked {
             output.print_message(format!(
                 "Warning: the project {0} stays untrusted, so its Applications cannot manage projects or settings; to allow \
                  that again, run `windlass proj trust {0}`",
@@ -205,7 +218,9 @@ impl Importer<'_> {
         };
         if !self.options.dry_run {
             let projects = self.hub.of_kind(Kind::AppProject).map(|(_, project)| project);
-            let result = ArgoTokens::revoking_all(ours, projects).import(self.client, self.namespace, true).await;
+            let result = ArgoTokens::revoking_all(ours, projects)
+                .import(self.client, self.namespace, TokenImport { is_repeated: true, is_dry: false })
+                .await;
             if !result.failures.is_empty() {
                 return Err(Failure::new(result.failures.join("\n")).into());
             }
@@ -221,25 +236,30 @@ impl Importer<'_> {
         }
         let is_repeated = !self.options.add_tokens && tokens.signing_key() == stored_key.as_deref();
         let (count, is_dry) = (tokens.count(), self.options.dry_run);
-        let result = if tokens.signing_key().is_some() && !is_dry {
-            tokens.import(self.client, self.namespace, is_repeated).await
+        // The hub has no token of another key, so a dry run has nothing to compare.
+        let is_known = tokens.signing_key() == stored_key.as_deref();
+        let result = if tokens.signing_key().is_some() && (is_known || !is_dry) {
+            tokens.import(self.client, self.namespace, TokenImport { is_repeated, is_dry }).await
         } else {
             ImportedTokens::default()
         };
-        if is_dry && is_repeated && stored_key.is_some() {
-            output.line(format!(
-                "{count} tokens listed; others are revoked, and none is added without --add-tokens{}",
-                note(is_dry)
-            ))?;
-        } else if count > 0 && result.failures.is_empty() {
+        if count > 0 && result.failures.is_empty() {
             let imported = count.saturating_sub(result.skipped + result.withheld.len());
             output.line(format!("{imported} tokens imported{}", note(is_dry)))?;
         }
         if result.revoked > 0 {
-            output.line(format!("{} tokens revoked, because the export no longer lists them", result.revoked))?;
+            output.line(format!(
+                "{} tokens revoked, because the export no longer lists them{}",
+                result.revoked,
+                note(is_dry)
+            ))?;
         }
         if result.skipped > 0 {
-            output.line(format!("{} tokens skipped, because they were revoked on the hub", result.skipped))?;
+            output.line(format!(
+                "{} tokens skipped, because they were revoked on the hub{}",
+                result.skipped,
+                note(is_dry)
+            ))?;
         }
         if !result.withheld.is_empty() {
             output.print_message(clean(&format!(

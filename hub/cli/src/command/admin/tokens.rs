@@ -41,6 +41,14 @@ pub(crate) struct ImportedTokens {
     pub(crate) failures: Vec<String>,
 }
 
+/// The options of one import of tokens.
+#[derive(Clone, Copy)]
+pub(crate) struct TokenImport {
+    /// Whether no token is added.
+    pub(crate) is_repeated: bool,
+    pub(crate) is_dry: bool,
+}
+
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum TokenHolder {
     Account(String),
@@ -91,9 +99,10 @@ impl ArgoTokens {
         self.listed.values().map(BTreeMap::len).sum()
     }
 
-    /// Makes the hub's imported tokens equal to those of the export, but adds none if `is_repeated`. The hub's projects are in
-    /// `namespace`.
-    pub(crate) async fn import(mut self, client: &Client, namespace: &str, is_repeated: bool) -> ImportedTokens {
+    /// Makes the hub's imported tokens equal to those of the export. The hub's projects are in `namespace`.
+    pub(crate) async fn import(mut self, client: &Client, namespace: &str, options: TokenImport) -> ImportedTokens {
+        let TokenImport { is_repeated, is_dry } = options;
+        let query = if is_dry { "?dryRun=All" } else { "" };
         let mut result = ImportedTokens::default();
         // The export may not mention an account whose last token was revoked.
         match client.get("/apis/windlass.io/v1alpha1/accounts").await {
@@ -119,7 +128,7 @@ impl ArgoTokens {
             };
             let items: Vec<&Value> = tokens.values().collect();
             let body = json!({"signingKey": STANDARD.encode(&self.signing_key), "items": items, "complete": true, "repeated": is_repeated});
-            match client.replace(&format!("{path}/tokens"), &body).await {
+            match client.replace(&format!("{path}/tokens{query}"), &body).await {
                 Ok(counts) => {
                     let count =
                         |field: &str| counts.get(field).and_then(Value::as_u64).and_then(|it| usize::try_from(it).ok());
@@ -127,6 +136,10 @@ impl ArgoTokens {
                     result.skipped += count("skipped").unwrap_or_default();
                     let ids = counts.get("withheld").and_then(Value::as_array).into_iter().flatten();
                     result.withheld.extend(ids.filter_map(Value::as_str).map(|id| format!("{id} of {name}")));
+                }
+                // A dry run has not created the account or role.
+                Err(error) if error.is_not_found() && is_dry => {
+                    result.withheld.extend(tokens.keys().filter(|_| is_repeated).map(|id| format!("{id} of {name}")));
                 }
                 // The account or role was removed on the hub.
                 Err(error) if error.is_not_found() && (is_repeated || tokens.is_empty()) => {

@@ -30,6 +30,7 @@ use windlass_model::{
 use super::{
     image_updater,
     installation::{Installation, NEVER_EXPORTED, generator_fields, resources},
+    parents::{ParentAccess, Parents},
     readiness::without_hash,
 };
 use crate::view;
@@ -84,7 +85,7 @@ fn action(message: impl Into<String>) -> Finding {
 
 /// Returns a report for each object, for the tokens, and for Argo CD's own cluster if it is used without a Secret.
 pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
-    let admission = admission(installation);
+    let parents = Parents::of(installation);
     let listed = installation.objects().filter(|object| manifest::kind(object) == "ImageUpdater");
     let updaters: Vec<&Value> = listed.chain(&installation.image_updaters).collect();
     let mut counts: BTreeMap<[String; 3], usize> = BTreeMap::new();
@@ -96,7 +97,7 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
             "" => manifest::name(object).to_owned(),
             _ => view::qualified(object),
         };
-        let mut findings = of_object(installation, &admission, object);
+        let mut findings = of_object(installation, &parents, object);
         let is_updated = match kind_of(object) {
             Some(Kind::Application) => image_updater::is_updated(object, &updaters),
             _ => {
@@ -123,21 +124,11 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
     reports
 }
 
-/// Returns the rules of the hub after the import. A file without any AppProject is taken for a part of an installation.
-fn admission(installation: &Installation) -> Admission {
-    let objects: Vec<&Value> = installation.objects().collect();
-    let mut admission = Admission::of_objects(installation.control_namespace(), &objects);
-    if installation.of_kind(Kind::AppProject).next().is_none() {
-        installation.of_kind(Kind::Application).for_each(|it| admission.assume_project(application::project(it)));
-    }
-    admission
-}
-
 fn identity(object: &Value) -> [String; 3] {
     [manifest::kind(object), manifest::namespace(object), manifest::name(object)].map(str::to_owned)
 }
 
-fn of_object(installation: &Installation, admission: &Admission, object: &Value) -> Vec<Finding> {
+fn of_object(installation: &Installation, parents: &Parents<'_>, object: &Value) -> Vec<Finding> {
     let Some(kind) = kind_of(object) else {
         return vec![finding(Support::Unsupported, "the hub does not store objects of this kind")];
     };
@@ -159,7 +150,8 @@ fn of_object(installation: &Installation, admission: &Admission, object: &Value)
     match kind {
         Kind::Application => {
             findings.extend(of_sources(object));
-            findings.extend(of_admission(installation, admission, object));
+            findings.extend(of_admission(installation, parents.admission(), object));
+            findings.extend(of_parent(parents, object));
             findings.extend(of_status(installation, object));
             findings.extend(of_hashed_secrets(installation, object));
         }
@@ -292,6 +284,21 @@ fn of_admission(installation: &Installation, admission: &Admission, application:
     messages.into_iter().map(action).collect()
 }
 
+fn of_parent(parents: &Parents<'_>, application: &Value) -> Option<Finding> {
+    let project = application::project(application);
+    match parents.access(application) {
+        ParentAccess::Sufficient => None,
+        ParentAccess::NeedsTrust => Some(finding(
+            Support::Works,
+            format!(
+                "manages projects, settings or Applications of other projects, so the import trusts the project \
+                 {project}, as `windlass proj trust {project}` does"
+            ),
+        )),
+        ParentAccess::Denied(denied) => Some(action(format!("its sync will fail: {denied}"))),
+    }
+}
+
 /// Returns the findings that follow from Argo CD's status of an Application.
 fn of_status(installation: &Installation, application: &Value) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -311,16 +318,6 @@ fn of_status(installation: &Installation, application: &Value) -> Vec<Finding> {
              sync {} --prune` before the cutover",
             manifest::name(application)
         )));
-    }
-    if installation.needs_trust(application) {
-        let project = application::project(application);
-        findings.push(finding(
-            Support::Works,
-            format!(
-                "manages projects, settings or Applications of other projects, so the import trusts the project \
-                 {project}, as `windlass proj trust {project}` does"
-            ),
-        ));
     }
     let namespace = installation.control_namespace();
     let has = |kinds: &[&str], suffix: &str| {

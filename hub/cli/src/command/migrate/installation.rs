@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::Result;
 use serde_json::Value;
-use windlass_decide::settings::kind_of;
+use windlass_decide::{planner::Admission, settings::kind_of};
 use windlass_formats::{json, yaml::Limits};
 use windlass_model::{
     application, manifest,
@@ -65,14 +65,26 @@ impl Installation {
         let namespace = namespace.or_else(|| reported.chain(settings).find(|it| !it.is_empty())).map(str::to_owned);
         let mut installation = Self { manifests, namespace, ..Self::default() };
         if installation.is_argo_cd() {
-            let own = installation.control_namespace().to_owned();
-            for Manifest { object, .. } in &mut installation.manifests {
-                if manifest::namespace(object) == own {
-                    json::remove(object, &["metadata", "namespace"]);
-                }
-            }
+            installation.omit_own_namespace();
         }
         installation
+    }
+
+    fn omit_own_namespace(&mut self) {
+        let own = self.control_namespace().to_owned();
+        for Manifest { object, .. } in &mut self.manifests {
+            if manifest::namespace(object) == own {
+                json::remove(object, &["metadata", "namespace"]);
+            }
+        }
+    }
+
+    /// Takes plain manifests for Argo CD's, because they are imported during a migration. A hub's export has Namespaces.
+    pub(crate) fn assume_argo_cd(&mut self) {
+        let is_exported = |kind: Kind| kind == Kind::Namespace || kind.info().group == "windlass.io";
+        if !self.objects().filter_map(kind_of).any(is_exported) {
+            self.omit_own_namespace();
+        }
     }
 
     /// Reads an export from a file, or from standard input for `-`.
@@ -93,15 +105,48 @@ impl Installation {
         // `argocd admin export` starts with these ConfigMaps, and writes a separator after every object.
         let names = read.manifests.iter().map(|it| (manifest::namespace(&it.object), manifest::name(&it.object)));
         let first = ALWAYS_EXPORTED.iter().filter(|(kind, _)| *kind == Kind::ConfigMap).map(|(_, name)| ("", *name));
-        if names.take(first.clone().count()).eq(first) && !read.ends_with_separator {
+        let is_long = read.manifests.len() >= first.clone().count();
+        let is_export = (is_long || read.has_separator) && names.zip(first).all(|(name, expected)| name == expected);
+        let (is_terminated, installation) = (read.ends_with_separator, Self::new(read.manifests, namespace));
+        if !is_export {
+            return Ok(installation);
+        }
+        let unterminated = (!is_terminated).then(|| "it does not end with the line `---`".to_owned());
+        if let Some(reason) = unterminated.or_else(|| installation.missing_end()) {
             let message = format!(
-                "the export {} is cut off, because it does not end with the line `---`: run `argocd admin export` again. \
-                 If you have edited the file, add that line",
+                "the export {} is cut off, because {reason}: run `argocd admin export` again. If you have edited the file, move \
+                 argocd-cm to its end to skip this check",
                 file.display()
             );
             return Err(Failure::new(message).into());
         }
-        Ok(Self::new(read.manifests, namespace))
+        let [applications, sets] =
+            [Kind::Application, Kind::ApplicationSet].map(|kind| installation.of_kind(kind).count());
+        output.print_message(format!(
+            "The export has {applications} Applications and {sets} ApplicationSets. Compare these numbers with Argo CD, because an \
+             export that is cut off between two objects can look complete."
+        ));
+        Ok(installation)
+    }
+
+    /// Returns the evidence that an export ends too early. It has the AppProjects, Applications and ApplicationSets in this order,
+    /// each sorted by name, and Argo CD always has an AppProject.
+    fn missing_end(&self) -> Option<String> {
+        const LAST_KINDS: [&str; 3] = ["AppProject", "Application", "ApplicationSet"];
+        let place = |kind: &str, name: &str| Some((LAST_KINDS.iter().position(|it| *it == kind)?, name.to_owned()));
+        let own = self.objects().filter(|it| manifest::namespace(it).is_empty());
+        let Some(end) = own.filter_map(|it| place(manifest::kind(it), manifest::name(it))).max() else {
+            return Some("it has no AppProject".to_owned());
+        };
+        let parents =
+            self.of_kind(Kind::Application).filter(|it| resources(it).next().is_some() && targets_in_cluster(it));
+        parents.flat_map(resources).find_map(|resource| {
+            let [group, kind, namespace, name, status] =
+                ["group", "kind", "namespace", "name", "status"].map(|field| json::text(resource, &[field]));
+            let exists = group == "argoproj.io" && namespace == self.control_namespace() && status == "Synced";
+            (exists && place(kind, name)? > end)
+                .then(|| format!("it lacks the {kind} {name}, which a parent has synced"))
+        })
     }
 
     pub(crate) fn objects(&self) -> impl Iterator<Item = &Value> {
@@ -150,46 +195,25 @@ impl Installation {
     /// Returns whether an Application deploys to Argo CD's own cluster, and no cluster Secret describes that cluster.
     pub(crate) fn has_implicit_in_cluster(&self) -> bool {
         let is_described = |cluster: &ClusterSecret| is_own_server(&cluster.server) || cluster.name == IN_CLUSTER_NAME;
-        !self.clusters().iter().any(is_described) && self.of_kind(Kind::Application).any(targets_in_cluster)
-    }
-
-    /// Returns whether an Application of Argo CD's own namespace manages projects, settings or Applications of other
-    /// projects. The hub permits that only for a trusted project.
-    pub(crate) fn needs_trust(&self, parent: &Value) -> bool {
-        let is_privileged = |resource: &Value| {
-            let text = |field| json::text(resource, &[field]);
-            let is_own = text("namespace") == self.control_namespace();
-            match (text("group"), text("kind")) {
-                ("argoproj.io", "AppProject") => true,
-                ("", "ConfigMap") => is_own && text("name").starts_with("argocd-"),
-                ("argoproj.io", kind @ ("Application" | "ApplicationSet")) => {
-                    let namespace = if is_own { "" } else { text("namespace") };
-                    let mut children = self.objects().filter(|child| {
-                        manifest::name(child) == text("name")
-                            && manifest::kind(child) == kind
-                            && manifest::namespace(child) == namespace
-                    });
-                    let is_parent = |it: &Value| {
-                        json::text(it, &["kind"]) == "Application"
-                            && json::text(it, &["name"]) == manifest::name(parent)
-                    };
-                    // A parent that contains itself, directly or through its child, needs trust too.
-                    children.any(|child| {
-                        projects_of(child) != [application::project(parent)] || resources(child).any(is_parent)
-                    })
-                }
-                _ => false,
-            }
+        // Without the generated Applications, a destination with parameters may be any cluster.
+        let is_partial = self.of_kind(Kind::Application).next().is_none();
+        let may_target = |template: &Value| {
+            let texts = ["server", "name"].map(|field| json::text(template, &["spec", "destination", field]));
+            targets_in_cluster(template) || (is_partial && texts.iter().any(|text| text.contains("{{")))
         };
-        self.is_own(manifest::namespace(parent))
-            && self.deploys_next_to_argo_cd(parent)
-            && resources(parent).any(is_privileged)
+        let mut templates = self.of_kind(Kind::ApplicationSet).filter_map(|set| json::at(set, &["spec", "template"]));
+        !self.clusters().iter().any(is_described)
+            && (self.of_kind(Kind::Application).any(targets_in_cluster) || templates.any(may_target))
     }
 
-    /// Returns the projects of the Applications for which [`Self::needs_trust`] is true.
-    pub(crate) fn projects_to_trust(&self) -> BTreeSet<String> {
-        let parents = self.of_kind(Kind::Application).filter(|parent| self.needs_trust(parent));
-        parents.map(|parent| application::project(parent).to_owned()).collect()
+    /// Returns the rules of the hub after the import. A file without any AppProject is taken for a part of an installation.
+    pub(super) fn admission(&self) -> Admission {
+        let objects: Vec<&Value> = self.objects().collect();
+        let mut admission = Admission::of_objects(self.control_namespace(), &objects);
+        if self.of_kind(Kind::AppProject).next().is_none() {
+            self.of_kind(Kind::Application).for_each(|it| admission.assume_project(application::project(it)));
+        }
+        admission
     }
 
     /// Returns whether an Application deploys to the cluster in which Argo CD runs, under any name.
@@ -218,13 +242,6 @@ impl Installation {
 /// Returns the resources that Argo CD lists in an Application's status.
 pub(crate) fn resources(application: &Value) -> impl Iterator<Item = &Value> {
     view::items(application, &["status", "resources"])
-}
-
-fn projects_of(object: &Value) -> Vec<String> {
-    match kind_of(object) {
-        Some(Kind::ApplicationSet) => windlass_decide::access::sets::projects(object),
-        _ => vec![application::project(object).to_owned()],
-    }
 }
 
 fn is_own_server(server: &str) -> bool {

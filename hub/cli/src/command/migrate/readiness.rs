@@ -132,6 +132,16 @@ impl ClusterView<'_> {
                 format!("{name}: the Secret {secret} gets another hash suffix, so the next sync restarts the Pods that use it")
             }));
         }
+        let in_argo: BTreeSet<String> = self.in_argo.iter().map(|it| view::qualified(it)).collect();
+        for (name, application) in &on_hub {
+            if !in_argo.contains(name) {
+                found.push(format!("only the hub deploys {name} to it; if Argo CD has moved it, repeat the import"));
+            } else if is_skipped(application) {
+                found.push(format!(
+                    "{name} is paused on the hub too; remove the annotation {SKIP_RECONCILE_ANNOTATION} there"
+                ));
+            }
+        }
         for application in self.on_hub {
             found.extend(pending_change(application).map(|why| format!("{}: {why}", view::qualified(application))));
         }
@@ -222,6 +232,17 @@ mod tests {
                 controllers,
             };
             assert_eq!(view.differences().len(), count, "{path} {secret}");
+        }
+    }
+
+    #[test]
+    fn an_application_that_only_the_hub_has_or_that_is_paused_there_is_a_difference() {
+        let plain = json!({"metadata": {"name": "a"}, "spec": {}});
+        let paused = json!({"metadata": {"name": "a", "annotations": {SKIP_RECONCILE_ANNOTATION: "true"}}, "spec": {}});
+        for (hub, in_argo, count) in [(&plain, vec![&paused], 0), (&plain, vec![], 1), (&paused, vec![&paused], 1)] {
+            let (cluster, controllers) = (&Value::Null, Controllers::Stopped);
+            let view = ClusterView { cluster, on_hub: &[hub], in_argo: &in_argo, is_paused_in_argo: true, controllers };
+            assert_eq!(view.differences().len(), count, "{hub}");
         }
     }
 

@@ -175,12 +175,26 @@ impl Merger<'_> {
         self.notes.push(FieldNote { field: self.path.join("."), decision });
     }
 
+    /// Notes the parts of the hub's value that the input's value lacks.
+    fn note_removals(&mut self, input: Option<&Value>, hub: Option<&Value>) {
+        let Some(hub) = hub else { return };
+        let Some(input) = input else { return self.note(FieldDecision::Removed) };
+        let shape = self.shape(hub);
+        let theirs: BTreeMap<String, Value> = shape.split(Some(input)).into_iter().collect();
+        for (key, part) in shape.split(Some(hub)) {
+            self.at(&key, |it| it.note_removals(theirs.get(&key), Some(&part)));
+        }
+    }
+
     fn merge(&mut self, base: Baseline<'_>, input: Option<&Value>, hub: Option<&Value>) -> Option<Value> {
         let [theirs, ours] = [input, hub].map(|value| value.map(|value| self.fingerprint(value)));
         match base {
             _ if theirs == ours => return hub.cloned(),
             Baseline::Recorded(last) if last == theirs.as_ref() => return hub.cloned(),
-            Baseline::Recorded(last) if last == ours.as_ref() => return input.cloned(),
+            Baseline::Recorded(last) if last == ours.as_ref() => {
+                self.note_removals(input, hub);
+                return input.cloned();
+            }
             Baseline::Recorded(_) | Baseline::First | Baseline::Unrecorded | Baseline::Overwrite => {}
         }
         let shape = self.shape(input.or(hub)?);

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 use windlass_decide::{planner::cluster_secrets::object_name, settings::kind_of};
 use windlass_formats::json;
+use windlass_hub_core::app_of_apps::PARENT_DEFAULTS_ANNOTATION;
 use windlass_model::{
     application, manifest,
     resource::{
@@ -72,6 +73,8 @@ pub(super) struct ImportRequest<'a> {
     pub(super) namespace: &'a str,
     pub(super) observe: bool,
     pub(super) overwrite: bool,
+    /// The globs of `KIND/NAME` of the objects to create although they may have been deleted on the hub.
+    pub(super) create: &'a [String],
 }
 
 /// The reason why an object of the input is not written.
@@ -79,8 +82,12 @@ pub(super) struct ImportRequest<'a> {
 pub(super) enum SkipReason {
     #[error("it was being deleted")]
     Terminating,
-    #[error("it was deleted on the hub after an earlier import; --overwrite creates it again")]
-    DeletedOnHub,
+    #[error("it was deleted on the hub after an earlier import; `--create {0}` creates it again")]
+    DeletedOnHub(String),
+    #[error(
+        "it may have been deleted on the hub after an import that kept no record; if it is new, pass `--create {0}`"
+    )]
+    PossiblyDeleted(String),
     #[error("the cluster {0} was cut over")]
     CutOver(String),
     #[error(
@@ -118,7 +125,7 @@ pub(super) fn plan(request: ImportRequest<'_>, hub: &HubObjects, record: &Import
     let is_migrating = (record.exists() || is_unrecorded) && (request.observe || request.installation.is_argo_cd());
     let cut_over = clusters.iter().filter(|_| is_migrating).filter(is_cut_over);
     let cut_over: BTreeSet<String> = cut_over.map(|cluster| manifest::name(cluster).to_owned()).collect();
-    let rules = HubRules::new(request, hub, record, is_unrecorded, cut_over.contains(IN_CLUSTER_NAME));
+    let rules = HubRules::new(request, (hub, &steps), record, is_unrecorded, cut_over.contains(IN_CLUSTER_NAME));
     steps.extend(implied_steps(request, hub, &rules, &steps));
     steps.sort_by_key(|step| ORDER.iter().position(|kind| *kind == step.kind));
 
@@ -143,7 +150,10 @@ pub(super) fn plan(request: ImportRequest<'_>, hub: &HubObjects, record: &Import
     let absent = || hub.objects.iter().filter(|(id, _)| !ids.contains(id) && !protected.contains_key(*id));
     let missing = absent().filter(|(id, _)| rules.is_argo_cd && record.fingerprint(id).is_some());
     let missing = missing.map(|(id, _)| id.clone()).collect();
-    let prunable = prunable(absent().map(|(_, object)| object), hub, &protected);
+    // Argo CD cannot have the hub's own kinds, so their absence means nothing.
+    let is_comparable =
+        |it: &&Value| !rules.is_argo_cd || kind_of(it).is_some_and(|kind| kind.info().group == "argoproj.io");
+    let prunable = prunable(absent().map(|(_, object)| object).filter(is_comparable), hub, &protected);
     ImportPlan { rules, steps: steps.into_iter().zip(effects).collect(), observed, awaited, missing, prunable, unknown }
 }
 
@@ -169,13 +179,29 @@ fn was_imported(request: ImportRequest<'_>, hub: &HubObjects, steps: &[ImportSte
     let key = |secret: Option<&Value>| secret.and_then(signing_key);
     let theirs = key(request.installation.find(Kind::Secret, "argocd-secret"));
     let ours = key(hub.control_object(Kind::Secret, "argocd-secret"));
-    let is_on_hub = |step: &ImportStep| step.kind == Kind::Application && hub.objects.contains_key(&step.id);
+    let is_on_hub = |step: &ImportStep| {
+        matches!(step.kind, Kind::Application | Kind::ApplicationSet) && hub.objects.contains_key(&step.id)
+    };
+    // Only an upgraded hub can have had an import that kept no record.
+    let default = hub.objects.get(&shown_name(Kind::Namespace, "", "default"));
+    let is_new_hub = default.is_some_and(|it| manifest::annotation(it, PARENT_DEFAULTS_ANNOTATION).is_some());
     request.installation.is_argo_cd()
         && match (theirs, ours) {
-            (Some(_), None) => false,
+            (Some(_), None) if is_new_hub => false,
             (Some(theirs), Some(ours)) if theirs == ours => true,
             _ => steps.iter().any(is_on_hub),
         }
+}
+
+/// Returns whether the recorded imports came from another Argo CD: one with another signing key and other Applications.
+pub(super) fn is_other_installation(plan: &ImportPlan, hub: &HubObjects) -> bool {
+    let steps = || plan.steps.iter().map(|(step, _)| step);
+    let has_other_key = steps().any(|step| {
+        let keys = signing_key(&step.object).zip(hub.objects.get(&step.id).and_then(signing_key));
+        step.kind == Kind::Secret && step.last.is_some() && keys.is_some_and(|(theirs, ours)| theirs != ours)
+    });
+    let mut applications = steps().filter(|step| step.kind == Kind::Application).peekable();
+    has_other_key && applications.peek().is_some() && applications.all(|step| step.last.is_none())
 }
 
 /// Returns the steps for the objects that the input needs and does not contain.

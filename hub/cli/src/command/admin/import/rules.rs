@@ -10,18 +10,22 @@ use serde_json::{Value, json};
 use windlass_decide::{
     access::{ADOPTION_ANNOTATION, GRANT_ANNOTATIONS},
     adoption::ADMINISTRATOR_SPEC,
+    cluster_settings::{self, SETTINGS_ANNOTATION},
     planner::cluster_secrets::OBSERVE_NEW_CLUSTERS_SETTING,
     settings::CASCADE_SETTING,
 };
-use windlass_formats::json;
+use windlass_formats::{
+    glob::{self, Dialect},
+    json,
+};
 use windlass_hub_core::app_of_apps::{
     AUTHOR_ANNOTATION, PARENT_ANNOTATION, PARENT_PROJECT_ANNOTATION, TRUSTED_PROJECTS, imported_settings,
 };
 use windlass_model::{
-    application::is_skipped,
+    application::{self, is_skipped},
     application_status::ApplicationStatus,
     manifest,
-    resource::{ClusterMode, Kind, SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION},
+    resource::{ClusterMode, ClusterSecret, Kind, SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION},
 };
 
 use super::{
@@ -35,6 +39,7 @@ use crate::{
     command::{
         admin::{export::strip, tokens::keep_newer_passwords},
         key_group::keep_membership,
+        migrate::parents::{ParentAccess, Parents},
     },
     view,
 };
@@ -112,6 +117,11 @@ impl ImportStep {
                 );
             }
         }
+        // Argo CD's API returns these settings of a cluster, and Terraform compares them.
+        let is_cluster = origin == Origin::ArgoCd && kind == Kind::Secret && ClusterSecret::read(&object).is_some();
+        if let Some(settings) = is_cluster.then(|| cluster_settings::of_secret(&object)).flatten() {
+            json::set(&mut object, &["metadata", "annotations", SETTINGS_ANNOTATION], json!(settings));
+        }
         // The record must not take a field for imported that the hub does not store.
         for parent in ["", "/metadata", "/spec"].into_iter().filter(|_| origin == Origin::ArgoCd) {
             if let Some(Value::Object(fields)) = object.pointer_mut(parent) {
@@ -138,6 +148,8 @@ pub(super) struct HubRules {
     pub(super) revoked: BTreeSet<String>,
     /// The projects that become trusted.
     pub(super) trusted: BTreeSet<String>,
+    /// The revoked projects that have a parent which needs trust.
+    pub(super) still_revoked: BTreeSet<String>,
     /// The keys that `argocd-cm` gets unless it has them.
     settings: BTreeMap<&'static str, &'static str>,
     /// The ID of the `argocd-cm` that gets `trusted` and `settings`.
@@ -145,6 +157,7 @@ pub(super) struct HubRules {
     control_namespace: String,
     observe: bool,
     overwrite: bool,
+    create: Vec<String>,
 }
 
 /// The result of merging one step into the hub's object.
@@ -159,16 +172,16 @@ pub(super) struct MergedObject {
 impl HubRules {
     pub(super) fn new(
         request: ImportRequest<'_>,
-        hub: &HubObjects,
+        (hub, steps): (&HubObjects, &[ImportStep]),
         record: &ImportRecord,
         is_unrecorded: bool,
         are_parents_cut_over: bool,
     ) -> Self {
-        let ImportRequest { installation, namespace, observe, overwrite } = request;
+        let ImportRequest { installation, namespace, observe, overwrite, create } = request;
         let is_argo_cd = installation.is_argo_cd();
         let revoked =
             hub.control_object(Kind::ConfigMap, SETTINGS_CONFIG_MAP).map(revoked_projects).unwrap_or_default();
-        let (mut trusted, mut settings) = (BTreeSet::new(), BTreeMap::new());
+        let mut settings = BTreeMap::new();
         if let Some(theirs) = installation.find(Kind::ConfigMap, SETTINGS_CONFIG_MAP).filter(|_| is_argo_cd) {
             settings.insert(CASCADE_SETTING, "true");
             settings.extend(imported_settings(theirs).into_iter().filter(|_| !are_parents_cut_over));
@@ -176,23 +189,54 @@ impl HubRules {
         if is_argo_cd && observe {
             settings.insert(OBSERVE_NEW_CLUSTERS_SETTING, "true");
         }
-        if is_argo_cd && !are_parents_cut_over {
-            trusted = &installation.projects_to_trust() - &revoked;
-        }
         settings.retain(|key, _| overwrite || !record.has_addition(key));
-        trusted.retain(|project| overwrite || !record.has_addition(&trust_addition(project)));
         let settings_id = shown_name(Kind::ConfigMap, namespace, SETTINGS_CONFIG_MAP);
         let control_namespace = hub.control_namespace.clone();
-        Self {
+        let mut rules = Self {
             is_argo_cd,
             is_unrecorded,
             revoked,
-            trusted,
+            trusted: BTreeSet::new(),
+            still_revoked: BTreeSet::new(),
             settings,
             settings_id,
             control_namespace,
             observe,
             overwrite,
+            create: create.to_vec(),
+        };
+        if is_argo_cd && !are_parents_cut_over {
+            let needed = rules.projects_to_trust(&Parents::of(installation), hub, steps);
+            rules.still_revoked = &needed & &rules.revoked;
+            rules.trusted = &needed - &rules.revoked;
+            rules.trusted.retain(|project| overwrite || !record.has_addition(&trust_addition(project)));
+        }
+        rules
+    }
+
+    /// Returns the projects of the parents that need trust, unless the parent or the project stays deleted.
+    fn projects_to_trust(&self, parents: &Parents<'_>, hub: &HubObjects, steps: &[ImportStep]) -> BTreeSet<String> {
+        let is_absent = |step: &ImportStep| !hub.objects.contains_key(&step.id) && self.creation(step).is_err();
+        let absent = steps.iter().filter(|step| step.kind == Kind::AppProject && is_absent(step));
+        let absent: BTreeSet<&str> = absent.map(|step| manifest::name(&step.object)).collect();
+        let applications = steps.iter().filter(|step| step.kind == Kind::Application && !is_absent(step));
+        let needing = applications.filter(|step| matches!(parents.access(&step.exported), ParentAccess::NeedsTrust));
+        needing
+            .map(|step| application::project(&step.object))
+            .filter(|it| !absent.contains(it))
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// Decides about an object that the hub lacks. Creating one that was deleted would restore its access and its deployments.
+    fn creation(&self, step: &ImportStep) -> Result<Outcome, SkipReason> {
+        let name = format!("{}/{}", step.kind.info().name, manifest::name(&step.object));
+        let is_requested = self.overwrite || self.create.iter().any(|it| glob::matches(it, &name, Dialect::Text));
+        match &step.last {
+            _ if is_requested || step.origin != Origin::ArgoCd => Ok(Outcome::Created),
+            Some(_) => Err(SkipReason::DeletedOnHub(name)),
+            None if self.is_unrecorded => Err(SkipReason::PossiblyDeleted(name)),
+            None => Ok(Outcome::Created),
         }
     }
 
@@ -217,13 +261,7 @@ impl HubRules {
         if json::at(&step.object, &["metadata", "deletionTimestamp"]).is_some_and(|time| !time.is_null()) {
             return Err(SkipReason::Terminating);
         }
-        let Some(live) = live else {
-            return if step.last.is_some() && !self.overwrite {
-                Err(SkipReason::DeletedOnHub)
-            } else {
-                Ok(Outcome::Created)
-            };
-        };
+        let Some(live) = live else { return self.creation(step) };
         let has_new_history = merged_history(step.history(), ApplicationStatus::of(live).history()).is_some();
         Ok(if has_new_history { Outcome::Updated } else { self.merge(step, Some(live)).outcome })
     }

@@ -8,7 +8,7 @@ use windlass_formats::json;
 use windlass_test_support::{Random, short_or_long};
 
 use super::{
-    plan::{HubObjects, ImportPlan, ImportRequest, SkipReason, plan},
+    plan::{HubObjects, ImportPlan, ImportRequest, SkipReason, is_other_installation, plan},
     record::ImportRecord,
     rules::{Outcome, shown},
 };
@@ -57,12 +57,14 @@ fn objects(entries: &Entries) -> Vec<Value> {
 struct FakeHub {
     hub: HubObjects,
     record: ImportRecord,
+    overwrite: bool,
+    create: Vec<String>,
 }
 
 impl FakeHub {
     fn new(objects: Vec<Value>) -> Self {
         let hub = HubObjects { control_namespace: "argocd".to_owned(), ..HubObjects::default() };
-        let mut fake = Self { hub, record: ImportRecord::default() };
+        let mut fake = Self { hub, record: ImportRecord::default(), overwrite: false, create: Vec::new() };
         fake.store(objects);
         fake
     }
@@ -80,7 +82,13 @@ impl FakeHub {
     fn import(&mut self, objects: Vec<Value>, observe: bool) -> ImportPlan {
         let manifests = objects.into_iter().map(|object| Manifest { object, location: String::new() }).collect();
         let installation = Installation::new(manifests, None);
-        let request = ImportRequest { installation: &installation, namespace: "argocd", observe, overwrite: false };
+        let request = ImportRequest {
+            installation: &installation,
+            namespace: "argocd",
+            observe,
+            overwrite: self.overwrite,
+            create: &self.create,
+        };
         let plan = plan(request, &self.hub, &self.record);
         self.record.start(plan.rules.is_unrecorded);
         for (step, effect) in plan.steps.iter().filter(|(_, effect)| effect.is_ok()) {
@@ -177,7 +185,7 @@ fn missing_objects_are_listed_and_deleted_objects_stay_deleted() {
     fake.import(vec![application("one", "east", "a"), application("two", "east", "a")], false);
     fake.hub.objects.remove("argoproj.io/Application argocd/one");
     let plan = fake.import(vec![application("one", "east", "b")], false);
-    assert_eq!(effect_on(&plan, "/one"), Err(SkipReason::DeletedOnHub));
+    assert_eq!(effect_on(&plan, "/one"), Err(SkipReason::DeletedOnHub("Application/one".to_owned())));
     assert_eq!(plan.missing, ["argoproj.io/Application argocd/two"]);
 }
 
@@ -215,4 +223,61 @@ fn every_form_of_input_observes_its_destinations_and_leaves_cut_over_clusters_al
         let pruned = fake.import(vec![application("other", "west", "a")], true).prunable;
         assert_eq!(Vec::from_iter(pruned.iter().map(|it| it.1["metadata"]["name"].clone())), [json!("west")]);
     }
+}
+
+#[test]
+fn without_a_record_an_object_that_the_hub_lacks_is_created_only_on_request() {
+    let mut fake = FakeHub::new(objects(&Entries::new()));
+    fake.hub.objects.remove(PROJECT);
+    // An earlier import of other objects shows nothing about the project.
+    fake.import(objects(&Entries::new()).split_off(1), false);
+    for (pattern, is_created) in [("Application/*", false), ("AppProject/sh*", true)] {
+        fake.create = vec![pattern.to_owned()];
+        fake.import(objects(&Entries::new()), false);
+        assert_eq!(fake.hub.objects.contains_key(PROJECT), is_created, "{pattern}");
+    }
+}
+
+#[test]
+fn overwriting_discards_the_changes_on_the_hub_but_not_its_annotations() {
+    for seed in 0..short_or_long(10, 300) {
+        let mut random = Random::new(seed);
+        let [on_hub, input] = [(); 2].map(|()| toggled(&Entries::new(), &mut random, 50));
+        let mut fake = FakeHub::new(Vec::new());
+        fake.import(objects(&input), false);
+        fake.store(objects(&on_hub));
+        fake.overwrite = true;
+        fake.import(objects(&input), false);
+        let expected: Entries = on_hub.into_iter().filter(|(place, _)| *place == 2).chain(input).collect();
+        assert_eq!(fake.entries(&all_entries()), expected, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_removed_policy_line_is_named_and_another_installation_is_recognized() {
+    let installation = |key: &str, name: &str| {
+        let mut all = objects(&Entries::from([(3, name.to_owned())]));
+        all[3]["data"]["server.secretkey"] = json!(key);
+        [all, vec![application(name, "east", "a")]].concat()
+    };
+    let mut fake = FakeHub::new(Vec::new());
+    fake.import(installation("a2V5", "eu"), false);
+    for (key, name, is_other) in [("b3RoZXI=", "us", true), ("b3RoZXI=", "eu", false), ("a2V5", "us", false)] {
+        let plan = fake.clone().import(installation(key, name), false);
+        assert_eq!(is_other_installation(&plan, &fake.hub), is_other, "{key} {name}");
+        let notes =
+            plan.steps.iter().flat_map(|(step, _)| plan.rules.merge(step, fake.hub.objects.get(&step.id)).notes);
+        assert_eq!(notes.filter(|note| note.field.contains("g, eu")).count(), usize::from(name == "us"));
+    }
+}
+
+#[test]
+fn an_import_of_application_sets_observes_the_local_cluster_and_prunes_no_policy() {
+    let mut policy = object("RolloutPolicy", "careful", "spec", json!({}));
+    policy["apiVersion"] = json!("windlass.io/v1alpha1");
+    let template = json!({"spec": {"destination": {"server": "{{server}}"}}});
+    let set = object("ApplicationSet", "all", "spec", json!({"template": template}));
+    let plan = FakeHub::new(vec![policy]).import(vec![set], true);
+    assert_eq!(Vec::from_iter(&plan.observed), ["in-cluster"]);
+    assert!(plan.prunable.is_empty());
 }
