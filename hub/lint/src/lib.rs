@@ -14,6 +14,7 @@
 //! The crate does no I/O. It reads files through [`Tree`], receives the time as a [`Moment`], and stays within
 //! [`Limits`].
 
+mod built;
 mod edit;
 mod finding;
 mod fix;

@@ -72,7 +72,7 @@ pub(crate) fn check(
     sync::check(repository, fleet, findings);
     settings::check(repository, fleet, findings);
     sets::check(repository, fleet, findings);
-    project::check(repository, fleet, findings);
+    project::check(repository, fleet, limits, findings);
     kustomize::check(repository, fleet, limits, notes, findings);
     workloads::check(repository, fleet, findings);
     ignore::check(repository, fleet, findings);

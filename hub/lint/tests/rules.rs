@@ -341,3 +341,49 @@ fn a_root_that_contains_itself_needs_trust() {
     assert_eq!(found(&[("apps/root.yaml", root)]), 1);
     assert_eq!(found(&[("apps/root.yaml", root), ("settings.yaml", trust)]), 0);
 }
+
+#[test]
+fn projects_and_applications_are_checked_as_they_are_built() {
+    let object = |kind: &str, name: &str, spec: &str| {
+        format!("{{apiVersion: argoproj.io/v1alpha1, kind: {kind}, metadata: {{name: {name}}}, spec: {spec}}}\n---\n")
+    };
+    let project = |namespace: &str| {
+        object(
+            "AppProject",
+            "team",
+            &format!("{{sourceRepos: ['*'], destinations: [{{name: '*', namespace: {namespace}}}]}}"),
+        )
+    };
+    let application = |name: &str, path: &str, namespace: &str| {
+        let destination = format!("{{name: in-cluster, namespace: {namespace}}}");
+        object(
+            "Application",
+            name,
+            &format!("{{project: team, source: {{repoURL: r, path: {path}}}, destination: {destination}}}"),
+        )
+    };
+    let both = |permitted: &str, used: &str| project(permitted) + &application("web", "absent", used);
+    let overlay = |kind: &str, path: &str| {
+        format!(
+            "resources: [../base]\npatches: [{{target: {{kind: {kind}}}, patch: '[{{op: replace, path: {path}, value: prod}}]'}}]"
+        )
+    };
+    let base =
+        |text: String| vec![("base/all.yaml", text), ("base/kustomization.yaml", "resources: [all.yaml]".to_owned())];
+    let chart = |text: String| {
+        let root = project("argocd") + &application("root", "apps", "argocd");
+        let chart = "{apiVersion: v2, name: apps, version: 1.0.0}".to_owned();
+        vec![("root.yaml", root), ("apps/Chart.yaml", chart), ("apps/templates/all.yaml", text)]
+    };
+    let patch = vec![("prod/kustomization.yaml", overlay("Application", "/spec/destination/namespace"))];
+    for (files, count) in [
+        (vec![("dev/all.yaml", both("dev", "dev")), ("prod/all.yaml", both("prod", "prod"))], 0),
+        ([base(both("dev", "dev")), patch.clone()].concat(), 1),
+        ([base(both("prod", "dev")), patch].concat(), 0),
+        (chart(application("web", "absent", "other")), 1),
+        (chart(application("web", "absent", "argocd")), 0),
+    ] {
+        let files: Files = files.into_iter().map(|(name, text)| (name.to_owned(), text)).collect();
+        assert_eq!(findings_for(&files, "project/destination").len(), count, "{files:?}");
+    }
+}

@@ -1,6 +1,6 @@
 //! Rules for Applications that their AppProject denies, and for project settings that have no effect.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use windlass_decide::{
@@ -9,15 +9,19 @@ use windlass_decide::{
 };
 use windlass_formats::json;
 use windlass_model::{
+    ids::NamespacedName,
     manifest::{self, Scope},
     permitted::{NotPermitted, Permitted},
+    resource::{ApplicationSpec, parse},
 };
 
 use crate::{
+    Limits,
+    built::{self, BuiltObject, ProjectVersions},
     edit,
     finding::{Finding, Findings, Rule, Severity},
     fleet::{Application, Fleet, Project},
-    repository::{Repository, YamlEntry},
+    repository::{Repository, YamlEntry, parent},
 };
 
 static UNKNOWN: Rule = Rule::new(
@@ -64,10 +68,18 @@ static NO_EFFECT: Rule = Rule::new(
 pub(super) static RULES: &[&Rule] =
     &[&UNKNOWN, &SOURCE, &DESTINATION, &KIND, &ROLE_POLICY, &REDUNDANT_POLICY, &NO_EFFECT];
 
-pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &mut Findings) {
+pub(super) fn check<'r>(repository: &'r Repository<'_>, fleet: &Fleet<'r>, limits: &Limits, findings: &mut Findings) {
+    let built = built::objects(repository, fleet, limits);
+    let mut versions = ProjectVersions::new(repository, fleet, &built);
+    let replaced = built_applications(fleet, &built, &mut versions, findings);
     for application in &fleet.applications {
         let document = application.document;
-        let mut result = fleet.admission.check_assuming_cluster(&application.name, &application.spec);
+        let nearest = versions.nearest(fleet, application.spec.project_name(), parent(&document.file.path));
+        let admission = nearest.unwrap_or(&fleet.admission);
+        let mut result = admission.check_assuming_cluster(&application.name, &application.spec);
+        if replaced.contains(application.name.name.as_str()) && repository.kustomize.is_included(&document.file.path) {
+            result.denials.clear();
+        }
         // A patch may add the missing destination or the missing fields of the source.
         if application.spec.sources.len() < 2
             && repository.kustomize.is_partial(&document.file.path, document.text(&["kind"]))
@@ -97,6 +109,54 @@ pub(super) fn check(repository: &Repository<'_>, fleet: &Fleet<'_>, findings: &m
     }
 }
 
+/// Reports the denied Applications that no file has as they are built. Returns the names of those that are never built unchanged.
+fn built_applications<'b>(
+    fleet: &Fleet<'_>,
+    built: &'b [BuiltObject<'_>],
+    versions: &mut ProjectVersions<'_>,
+    findings: &mut Findings,
+) -> BTreeSet<&'b str> {
+    let mut written: BTreeMap<&NamespacedName, Vec<&Value>> = BTreeMap::new();
+    for application in fleet.applications.iter().filter(|it| !it.generated) {
+        written.entry(&application.name).or_default().extend(application.document.value.get("spec"));
+    }
+    let (mut changed, mut unchanged) = (BTreeSet::new(), BTreeSet::new());
+    for BuiltObject { document, directory, value } in
+        built.iter().filter(|it| manifest::kind(&it.value) == "Application")
+    {
+        let (namespace, given) = (manifest::namespace(value), value.get("spec").unwrap_or(&Value::Null));
+        let name = NamespacedName::new(
+            if namespace.is_empty() { fleet.control_namespace } else { namespace },
+            manifest::name(value),
+        );
+        if written.get(&name).is_some_and(|specs| specs.contains(&given)) {
+            unchanged.insert(manifest::name(value));
+            continue;
+        }
+        let Ok(spec) = parse::<ApplicationSpec>("spec", given).map(|parsed| parsed.value) else { continue };
+        changed.insert(manifest::name(value));
+        let nearest = versions.nearest(fleet, spec.project_name(), directory);
+        // If the repository defines no projects, they are managed elsewhere.
+        let Some(admission) = nearest.or((!fleet.projects.is_empty()).then_some(&fleet.admission)) else { continue };
+        for denial in admission.check_assuming_cluster(&name, &spec).denials {
+            let message = format!("Application '{}', as {directory} builds it: {}", name.name, denial.message);
+            findings.push(Finding::new(rule_of(denial.rule), document.file, document.at(&[]).place(), message));
+        }
+    }
+    &changed - &unchanged
+}
+
+fn rule_of(rule: ProjectRule) -> &'static Rule {
+    match rule {
+        ProjectRule::Project => &UNKNOWN,
+        ProjectRule::Source | ProjectRule::SourceRepo => &SOURCE,
+        ProjectRule::SourceNamespace
+        | ProjectRule::EnabledNamespace
+        | ProjectRule::Cluster
+        | ProjectRule::Destination => &DESTINATION,
+    }
+}
+
 /// Reports each reason why the hub does not deploy the Application.
 fn denials(application: &Application<'_>, denials: &[Denial], project: Option<&Project<'_>>, findings: &mut Findings) {
     for denial in denials {
@@ -110,14 +170,15 @@ fn denials(application: &Application<'_>, denials: &[Denial], project: Option<&P
             meant.map_or_else(|| (vec!["source".to_owned()], ""), |(_, (field, source))| (field, &source.repo_url));
         let source: Vec<&str> =
             std::iter::once("spec").chain(written.iter().map(String::as_str)).chain(["repoURL"]).collect();
-        let (rule, field): (&'static Rule, &[&str]) = match denial.rule {
-            ProjectRule::Project => (&UNKNOWN, &["spec", "project"]),
-            ProjectRule::SourceNamespace | ProjectRule::EnabledNamespace => (&DESTINATION, &["metadata", "namespace"]),
-            ProjectRule::Source | ProjectRule::SourceRepo => (&SOURCE, &source),
-            ProjectRule::Cluster | ProjectRule::Destination => (&DESTINATION, &["spec", "destination"]),
+        let field: &[&str] = match denial.rule {
+            ProjectRule::Project => &["spec", "project"],
+            ProjectRule::SourceNamespace | ProjectRule::EnabledNamespace => &["metadata", "namespace"],
+            ProjectRule::Source | ProjectRule::SourceRepo => &source,
+            ProjectRule::Cluster | ProjectRule::Destination => &["spec", "destination"],
         };
         let message = format!("{}: {}", application.title(), denial.message);
-        let finding = Finding::new(rule, application.document.file, application.at(field).place(), message);
+        let finding =
+            Finding::new(rule_of(denial.rule), application.document.file, application.at(field).place(), message);
         let whole = &application.spec.destination;
         let (key, cluster) = if whole.server.is_empty() { ("name", &whole.name) } else { ("server", &whole.server) };
         let entry = match denial.rule {

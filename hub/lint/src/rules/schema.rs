@@ -7,12 +7,11 @@ use windlass_decide::{
 };
 use windlass_hub_core::{ObjectKey, gating::Policy};
 use windlass_model::{manifest, resource::Kind, schema::prune::suggest_field};
-use windlass_render::{KustomizeFlags, kustomize_build};
 
 use crate::{
-    Limits,
+    Limits, built,
     finding::{Finding, Findings, Rule, Severity},
-    repository::{Document, Repository, is_kustomization, parent},
+    repository::{Document, Repository},
 };
 
 static UNKNOWN_FIELD: Rule = Rule::new(
@@ -52,12 +51,9 @@ pub(super) fn check(repository: &Repository<'_>, limits: &Limits, findings: &mut
 
 /// Validates the objects that the outermost kustomizations build, in place of their patches and bases.
 fn built_objects(repository: &Repository<'_>, limits: &Limits, findings: &mut Findings) {
-    let is_outermost = |path: &str| is_kustomization(path) && !repository.kustomize.is_included(parent(path));
-    let (flags, render_limits) = (KustomizeFlags::default(), windlass_render::Limits::default());
-    for document in repository.documents().filter(|document| is_outermost(&document.file.path)).take(limits.probes) {
-        let built = kustomize_build(repository.tree, parent(&document.file.path), &flags, &render_limits);
-        for object in built.map(|built| built.manifests).unwrap_or_default() {
-            let Some(kind) = kind_of(&object).filter(|kind| !kind.info().group.is_empty()) else { continue };
+    for (document, objects) in built::kustomizations(repository, limits) {
+        for object in objects {
+            let Some(kind) = kind_of(&object) else { continue };
             let name = manifest::name(&object);
             let key = ObjectKey::new(kind, manifest::namespace(&object), name);
             for error in validate(&key, Scope::Main, &object).err().unwrap_or_default() {
