@@ -365,7 +365,7 @@ fn projects_and_applications_are_checked_as_they_are_built() {
     let both = |permitted: &str, used: &str| project(permitted) + &application("web", "absent", used);
     let overlay = |kind: &str, path: &str| {
         format!(
-            "resources: [../base]\npatches: [{{target: {{kind: {kind}}}, patch: '[{{op: replace, path: {path}, value: prod}}]'}}]"
+            "resources: [../base]\npatches: [{{target: {{kind: {kind}}}, patch: '- {{op: replace, path: {path}, value: prod}}'}}]"
         )
     };
     let base =

@@ -1,10 +1,29 @@
-//! Replays what other tools do around Argo CD: a promotion by Kargo, and the scripts of the reference repository.
+//! Tests the tools around Argo CD: a promotion by Kargo, and the scripts of the reference repository.
+
+use std::{
+    path::{Path, PathBuf},
+    process::Stdio,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use windlass_tests::{Workdir, scenario, skip};
+use tokio::{process::Command, time::timeout};
+use windlass_tests::{Tools, WAIT_DEADLINE, Workdir, scenario, skip};
 
 use crate::fleet::{Fleet, same};
+
+/// A Deployment that soon becomes Degraded, because no node can run its Pods.
+const UNSCHEDULABLE: &str = r"
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  progressDeadlineSeconds: 2
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec: {nodeName: absent, containers: [{name: web, image: 'shop/web:2'}]}
+";
 
 fn version(number: u8) -> String {
     format!("{{apiVersion: v1, kind: ConfigMap, metadata: {{name: version}}, data: {{number: '{number}'}}}}")
@@ -56,15 +75,50 @@ fn a_kargo_promotion_syncs_its_revision() -> Result<()> {
     })
 }
 
-/// Runs the `argocd` commands of the rollback script and of the backup script on the reference repository's Application,
-/// which has no project. Its source is replaced by one that becomes healthy without controllers.
+/// A shell whose `PATH` has the real `argocd` and `kubectl`.
+struct Shell {
+    home: Workdir,
+    kubeconfig: PathBuf,
+}
+
+impl Shell {
+    fn new(argocd: &Path, kubeconfig: &Path) -> Result<Self> {
+        let home = Workdir::new("argocd-scripts")?;
+        for (name, program) in [("argocd", argocd.to_owned()), ("kubectl", Tools::locate()?.path("kubectl")?)] {
+            std::os::unix::fs::symlink(program, home.join(name))?;
+        }
+        Ok(Self { home, kubeconfig: kubeconfig.to_owned() })
+    }
+
+    /// Runs a script with one argument, and fails unless it exits with `code`. Returns its output.
+    async fn expect(&self, script: &str, argument: &str, code: i32) -> Result<String> {
+        let (mut command, home) = (Command::new("bash"), self.home.path());
+        command.args(["-c", script, "script", argument]).current_dir(home).env_clear().env("HOME", home);
+        command
+            .env("PATH", format!("{}:{}", home.display(), std::env::var("PATH")?))
+            .env("KUBECONFIG", &self.kubeconfig);
+        let output = timeout(WAIT_DEADLINE, command.stdin(Stdio::null()).kill_on_drop(true).output()).await??;
+        let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        ensure!(output.status.code() == Some(code), "the script ended with {}, not {code}: {printed}", output.status);
+        Ok(printed)
+    }
+}
+
+/// Runs the rollback script and the backup script on the reference repository's Application, which has no project. That repository
+/// has only the requirements of its scripts, which these two follow, without Slack and S3. The Application's source is replaced by
+/// one that needs no controllers.
 #[test]
 fn the_reference_scripts_work_with_the_argocd_cli() -> Result<()> {
+    const ROLLBACK: &str = include_str!("rollback.sh");
     let Some(argocd) = skip::peer("WINDLASS_ARGOCD") else { return Ok(()) };
     let Some(folder) = skip::shared("showcase/applications") else { return Ok(()) };
+    if std::process::Command::new("jq").arg("--version").output().is_err() {
+        skip::without_peer("jq is not installed");
+        return Ok(());
+    }
     scenario(async {
         let fleet = Box::pin(Fleet::start(["east"])).await?;
-        let (repository, home) = (fleet.repository("shop")?, Workdir::new("argocd-scripts")?);
+        let (repository, shell) = (fleet.repository("shop")?, Shell::new(&argocd, &fleet.hub.kubeconfig)?);
         let file = std::fs::read_dir(&folder)?.next().context("the reference repository has no Application")??;
         let mut application = windlass_formats::yaml::value(&std::fs::read_to_string(file.path())?)?;
         let name = application["metadata"]["name"].as_str().context("the Application has no name")?.to_owned();
@@ -72,43 +126,40 @@ fn the_reference_scripts_work_with_the_argocd_cli() -> Result<()> {
         for field in ["source", "destination"] {
             application["spec"][field] = own["spec"][field].clone();
         }
-        let mut commits = Vec::new();
-        for number in 1..=2 {
-            repository.write("web/version.yaml", &version(number))?;
-            let commit = repository.commit_and_push("next")?;
-            application["metadata"]["annotations"] = json!({"argocd.argoproj.io/refresh": "normal"});
-            fleet.hub.apply(&application).await?;
-            fleet.hub.settled(&name, &commit).await?;
-            commits.push(commit);
-        }
-        let run = async |line: String| {
-            let (code, printed) = super::run(&argocd, home.path(), &line, &[]).await?;
-            ensure!(
-                code == "0",
-                "argocd {} exits with {code}: {printed}",
-                line.split(" --").next().unwrap_or_default()
-            );
-            anyhow::Ok(printed)
-        };
         let (server, password) = super::credentials(&fleet)?;
-        run(format!("login {server} --insecure --username admin --password {password}")).await?;
+        shell
+            .expect(&format!("argocd login {server} --insecure --username admin --password \"$1\""), &password, 0)
+            .await?;
 
-        let shown: Value = serde_json::from_str(&run(format!("app get {name} -o json")).await?)?;
-        same(&shown, "/status/sync/status", "Synced")?;
-        same(&shown, "/status/health/status", "Healthy")?;
-        same(&shown, "/status/sync/revision", commits[1].as_str())?;
-        let history = shown["status"]["history"].as_array().context("the Application has no history")?;
-        let previous = history.iter().rev().nth(1).context("the history has no earlier entry")?;
-        ensure!(previous["revision"] == commits[0] && previous["deployedAt"].is_string(), "{previous}");
-        run(format!("app set {name} --sync-policy none")).await?;
-        run(format!("app rollback {name} {} --prune --timeout 60", previous["id"])).await?;
-        ensure!(run(format!("app manifests {name} --source live")).await?.contains("number: \"1\""));
+        repository.write("web/version.yaml", &version(1))?;
+        let good = repository.commit_and_push("good")?;
+        fleet.hub.apply(&application).await?;
+        fleet.hub.settled(&name, &good).await?;
+        shell.expect(ROLLBACK, &name, 0).await?;
 
-        let listed: Value = serde_json::from_str(&run("app list -o json".to_owned()).await?)?;
-        same(&listed, "/0/metadata/name", name.as_str())?;
-        let qualified = run("app list -o name".to_owned()).await?;
-        ensure!(run(format!("app get {} -o yaml", qualified.trim())).await?.contains("project: default"));
-        ensure!(run(format!("app manifests {}", qualified.trim())).await?.contains("kind: ConfigMap"));
-        fleet.hub.kubectl.run(&["get", "appprojects,configmaps,secrets", "-n", "argocd", "-o", "yaml"]).await.map(drop)
+        repository.write("web/version.yaml", &version(2))?;
+        repository.write("web/deployment.yaml", UNSCHEDULABLE)?;
+        repository.commit_and_push("bad")?;
+        fleet.hub.patch(&name, &json!({"metadata": {"annotations": {"argocd.argoproj.io/refresh": "normal"}}})).await?;
+        let (site, namespace) =
+            (fleet.first()?, own["spec"]["destination"]["namespace"].as_str().context("no namespace")?);
+        let has_failed = |it: &Value| {
+            ensure!(it["status"]["history"].as_array().is_some_and(|all| all.len() > 1), "the sync is not recorded");
+            same(it, "/status/health/status", "Degraded")
+        };
+        fleet.hub.until(&name, has_failed).await?;
+        shell.expect(ROLLBACK, &name, 1).await?;
+        site.look.until("configmaps", namespace, "version", |map| same(map, "/data/number", "1")).await?;
+
+        for map in ["argocd-cm", "argocd-rbac-cm", "argocd-notifications-cm"] {
+            let metadata = json!({"name": map, "namespace": "argocd"});
+            fleet.hub.apply(&json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})).await?;
+        }
+        shell.expect(include_str!("backup.sh"), "backup", 0).await?;
+        let archived = shell.expect("tar -xzOf \"$1\"", "backup.tar.gz", 0).await?;
+        for expected in ["project: default", "name: version", "kind: AppProject", "name: argocd-rbac-cm"] {
+            ensure!(archived.contains(expected), "the backup lacks {expected}");
+        }
+        Ok(())
     })
 }
