@@ -205,3 +205,24 @@ proptest! {
         if contradicts { prop_assert!(hub || !agent) } else { prop_assert_eq!(hub, agent) }
     }
 }
+
+#[test]
+fn an_allowed_kind_for_some_names_permits_nothing_and_is_reported() {
+    for (name, is_permitted) in [("team-*", false), ("*", true), ("", true)] {
+        let spec = json!({"clusterResourceWhitelist": [{"group": "", "kind": "Namespace", "name": name}]});
+        let rules = permitted("p", &project(spec.clone()), &to("https://a", "a"));
+        assert_eq!(rules.permits_kind("", "Namespace", manifest::Scope::Cluster), is_permitted, "{name}");
+        let kind = Some(windlass_model::resource::Kind::AppProject);
+        assert_eq!(windlass_decide::settings::check(kind, &json!({"spec": spec})).is_empty(), is_permitted, "{name}");
+    }
+}
+
+#[test]
+fn a_custom_kind_is_denied_before_the_sync_only_if_no_scope_permits_it() {
+    let rules = project(json!({"destinations": [{"name": "a", "namespace": "own"}]}));
+    let rules = permitted("p", &rules, &to("https://a", "a"));
+    for (namespace, is_denied) in [("own", false), ("kube-system", true)] {
+        let denial = windlass_decide::planner::resource_denial(&rules, "own", ["example.com", "Widget", namespace]);
+        assert_eq!(denial.is_some(), is_denied, "{namespace}");
+    }
+}

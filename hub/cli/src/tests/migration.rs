@@ -85,6 +85,19 @@ async fn a_project_is_trusted_only_for_a_write_that_the_hub_denies_and_argo_cd_p
 }
 
 #[tokio::test]
+async fn two_clusters_that_would_get_one_name_are_unsupported() {
+    let secret = |index: u8, name: &str| {
+        let metadata = json!({"name": format!("s{index}"), "labels": {"argocd.argoproj.io/secret-type": "cluster"}});
+        let data = json!({"name": name, "server": format!("https://s{index}")});
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data})
+    };
+    for (second, code) in [("shop-eu", 1), ("shop-us", 0)] {
+        let ended = check(&format!("{}\n---\n{}", secret(1, "shop.eu"), secret(2, second))).await;
+        assert_eq!((ended.code, ended.stdout.contains("the Secret s1")), (code, code == 1), "{ended:?}");
+    }
+}
+
+#[tokio::test]
 async fn damaged_objects_are_reported() {
     let object = |version: &str, kind: &str, name: &str, data: Value| {
         let field = if kind == "AppProject" { "spec" } else { "data" };

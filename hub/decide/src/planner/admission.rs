@@ -256,7 +256,8 @@ impl Admission {
 
 /// Returns the reason why a resource is not permitted. `destination` is the namespace of a resource that has none.
 ///
-/// Only the cluster knows whether a custom kind is cluster-scoped, so the agent checks those.
+/// Only the cluster knows whether a custom kind is cluster-scoped, so such a resource is denied here only if it would be in
+/// both scopes.
 #[must_use]
 pub fn resource_denial(
     permitted: &Permitted,
@@ -264,7 +265,11 @@ pub fn resource_denial(
     [group, kind, namespace]: [&str; 3],
 ) -> Option<NotPermitted> {
     let namespace = if namespace.is_empty() { destination } else { namespace };
-    permitted.check(group, kind, manifest::scope(group, kind)?, namespace).err()
+    let denial = |scope| permitted.check(group, kind, scope, namespace).err();
+    match manifest::scope(group, kind) {
+        Some(scope) => denial(scope),
+        None => denial(manifest::Scope::Cluster).and(denial(manifest::Scope::Namespaced)),
+    }
 }
 
 fn oversized_ignore_rules(spec: &ApplicationSpec) -> Option<Denial> {

@@ -1,10 +1,31 @@
 //! `argoproj.io/v1alpha1` AppProject.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 use windlass_formats::json::Json;
 
 use super::Destination;
 use crate::permitted::KindPattern;
+
+/// Returns whether the `name` of an entry in a list of cluster-scoped kinds limits that entry to some resources.
+#[must_use]
+pub fn limits_names(name: &Value) -> bool {
+    name.as_str().is_some_and(|name| !["", "*"].contains(&name))
+}
+
+/// Reads allowed kinds. Permissions apply to whole kinds, so an entry for some names would allow all of them.
+fn without_named_entries<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<KindPattern>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(expecting = "struct KindPattern")]
+    struct Entry {
+        group: String,
+        kind: String,
+        #[serde(default)]
+        name: Value,
+    }
+    let entries = Vec::<Entry>::deserialize(deserializer)?.into_iter().filter(|entry| !limits_names(&entry.name));
+    Ok(entries.map(|Entry { group, kind, .. }| KindPattern { group, kind }).collect())
+}
 
 /// `spec` of an AppProject.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,8 +38,8 @@ pub struct AppProjectSpec {
     pub source_repos: Vec<String>,
     /// Glob patterns for the permitted destinations. A leading `!` denies.
     pub destinations: Vec<Destination>,
-    /// Cluster-scoped kinds that are allowed; none when empty.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    /// Cluster-scoped kinds that are allowed; none when empty. An entry that is limited to some names is left out.
+    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "without_named_entries")]
     pub cluster_resource_whitelist: Vec<KindPattern>,
     /// Cluster-scoped kinds that are denied.
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -107,6 +107,9 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
     if installation.manifests.is_empty() {
         return Err(Failure::new("the file contains no objects to import").into());
     }
+    if let Some((secret, problem)) = installation.colliding_clusters().first_key_value() {
+        return Err(Failure::new(format!("cannot import the Secret {secret}: {problem}")).into());
+    }
     let hub = read_hub(&client).await?;
     let mut record = ImportRecord::read(|name| hub.control_object(Kind::Secret, name))?;
     if options.observe || record.exists() {

@@ -85,7 +85,7 @@ fn action(message: impl Into<String>) -> Finding {
 
 /// Returns a report for each object, for the tokens, and for Argo CD's own cluster if it is used without a Secret.
 pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
-    let parents = Parents::of(installation);
+    let (parents, colliding) = (Parents::of(installation), installation.colliding_clusters());
     let listed = installation.objects().filter(|object| manifest::kind(object) == "ImageUpdater");
     let updaters: Vec<&Value> = listed.chain(&installation.image_updaters).collect();
     let mut counts: BTreeMap<[String; 3], usize> = BTreeMap::new();
@@ -98,6 +98,8 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
             _ => view::qualified(object),
         };
         let mut findings = of_object(installation, &parents, object);
+        let collision = colliding.get(name.as_str()).filter(|_| kind_of(object) == Some(Kind::Secret));
+        findings.extend(collision.map(|message| finding(Support::Unsupported, message.as_str())));
         let is_updated = match kind_of(object) {
             Some(Kind::Application) => image_updater::is_updated(object, &updaters),
             _ => {

@@ -1,13 +1,16 @@
 //! The objects of an Argo CD installation, from an export or from its cluster, and the facts that follow from them.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
 };
 
 use anyhow::Result;
 use serde_json::Value;
-use windlass_decide::{planner::Admission, settings::kind_of};
+use windlass_decide::{
+    planner::{Admission, cluster_secrets::object_name},
+    settings::kind_of,
+};
 use windlass_formats::{json, yaml::Limits};
 use windlass_model::{
     application, manifest,
@@ -190,6 +193,28 @@ impl Installation {
     pub(crate) fn clusters(&self) -> Vec<ClusterSecret> {
         let own = self.of_kind(Kind::Secret).filter(|secret| self.is_own(manifest::namespace(secret)));
         own.filter_map(ClusterSecret::read).collect()
+    }
+
+    /// Returns a message for each cluster Secret whose Cluster would have the name of another cluster's, by the Secret's name.
+    /// Applications for one of them could reach the other.
+    pub(crate) fn colliding_clusters(&self) -> BTreeMap<&str, String> {
+        let (mut first, mut found) = (BTreeMap::new(), BTreeMap::new());
+        // A hub's export has its Clusters.
+        if self.of_kind(Kind::Cluster).next().is_some() {
+            return found;
+        }
+        for secret in self.of_kind(Kind::Secret).filter(|secret| self.is_own(manifest::namespace(secret))) {
+            let Some(cluster) = ClusterSecret::read(secret) else { continue };
+            let (name, server) = (object_name(&cluster), cluster.server.trim_end_matches('/').to_owned());
+            let (other, known) = first.entry(name.clone()).or_insert_with(|| (manifest::name(secret), server.clone()));
+            if *known != server {
+                let message = format!(
+                    "its Cluster would get the name {name}, like that of the Secret {other}: rename one of the clusters in Argo CD"
+                );
+                found.insert(manifest::name(secret), message);
+            }
+        }
+        found
     }
 
     /// Returns whether an Application deploys to Argo CD's own cluster, and no cluster Secret describes that cluster.
