@@ -53,7 +53,7 @@ pub(crate) fn is_called_as_argocd() -> bool {
 pub(crate) fn apply_default_flags(global: &mut Global, text: &str) -> Result<()> {
     let words = shlex::split(text).ok_or_else(|| Failure::usage("ARGOCD_OPTS has an unclosed quote"))?;
     let words = std::iter::once("argocd".to_owned()).chain(words).map(OsString::from);
-    let words = switches::normalize_boolean_flags(DefaultFlags::command(), words);
+    let words = switches::normalize_boolean_flags(DefaultFlags::command, words);
     let parsed = DefaultFlags::try_parse_from(&words).map_err(|error| {
         let advice = explain(&error, &DefaultFlags::command(), &words);
         let advice = advice.as_deref().unwrap_or("only global flags are allowed, such as --server and --insecure");

@@ -50,7 +50,7 @@ fn main() -> ExitCode {
         return code;
     }
     windlass_transport::install_crypto_provider();
-    let words = switches::normalize_boolean_flags(args::command(), std::env::args_os());
+    let words = switches::normalize_boolean_flags(args::command, std::env::args_os());
     let given = match args::command().try_get_matches_from(&words) {
         Ok(given) => given,
         Err(error) => match argocd::explain(&error, &args::command(), &words) {

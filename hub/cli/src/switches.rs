@@ -6,8 +6,16 @@ use std::ffi::OsString;
 use clap::{ArgAction, Command};
 
 /// Rewrites the arguments for clap: for boolean flags, `--flag=true` becomes `--flag`, and `--flag=false` is removed.
-pub(crate) fn normalize_boolean_flags(command: Command, arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
-    let mut command = command;
+pub(crate) fn normalize_boolean_flags(
+    command: impl FnOnce() -> Command,
+    arguments: impl Iterator<Item = OsString>,
+) -> Vec<OsString> {
+    let arguments: Vec<OsString> = arguments.collect();
+    // Building every subcommand takes a large part of the CLI's start, and few calls need it.
+    if !arguments.iter().filter_map(|it| it.to_str()).any(|it| it.ends_with("=true") || it.ends_with("=false")) {
+        return arguments;
+    }
+    let mut command = command();
     command.build();
     let mut at = &command;
     let mut plain: Vec<OsString> = Vec::new();
@@ -47,7 +55,7 @@ mod tests {
 
     fn check(line: &str, expected: &str) {
         let given = line.split(' ').map(OsString::from);
-        let found: Vec<String> = normalize_boolean_flags(Arguments::command(), given)
+        let found: Vec<String> = normalize_boolean_flags(Arguments::command, given)
             .into_iter()
             .map(|it| it.into_string().unwrap())
             .collect();

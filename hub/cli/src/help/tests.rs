@@ -46,7 +46,7 @@ fn windlass_call(line: &str) -> Vec<String> {
 
 /// Parses arguments as `main` does, and returns the path of the command that they invoke.
 fn invoked_command(parser: &Command, words: Vec<String>) -> Result<String, String> {
-    let words = switches::normalize_boolean_flags(parser.clone(), words.into_iter().map(OsString::from));
+    let words = switches::normalize_boolean_flags(|| parser.clone(), words.into_iter().map(OsString::from));
     let matches = parser.clone().try_get_matches_from(words).map_err(|error| error.to_string())?;
     Arguments::from_arg_matches(&matches).map_err(|error| error.to_string())?;
     if args::is_namespace_flag_misused(&matches) {
