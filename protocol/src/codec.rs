@@ -126,6 +126,14 @@ pub fn to_bytes<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Vec<u8
     Ok(bytes)
 }
 
+/// Returns the same result as [`to_bytes`] without computing the size first, which takes as long as encoding. Use it for a
+/// value whose size is bounded already, and whose bytes are soon dropped: they have spare capacity.
+pub fn to_temporary_bytes<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Vec<u8>, CodecError> {
+    let mut bytes = Vec::new();
+    encoding().serialize_into(&mut bytes, value).map_err(|error| unencodable::<T>(&error))?;
+    if bytes.len() > limit { Err(too_long(bytes.len(), limit)) } else { Ok(bytes) }
+}
+
 /// Decodes a record written by [`to_bytes`]. More than `limit` bytes, or bytes left over, are an error.
 pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, CodecError> {
     if bytes.len() > limit {
@@ -306,17 +314,13 @@ fn encode_behind<T: Serialize + ?Sized>(
     value: &T,
     limit: usize,
 ) -> Result<(), CodecError> {
-    let unencodable = |error: bincode::Error| CodecError::Unencodable {
-        type_name: std::any::type_name::<T>(),
-        reason: error.to_string(),
-    };
     // Compute the size first, so that an oversized value allocates nothing and the error can report its size.
-    let length = encoding().serialized_size(value).map_err(unencodable)?;
+    let length = encoding().serialized_size(value).map_err(|error| unencodable::<T>(&error))?;
     let size =
         usize::try_from(length).ok().filter(|size| *size <= limit).ok_or(CodecError::TooLong { length, limit })?;
     out.reserve_exact(gap.saturating_add(size));
     out.resize(gap, 0);
-    encoding().serialize_into(out, value).map_err(unencodable)
+    encoding().serialize_into(out, value).map_err(|error| unencodable::<T>(&error))
 }
 
 /// Writes the header into the first [`HEADER_LEN`] bytes of `frame`, which already contains the payload after them.
@@ -337,6 +341,10 @@ fn fill_header(mut frame: Vec<u8>, limit: usize) -> Result<Vec<u8>, CodecError> 
 
 fn encoding() -> impl Options {
     bincode::DefaultOptions::new().with_varint_encoding().with_little_endian().reject_trailing_bytes()
+}
+
+fn unencodable<T: ?Sized>(error: &bincode::Error) -> CodecError {
+    CodecError::Unencodable { type_name: std::any::type_name::<T>(), reason: error.to_string() }
 }
 
 fn too_long(length: usize, limit: usize) -> CodecError {

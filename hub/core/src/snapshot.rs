@@ -127,7 +127,7 @@ pub enum SnapshotError {
 pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
     let mut records = 0_u64;
     let mut put = |record: &Record| -> Result<(), E> {
-        let encoded = codec::to_bytes(record, RECORD_BYTES_MAX)
+        let encoded = codec::to_temporary_bytes(record, RECORD_BYTES_MAX)
             .map_err(|error| E::from(SnapshotError::Record { index: records, message: error.to_string() }))?;
         records += 1;
         write(encoded)
