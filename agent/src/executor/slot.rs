@@ -29,6 +29,8 @@ const PROGRESS_INTERVAL: Millis = Millis(500);
 /// The minimum ratio of the report interval to the time that building a report takes. It limits reporting to 2 % of a
 /// sync's duration.
 const REPORT_SHARE: u64 = 50;
+/// The maximum of that interval. On a busy machine, the time for a report includes waiting for a CPU.
+const PROGRESS_INTERVAL_MAX: Millis = Millis::from_secs(10);
 
 /// The executor's state for one assignment.
 #[derive(Debug)]
@@ -138,7 +140,8 @@ impl Slot {
             return now;
         }
         let soon = now.plus(REPORT_DELAY);
-        let interval = PROGRESS_INTERVAL.max(Millis(self.report_took.0.saturating_mul(REPORT_SHARE)));
+        let interval =
+            Millis(self.report_took.0.saturating_mul(REPORT_SHARE)).clamp(PROGRESS_INTERVAL, PROGRESS_INTERVAL_MAX);
         if self.reconciler.is_operating() { soon.max(self.reported_at.plus(interval)) } else { soon }
     }
 
