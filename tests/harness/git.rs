@@ -255,9 +255,10 @@ impl GitRepo {
 
 /// Runs git in a directory without the system and user configuration, and returns its stdout.
 pub(crate) fn git(directory: &Path, arguments: &[&str]) -> Result<String> {
-    const FIXED: [(&str, &str); 3] = [
+    const FIXED: [(&str, &str); 4] = [
         ("http.proxy", ""),
         ("gc.auto", "0"), // a background process would outlive the test
+        ("maintenance.auto", "false"),
         ("advice.detachedHead", "false"),
     ];
     let mut command = Command::new("git");

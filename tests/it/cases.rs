@@ -11,19 +11,23 @@ use std::{env, fs, time::Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use futures::{StreamExt as _, stream};
+use windlass_chaos::cluster::group::FAST_GIT_POLLING;
 use windlass_tests::{scenario, workspace_root};
 
 use self::{look::QueryClient, play::CaseRun, script::Script};
-use crate::fleet::Fleet;
+use crate::fleet::{AgentOptions, FleetBuilder};
 
 /// The number of cases that run concurrently. Cases mostly wait, so two cores can handle this many.
 const AT_ONCE: usize = 24;
+/// Every commit sends a webhook. Polling each case's repository every second would take most of two cores.
+const GIT_POLLING: &str = "[git]\npoll_seconds = 15\njitter_seconds = 5\n";
 
 #[test]
 fn declarative_cases_pass() -> Result<()> {
     let scripts = scripts()?;
     scenario(async {
-        let fleet = Fleet::start(["cases"]).await?;
+        let hub = FleetBuilder::new().hub_config(|config| Ok(config.replace(FAST_GIT_POLLING, GIT_POLLING)));
+        let fleet = hub.start_fleet(["cases"], AgentOptions::default()).await?;
         let look = QueryClient::new(&fleet).await?;
         let started = Instant::now();
         let plays = scripts.iter().map(|script| async {

@@ -3,12 +3,13 @@
 use std::{
     cell::RefCell,
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::{task::spawn_blocking, time::sleep};
 use windlass_test_support::poll_every;
 use windlass_tests::{GitRepo, WAIT_DEADLINE};
 
@@ -29,7 +30,7 @@ pub(super) struct CaseRun<'a> {
     fleet: &'a Fleet,
     look: &'a QueryClient,
     script: &'a Script,
-    repository: GitRepo,
+    repository: Arc<GitRepo>,
     /// The case's variables. The built-in ones are `$commit` (the latest commit), `$folder`, `$repository` and
     /// `$cluster`.
     remembered: RefCell<BTreeMap<String, String>>,
@@ -37,7 +38,7 @@ pub(super) struct CaseRun<'a> {
 
 impl<'a> CaseRun<'a> {
     pub(super) fn new(fleet: &'a Fleet, look: &'a QueryClient, script: &'a Script) -> Result<Self> {
-        let repository = fleet.repository(&script.name)?;
+        let repository = Arc::new(fleet.repository(&script.name)?);
         let remembered = BTreeMap::from([
             ("folder".to_owned(), script.folder.display().to_string()),
             ("repository".to_owned(), repository.url().to_owned()),
@@ -130,11 +131,16 @@ impl<'a> CaseRun<'a> {
                 std::fs::write(&file, self.fill(&std::fs::read_to_string(&file)?)?)?;
             }
         }
-        let commit = self.repository.commit(folder)?;
         let branches = self.script.branches.iter().map(|branch| format!("HEAD:refs/heads/{branch}"));
         let references: Vec<String> = std::iter::once("HEAD".to_owned()).chain(branches).collect();
-        let push = ["push", "--quiet", "--force", "--atomic", "origin"];
-        self.repository.git(&push.into_iter().chain(references.iter().map(String::as_str)).collect::<Vec<_>>())?;
+        let (repository, message) = (Arc::clone(&self.repository), folder.to_owned());
+        // All cases run in one task, so waiting for Git in it would use up the deadlines of the others.
+        let pushing = spawn_blocking(move || {
+            let (commit, push) = (repository.commit(&message)?, ["push", "--quiet", "--force", "--atomic", "origin"]);
+            repository.git(&push.into_iter().chain(references.iter().map(String::as_str)).collect::<Vec<_>>())?;
+            anyhow::Ok(commit)
+        });
+        let commit = pushing.await??;
         let first = self.remembered.borrow_mut().insert("commit".to_owned(), commit.clone()).is_none();
         if first {
             for (name, patch) in &self.script.applications {
