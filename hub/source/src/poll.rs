@@ -96,7 +96,7 @@ impl Sources {
 
     /// Triggers an immediate poll of the revisions that a push to `reference` (`refs/heads/main` or a short name) can
     /// affect, or of all the repository's revisions if it is `None`. URLs are compared with
-    /// [`RepositoryUrl::identity`]. Returns the number of pollers woken.
+    /// [`RepositoryUrl::identity`], without ports and the prefixes of SSH hosts. Returns the number of pollers woken.
     pub async fn refresh(&self, repository_url: &str, reference: Option<&str>) -> usize {
         let (reply, answer) = oneshot::channel();
         let command = Command::Refresh {
@@ -319,7 +319,7 @@ impl PollerSupervisor {
                 let mut woken = 0;
                 for poller in self.pollers.values() {
                     let hit = reference.as_deref().is_none_or(|reference| poller.target.wanted.affected_by(reference));
-                    if hit && poller.target.name == repository {
+                    if hit && crate::webhook::is_same_repository(&poller.target.name, &repository) {
                         poller.wake.notify_one();
                         woken += 1;
                     }

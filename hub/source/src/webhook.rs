@@ -1,9 +1,10 @@
-//! Authenticates and parses webhooks from GitHub, GitLab, Gitea, Bitbucket and Azure DevOps. These are pure functions;
-//! the HTTP route is in the API.
+//! Authenticates and parses webhooks from GitHub, GitLab, Gitea, Gogs, Bitbucket, Azure DevOps and Harbor. These are
+//! pure functions; the HTTP route is in the API.
 //!
 //! A webhook only triggers an immediate poll. Its content is not trusted for anything else.
 
 mod hosted;
+mod registries;
 mod senders;
 
 use http::HeaderMap;
@@ -30,7 +31,7 @@ pub enum WebhookError {
     TooLarge { limit: usize },
     /// The webhook is authentic, but its event type is not used. Respond with 200, because GitLab disables a hook that
     /// gets 4xx responses.
-    #[error("event {0:?} is ignored; only push and pull request events are handled")]
+    #[error("event {0:?} is ignored; only push, pull request and package events are handled")]
     Event(String),
     #[error("the webhook body is invalid: {0}")]
     Body(String),
@@ -41,7 +42,7 @@ pub enum WebhookError {
 pub enum Event {
     /// A test event that is sent when the webhook is created. Respond with 200.
     Ping,
-    /// A branch or tag was pushed.
+    /// A branch, a tag or an artifact was pushed.
     Push(PushHint),
     /// A pull request was opened, changed or closed.
     PullRequest(PullRequestHint),
@@ -66,8 +67,8 @@ pub struct PullRequestHint {
     pub project: Option<u64>,
 }
 
-/// Authenticates a webhook of GitHub, GitLab or Gitea with one secret, and parses its event. GitHub is checked last,
-/// because Gitea also sends GitHub's headers.
+/// Authenticates a webhook of GitHub, GitLab, Gitea or Gogs with one secret, and parses its event. GitHub is checked
+/// last, because Gitea and Gogs also send GitHub's headers.
 pub fn receive(secret: &[u8], headers: &HeaderMap, body: &[u8]) -> Result<Event, WebhookError> {
     let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     if secret.is_empty() {
@@ -88,6 +89,9 @@ pub fn receive(secret: &[u8], headers: &HeaderMap, body: &[u8]) -> Result<Event,
     let event = if let Some(event) = header("X-Gitea-Event") {
         verify_signature(secret, "X-Gitea-Signature", header("X-Gitea-Signature"), body)?;
         event
+    } else if let Some(event) = header("X-Gogs-Event") {
+        verify_signature(secret, "X-Gogs-Signature", header("X-Gogs-Signature"), body)?;
+        event
     } else {
         let signature =
             header("X-Hub-Signature-256").map(|value| value.trim().strip_prefix("sha256=").unwrap_or_default());
@@ -101,10 +105,22 @@ pub fn receive(secret: &[u8], headers: &HeaderMap, body: &[u8]) -> Result<Event,
     match event {
         "ping" => Ok(Event::Ping),
         "push" => parse_push(body),
+        "package" | "registry_package" => registries::parse_package(event, body),
         // Gitea has separate event names for labels, reviews and pushes, such as `pull_request_sync`.
         event if event.starts_with("pull_request") => parse_pull_request(body),
         other => Err(unknown(other)),
     }
+}
+
+/// Returns whether a push to one repository may be a push to another. Both are results of `RepositoryUrl::identity`. As
+/// in Argo CD, ports and the prefixes of the hosts for SSH on port 443 are ignored. A wrong match costs only a poll.
+pub(crate) fn is_same_repository(first: &str, second: &str) -> bool {
+    fn parts(identity: &str) -> (&str, &str) {
+        let (host, path) = identity.split_once('/').unwrap_or((identity, ""));
+        let host = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(host, _)| host);
+        (["ssh.", "altssh."].iter().find_map(|prefix| host.strip_prefix(prefix)).unwrap_or(host), path)
+    }
+    parts(first) == parts(second)
 }
 
 fn unknown(event: &str) -> WebhookError {
@@ -299,6 +315,32 @@ mod tests {
             let names: Vec<String> = hint.urls.iter().map(|url| RepositoryUrl::new(url).identity()).collect();
             assert_eq!(names, vec!["github.com/codertocat/hello-world"; 3]);
         }
+    }
+
+    #[test]
+    fn a_push_matches_other_ports_and_the_hosts_for_ssh() {
+        let is_same = |url: &str| is_same_repository(&RepositoryUrl::new(url).identity(), "git.test/acme/shop");
+        for url in [
+            "ssh://git@ssh.git.test:443/acme/shop.git",
+            "git@altssh.git.test:acme/shop",
+            "ssh://git.test:2222/acme/shop",
+        ] {
+            assert!(is_same(url), "{url}");
+        }
+        for url in ["https://other.git.test/acme/shop", "ssh://git.test:2222/acme/cart", "file:///git.test/acme/shop"] {
+            assert!(!is_same(url), "{url}");
+        }
+    }
+
+    #[test]
+    fn gogs_has_its_own_signature() {
+        let (body, event) =
+            (br#"{"ref": "main", "repository": {"clone_url": "https://git/a"}}"#, ("X-Gogs-Event", "push"));
+        assert!(matches!(deliver(&[event, ("X-Gogs-Signature", &signature(body))], body), Ok(Event::Push(_))));
+        assert_eq!(
+            deliver(&[event, ("X-Gogs-Signature", &signature(b"other"))], body),
+            Err(WebhookError::WrongSignature)
+        );
     }
 
     #[test]

@@ -37,15 +37,30 @@ pub(super) fn parse_azure(body: &[u8]) -> Result<Event, WebhookError> {
     match json::text(&body, &["eventType"]) {
         "git.push" => {
             let url = json::text(repository, &["remoteUrl"]);
-            // Push events have no SSH URL, and it differs from the web URL in host and path.
-            let ssh = url
-                .split_once("dev.azure.com/")
-                .map(|(_, path)| format!("git@ssh.dev.azure.com:v3/{}", path.replacen("/_git/", "/", 1)));
-            push_to([url.to_owned()].into_iter().chain(ssh), String::new())
+            push_to([url.to_owned()].into_iter().chain(azure_spellings(url).into_iter().flatten()), String::new())
         }
         event if event.starts_with("git.pullrequest.") => pull_request(full_name(repository, "name", "name"), None),
         other => Err(unknown(other)),
     }
+}
+
+/// Returns the other URLs of an Azure DevOps repository. An organization has an old and a new host, each with a host for
+/// SSH, and events contain only one web URL.
+fn azure_spellings(url: &str) -> Option<[String; 3]> {
+    let (host, path) = url.split_once("://")?.1.split_once('/')?;
+    let host = host.rsplit('@').next()?;
+    let (organization, path, other) = if let Some(organization) = host.strip_suffix(".visualstudio.com") {
+        let path = path.strip_prefix("DefaultCollection/").unwrap_or(path);
+        (organization, path, format!("https://dev.azure.com/{organization}/{path}"))
+    } else {
+        let (organization, path) = path.split_once('/').filter(|_| host == "dev.azure.com")?;
+        (organization, path, format!("https://{organization}.visualstudio.com/{path}"))
+    };
+    // The URL omits a project that is named like its repository.
+    let path =
+        path.strip_prefix("_git/").map_or_else(|| path.replacen("/_git/", "/", 1), |name| format!("{name}/{name}"));
+    let ssh = |host: &str| format!("git@{host}:v3/{organization}/{path}");
+    Some([ssh("ssh.dev.azure.com"), ssh("vs-ssh.visualstudio.com"), other])
 }
 
 /// Returns `project/repository` from the given fields of a repository and of its project.

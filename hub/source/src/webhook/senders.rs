@@ -4,7 +4,7 @@
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::HeaderMap;
 
-use super::{Event, MAX_BODY_BYTES, WebhookError, hosted, receive, verify_signature, verify_token};
+use super::{Event, MAX_BODY_BYTES, WebhookError, hosted, receive, registries, verify_signature, verify_token};
 
 const GITHUB: &str = "webhook.github.secret";
 const GITLAB: &str = "webhook.gitlab.secret";
@@ -13,9 +13,14 @@ const BITBUCKET: &str = "webhook.bitbucket.uuid";
 const BITBUCKET_SERVER: &str = "webhook.bitbucketserver.secret";
 const AZURE_USERNAME: &str = "webhook.azuredevops.username";
 const AZURE_PASSWORD: &str = "webhook.azuredevops.password";
+const HARBOR: &str = "webhook.harbor.secret";
+
+/// The headers in which providers name an event. Azure DevOps and Harbor send none of them.
+const EVENT_HEADERS: [&str; 5] = ["X-GitHub-Event", "X-Gitlab-Event", "X-Gitea-Event", "X-Gogs-Event", "X-Event-Key"];
 
 /// The keys of `argocd-secret` that authenticate webhooks, as in Argo CD.
-pub const SECRET_KEYS: [&str; 7] = [GITHUB, GITLAB, GOGS, BITBUCKET, BITBUCKET_SERVER, AZURE_USERNAME, AZURE_PASSWORD];
+pub const SECRET_KEYS: [&str; 8] =
+    [GITHUB, GITLAB, GOGS, BITBUCKET, BITBUCKET_SERVER, AZURE_USERNAME, AZURE_PASSWORD, HARBOR];
 
 /// Authenticates a webhook of any supported provider and parses its event. `shared` is the hub's secret for all
 /// providers, or empty. `stored` returns the value of one of [`SECRET_KEYS`].
@@ -34,7 +39,10 @@ pub fn receive_any(
         let signature = header("X-Hub-Signature").and_then(|value| value.trim().strip_prefix("sha256="));
         verify_signature(secret, "X-Hub-Signature", signature, body)
     };
-    if headers.contains_key("X-Vss-ActivityId") {
+    let authorization =
+        header("Authorization").filter(|_| !EVENT_HEADERS.iter().any(|name| headers.contains_key(*name)));
+    // Some installations of Azure DevOps send no header of their own.
+    if headers.contains_key("X-Vss-ActivityId") || basic_login(authorization).is_some() {
         let (username, password) = basic_login(header("Authorization")).unwrap_or_default();
         let by_password = |secret: &[u8]| verify_token(secret, Some(&password));
         let by_login = |secret: &[u8]| {
@@ -43,7 +51,16 @@ pub fn receive_any(
         either(attempt(own(AZURE_PASSWORD).as_bytes(), by_login), attempt(shared, by_password))?;
         return hosted::parse_azure(body);
     }
+    if let Some(value) = authorization {
+        let by_header = |secret: &[u8]| verify_token(secret, Some(value));
+        either(attempt(own(HARBOR).as_bytes(), by_header), attempt(shared, by_header))?;
+        return registries::parse_harbor(body);
+    }
     if let Some(event) = header("X-Event-Key") {
+        // Bitbucket Data Center does not sign its connection test, which has no effect.
+        if event == "diagnostics:ping" && header("X-Hub-Signature").is_none() {
+            return Ok(Event::Ping);
+        }
         let by_own = match header("X-Hook-UUID") {
             Some(uuid) => attempt(own(BITBUCKET).as_bytes(), |secret| verify_token(secret, Some(uuid))),
             None => attempt(own(BITBUCKET_SERVER).as_bytes(), signed),
@@ -51,7 +68,7 @@ pub fn receive_any(
         either(by_own, attempt(shared, signed))?;
         return hosted::parse_bitbucket(event, body);
     }
-    let key = match (header("X-Gitlab-Event"), header("X-Gitea-Event")) {
+    let key = match (header("X-Gitlab-Event"), header("X-Gitea-Event").or_else(|| header("X-Gogs-Event"))) {
         (Some(_), _) => GITLAB,
         // Argo CD treats Gitea as Gogs, whose headers it also sends.
         (None, Some(_)) => GOGS,
@@ -106,7 +123,8 @@ mod tests {
             }
             BITBUCKET => vec![("x-event-key", event), ("x-hook-uuid", secret)],
             BITBUCKET_SERVER => vec![("x-event-key", event), ("x-hub-signature", signature)],
-            _ => vec![("x-vss-activityid", "1"), ("authorization", login)],
+            HARBOR => vec![("authorization", secret)],
+            _ => vec![("authorization", login)],
         };
         let entry = |(name, value): (&str, &str)| {
             (name.parse::<http::HeaderName>().unwrap(), value.parse::<http::HeaderValue>().unwrap())
@@ -120,7 +138,7 @@ mod tests {
     fn only_the_shared_secret_and_the_senders_own_key_authenticate() {
         for sender in SECRET_KEYS.into_iter().filter(|key| *key != AZURE_USERNAME) {
             for secret in SECRET_KEYS.into_iter().chain(["shared", ""]) {
-                let outcome = deliver(sender, secret, "other", &json!({"eventType": "other"}));
+                let outcome = deliver(sender, secret, "other", &json!({"eventType": "other", "type": "other"}));
                 let is_known = secret == sender || secret == "shared";
                 let expect =
                     if is_known { WebhookError::Event("other".to_owned()) } else { WebhookError::WrongSignature };
@@ -158,7 +176,24 @@ mod tests {
         let resource = json!({"repository": {"name": "shop", "project": {"name": "ops"}, "remoteUrl": url}});
         let azure =
             |event: &str| deliver(AZURE_PASSWORD, "shared", "", &json!({"eventType": event, "resource": resource}));
-        assert_eq!(azure("git.push"), push(&[url, "git@ssh.dev.azure.com:v3/acme/ops/shop"]));
+        let [ssh, old_ssh] = ["git@ssh.dev.azure.com:v3/acme/ops/shop", "git@vs-ssh.visualstudio.com:v3/acme/ops/shop"];
+        assert_eq!(azure("git.push"), push(&[url, ssh, old_ssh, "https://acme.visualstudio.com/ops/_git/shop"]));
         assert_eq!(azure("git.pullrequest.updated"), pull("ops/shop"));
+        let old = "https://acme.visualstudio.com/DefaultCollection/ops/_git/shop";
+        let body = json!({"eventType": "git.push", "resource": {"repository": {"remoteUrl": old}}});
+        assert_eq!(
+            deliver(AZURE_PASSWORD, "shared", "", &body),
+            push(&[old, ssh, old_ssh, "https://dev.azure.com/acme/ops/_git/shop"])
+        );
+    }
+
+    #[test]
+    fn only_the_ping_of_bitbucket_needs_no_signature() {
+        let unsigned = |event: &'static str| {
+            let header = (http::HeaderName::from_static("x-event-key"), http::HeaderValue::from_static(event));
+            receive_any(b"shared", &|_| None, &[header].into_iter().collect(), b"{}")
+        };
+        assert_eq!(unsigned("diagnostics:ping"), Ok(Event::Ping));
+        assert_eq!(unsigned("repo:refs_changed"), Err(WebhookError::MalformedSignature("X-Hub-Signature")));
     }
 }
