@@ -122,8 +122,8 @@ fn kubernetes_accepts_the_objects_and_restricted_pods() -> Result<()> {
         for case in ChartCase::list("")? {
             objects.extend(case.objects("windlass")?);
         }
-        // This kind needs the Prometheus Operator's CRD.
-        objects.retain(|object| object["kind"] != "ServiceMonitor");
+        // These kinds need the CRDs of the Prometheus Operator and of the Gateway API.
+        objects.retain(|object| object["kind"] != "ServiceMonitor" && object["kind"] != "HTTPRoute");
         let pods: Vec<Value> = objects.iter().filter_map(pod_of).collect();
         ensure!(pods.len() >= ChartCase::list("")?.len(), "a case has no Pod");
 
@@ -227,6 +227,22 @@ fn service_monitors_find_the_hubs_under_the_job_that_the_alerts_expect() -> Resu
                 .collect();
             assert_eq!(selected, [(&json!(job), &monitor["spec"]["endpoints"][0]["port"])], "{release}");
         }
+    }
+    Ok(())
+}
+
+#[test]
+fn the_route_sends_grpc_to_a_port_with_http2() -> Result<()> {
+    let objects = ChartCase::hub("gateway.yaml").objects("windlass")?;
+    let route = of_kind(&objects, "HTTPRoute").next().context("no HTTPRoute")?;
+    for (rule, protocol) in [(0, "kubernetes.io/h2c"), (1, "http")] {
+        let backend = &route["spec"]["rules"][rule]["backendRefs"][0];
+        let service = of_kind(&objects, "Service").find(|it| it["metadata"]["name"] == backend["name"]);
+        let ports = service.and_then(|it| it["spec"]["ports"].as_array()).context("no Service")?;
+        assert!(
+            ports.iter().any(|port| port["port"] == backend["port"] && port["appProtocol"] == protocol),
+            "{protocol}"
+        );
     }
     Ok(())
 }

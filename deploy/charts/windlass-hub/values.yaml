@@ -70,6 +70,13 @@ ingress:
   tlsSecret: ""
   annotations: {}
 
+# A route of the Gateway API. The Gateway terminates TLS.
+httpRoute:
+  enabled: false
+  host: ""
+  parentRefs: []
+  annotations: {}
+
 # Runs Dex, which the hubs serve at /api/dex and use for single sign-on unless argocd-cm has oidc.config.
 dex:
   enabled: false

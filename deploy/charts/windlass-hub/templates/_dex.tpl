@@ -35,7 +35,7 @@ Replaces each string `$KEY` or `$SECRET:KEY` with a reference to an environment 
 {{/* Dex's configuration file and the Secret keys of its environment variables, as JSON with the keys `config` and `env`. */}}
 {{- define "windlass-hub.dex" -}}
 {{- $dex := .Values.dex }}
-{{- $url := $dex.url | default (printf "https://%s" .Values.ingress.host) | trimSuffix "/" }}
+{{- $url := $dex.url | default (printf "https://%s" (include "windlass-hub.proxyHost" .)) | trimSuffix "/" }}
 {{- if eq $url "https:/" }}
 {{- fail "dex.enabled needs dex.url or ingress.host. Set dex.url to the value of url in argocd-cm" }}
 {{- end }}

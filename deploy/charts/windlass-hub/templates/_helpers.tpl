@@ -53,9 +53,19 @@ metadata:
 {{- end }}
 {{- end }}
 
+{{/* Not empty if the chart creates an HTTPRoute. `helm upgrade --reuse-values` can leave the value undefined. */}}
+{{- define "windlass-hub.hasRoute" -}}
+{{ with .Values.httpRoute }}{{ if .enabled }}true{{ end }}{{ end }}
+{{- end }}
+
+{{/* The host name of the HTTPRoute, or else that of the Ingress. */}}
+{{- define "windlass-hub.proxyHost" -}}
+{{ if include "windlass-hub.hasRoute" . }}{{ .Values.httpRoute.host }}{{ else }}{{ .Values.ingress.host }}{{ end }}
+{{- end }}
+
 {{/* Not empty if the hubs serve plain HTTP. */}}
 {{- define "windlass-hub.servesHttp" -}}
-{{ if or .Values.http.enabled .Values.ingress.enabled }}true{{ end }}
+{{ if or .Values.http.enabled .Values.ingress.enabled (include "windlass-hub.hasRoute" .) }}true{{ end }}
 {{- end }}
 
 {{/* The IP families of a Service for clients. */}}

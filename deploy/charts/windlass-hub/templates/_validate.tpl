@@ -29,6 +29,11 @@
 {{- if and $values.ingress.enabled (not $values.ingress.host) }}
 {{- fail "ingress.enabled needs ingress.host. Set it to the host name at which users reach the Ingress" }}
 {{- end }}
+{{- if include "windlass-hub.hasRoute" . }}
+{{- if not (and $values.httpRoute.host $values.httpRoute.parentRefs) }}
+{{- fail "httpRoute.enabled needs httpRoute.host and httpRoute.parentRefs. Set them to the host name and to a Gateway's HTTPS listener" }}
+{{- end }}
+{{- end }}
 {{- if and $values.metrics.serviceMonitor.enabled (not $values.metrics.enabled) }}
 {{- fail "metrics.serviceMonitor.enabled needs metrics.enabled. Turn on both or neither" }}
 {{- end }}

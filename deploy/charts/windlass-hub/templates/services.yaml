@@ -82,6 +82,13 @@ spec:
       port: 80
       targetPort: http
       appProtocol: http
+    {{- if include "windlass-hub.hasRoute" . }}
+    # The same listener. A Gateway forwards gRPC to this port with HTTP/2.
+    - name: grpc
+      port: 81
+      targetPort: http
+      appProtocol: kubernetes.io/h2c
+    {{- end }}
   {{- include "windlass-hub.allFamilies" . | nindent 2 }}
   selector:
     {{- include "windlass-hub.selector" . | nindent 4 }}

@@ -1,0 +1,4 @@
+httpRoute:
+  enabled: true
+  host: windlass.example.com
+  parentRefs: [{name: public, namespace: gateways, sectionName: https}]

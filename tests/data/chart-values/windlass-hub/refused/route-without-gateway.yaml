@@ -1,0 +1,2 @@
+# error: httpRoute.enabled needs httpRoute.host and httpRoute.parentRefs
+httpRoute: {enabled: true, host: windlass.example.com}
