@@ -4,5 +4,5 @@ description: The Windlass agent, which applies the Applications of a hub to the 
 type: application
 version: 0.2.0
 appVersion: 0.2.0
-kubeVersion: ">=1.26.0-0"
+kubeVersion: ">=1.27.0-0"
 keywords: [gitops, continuous-delivery]

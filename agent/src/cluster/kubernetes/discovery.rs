@@ -34,7 +34,7 @@ impl KubernetesCluster {
         let types: Vec<ResourceType> = flatten(core).chain(flatten(groups)).collect();
         if types.is_empty() {
             return Err(ClusterError::Unreadable(
-                "aggregated API discovery returned no resource types; the agent requires Kubernetes 1.26 or newer"
+                "aggregated API discovery returned no resource types; the agent requires Kubernetes 1.27 or newer"
                     .to_owned(),
             ));
         }
