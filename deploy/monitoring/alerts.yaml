@@ -86,6 +86,54 @@ spec:
           annotations:
             summary: 'ApplicationSet {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.name }} needs an approval to delete Applications.'
             runbook: deploy/docs/how-to/runbooks.md#windlassdeletionsawaitingapproval
+        - alert: WindlassRollbackStuck
+          expr: max by (job, namespace, exported_namespace, name) (windlass_rollout_stuck_rollbacks) > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: 'The rollback of Rollout {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.name }} is stuck.'
+            runbook: deploy/docs/how-to/runbooks.md#windlassrollbackstuck
+        - alert: WindlassRolloutAwaitingDecision
+          expr: max by (job, namespace, exported_namespace, name) (windlass_rollout_info{waiting_for="Decision", phase!="Degraded"}) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'Rollout {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.name }} is waiting for a decision.'
+            runbook: deploy/docs/how-to/runbooks.md#windlassrolloutawaitingdecision
+        - alert: WindlassApplicationsHeld
+          expr: max by (job) (windlass_applications_held) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ $value }} Applications wait for a review after a recovery.'
+            runbook: deploy/docs/how-to/runbooks.md#windlassapplicationsheld
+        - alert: WindlassDeletionSlow
+          expr: max by (job, namespace, exported_namespace, name) (windlass_application_deleting) > 0
+          for: 12h
+          labels:
+            severity: warning
+          annotations:
+            summary: 'Application {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.name }} has been Terminating for 12 hours.'
+            runbook: deploy/docs/how-to/runbooks.md#windlassdeletionslow
+        - alert: WindlassFreezeUnconfirmed
+          expr: max by (job, id) (windlass_freeze_unconfirmed_agents) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ $value }} agents have not confirmed freeze {{ $labels.id }}.'
+            runbook: deploy/docs/how-to/runbooks.md#windlassfreezeunconfirmed
+        - alert: WindlassClustersAwaitingApproval
+          expr: max by (job) (windlass_clusters_pending_approval) > 0
+          for: 1h
+          labels:
+            severity: info
+          annotations:
+            summary: '{{ $value }} agents are waiting for an approval to join.'
+            runbook: deploy/docs/how-to/runbooks.md#windlassclustersawaitingapproval
         - alert: WindlassApplicationSetError
           expr: |
             max by (job, namespace, exported_namespace, name) (
@@ -109,6 +157,7 @@ spec:
         - alert: WindlassNotificationsFailing
           expr: |
             sum by (job) (increase(argocd_notifications_deliveries_total{job=~".*windlass-hub", succeeded="false"}[15m])) > 2
+            or sum by (job) (increase(windlass_notifications_abandoned_total[15m])) > 0
           labels:
             severity: warning
           annotations:

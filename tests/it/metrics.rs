@@ -120,6 +120,8 @@ fn check_all_metrics(all: &Scrape) -> Result<()> {
         "windlass_project_throttled_total",
         "windlass_freeze_applications",
         "windlass_freeze_unconfirmed_agents",
+        "windlass_rollout_stuck_rollbacks",
+        "windlass_application_deleting",
         "argocd_notifications_deliveries_total",
         "argocd_notifications_trigger_eval_total",
     ])?;

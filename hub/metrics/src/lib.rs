@@ -24,6 +24,7 @@ mod rollouts;
 mod sets;
 mod settings;
 mod syncs;
+mod waiting;
 
 use std::fmt;
 
@@ -76,6 +77,7 @@ pub fn write_fleet(
     projects::write(out, state, content)?;
     rollouts::write(out, state, settings.aggregates_only)?;
     freezes::write(out, state)?;
+    waiting::write(out, state)?;
     let hubs = state.hubs().filter(|(_, hub)| !hub.removed).count();
     Ok(StateUsage {
         largest_object_bytes: state.all_objects().map(|(_, record)| record.body.size()).max().unwrap_or(0),

@@ -82,6 +82,54 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 14m, exp_samples: []}
       - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="WindlassDeletionsAwaitingApproval"}', value: 1}]}
+  - name: WindlassRollbackStuck
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x11}
+      - {series: 'windlass_rollout_stuck_rollbacks{name="shop-2"}', values: _x10 1x2}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - {expr: *firing, eval_time: 11m, exp_samples: [{labels: '{alertname="WindlassRollbackStuck"}', value: 1}]}
+  - name: WindlassRolloutAwaitingDecision
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x25}
+      - {series: 'windlass_rollout_info{name="shop-2",phase="Paused",waiting_for="Decision"}', values: _x10 1x16}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 24m, exp_samples: []}
+      - {expr: *firing, eval_time: 25m, exp_samples: [{labels: '{alertname="WindlassRolloutAwaitingDecision"}', value: 1}]}
+  - name: WindlassApplicationsHeld
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x25}
+      - {series: 'windlass_applications_held', values: _x10 1x16}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 24m, exp_samples: []}
+      - {expr: *firing, eval_time: 25m, exp_samples: [{labels: '{alertname="WindlassApplicationsHeld"}', value: 1}]}
+  - name: WindlassDeletionSlow
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x730}
+      - {series: 'windlass_application_deleting{name="shop"}', values: _x10 1x721}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 729m, exp_samples: []}
+      - {expr: *firing, eval_time: 730m, exp_samples: [{labels: '{alertname="WindlassDeletionSlow"}', value: 1}]}
+  - name: WindlassFreezeUnconfirmed
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x25}
+      - {series: 'windlass_freeze_unconfirmed_agents{id="f1"}', values: _x10 1x16}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 24m, exp_samples: []}
+      - {expr: *firing, eval_time: 25m, exp_samples: [{labels: '{alertname="WindlassFreezeUnconfirmed"}', value: 1}]}
+  - name: WindlassClustersAwaitingApproval
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x70}
+      - {series: 'windlass_clusters_pending_approval', values: _x10 1x61}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 69m, exp_samples: []}
+      - {expr: *firing, eval_time: 70m, exp_samples: [{labels: '{alertname="WindlassClustersAwaitingApproval"}', value: 1}]}
   - name: WindlassApplicationSetError
     interval: 1m
     input_series:

@@ -92,6 +92,13 @@ impl<'a> RolloutView<'a> {
         self.scope.members(self.id).map(|(name, member)| (name, &**member))
     }
 
+    /// Returns the number of Applications whose rollback has missed its deadline, and so waits for a user.
+    #[must_use]
+    pub fn stuck_rollbacks(&self) -> usize {
+        let is_rolling_back = matches!(self.rollout.stage, Stage::Undoing(_));
+        if is_rolling_back { self.count(&[MemberState::RollbackFailed]) } else { 0 }
+    }
+
     /// Returns why the rollout does not accept an action now, as a message for users.
     #[must_use]
     pub fn refusal(&self, action: Action) -> Option<String> {

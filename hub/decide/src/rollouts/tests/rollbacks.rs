@@ -41,6 +41,24 @@ impl Site {
 }
 
 #[test]
+fn a_rollback_is_stuck_from_its_deadline_until_the_application_is_healthy() {
+    use windlass_model::status::HealthStatus::{Degraded, Healthy};
+
+    let mut site = site(CANARY);
+    site.commit("bad");
+    for _ in 0..10 {
+        site.wait(10);
+        site.report("a", Degraded);
+    }
+    let stuck = |site: &Site| RolloutView::find(site.state(), &site.newest()).unwrap().stuck_rollbacks();
+    assert_eq!((site.runs().as_str(), stuck(&site)), ("v1 v1 v1 v1", 0));
+    site.wait(3_600);
+    assert_eq!(stuck(&site), 1);
+    site.report("a", Healthy);
+    assert_eq!(stuck(&site), 0);
+}
+
+#[test]
 fn a_rollback_of_a_step_undoes_the_rollout_that_it_runs_as_previewed() {
     let mut site = site(APPROVAL);
     let second = site.roll_out("v2");
