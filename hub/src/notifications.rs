@@ -8,14 +8,18 @@
 //!
 //! An event is marked as announced in the same command that queues its message, and a message leaves the queue only
 //! after the service has accepted it. A message is therefore repeated only if the leader changes between those two steps.
+//!
+//! Incidents also have records, which `incidents.rs` compares with their problems.
 
 mod counters;
 mod courier;
 mod evaluator;
 mod fleet;
 mod hubs;
+mod incidents;
 mod outbox;
 mod pacing;
+mod repetitions;
 mod settings;
 mod sources;
 #[cfg(test)]
@@ -29,21 +33,28 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use windlass_delivery::{Addresses, Sender};
-use windlass_hub_core::{State, feature::Feature, notifications::Subject};
+use windlass_formats::time::Millis;
+use windlass_hub_core::{
+    State,
+    feature::Feature,
+    notifications::{Destination, Subject},
+};
 use windlass_hub_state::{
     fitness::Fitness,
     replica::{CommandError, Replica, millis},
     wake,
 };
 use windlass_model::resource::Kind;
+use windlass_notify::services::ServiceKind;
 
 pub(crate) use self::counters::NotificationCounters;
 use self::{
     courier::Courier,
     evaluator::{Evaluator, Inputs, RecentChanges},
     hubs::HubWatch,
-    outbox::{Attempt, AttemptResult, Outbox},
+    outbox::{Attempt, AttemptEffects, AttemptResult, Outbox},
     pacing::Pacer,
+    repetitions::Repetitions,
     sources::HubSources,
 };
 use crate::api_backend::NodeBackend;
@@ -54,6 +65,8 @@ const PERIOD: Duration = Duration::from_millis(100);
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
 /// The time for which changes are collected into one batch.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
+/// The name in place of a trigger, under which failed repetitions of alerts are counted.
+const REPETITION: &str = "incident-repeated";
 
 /// The task that evaluates triggers and delivers their messages.
 #[derive(Debug)]
@@ -71,10 +84,14 @@ pub(crate) struct Notifier {
 #[derive(Default)]
 struct Attempts {
     pacer: Pacer,
-    tasks: JoinSet<AttemptResult>,
+    tasks: JoinSet<(AttemptResult, AttemptEffects)>,
     running: BTreeMap<task::Id, Attempt>,
     /// The attempts whose results are not stored yet.
-    finished: Vec<(Attempt, AttemptResult)>,
+    finished: Vec<(Attempt, AttemptResult, AttemptEffects)>,
+    repetitions: Repetitions,
+    /// The repetitions in progress. Each returns the reason of its failure.
+    repetition_tasks: JoinSet<Option<String>>,
+    repeated: BTreeMap<task::Id, Destination>,
 }
 
 impl Notifier {
@@ -136,7 +153,7 @@ impl Notifier {
             };
             tokio::select! {
                 () = changed => {}
-                () = sleep(PERIOD), if state.notifications().pending() > 0 => {}
+                () = sleep(PERIOD), if state.notifications().pending() > 0 || !attempts.repetitions.is_empty() => {}
                 () = wake::pause(&self.replica, IDLE_PERIOD) => {}
                 Some(joined) = attempts.tasks.join_next_with_id() => self.collect(&mut attempts, joined),
             }
@@ -162,11 +179,15 @@ impl Notifier {
             Subject::Hub(_) | Subject::Backup | Subject::HubProblem { .. } | Subject::Freeze(_) => false,
         };
         let mut recorded = 0;
-        while let Some((attempt, result)) = attempts.finished.get(recorded).filter(|_| !outbox.is_full()) {
+        while let Some((attempt, result, effects)) = attempts.finished.get(recorded).filter(|_| !outbox.is_full()) {
+            outbox.note(attempt, effects);
             outbox.finish(attempt, result, &exists);
             recorded += 1;
         }
-        outbox.expire(|destination, project| attempts.pacer.is_busy(destination, project), &exists);
+        if let Some(settings) = evaluator.as_ref().map(Evaluator::settings) {
+            let takes_statuses = |to: &Destination| settings.kind(to).is_none_or(|kind| kind == ServiceKind::Github);
+            outbox.expire(|to, project| attempts.pacer.is_busy(to, project), takes_statuses, &exists);
+        }
         let mut evaluator = evaluator.unwrap_or_else(|| Evaluator::new(&state, self.counters.clone()));
         let inputs = Inputs {
             changes: self.replica.live().with_events(|ring| RecentChanges::read(ring, evaluator.cursor(), &state)),
@@ -179,7 +200,7 @@ impl Notifier {
             evaluator.run(&inputs, &mut outbox);
             (evaluator, outbox.abandoned(), outbox.into_command())
         });
-        let (evaluator, abandoned, command) =
+        let (mut evaluator, abandoned, command) =
             evaluating.await.inspect_err(|error| tracing::error!(%error, "failed to evaluate notifications")).ok()?;
         if let Some(command) = command {
             match self.replica.propose("hub", "notifications", Vec::new(), command).await {
@@ -192,7 +213,9 @@ impl Notifier {
                 }
             }
         }
-        for (attempt, result) in attempts.finished.drain(..recorded) {
+        attempts.repetitions.add(evaluator.take_due_alerts());
+        for (attempt, result, effects) in attempts.finished.drain(..recorded) {
+            attempts.pacer.count_github_writes(&attempt, effects.github_writes, millis(start.elapsed()));
             attempts.pacer.release(&attempt, &result, millis(start.elapsed()));
         }
         Some(evaluator)
@@ -200,8 +223,10 @@ impl Notifier {
 
     fn start_attempts(&self, state: &Arc<State>, evaluator: &Evaluator, attempts: &mut Attempts, start: Instant) {
         let settings = evaluator.settings();
-        for attempt in attempts.pacer.start(state.notifications(), millis(start.elapsed()), |to| settings.audience(to))
-        {
+        let now = millis(start.elapsed());
+        self.repeat_alerts(state, evaluator, attempts, now);
+        let audience = |to: &Destination| (!attempts.repetitions.reserves(to, now)).then(|| settings.audience(to));
+        for attempt in attempts.pacer.start(state.notifications(), now, audience) {
             let sending = self.courier.clone().send(
                 Arc::clone(state),
                 settings.of(&attempt.destination).cloned(),
@@ -211,15 +236,46 @@ impl Notifier {
         }
     }
 
-    fn collect(&self, attempts: &mut Attempts, joined: Result<(task::Id, AttemptResult), task::JoinError>) {
-        let (id, result) = joined.unwrap_or_else(|error| {
-            (error.id(), AttemptResult::Rejected { reason: "the hub failed while sending the message".to_owned() })
+    /// Ends the repetitions that have finished, and starts those that are due.
+    fn repeat_alerts(&self, state: &Arc<State>, evaluator: &Evaluator, attempts: &mut Attempts, now: Millis) {
+        while let Some(joined) = attempts.repetition_tasks.try_join_next_with_id() {
+            let (id, failure) = joined.unwrap_or_else(|error| (error.id(), Some(error.to_string())));
+            let Some(to) = attempts.repeated.remove(&id) else { continue };
+            attempts.repetitions.finish(&to, now);
+            if let Some(reason) = failure {
+                self.counters.count_delivery(REPETITION, &to.service, false);
+                tracing::warn!(recipient = %to, reason, "failed to repeat alerts");
+            }
+        }
+        for repetition in attempts.repetitions.start(state.notifications(), now, |to| attempts.pacer.is_idle(to, now)) {
+            let (to, replica) = (repetition.destination.clone(), self.replica.clone());
+            let sending =
+                self.courier.clone().repeat(Arc::clone(state), evaluator.settings().of(&to).cloned(), repetition);
+            let task = attempts.repetition_tasks.spawn(async move {
+                // A leader that is cut off would fire the alerts that its successor has resolved.
+                replica.read_barrier().await.ok()?;
+                sending.await
+            });
+            attempts.repeated.insert(task.id(), to);
+        }
+    }
+
+    fn collect(
+        &self,
+        attempts: &mut Attempts,
+        joined: Result<(task::Id, (AttemptResult, AttemptEffects)), task::JoinError>,
+    ) {
+        let (id, (result, effects)) = joined.unwrap_or_else(|error| {
+            let reason = "the hub failed while sending the message".to_owned();
+            (error.id(), (AttemptResult::Rejected { reason }, AttemptEffects::default()))
         });
         let Some(attempt) = attempts.running.remove(&id) else { return };
         let state = self.replica.state();
         let (to, is_sent) = (&attempt.destination, matches!(result, AttemptResult::Sent { .. }));
         let headers = || attempt.queued(state.notifications()).map(|(_, message)| &message.header);
-        headers().for_each(|header| self.counters.count_delivery(&header.trigger, &to.service, is_sent));
+        if result != AttemptResult::Replaced {
+            headers().for_each(|header| self.counters.count_delivery(&header.trigger, &to.service, is_sent));
+        }
         if let (Some(header), AttemptResult::Unavailable { reason, .. } | AttemptResult::Rejected { reason }) =
             (headers().next(), &result)
         {
@@ -230,6 +286,6 @@ impl Notifier {
             let (trigger, attempt) = (&header.trigger, attempt.earlier + 1);
             tracing::warn!(application, trigger, recipient = %to, attempt, reason, "failed to deliver a notification");
         }
-        attempts.finished.push((attempt, result));
+        attempts.finished.push((attempt, result, effects));
     }
 }

@@ -129,6 +129,8 @@ pub enum Feature {
     BoundKeyGroups,
     /// The problems of hubs are subjects of notifications.
     HubProblems,
+    /// Incidents have records, so that they are repeated, and are sent again after a failed delivery.
+    Incidents,
     /// Applications are held after a restore, and the generations of clusters have tags.
     Holds,
     /// The leader resolves `windlass.io/depends-on`, and the affected Applications wait until it has.
@@ -210,6 +212,7 @@ impl Feature {
             | Self::BoundParents
             | Self::BoundKeyGroups
             | Self::HubProblems
+            | Self::Incidents
             | Self::Holds
             | Self::LeaderDependencies
             | Self::Freezes

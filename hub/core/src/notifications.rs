@@ -12,6 +12,7 @@ use windlass_model::{
     ids::{NamespacedName, StateRevision},
     status::Condition,
 };
+use windlass_rollout::Named;
 
 use crate::state::{Map, ObjectKey, State};
 
@@ -113,13 +114,43 @@ pub struct QueuedMessage {
     pub content: Arc<str>,
 }
 
-/// The data that a service needs to continue an earlier message, such as a Slack thread or an open incident.
+/// The data that a service needs to continue an earlier message, such as a Slack thread. Without
+/// `Feature::Incidents`, it also identifies an open incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ThreadRecord {
     /// The service's own data.
     pub value: String,
     /// `state.now` at the last use. The least recently used threads are forgotten first.
     pub used_at: Millis,
+}
+
+/// The incident of one subject at one destination, from its first message until the service has acknowledged its end.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct IncidentRecord {
+    /// The key of the problem, without the installation.
+    pub key: String,
+    /// The fields of the same names in the headers of the incident's messages.
+    pub uid: String,
+    pub project: String,
+    /// Whether the incident should be open at the service.
+    pub is_open: bool,
+    /// `state.now` when `is_open` last changed.
+    pub since: Millis,
+    /// The number of the newest message about the incident.
+    pub message: Option<u64>,
+    /// Whether the service has acknowledged that message.
+    pub is_settled: bool,
+    /// `state.now` when that message was queued, or when the service acknowledged it.
+    pub sent_at: Millis,
+    /// The number of messages that were queued since `is_open` last changed.
+    pub messages: u32,
+    /// The labels, deduplication key or alias with which the incident was last sent.
+    pub identity: Option<String>,
+    /// Whether the service has acknowledged an alert with that identity, and not yet its end.
+    pub is_confirmed: bool,
+    /// Whether the alert had expired in Alertmanager before the incident was recorded, so that it is only resolved.
+    pub has_expired: bool,
 }
 
 /// A finished delivery. It has failed if its header has an error.
@@ -162,6 +193,15 @@ pub enum NotificationWrite {
     Message(Destination, u64, Option<QueuedMessage>),
     Thread(Destination, String, Option<ThreadRecord>),
     Delivery(u64, Option<DeliveryRecord>),
+    /// It needs `Feature::Incidents`.
+    Incident(Subject, Destination, Option<Named<IncidentRecord>>),
+}
+
+impl NotificationWrite {
+    #[must_use]
+    pub fn incident(subject: Subject, destination: Destination, record: Option<IncidentRecord>) -> Self {
+        Self::Incident(subject, destination, record.map(Named))
+    }
 }
 
 /// The number and the size of queued messages.
@@ -181,6 +221,7 @@ pub struct Notifications {
     sizes: Map<Destination, QueueSize>,
     threads: Map<(Destination, String), ThreadRecord>,
     deliveries: Map<u64, DeliveryRecord>,
+    incidents: Map<(Subject, Destination), IncidentRecord>,
 }
 
 impl Notifications {
@@ -224,6 +265,28 @@ impl Notifications {
         self.threads.iter().map(|(key, record)| (key, &**record))
     }
 
+    /// Returns whether the message with this number still waits for its delivery.
+    #[must_use]
+    pub fn is_queued(&self, destination: &Destination, number: u64) -> bool {
+        self.queue.contains_key(&(destination.clone(), number))
+    }
+
+    #[must_use]
+    pub fn incident(&self, subject: &Subject, destination: &Destination) -> Option<&IncidentRecord> {
+        self.incidents.get(&(subject.clone(), destination.clone())).map(|record| &**record)
+    }
+
+    pub fn incidents(&self) -> impl ExactSizeIterator<Item = (&(Subject, Destination), &IncidentRecord)> {
+        self.incidents.iter().map(|(key, record)| (key, &**record))
+    }
+
+    /// Returns the incidents of one subject.
+    pub fn incidents_of(&self, subject: &Subject) -> Vec<(Destination, IncidentRecord)> {
+        let following = self.incidents.range((subject.clone(), Destination::default())..);
+        let own = following.take_while(|((other, _), _)| other == subject);
+        own.map(|((_, to), record)| (to.clone(), (**record).clone())).collect()
+    }
+
     /// Returns the recent finished deliveries with their numbers, oldest first.
     pub fn deliveries(&self) -> impl DoubleEndedIterator<Item = (u64, &DeliveryRecord)> {
         self.deliveries.iter().map(|(number, record)| (*number, &**record))
@@ -239,6 +302,9 @@ impl Notifications {
             }
             NotificationWrite::Thread(destination, key, record) => set(&mut self.threads, (destination, key), record),
             NotificationWrite::Delivery(number, record) => set(&mut self.deliveries, number, record),
+            NotificationWrite::Incident(subject, destination, record) => {
+                set(&mut self.incidents, (subject, destination), record.map(|record| record.0));
+            }
         }
     }
 
@@ -266,7 +332,9 @@ impl Notifications {
             self.queue.iter().map(|((to, number), it)| Write::Message(to.clone(), *number, Some((**it).clone())));
         let threads = self.threads().map(|((to, key), it)| Write::Thread(to.clone(), key.clone(), Some(it.clone())));
         let deliveries = self.deliveries().map(|(number, it)| Write::Delivery(number, Some(it.clone())));
-        progress.into_iter().chain(subjects).chain(queue).chain(threads).chain(deliveries)
+        let incidents =
+            self.incidents().map(|((subject, to), it)| Write::incident(subject.clone(), to.clone(), Some(it.clone())));
+        progress.into_iter().chain(subjects).chain(queue).chain(threads).chain(deliveries).chain(incidents)
     }
 }
 

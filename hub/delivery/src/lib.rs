@@ -1,7 +1,7 @@
 //! Sends notifications over HTTP and SMTP.
 //!
 //! `windlass-notify` decides which requests deliver a message and what their responses mean. This crate sends those
-//! requests within limits on time, size and addresses. It has no queue, and it stores nothing but connections and
+//! requests with `windlass-outgoing`. It has no queue, and it stores nothing but connections and
 //! GitHub's installation tokens.
 
 mod http;
@@ -9,31 +9,23 @@ mod smtp;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use windlass_formats::time::Millis;
 use windlass_notify::services::{
-    self, Delivery, Failure, HttpOptions, Mail, MailServer, Outcome, Request, Response, RetryPolicy, ServiceKind,
-    Transport,
+    self, DeliveredParts, Delivery, Failure, GithubApp, Mail, MailServer, Message, Outcome, Request, Response,
+    RetryPolicy, Service, ServiceKind, Transport,
 };
 pub use windlass_outgoing::Addresses;
-use windlass_outgoing::github_app;
+use windlass_outgoing::{
+    Client, Purpose,
+    github::{Installation, InstallationId, Tokens},
+};
 use windlass_transport::clock::system_time;
 
 /// The time limit of one call of [`Sender::send`], including all requests and immediate retries.
 pub const SEND_TIME_MAX: Duration = Duration::from_secs(60);
-/// The time limit for opening a connection.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long an installation token is reused. GitHub's tokens expire after an hour.
-const TOKEN_TTL: Duration = Duration::from_secs(45 * 60);
-/// The maximum number of cached tokens.
-const TOKENS_MAX: usize = 1000;
 
 /// The PEM certificates that are trusted for each host name, in addition to the system's: the data of
 /// `argocd-tls-certs-cm`.
@@ -42,9 +34,8 @@ pub type Certificates = BTreeMap<String, String>;
 /// Sends messages to notification services. One sender serves any number of concurrent deliveries.
 pub struct Sender {
     addresses: Addresses,
-    clients: http::Clients,
-    /// The cached tokens, each with the time at which it was issued.
-    tokens: Mutex<BTreeMap<String, (Instant, String)>>,
+    client: Client,
+    tokens: Tokens,
 }
 
 impl fmt::Debug for Sender {
@@ -58,49 +49,87 @@ impl Sender {
     #[must_use]
     pub fn new(addresses: Addresses) -> Self {
         windlass_transport::install_crypto_provider();
-        Self { clients: http::Clients::new(addresses.clone()), addresses, tokens: Mutex::default() }
+        Self { client: Client::new(Purpose::Tenant(addresses.clone())), addresses, tokens: Tokens::default() }
     }
 
     /// Sends one message to one destination. It makes a single attempt, unless the service's settings specify retries.
     pub async fn send(&self, delivery: &Delivery<'_>, certificates: &Certificates) -> Outcome {
-        self.send_by_policy(delivery, certificates, delivery.service.retry_policy()).await
+        self.resume(delivery, certificates, &mut DeliveredParts::new()).await
+    }
+
+    /// Like [`Self::send`], but skips the `parts` that earlier attempts have delivered, and adds those of this one.
+    pub async fn resume(
+        &self,
+        delivery: &Delivery<'_>,
+        certificates: &Certificates,
+        parts: &mut DeliveredParts,
+    ) -> Outcome {
+        let attempt = Attempt::new(self, delivery.service, certificates, parts);
+        attempt.deliver(delivery, delivery.service.retry_policy()).await
     }
 
     /// Like [`Self::send`], but with Argo CD's immediate retries, for callers that do not try again later.
     pub async fn send_with_retries(&self, delivery: &Delivery<'_>, certificates: &Certificates) -> Outcome {
         let policy = delivery.service.retry_policy().unwrap_or(RetryPolicy::DEFAULT);
-        self.send_by_policy(delivery, certificates, Some(policy)).await
+        let mut parts = DeliveredParts::new();
+        Attempt::new(self, delivery.service, certificates, &mut parts).deliver(delivery, Some(policy)).await
     }
 
-    async fn send_by_policy(
+    /// Sends alerts to Alertmanager again. Each has the state that its first delivery has stored.
+    pub async fn repeat(
         &self,
-        delivery: &Delivery<'_>,
+        service: &Service,
+        alerts: &[(Message, String)],
         certificates: &Certificates,
-        policy: Option<RetryPolicy>,
     ) -> Outcome {
+        let mut parts = DeliveredParts::new();
+        let mut attempt = Attempt::new(self, service, certificates, &mut parts);
+        timeout(SEND_TIME_MAX, Box::pin(services::repeat(service, alerts, &mut attempt)))
+            .await
+            .unwrap_or_else(|_| timed_out())
+    }
+}
+
+fn timed_out() -> Outcome {
+    let reason = format!("the delivery did not finish within {} s", SEND_TIME_MAX.as_secs());
+    Outcome::Retry { reason, retry_after: None }
+}
+
+/// The I/O of one attempt and its immediate retries.
+struct Attempt<'a> {
+    sender: &'a Sender,
+    client: Client,
+    certificates: &'a Certificates,
+    parts: &'a mut DeliveredParts,
+    last_status: Option<u16>,
+}
+
+impl<'a> Attempt<'a> {
+    fn new(
+        sender: &'a Sender,
+        service: &Service,
+        certificates: &'a Certificates,
+        parts: &'a mut DeliveredParts,
+    ) -> Self {
+        let client = http::for_service(&sender.client, service.http_options(), certificates);
+        Self { sender, client, certificates, parts, last_status: None }
+    }
+
+    async fn deliver(mut self, delivery: &Delivery<'_>, policy: Option<RetryPolicy>) -> Outcome {
         let deadline = Instant::now() + SEND_TIME_MAX;
         let mut retried = 0;
         loop {
-            let options = delivery.service.http_options();
-            let mut attempt = Attempt { sender: self, certificates, options, last_status: None };
-            let Ok(outcome) = timeout_at(deadline, Box::pin(services::deliver(delivery, &mut attempt))).await else {
-                let reason = format!("the delivery did not finish within {} s", SEND_TIME_MAX.as_secs());
-                return Outcome::Retry { reason, retry_after: None };
+            let Ok(outcome) = timeout_at(deadline, Box::pin(services::deliver(delivery, &mut self))).await else {
+                return timed_out();
             };
             let Outcome::Retry { retry_after, .. } = &outcome else { return outcome };
-            let policy = policy.filter(|_| is_retried_immediately(delivery.service.kind(), attempt.last_status));
+            let policy = policy.filter(|_| is_retried_immediately(delivery.service.kind(), self.last_status));
             match policy.and_then(|policy| policy.wait(retried, *retry_after)) {
                 Some(wait) if wait < deadline.saturating_duration_since(Instant::now()) => sleep(wait).await,
                 _ => return outcome,
             }
             retried += 1;
         }
-    }
-
-    fn fresh_tokens(&self) -> MutexGuard<'_, BTreeMap<String, (Instant, String)>> {
-        let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
-        tokens.retain(|_, (issued, _)| issued.elapsed() < TOKEN_TTL);
-        tokens
     }
 }
 
@@ -113,22 +142,14 @@ fn is_retried_immediately(kind: ServiceKind, status: Option<u16>) -> bool {
     }
 }
 
-/// The I/O of one attempt.
-struct Attempt<'a> {
-    sender: &'a Sender,
-    certificates: &'a Certificates,
-    options: HttpOptions,
-    last_status: Option<u16>,
-}
-
 impl Transport for Attempt<'_> {
     async fn request(&mut self, request: Request) -> Result<Response, Failure> {
-        let response = self.sender.clients.send(request, self.options, self.certificates).await;
+        let response = Box::pin(http::send(&self.client, request)).await;
         self.last_status = response.as_ref().ok().map(|response| response.status);
         response
     }
 
-    async fn send_mail(&mut self, server: &MailServer, mail: &Mail) -> Result<(), Failure> {
+    async fn send_mail(&mut self, server: &MailServer, mail: &Mail) -> Result<Vec<(String, Failure)>, Failure> {
         Box::pin(smtp::send(server, mail, &self.sender.addresses, self.certificates)).await
     }
 
@@ -136,21 +157,27 @@ impl Transport for Attempt<'_> {
         system_time()
     }
 
-    fn authorize_github_app(&self, app_id: &str, private_key: &str) -> Result<String, Failure> {
-        let bearer = github_app::bearer(app_id, private_key, self.now());
-        bearer.map_err(|error| Failure::permanent(format!("the service's privateKey {error}")))
+    async fn github_token(&mut self, app: &GithubApp) -> Result<String, Failure> {
+        let installation = installation(app);
+        Box::pin(self.sender.tokens.get(&self.client, &installation)).await.map_err(|error| http::failure(&error))
     }
 
-    fn cached_token(&self, key: &str) -> Option<String> {
-        self.sender.fresh_tokens().get(key).map(|(_, token)| token.clone())
+    fn forget_github_token(&mut self, app: &GithubApp) {
+        self.sender.tokens.forget(&installation(app));
     }
 
-    fn cache_token(&mut self, key: &str, token: Option<&str>) {
-        let mut tokens = self.sender.fresh_tokens();
-        tokens.remove(key);
-        if let Some(token) = token.filter(|_| tokens.len() < TOKENS_MAX) {
-            tokens.insert(key.to_owned(), (Instant::now(), token.to_owned()));
-        }
+    fn delivered_parts(&mut self) -> &mut DeliveredParts {
+        self.parts
+    }
+}
+
+fn installation(app: &GithubApp) -> Installation<'_> {
+    Installation {
+        api: &app.api_url,
+        app_id: &app.app_id,
+        private_key: &app.private_key,
+        key_setting: "privateKey",
+        id: InstallationId::Known(&app.installation_id),
     }
 }
 

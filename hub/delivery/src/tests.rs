@@ -1,5 +1,6 @@
-//! Tests of deliveries to a mock HTTP server and to Mailpit, both on loopback.
+//! Tests of deliveries to a mock HTTP server, Alertmanager and Mailpit, all on loopback.
 
+mod alertmanager;
 mod http;
 mod mailpit;
 mod mock;
@@ -11,7 +12,7 @@ mod smtp;
 use std::{path::Path, process::Command};
 
 use serde_json::{Value, json};
-use windlass_notify::services::{Message, Service, StateChange};
+use windlass_notify::services::StateChange;
 
 use self::{mailpit::Mailpit, mock::Mock};
 use super::*;

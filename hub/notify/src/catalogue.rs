@@ -63,7 +63,7 @@ const APPLICATION_TRIGGERS: [(&str, &str, Repeat, &str); 9] = [
 /// The name and description of each fleet trigger.
 const EVENT_TRIGGERS: [(&str, &str); 15] = [
     (event::APPROVAL_NEEDED, "A rollout is waiting for approval."),
-    (event::DECISION_NEEDED, "A rollout has stopped and is waiting for a decision."),
+    (event::DECISION_NEEDED, "A rollout has stopped, or its rollback is stuck, and it is waiting for a decision."),
     (event::ROLLOUT_SUCCEEDED, "A rollout has succeeded."),
     (event::ROLLOUT_ROLLED_BACK, "A rollout was rolled back."),
     (event::DELETION_AWAITING_APPROVAL, "An ApplicationSet is waiting for approval to delete Applications."),

@@ -6,6 +6,7 @@ use windlass_formats::{percent, time::Millis};
 
 use crate::{
     StringMap,
+    incident::IncidentSubject,
     services::{Incident, IncidentAction},
 };
 
@@ -35,7 +36,7 @@ pub enum FleetEvent {
         step: String,
         changes: String,
     },
-    /// A rollout has stopped without a rollback, and continues only after a user's decision.
+    /// A rollout has stopped, or its rollback is stuck. It continues only after a user's decision.
     DecisionNeeded {
         rollout: RolloutInfo,
         cause: String,
@@ -136,6 +137,8 @@ pub struct EventSubject {
     pub labels: StringMap,
     /// The annotations of each object that can subscribe to the event, such as an ApplicationSet and its project.
     pub annotations: Vec<StringMap>,
+    /// The name of the subject's project, or an empty string.
+    pub project: String,
 }
 
 impl FleetEvent {
@@ -176,20 +179,20 @@ impl FleetEvent {
     /// Returns the incident that the event opens or resolves.
     #[must_use]
     pub fn incident(&self) -> Option<Incident> {
-        let key = match self {
+        let subject = match self {
             Self::ClusterDisconnected { cluster } | Self::ClusterReconnected { cluster, .. } => {
-                format!("cluster-disconnected/{cluster}")
+                IncidentSubject::Cluster(cluster)
             }
-            Self::HubDown { hub } | Self::HubRecovered { hub, .. } => format!("hub-down/{hub}"),
+            Self::HubDown { hub } | Self::HubRecovered { hub, .. } => IncidentSubject::Hub(hub),
             Self::HubProblem { hub, reason, .. } | Self::HubProblemResolved { hub, reason, .. } => {
-                format!("hub-problem/{reason}/{hub}")
+                IncidentSubject::HubProblem { reason, hub }
             }
-            Self::BackupFailed { .. } | Self::BackupRecovered => "backup-failed".to_owned(),
-            Self::FreezeStarted { id, .. } | Self::FreezeEnded { id } => format!("freeze/{id}"),
+            Self::BackupFailed { .. } | Self::BackupRecovered => IncidentSubject::Backup,
+            Self::FreezeStarted { id, .. } | Self::FreezeEnded { id } => IncidentSubject::Freeze(id),
             _ => return None,
         };
         let action = if self.resolved_trigger().is_some() { IncidentAction::Resolve } else { IncidentAction::Open };
-        Some(Incident { key, action })
+        Some(Incident { key: subject.to_string(), action })
     }
 
     /// Returns the namespace of the event's subject. Clusters, hubs and backups have none.
@@ -235,10 +238,11 @@ impl FleetEvent {
     }
 
     /// Returns the value of the variable `event`.
-    pub(crate) fn to_variable(&self, labels: &StringMap, now: Millis) -> Value {
+    pub(crate) fn to_variable(&self, subject: &EventSubject, now: Millis) -> Value {
         let mut variable = json!({
             "path": self.subject().1,
-            "labels": labels,
+            "labels": subject.labels,
+            "project": subject.project,
             "time": now.rfc3339(),
             "incident": self.incident().map(|incident| incident.key).unwrap_or_default(),
         });

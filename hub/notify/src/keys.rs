@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
 
-use crate::{subscriptions::Destination, trigger};
+use crate::{catalogue, subscriptions::Destination, trigger};
 
 /// The annotation in which Argo CD stores its keys.
 pub const NOTIFIED_ANNOTATION: &str = "notified.notifications.argoproj.io";
@@ -151,6 +151,14 @@ impl KeyLedger {
             }
         }
         self.keys
+    }
+}
+
+/// Removes one destination's keys of the built-in health triggers, so that the next outage is announced.
+pub fn forget_outage(keys: &mut Keys, tenant: Option<&str>, destination: &Destination) {
+    for trigger in [catalogue::HEALTH_DEGRADED, catalogue::HEALTH_RECOVERED] {
+        let suffix = KeyScope { tenant, trigger, destination }.built_in_suffix();
+        keys.retain(|key, _| !key.ends_with(&suffix));
     }
 }
 

@@ -22,12 +22,16 @@
 //! | whether a trigger sends, or has already sent | `rules/application.rs`; `catalogue.rs` has the built-in triggers |
 //! | how Argo CD's record of sent notifications is imported | `keys.rs` |
 //! | which subscribers receive a fleet event | `rules/fleet.rs` |
+//! | which labels and severity an alert has | `labels.rs` |
+//! | whether the outage of an Application has ended | `rules/health.rs` |
 //! | which data a queued notification contains | `notification.rs`; `render.rs` renders it at each attempt |
 
 mod catalogue;
 mod event;
 mod fields;
+mod incident;
 mod keys;
+mod labels;
 mod notification;
 mod problem;
 mod render;
@@ -41,12 +45,13 @@ mod variables;
 
 pub use self::{
     event::{EventSubject, FleetEvent, FreezeInfo, RolloutInfo},
-    keys::{KEYS_MAX, Keys, NOTIFIED_ANNOTATION},
+    incident::IncidentSubject,
+    keys::{KEYS_MAX, Keys, NOTIFIED_ANNOTATION, forget_outage},
     notification::{Notification, SNAPSHOT_BYTES_MAX},
     problem::{NameKind, Problem, ProblemKind},
     render::{PrepareError, Prepared},
     repository::{AppDetails, CommitMetadata, LookupError, NoRepository, Repository},
-    rules::{Announcement, ApplicationInput, ConditionResult, Evaluation, Mode, Rules, TenantTurn},
+    rules::{Announcement, ApplicationInput, ConditionResult, Evaluation, HealthIncidents, Mode, Rules, TenantTurn},
     settings::{CONFIG_MAP, SECRET, Scope, Secrets, Settings, is_self_service_enabled},
     subscriptions::{Destination, check_annotations},
     trigger::{Condition, Trigger},

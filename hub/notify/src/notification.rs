@@ -6,7 +6,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use windlass_formats::{json, time::Millis};
 
-use crate::{catalogue, keys::NOTIFIED_ANNOTATION, services::Incident, subscriptions::Destination};
+use crate::{
+    catalogue,
+    keys::NOTIFIED_ANNOTATION,
+    services::{Incident, IncidentAction},
+    subscriptions::Destination,
+};
 
 /// The maximum size of [`Notification::variables`] as JSON.
 pub const SNAPSHOT_BYTES_MAX: usize = 64 << 10;
@@ -15,6 +20,9 @@ const TRUNCATION_STEPS: [(usize, usize); 5] =
     [(1000, 16 << 10), (200, 8 << 10), (50, 4 << 10), (10, 1 << 10), (1, 256)];
 /// The maximum number of subjects that a digest names for each trigger.
 const DIGEST_SUBJECTS_MAX: usize = 20;
+
+/// The name in place of a trigger, if an incident has ended and no trigger has announced that.
+const INCIDENT_ENDED: &str = "incident-ended";
 
 /// The large parts of the variables, which are stored only if a template can read them.
 const OPTIONAL_PATHS: [&[&str]; 8] = [
@@ -66,6 +74,28 @@ impl Notification {
             templates,
             variables: application_variables(application, project),
             incident: None,
+            key: String::new(),
+            created: now,
+        }
+    }
+
+    /// Returns a notification that resolves the incident `key`. It needs no template, and no data about its subject.
+    #[must_use]
+    pub fn resolving(
+        tenant: Option<String>,
+        destination: Destination,
+        subject: String,
+        key: String,
+        now: Millis,
+    ) -> Self {
+        Self {
+            tenant,
+            trigger: INCIDENT_ENDED.to_owned(),
+            destination,
+            subject,
+            templates: Vec::new(),
+            variables: json!({}),
+            incident: Some(Incident { key, action: IncidentAction::Resolve }),
             key: String::new(),
             created: now,
         }

@@ -15,7 +15,7 @@ use crate::{
     notification::Notification,
     problem::ProblemKind,
     repository::Repository,
-    services::{self, Delivery, Message, Rendered, Renderer, Service, ServiceKind, Template},
+    services::{self, Delivery, IncidentAction, Message, Rendered, Renderer, Service, ServiceKind, Template},
     settings::{Settings, TemplateSetting},
     subscriptions::Destination,
     variables::{self, Lookups, TEMPLATE_NAME},
@@ -75,6 +75,15 @@ impl Settings {
         let written = &notification.destination;
         let destination = self.resolve_type_form(written).map_or_else(|| written.clone(), |(resolved, _)| resolved);
         let service = self.find_service(&destination).map_err(PrepareError::Settings)?;
+        let prepared = |message: Message| {
+            let (labels, severity) = (notification.labels(self.installation()), notification.severity());
+            let message = Message { incident: notification.incident.clone(), labels, severity, ..message };
+            Prepared { service: Arc::clone(service), recipient: destination.recipient.clone(), message }
+        };
+        if let Some(incident) = notification.incident.as_ref().filter(|_| notification.templates.is_empty()) {
+            let state = if incident.action == IncidentAction::Open { "is open" } else { "has ended" };
+            return Ok(prepared(Message::plain(format!("The incident {} {state}.", incident.key))));
+        }
         let found = self.find_templates(&notification.templates).map_err(PrepareError::Settings)?;
         let is_built_in = !found.is_empty() && found.iter().all(|template| template.is_built_in);
         let mut renderer = GoRenderer::new(self, notification, &destination, now, repository)?;
@@ -85,15 +94,14 @@ impl Settings {
             // The part for a webhook is keyed by the service's name, so the catalogue cannot contain one.
             let part = json!({"webhook": {service.name(): {"method": "POST", "body": "{{toJson .payload}}"}}});
             let template = Template::parse("payload", &part).map_err(|error| renderer.explain(&error))?.value;
-            renderer.set("payload", &webhook_payload(notification, &message.text))?;
+            renderer.set("payload", &webhook_payload(notification, &message.text, self.installation()))?;
             let mut all = templates(&found);
             all.push(&template);
             message = services::compose(service, &all, application, &mut renderer)
                 .map_err(|error| renderer.explain(&error))?;
         }
-        message.incident.clone_from(&notification.incident);
         message.use_defaults = found.iter().any(|template| template.is_built_in);
-        Ok(Prepared { service: Arc::clone(service), recipient: destination.recipient, message })
+        Ok(prepared(message))
     }
 
     /// Renders all parts of a notification's templates, without a service.
@@ -118,13 +126,16 @@ fn templates<'a>(found: &[&'a TemplateSetting]) -> Vec<&'a Template> {
 }
 
 /// Returns the body that a webhook receives from the built-in templates.
-fn webhook_payload(notification: &Notification, text: &str) -> Value {
+fn webhook_payload(notification: &Notification, text: &str, installation: &str) -> Value {
     let mut payload = json!({
         "trigger": notification.trigger,
         "subject": notification.subject,
         "time": notification.created.rfc3339(),
         "text": text,
     });
+    if !installation.is_empty() {
+        windlass_formats::json::set(&mut payload, &["installation"], installation.into());
+    }
     if let (Some(payload), Some(event)) = (payload.as_object_mut(), notification.variables.get("event")) {
         payload.insert("event".to_owned(), event.clone());
     }

@@ -3,6 +3,7 @@
 mod application;
 mod conditions;
 mod fleet;
+mod health;
 mod routes;
 
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use serde_json::Value;
 use windlass_formats::time::Millis;
 
-pub use self::conditions::ConditionResult;
+pub use self::{conditions::ConditionResult, health::HealthIncidents};
 use crate::{
     StringMap, keys::Keys, notification::Notification, problem::Problem, repository::Repository, settings::Settings,
     subscriptions::is_subscription,

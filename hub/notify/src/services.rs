@@ -22,6 +22,7 @@ mod message;
 mod opsgenie;
 mod pagerduty;
 mod settings;
+mod shorten;
 mod slack;
 mod teams;
 mod telegram;
@@ -31,12 +32,14 @@ mod tests;
 mod webhook;
 
 pub use self::{
+    alertmanager::INCIDENT_LIFE,
     email::{Mail, MailSecurity, MailServer},
     escape::Rendered,
-    exchange::{Delivery, Failure, Outcome, Request, Response, StateChange, Transport},
+    exchange::{DeliveredParts, Delivery, Failure, Outcome, Request, Response, StateChange, Transport},
     fields::{Checked, InvalidField},
+    github::GithubApp,
     kind::{ServiceKind, UnsupportedService},
-    message::{Incident, IncidentAction, Message},
+    message::{Incident, IncidentAction, Message, Severity},
     settings::{HttpOptions, RetryPolicy, Service},
     template::{ComposeError, Renderer, Template, compose, preview},
 };
@@ -58,11 +61,24 @@ pub async fn deliver(delivery: &Delivery<'_>, transport: &mut impl Transport) ->
         Settings::Telegram(service) => service.send(delivery, transport).await,
         Settings::Webhook(service) => service.send(delivery, transport).await,
     };
+    outcome(delivery.service, sent)
+}
+
+/// Sends alerts to Alertmanager again, in one request. Each has the state that its first delivery has stored.
+pub async fn repeat(service: &Service, alerts: &[(Message, String)], transport: &mut impl Transport) -> Outcome {
+    let sent = match &service.settings {
+        Settings::Alertmanager(alertmanager) => alertmanager.repeat(alerts, transport).await,
+        _ => Ok(StateChange::Keep),
+    };
+    outcome(service, sent)
+}
+
+fn outcome(service: &Service, sent: Sent) -> Outcome {
     match sent {
         Ok(state) => Outcome::Sent { state },
         Err(Failure::Temporary { reason, retry_after }) => {
-            Outcome::Retry { reason: delivery.service.redact(&reason), retry_after }
+            Outcome::Retry { reason: service.redact(&reason), retry_after }
         }
-        Err(Failure::Permanent { reason }) => Outcome::Failed { reason: delivery.service.redact(&reason) },
+        Err(Failure::Permanent { reason }) => Outcome::Failed { reason: service.redact(&reason) },
     }
 }

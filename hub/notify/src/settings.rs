@@ -15,6 +15,7 @@ pub(crate) use self::secrets::SecretValues;
 pub use self::secrets::Secrets;
 use crate::{
     StringMap, catalogue, fields,
+    labels::INSTALLATION,
     problem::{Problem, ProblemKind},
     services::{Service, Template},
     subscriptions::{self, GlobalSubscription},
@@ -119,6 +120,21 @@ impl Settings {
             self.context.entry("argocdUrl".to_owned()).or_insert_with(|| url.trim_end_matches('/').to_owned());
         }
         self
+    }
+
+    /// Sets `context.installation`, unless the ConfigMap sets it.
+    #[must_use]
+    pub fn with_default_installation(mut self, name: &str) -> Self {
+        if self.installation().is_empty() && !name.is_empty() {
+            self.context.insert(INSTALLATION.to_owned(), name.to_owned());
+        }
+        self
+    }
+
+    /// Returns the name that distinguishes the alerts of these hubs from those of others, or an empty string.
+    #[must_use]
+    pub fn installation(&self) -> &str {
+        self.context.get(INSTALLATION).map_or("", String::as_str)
     }
 
     /// Returns the errors in the settings, followed by the warnings.

@@ -66,10 +66,14 @@ impl Installation<'_> {
     async fn call(&self, client: &Client, method: Method, path: &str) -> Result<Value, Failure> {
         let token = jwt::sign(&[("iss", self.app_id)], self.private_key, self.key_setting, system_time())?;
         let reply = async {
-            let request = Request::parse(method, &format!("{}/{path}", self.api.trim_end_matches('/')))?
+            let mut request = Request::parse(method.clone(), &format!("{}/{path}", self.api.trim_end_matches('/')))?
                 .secret(header::AUTHORIZATION, format!("Bearer {token}"))
                 .header(header::ACCEPT, "application/vnd.github+json")
                 .redirects(Redirects::SameOrigin);
+            if method == Method::POST {
+                // An empty JSON body, exactly as Argo CD sends it.
+                request = request.header(header::CONTENT_TYPE, "application/json").body("null\n");
+            }
             Box::pin(client.for_account(self.account()).fetch(request, RESPONSE_BYTES_MAX)).await?.json()
         };
         reply.await.map_err(|failure| failure.of_service(&format!("GitHub issued no token for app {}", self.app_id)))

@@ -14,6 +14,8 @@ use crate::{Cause, Failure};
 
 /// The length from which a value in a query is treated as a secret.
 const SIGNATURE_BYTES_MIN: usize = 16;
+/// The default time limit of a request.
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// The redirects that a request follows. Any other redirect is returned as the response, which is not a success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +73,7 @@ impl Request {
             headers: HeaderMap::new(),
             body: Bytes::new(),
             redirects: Redirects::Anywhere,
-            time: TimeLimit::Total(Duration::from_secs(20)),
+            time: TimeLimit::Total(REQUEST_TIME_MAX),
             invalid_header: None,
         }
     }

@@ -3,21 +3,28 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
-use windlass_delivery::Sender;
+use windlass_delivery::{Certificates, Sender};
 use windlass_formats::time::Millis;
-use windlass_hub_core::{ObjectKey, State};
+use windlass_hub_core::{ObjectKey, State, notifications::Notifications};
 use windlass_hub_state::{clock::time_of_day, replica::millis};
 use windlass_model::{repository_settings::certificates::TLS_CERTS_CONFIG_MAP, resource::Kind};
-use windlass_notify::{Notification, PrepareError, Prepared, Repository, Settings, services::Outcome};
+use windlass_notify::{
+    Notification, PrepareError, Prepared, Repository, Settings,
+    services::{DeliveredParts, IncidentAction, Message, Outcome, ServiceKind},
+};
 
 use super::{
-    outbox::{Attempt, AttemptResult},
+    incidents,
+    outbox::{Attempt, AttemptEffects, AttemptResult},
+    repetitions::Repetition,
     settings::data,
     sources::LOOKUP_TIME_MAX,
 };
 
 /// The interval at which a template that waits for a commit is rendered again.
 const LOOKUP_POLL: Duration = Duration::from_millis(200);
+/// The maximum number of later messages that are rendered to find one that sets the same commit status.
+const REPLACEMENTS_MAX: usize = 4;
 
 #[derive(Clone)]
 pub(super) struct Courier {
@@ -37,27 +44,43 @@ impl Courier {
         state: Arc<State>,
         settings: Option<Arc<Settings>>,
         attempt: Attempt,
-    ) -> AttemptResult {
-        let (to, records) = (&attempt.destination, state.notifications().clone());
-        let certificates = ObjectKey::new(Kind::ConfigMap, state.control_namespace(), TLS_CERTS_CONFIG_MAP);
-        let certificates = data(state.object(&certificates).map(|record| &**record));
-        let now = time_of_day(&state);
+    ) -> (AttemptResult, AttemptEffects) {
+        let (records, certificates, now) = (state.notifications().clone(), certificates(&state), time_of_day(&state));
         // A slow service must not keep the old versions of all objects in memory.
         drop(state);
         let contents = attempt.queued(&records).map(|(_, message)| Arc::clone(&message.content)).collect();
-        let prepared = match self.prepare(settings, contents, now).await {
+        let prepared = match self.prepare(settings.clone(), contents, now).await {
             Ok(prepared) => prepared,
-            Err(result) => return result,
+            Err(result) => return (result, AttemptEffects::default()),
         };
-        let key = prepared.message.state_key(prepared.service.kind(), &prepared.recipient);
-        let thread = key.as_ref().and_then(|key| records.thread(to, key)).map(|thread| thread.value.clone());
-        drop(records);
-        match Box::pin(self.sender.send(&prepared.delivery(thread.as_deref()), &certificates)).await {
-            Outcome::Sent { state } => AttemptResult::Sent { thread: key.map(|key| (key, state)) },
-            Outcome::Retry { reason, retry_after } => {
-                AttemptResult::Unavailable { reason, retry_after: retry_after.map(millis) }
+        for content in possible_replacements(&records, &attempt, &prepared) {
+            let later = self.prepare(settings.clone(), Arc::from([content]), now).await;
+            if later.is_ok_and(|later| prepared.message.is_replaced_by(&later.message)) {
+                return (AttemptResult::Replaced, AttemptEffects::default());
             }
-            Outcome::Failed { reason } => AttemptResult::Rejected { reason },
+        }
+        let (stored, mut parts) = (stored_state(&records, &attempt, &prepared), attempt.delivered_parts(&records));
+        drop(records);
+        let outcome =
+            Box::pin(self.sender.resume(&prepared.delivery(stored.as_deref()), &certificates, &mut parts)).await;
+        conclude(&prepared, outcome, parts)
+    }
+
+    /// Repeats alerts, and returns the reason of a failure.
+    pub(super) async fn repeat(
+        self,
+        state: Arc<State>,
+        settings: Option<Arc<Settings>>,
+        repetition: Repetition,
+    ) -> Option<String> {
+        let (certificates, now, repository) = (certificates(&state), time_of_day(&state), self.repository);
+        drop(state);
+        let settings = settings?;
+        let service = Arc::clone(settings.service(&repetition.destination.service)?);
+        let rendering = tokio::task::spawn_blocking(move || render_alerts(&settings, repetition, now, &repository));
+        match Box::pin(self.sender.repeat(&service, &rendering.await.ok()?, &certificates)).await {
+            Outcome::Sent { .. } => None,
+            Outcome::Retry { reason, .. } | Outcome::Failed { reason } => Some(reason),
         }
     }
 
@@ -90,6 +113,70 @@ impl Courier {
             }
         }
     }
+}
+
+fn certificates(state: &State) -> Certificates {
+    let key = ObjectKey::new(Kind::ConfigMap, state.control_namespace(), TLS_CERTS_CONFIG_MAP);
+    data(state.object(&key).map(|record| &**record))
+}
+
+/// Returns the contents of the later messages that may set the same commit status as an attempt.
+fn possible_replacements(records: &Notifications, attempt: &Attempt, prepared: &Prepared) -> Vec<Arc<str>> {
+    let oldest = attempt.queued(records).next().filter(|_| prepared.service.kind() == ServiceKind::Github);
+    let Some((first, oldest)) = oldest else { return Vec::new() };
+    let later = records
+        .queue(&attempt.destination)
+        .filter(|(number, it)| *number > first && it.header.subject == oldest.header.subject);
+    later.take(REPLACEMENTS_MAX).map(|(_, message)| Arc::clone(&message.content)).collect()
+}
+
+/// Returns the state with which a message continues its incident or its thread.
+pub(super) fn stored_state(records: &Notifications, attempt: &Attempt, prepared: &Prepared) -> Option<String> {
+    let key = prepared.message.state_key(prepared.service.kind(), &prepared.recipient)?;
+    let (_, oldest) = attempt.queued(records).next()?;
+    match records.incident(&oldest.header.subject, &attempt.destination).zip(prepared.message.incident.as_ref()) {
+        Some((record, incident)) => incidents::identity(record, incident.action).map(str::to_owned),
+        None => records.thread(&attempt.destination, &key).map(|thread| thread.value.clone()),
+    }
+}
+
+/// Converts the outcome of a delivery. `parts` are those that the service has acknowledged.
+pub(super) fn conclude(
+    prepared: &Prepared,
+    outcome: Outcome,
+    parts: DeliveredParts,
+) -> (AttemptResult, AttemptEffects) {
+    let (message, kind) = (&prepared.message, prepared.service.kind());
+    let github_writes = message.github_writes();
+    let result = match outcome {
+        Outcome::Sent { state } => {
+            let thread = message.state_key(kind, &prepared.recipient).map(|key| (key, state));
+            return (AttemptResult::Sent { thread }, AttemptEffects { github_writes, ..AttemptEffects::default() });
+        }
+        Outcome::Retry { reason, retry_after } => {
+            AttemptResult::Unavailable { reason, retry_after: retry_after.map(millis) }
+        }
+        Outcome::Failed { reason } => AttemptResult::Rejected { reason },
+    };
+    let is_opening = message.incident.as_ref().is_some_and(|incident| incident.action == IncidentAction::Open);
+    (result, AttemptEffects { parts, identity: message.alert_identity(kind).filter(|_| is_opening), github_writes })
+}
+
+/// Renders repeated alerts. An alert whose templates fail is repeated without them, so that it keeps firing.
+pub(super) fn render_alerts(
+    settings: &Settings,
+    repetition: Repetition,
+    now: Millis,
+    repository: &Arc<dyn Repository>,
+) -> Vec<(Message, String)> {
+    let render = |(content, identity): (String, String)| {
+        let notification: Notification = serde_json::from_str(&content).ok()?;
+        let prepare = |notification: &Notification| settings.prepare(notification, now, Arc::clone(repository)).ok();
+        let prepared =
+            prepare(&notification).or_else(|| prepare(&Notification { templates: Vec::new(), ..notification }))?;
+        Some((prepared.message, identity))
+    };
+    repetition.alerts.into_iter().filter_map(render).collect()
 }
 
 const fn unavailable(reason: String) -> AttemptResult {

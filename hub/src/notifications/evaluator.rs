@@ -6,6 +6,7 @@
 
 mod applications;
 mod events;
+mod incidents;
 mod shares;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -13,6 +14,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use windlass_formats::{fair::Contention, time::Millis};
 use windlass_hub_core::{
     Change, ChangeType, ObjectRecord, State,
+    feature::Feature,
     notifications::{Destination, MessageHeader, Subject},
 };
 use windlass_hub_state::events::{EventRing, Gone};
@@ -20,7 +22,7 @@ use windlass_model::{
     ids::{NamespacedName, StateRevision},
     resource::Kind,
 };
-use windlass_notify::{Mode, Notification};
+use windlass_notify::{Mode, Notification, services::Message};
 
 use self::shares::TriggerShares;
 use super::{
@@ -28,6 +30,7 @@ use super::{
     fleet,
     hubs::HubIncidents,
     outbox::{NoRoom, Outbox},
+    repetitions::DueAlert,
     settings::SettingsCache,
     sources::Sources,
 };
@@ -106,6 +109,13 @@ pub(super) struct Evaluator {
     hubs: HubIncidents,
     /// The IDs of the freezes that were old enough to be announced in the last pass.
     freezes: BTreeSet<String>,
+    /// Whether the state version has records of incidents.
+    records_incidents: bool,
+    has_incidents: bool,
+    /// The subjects whose incidents must be compared with their problems.
+    due_incidents: BTreeSet<Subject>,
+    incidents_checked_at: Option<Millis>,
+    due_alerts: Vec<DueAlert>,
     finished_lookups: u64,
     swept_at: Option<Millis>,
     retried_at: Millis,
@@ -130,6 +140,11 @@ impl Evaluator {
             has_unstored_changes: false,
             hubs: HubIncidents::new(),
             freezes: BTreeSet::new(),
+            records_incidents: false,
+            has_incidents: false,
+            due_incidents: BTreeSet::new(),
+            incidents_checked_at: None,
+            due_alerts: Vec::new(),
             finished_lookups: 0,
             swept_at: None,
             retried_at: Millis(0),
@@ -146,17 +161,23 @@ impl Evaluator {
 
     /// Returns whether the next pass has work to do even if nothing changes.
     pub(super) fn is_behind(&self) -> bool {
-        self.is_behind || !self.due.is_empty()
+        self.is_behind || !self.due.is_empty() || !self.due_incidents.is_empty()
     }
 
+    /// Returns whether any subject can have a subscriber. An incident is followed until its end even without one.
     pub(super) fn is_subscribed(&self) -> bool {
-        self.has_object_subscriptions || self.has_project_subscriptions || self.settings.has_global_subscriptions()
+        self.has_incidents
+            || self.has_object_subscriptions
+            || self.has_project_subscriptions
+            || self.settings.has_global_subscriptions()
     }
 
     /// Evaluates as many changes and subjects as fit into the batch.
     pub(super) fn run(&mut self, inputs: &Inputs, outbox: &mut Outbox) {
         self.shares.advance(inputs.now);
         outbox.contention = Contention::among(inputs.state.objects(Kind::AppProject, None).map(|(key, _)| key));
+        self.records_incidents = inputs.state.has(Feature::Incidents);
+        self.has_incidents = outbox.records().incidents().len() > 0;
         let is_first = self.swept_at.is_none();
         let are_settings_new = self.settings.refresh(&inputs.state, inputs.sources.sealer()) && !is_first;
         if let Err(gone) = &inputs.changes {
@@ -175,6 +196,9 @@ impl Evaluator {
         if !self.is_behind {
             stores_cursor = self.schedule(inputs);
             self.evaluate_due(inputs, outbox);
+            if self.due.is_empty() {
+                self.check_incidents(inputs, outbox);
+            }
         }
         let is_missing = outbox.progress_mut().cursor.is_none();
         if !outbox.is_empty() || ((stores_cursor || is_missing) && self.is_subscribed()) {
@@ -216,6 +240,7 @@ impl Evaluator {
                 }
                 if change.change == ChangeType::Deleted {
                     outbox.forget(&subject);
+                    self.due_incidents.extend(self.has_incidents.then_some(subject));
                 }
             }
             _ => {}
@@ -306,8 +331,7 @@ impl Evaluator {
         }
     }
 
-    /// Queues a notification, and returns whether there was room. If not, its subject is evaluated again later.
-    fn enqueue(&mut self, about: About<'_>, notification: &Notification, outbox: &mut Outbox) -> bool {
+    fn try_enqueue(&self, about: About<'_>, notification: &Notification, outbox: &mut Outbox) -> Result<(), NoRoom> {
         let header = MessageHeader {
             subject: about.subject.clone(),
             uid: about.uid.to_owned(),
@@ -318,7 +342,17 @@ impl Evaluator {
             error: String::new(),
         };
         let (to, content) = (destination(notification), serde_json::to_string(notification).unwrap_or_default());
-        match outbox.enqueue(to, header, &content) {
+        let kind = self.settings.kind(&to).filter(|kind| self.records_incidents && kind.tracks_incidents());
+        let Some((kind, incident)) = kind.zip(notification.incident.as_ref()) else {
+            return outbox.enqueue(to, header, &content);
+        };
+        let thread = Message { incident: Some(incident.clone()), ..Message::default() }.state_key(kind, &to.recipient);
+        outbox.enqueue_incident(&to, header, &content, (incident, &thread.unwrap_or_default()))
+    }
+
+    /// Queues a notification, and returns whether there was room. If not, its subject is evaluated again later.
+    fn enqueue(&mut self, about: About<'_>, notification: &Notification, outbox: &mut Outbox) -> bool {
+        match self.try_enqueue(about, notification, outbox) {
             Ok(()) => return true,
             Err(NoRoom::Batch) => self.due.insert(about.subject.clone()),
             Err(NoRoom::Queue) => {

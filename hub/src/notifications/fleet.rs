@@ -14,14 +14,14 @@ use windlass_decide::{
     wording,
 };
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::{ObjectKey, ObjectRecord, State};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, notifications::Subject};
 use windlass_model::{
     ids::NamespacedName,
     resource::{Kind, RolloutPhase, WITHHELD_ANNOTATION},
 };
 use windlass_notify::{EventSubject, FleetEvent, FreezeInfo, RolloutInfo};
 
-use super::settings::strings;
+use super::{hubs::HubIncidents, settings::strings};
 use crate::backup::BACKUP_OBJECT;
 
 /// The maximum number of resources that the summary of an approval names.
@@ -70,6 +70,16 @@ pub(super) fn rollout(state: &State, name: &NamespacedName, object: &Value, has_
     Signal::Active { id, event }
 }
 
+/// Returns the situation of a Rollout whose rollback is stuck. It is news again after each decision of a user.
+pub(super) fn stuck_rollback(state: &State, name: &NamespacedName) -> Option<Signal> {
+    RolloutView::find(state, name).filter(|view| view.stuck_rollbacks() > 0)?;
+    let object = state.object(&ObjectKey::new(Kind::Rollout, &name.namespace, &name.name))?.value();
+    let decisions = json::at(&object, &["status", "decisions"]).and_then(Value::as_array).map_or(0, Vec::len);
+    let cause = wording::translate(json::text(&object, &["status", "message"])).into_owned();
+    let event = FleetEvent::DecisionNeeded { rollout: rollout_info(state, name, &object), cause };
+    Some(Signal::Active { id: format!("stuck rollback {decisions}"), event })
+}
+
 fn count(rollout: &Value, field: &str) -> u64 {
     json::at(rollout, &["status", field]).and_then(Value::as_u64).unwrap_or_default()
 }
@@ -116,7 +126,19 @@ pub(super) fn cluster(state: &State, name: &str, uid: &str) -> Signal {
     Signal::incident(is_down, problem, recovery(false))
 }
 
-pub(super) fn hub(state: &State, node: u64, is_up: Option<bool>) -> Signal {
+/// Returns the situation of a hub, of one of its problems, of a freeze, or of the backups.
+pub(super) fn of_hubs(state: &State, subject: &Subject, hubs: &HubIncidents) -> Signal {
+    let incident = hubs.get(subject).map(Option::as_deref);
+    match subject {
+        Subject::Hub(node) => hub(state, *node, incident.map(|message| message.is_none())),
+        Subject::HubProblem { node, reason } => hub_problem(state, *node, reason, incident),
+        Subject::Freeze(id) => freeze(state, id),
+        Subject::Backup => backup(state),
+        Subject::Object(_) => Signal::Unchanged,
+    }
+}
+
+fn hub(state: &State, node: u64, is_up: Option<bool>) -> Signal {
     let Some(record) = state.hub(node) else { return Signal::Ended(None) };
     let hub = || hub_name(state, node);
     let recovery = FleetEvent::HubRecovered { hub: hub(), removed: record.removed };
@@ -129,7 +151,7 @@ pub(super) fn hub(state: &State, node: u64, is_up: Option<bool>) -> Signal {
 
 /// Returns the situation of one type of problem. `incident` is `None` while it is uncertain, and otherwise contains the
 /// message if the problem exists.
-pub(super) fn hub_problem(state: &State, node: Option<u64>, reason: &str, incident: Option<Option<&str>>) -> Signal {
+fn hub_problem(state: &State, node: Option<u64>, reason: &str, incident: Option<Option<&str>>) -> Signal {
     let removed = node.is_some_and(|node| state.hub(node).is_none_or(|record| record.removed));
     let (hub, reason) = (node.map(|node| hub_name(state, node)).unwrap_or_default(), reason.to_owned());
     match if removed { Some(None) } else { incident } {
@@ -153,7 +175,7 @@ pub(super) fn announced_freezes(state: &State) -> BTreeSet<String> {
     state.freezes().filter(|(_, freeze)| is_due(freeze.at)).map(|(id, _)| id.clone()).collect()
 }
 
-pub(super) fn freeze(state: &State, id: &str) -> Signal {
+fn freeze(state: &State, id: &str) -> Signal {
     let is_covered = |name: &NamespacedName| state.frozen(name).is_some_and(|frozen| frozen.freezes.contains_key(id));
     let Some(view) = freezes::views(state, is_covered).into_iter().find(|view| view.id == id) else {
         return Signal::Ended(Some(FleetEvent::FreezeEnded { id: id.to_owned() }));
@@ -176,7 +198,7 @@ pub(super) fn backup_key(state: &State) -> ObjectKey {
     ObjectKey::new(Kind::ConfigMap, state.control_namespace(), BACKUP_OBJECT)
 }
 
-pub(super) fn backup(state: &State) -> Signal {
+fn backup(state: &State) -> Signal {
     let Some(status) = state.object(&backup_key(state)).map(|record| record.value()) else { return Signal::Unchanged };
     let error = json::text(&status, &["data", "lastError"]).to_owned();
     Signal::incident(!error.is_empty(), FleetEvent::BackupFailed { error }, FleetEvent::BackupRecovered)
@@ -190,7 +212,10 @@ pub(super) fn event_subject(state: &State, key: &ObjectKey, object: &Value) -> E
     let project = project_of(object)
         .and_then(|name| state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), name)));
     let annotations = |object: &Value| strings(object, &["metadata", "annotations"]);
+    let is_project = json::text(object, &["kind"]) == Kind::AppProject.info().name;
+    let name = if is_project { Some(json::text(object, &["metadata", "name"])) } else { project_of(object) };
     EventSubject {
+        project: name.unwrap_or_default().to_owned(),
         labels: strings(object, &["metadata", "labels"]),
         annotations: std::iter::once(annotations(object)).chain(project.map(|it| annotations(&it.value()))).collect(),
     }

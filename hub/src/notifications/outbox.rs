@@ -2,6 +2,8 @@
 //!
 //! This module does no I/O and reads no clock.
 
+mod incidents;
+
 use std::collections::BTreeMap;
 
 use windlass_formats::{
@@ -17,7 +19,7 @@ use windlass_hub_core::{
     },
 };
 use windlass_model::resource::Kind;
-use windlass_notify::services::StateChange;
+use windlass_notify::services::{DeliveredParts, StateChange};
 use windlass_protocol::codec;
 
 const MIB: usize = 1024 * 1024;
@@ -39,9 +41,11 @@ pub(super) const ATTEMPTS_MAX: u32 = 12;
 pub(super) const REJECTED_ATTEMPTS_MAX: u32 = 3;
 /// The time after which a queued message is given up.
 pub(super) const MESSAGE_AGE_MAX: Millis = Millis::from_secs(3_600);
+/// The same time for the newest message of each subject to GitHub, which accepts only 500 in an hour.
+const NEWEST_STATUS_AGE_MAX: Millis = Millis::from_secs(24 * 3_600);
 /// The number of successful deliveries that are kept, and separately the number of failed ones.
 pub(super) const DELIVERIES_MAX: usize = 500;
-/// The maximum number of remembered Slack threads and open incidents.
+/// The maximum number of remembered Slack threads.
 const THREADS_MAX: usize = 10_000;
 /// The maximum number of conditions about one Application's subscriptions, and separately about its failed deliveries.
 pub(super) const WARNINGS_MAX: usize = 10;
@@ -113,6 +117,13 @@ impl Attempt {
     pub(super) fn queued<'a>(&'a self, records: &'a Notifications) -> impl Iterator<Item = (u64, &'a QueuedMessage)> {
         records.queue(&self.destination).filter(|(_, it)| it.header.project == self.project).take(self.messages)
     }
+
+    /// Returns the parts that earlier attempts with the same messages have delivered.
+    pub(super) fn delivered_parts(&self, records: &Notifications) -> DeliveredParts {
+        let stored = records.thread(&self.destination, &parts_key(self.first));
+        let stored = stored.and_then(|it| serde_json::from_str::<StoredParts>(&it.value).ok());
+        stored.filter(|it| it.messages == self.messages).map(|it| it.parts).unwrap_or_default()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,6 +134,31 @@ pub(super) enum AttemptResult {
     Unavailable { reason: String, retry_after: Option<Millis> },
     /// The service rejected the message, or the message cannot be rendered.
     Rejected { reason: String },
+    /// The message was not sent, because a later one sets the same commit status.
+    Replaced,
+}
+
+/// The effects of an attempt in addition to its result.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct AttemptEffects {
+    /// The parts of a failed message that the service has acknowledged.
+    pub(super) parts: DeliveredParts,
+    /// The identity of the alert, if the attempt has failed to open an incident.
+    pub(super) identity: Option<String>,
+    /// The number of requests that count against GitHub's limits.
+    pub(super) github_writes: usize,
+}
+
+/// The delivered parts of a queued message. They are stored as a thread under [`parts_key`].
+#[derive(serde::Serialize, serde::Deserialize)]
+struct StoredParts {
+    /// The number of messages in the attempt. A summary of more messages is a different one.
+    messages: usize,
+    parts: DeliveredParts,
+}
+
+fn parts_key(number: u64) -> String {
+    format!("parts/{number}")
 }
 
 /// A working copy of the records, and the writes that turn the replicated records into it.
@@ -136,6 +172,8 @@ pub(super) struct Outbox {
     sizes: Option<BTreeMap<Option<Share>, QueueSize>>,
     /// The use of the same parts by each project. It is computed only for a part that is more than half full.
     projects: BTreeMap<Option<Share>, ProjectUse>,
+    /// The incidents of each project. They are counted only if there are many.
+    incident_shares: Option<FairShare>,
     /// Whether the hub has several projects.
     pub(super) contention: Contention,
     /// The number of messages that this batch gives up.
@@ -155,6 +193,7 @@ impl Outbox {
             progress,
             sizes: None,
             projects: BTreeMap::new(),
+            incident_shares: None,
             contention: Contention::Alone,
             abandoned: 0,
             now,
@@ -168,6 +207,10 @@ impl Outbox {
 
     pub(super) fn is_empty(&self) -> bool {
         self.writes.is_empty()
+    }
+
+    pub(super) const fn records(&self) -> &Notifications {
+        &self.records
     }
 
     pub(super) const fn abandoned(&self) -> u64 {
@@ -262,6 +305,21 @@ impl Outbox {
         Ok(())
     }
 
+    /// Records the effects of an attempt, before its result.
+    pub(super) fn note(&mut self, attempt: &Attempt, effects: &AttemptEffects) {
+        let to = &attempt.destination;
+        let oldest = attempt.queued(&self.records).next().filter(|(number, _)| *number == attempt.first);
+        let Some(subject) = oldest.map(|(_, message)| message.header.subject.clone()) else { return };
+        if !effects.parts.is_empty() {
+            let parts = StoredParts { messages: attempt.messages, parts: effects.parts.clone() };
+            let change = StateChange::Set(serde_json::to_string(&parts).unwrap_or_default());
+            self.change_thread(to, &parts_key(attempt.first), &change);
+        }
+        if let (Some(identity), Some(record)) = (&effects.identity, self.records.incident(&subject, to).cloned()) {
+            self.set_incident(&subject, to, Some(super::incidents::attempted(record, identity)));
+        }
+    }
+
     /// Records the result of an attempt. It has no effect if the result is already recorded. `exists` tests whether an
     /// Application still exists with a UID.
     pub(super) fn finish(&mut self, attempt: &Attempt, result: &AttemptResult, exists: Exists<'_>) {
@@ -278,9 +336,12 @@ impl Outbox {
         let (reason, attempts_max) = match result {
             AttemptResult::Sent { thread } => {
                 oldest.header.error.clear();
-                thread.iter().for_each(|(key, change)| self.change_thread(to, key, change));
+                thread.iter().for_each(|thread| self.acknowledge(to, &oldest.header.subject, attempt.first, thread));
                 return self.retire(to, messages, exists);
             }
+            AttemptResult::Replaced => return self.dequeue(to, attempt.first),
+            // A service that requests a pause will accept the message later, so only its age is limited.
+            AttemptResult::Unavailable { reason, retry_after: Some(_) } => (reason, u32::MAX),
             AttemptResult::Unavailable { reason, .. } => (reason, ATTEMPTS_MAX),
             AttemptResult::Rejected { reason } => (reason, REJECTED_ATTEMPTS_MAX),
         };
@@ -294,17 +355,35 @@ impl Outbox {
     }
 
     /// Gives up the messages that have waited for too long, except those whose project has an attempt in progress at their
-    /// destination.
-    pub(super) fn expire(&mut self, is_busy: impl Fn(&Destination, &str) -> bool, exists: Exists<'_>) {
+    /// destination. At a destination that `takes_statuses`, the newest message of each subject may wait longer.
+    pub(super) fn expire(
+        &mut self,
+        is_busy: impl Fn(&Destination, &str) -> bool,
+        takes_statuses: impl Fn(&Destination) -> bool,
+        exists: Exists<'_>,
+    ) {
         let (records, now) = (self.records.clone(), self.now);
         for (to, _) in records.destinations() {
             let expired = records.queue(to).take_while(|(_, it)| now.since(it.queued_at) > MESSAGE_AGE_MAX);
+            let mut newest: Option<BTreeMap<&Subject, u64>> = None;
             for (number, message) in expired.filter(|(_, it)| !is_busy(to, &it.header.project)) {
                 if self.is_full() {
                     return;
                 }
+                let newest = newest.get_or_insert_with(|| {
+                    let mut newest = BTreeMap::new();
+                    if takes_statuses(to) {
+                        newest.extend(records.queue(to).map(|(number, it)| (&it.header.subject, number)));
+                    }
+                    newest
+                });
+                let is_newest = newest.get(&message.header.subject) == Some(&number);
+                let age_max = if is_newest { NEWEST_STATUS_AGE_MAX } else { MESSAGE_AGE_MAX };
+                if now.since(message.queued_at) <= age_max {
+                    continue;
+                }
                 let mut message = message.clone();
-                let (minutes, last) = (MESSAGE_AGE_MAX.as_secs() / 60, &message.header.error);
+                let (minutes, last) = (age_max.as_secs() / 60, &message.header.error);
                 let cause = if last.is_empty() { "earlier messages to this destination were delayed" } else { last };
                 message.header.error = shorten(&format!("not delivered within {minutes} minutes: {cause}"));
                 self.retire(to, vec![(number, message)], exists);
@@ -320,15 +399,20 @@ impl Outbox {
         self.abandoned += if record.has_failed() { u64::from(count) } else { 0 };
         let number = self.next_number();
         self.write(NotificationWrite::Delivery(number, Some(record)));
-        self.sizes = None;
-        self.projects.clear();
         for (number, QueuedMessage { header, .. }) in messages {
-            self.write(NotificationWrite::Message(to.clone(), number, None));
+            self.dequeue(to, number);
             // The records of all Applications in a large summary may not fit. The delivery record covers the rest.
             if self.bytes < BATCH_BYTES_MAX && exists(&header.subject, &header.uid) {
                 self.set_failure(to, &header, &error);
             }
         }
+    }
+
+    fn dequeue(&mut self, to: &Destination, number: u64) {
+        self.sizes = None;
+        self.projects.clear();
+        self.write(NotificationWrite::Message(to.clone(), number, None));
+        self.change_thread(to, &parts_key(number), &StateChange::Remove);
     }
 
     /// Sets the condition about a destination, or clears it if `error` is empty.
@@ -346,7 +430,7 @@ impl Outbox {
         self.set_subject(&header.subject, record);
     }
 
-    fn change_thread(&mut self, to: &Destination, key: &str, change: &StateChange) {
+    pub(super) fn change_thread(&mut self, to: &Destination, key: &str, change: &StateChange) {
         let known = self.records.thread(to, key).map(|thread| thread.value.clone());
         let value = match change {
             StateChange::Keep => known.clone(),

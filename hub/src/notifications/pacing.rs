@@ -4,14 +4,14 @@
 //! This module does no I/O, and its time is the leader's monotonic clock. None of its state is replicated, so a new
 //! leader retries every destination at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use windlass_formats::{backoff::Backoff, fair::FairShare, time::Millis};
 use windlass_hub_core::notifications::{Destination, Notifications};
 
 use super::outbox::{Attempt, AttemptResult, Share};
 
-/// The delays after failed attempts. The maximum applies even if the service requests a longer delay.
+/// The delays after failed attempts. A service can request a longer one.
 const RETRY: Backoff<Millis> = Backoff::doubling(Millis::from_secs(1), Millis::from_secs(300));
 /// The maximum number of concurrent attempts for one central service or one tenant. As many more are reserved for the
 /// projects that have none.
@@ -21,13 +21,20 @@ pub(super) const SUMMARY_ABOVE: usize = 20;
 /// The maximum number of messages in one summary. They leave the queue in one Raft command.
 pub(super) const SUMMARY_MAX: usize = 400;
 
+/// The number of requests that create content in each period. GitHub allows 80 in a minute and 500 in an hour.
+const GITHUB_LIMITS: [(usize, Millis); 2] = [(75, Millis::from_secs(60)), (GITHUB_HOURLY_MAX, GITHUB_HOUR)];
+const GITHUB_HOURLY_MAX: usize = 480;
+const GITHUB_HOUR: Millis = Millis::from_secs(3_600);
+
 /// The readers of a destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Audience {
     /// Chat and mail, where a summary is more useful than a flood.
     People,
-    /// Webhooks, commit statuses and incidents, which need every message in its own format.
+    /// Webhooks and incidents, which need every message in its own format.
     Programs,
+    /// Like `Programs`, but all recipients of the service also share GitHub's limits.
+    Github,
 }
 
 impl Audience {
@@ -35,7 +42,7 @@ impl Audience {
     pub(super) const fn rate(self) -> (u64, Millis) {
         match self {
             Self::People => (20, Millis::from_secs(2)),
-            Self::Programs => (100, Millis(100)),
+            Self::Programs | Self::Github => (100, Millis(100)),
         }
     }
 }
@@ -63,10 +70,30 @@ struct DestinationPace {
     resumes_at: Millis,
 }
 
+/// The times of one service's newest requests to GitHub, oldest first.
+#[derive(Debug, Default)]
+struct GithubUse(VecDeque<Millis>);
+
+impl GithubUse {
+    fn has_room(&self, now: Millis) -> bool {
+        GITHUB_LIMITS
+            .iter()
+            .all(|(count, period)| self.0.iter().nth_back(count - 1).is_none_or(|at| now.since(*at) > *period))
+    }
+
+    fn take(&mut self, requests: usize, now: Millis) {
+        self.0.extend(std::iter::repeat_n(now, requests));
+        // The requests in progress can still be taken back.
+        self.0.drain(..self.0.len().saturating_sub(GITHUB_HOURLY_MAX + CONCURRENT_MAX * 2));
+    }
+}
+
 /// The send schedule of all destinations.
 #[derive(Debug, Default)]
 pub(super) struct Pacer {
     destinations: BTreeMap<Destination, DestinationPace>,
+    /// The use of GitHub's limits, by tenant and service.
+    github: BTreeMap<(Option<String>, String), GithubUse>,
     started: u64,
 }
 
@@ -79,12 +106,19 @@ impl Pacer {
         self.lane(destination, project).is_busy
     }
 
-    /// Returns the attempts to start now. Their lanes are busy until [`Self::release`].
+    /// Returns whether a destination has no attempt in progress, and has requested no pause.
+    pub(super) fn is_idle(&self, destination: &Destination, now: Millis) -> bool {
+        let pace = self.destinations.get(destination);
+        pace.is_none_or(|pace| pace.resumes_at <= now && pace.lanes.values().all(|lane| !lane.is_busy))
+    }
+
+    /// Returns the attempts to start now. Their lanes are busy until [`Self::release`]. `audience` returns `None` for a
+    /// destination that must wait.
     pub(super) fn start(
         &mut self,
         records: &Notifications,
         now: Millis,
-        audience: impl Fn(&Destination) -> Audience,
+        audience: impl Fn(&Destination) -> Option<Audience>,
     ) -> Vec<Attempt> {
         let mut running: BTreeMap<Share, FairShare> = BTreeMap::new();
         let slots = || FairShare::new(CONCURRENT_MAX * 2);
@@ -95,6 +129,7 @@ impl Pacer {
             }
             !busy.is_empty() || pace.rested_at > now || records.queue(to).next().is_some()
         });
+        self.github.retain(|_, used| used.0.back().is_some_and(|at| now.since(*at) <= GITHUB_HOUR));
         // The lane that has waited longest goes first, so neither a flood nor a failing recipient takes the turns of others.
         let mut waiting = waiting(records);
         waiting.sort_by_cached_key(|it| (self.lane(&it.destination, &it.project).served, it.first));
@@ -108,11 +143,18 @@ impl Pacer {
             if lane.is_busy || is_waiting || pace.resumes_at > now || running.free() <= reserved {
                 continue;
             }
-            let audience = audience(&attempt.destination);
+            let Some(audience) = audience(&attempt.destination) else { continue };
             let (burst, interval) = audience.rate();
             if pace.rested_at > now.plus(Millis(interval.0 * (burst - 1))) {
                 lane.is_throttled = true;
                 continue;
+            }
+            if audience == Audience::Github {
+                let used = self.github.entry(service_of(&attempt.destination)).or_default();
+                if !used.has_room(now) {
+                    continue;
+                }
+                used.take(1, now);
             }
             let is_storm = audience == Audience::People && (lane.is_throttled || attempt.messages > SUMMARY_ABOVE);
             self.started += 1;
@@ -125,6 +167,14 @@ impl Pacer {
         attempts
     }
 
+    /// Replaces the one request that [`Self::start`] has counted against GitHub's limits with the real number.
+    pub(super) fn count_github_writes(&mut self, attempt: &Attempt, writes: usize, now: Millis) {
+        if let Some(used) = self.github.get_mut(&service_of(&attempt.destination)) {
+            used.0.pop_back();
+            used.take(writes, now);
+        }
+    }
+
     /// Allows the next attempt in a lane, after the result of this one has been stored.
     pub(super) fn release(&mut self, attempt: &Attempt, result: &AttemptResult, now: Millis) {
         let Some(pace) = self.destinations.get_mut(&attempt.destination) else { return };
@@ -132,14 +182,18 @@ impl Pacer {
         let retry = Some((attempt.first, now.plus(RETRY.delay(attempt.earlier))));
         lane.is_busy = false;
         match result {
-            AttemptResult::Sent { .. } => lane.retry = None,
+            AttemptResult::Sent { .. } | AttemptResult::Replaced => lane.retry = None,
             AttemptResult::Unavailable { retry_after, .. } => {
                 lane.retry = retry;
-                pace.resumes_at = pace.resumes_at.max(now.plus(retry_after.unwrap_or_default().min(RETRY.max)));
+                pace.resumes_at = pace.resumes_at.max(now.plus(retry_after.unwrap_or_default()));
             }
             AttemptResult::Rejected { .. } => lane.retry = retry,
         }
     }
+}
+
+fn service_of(destination: &Destination) -> (Option<String>, String) {
+    (destination.tenant.clone(), destination.service.clone())
 }
 
 /// Returns an attempt with all waiting messages of each lane.

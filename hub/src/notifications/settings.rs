@@ -12,12 +12,16 @@ use windlass_model::{
     resource::{Kind, SETTINGS_CONFIG_MAP},
 };
 use windlass_notify::{
-    CONFIG_MAP, Rules, SECRET, Scope, Secrets, Settings, StringMap, is_self_service_enabled, services::ServiceKind,
+    CONFIG_MAP, Rules, SECRET, Scope, Secrets, Settings, StringMap, is_self_service_enabled,
+    services::{Service, ServiceKind},
 };
 
 use super::pacing::Audience;
 
 const PARAMETERS_CONFIG_MAP: &str = "argocd-cmd-params-cm";
+
+/// The number of random characters in the default name of the installation.
+const INSTALLATION_SUFFIX_CHARS: usize = 6;
 
 /// The resource versions of the ConfigMap and the Secret of one namespace.
 type Versions = [Option<StateRevision>; 2];
@@ -45,7 +49,7 @@ pub(super) struct SettingsCache {
 
 impl Default for SettingsCache {
     fn default() -> Self {
-        let central = Parsed::new(Scope::Central { self_service: false }, &StringMap::new(), &Secrets::new(), "");
+        let central = Parsed::new(Scope::Central { self_service: false }, &StringMap::new(), &Secrets::new(), ("", ""));
         let tenants = BTreeMap::new();
         Self { general_versions: [None; 2], is_self_service: false, url: String::new(), central, tenants }
     }
@@ -66,7 +70,9 @@ impl SettingsCache {
         }
         let mut has_changed = is_all_new || self.central.versions != versions(state, state.control_namespace());
         if has_changed {
-            self.central = self.parse(state, sealer, state.control_namespace());
+            let central = self.parse(state, sealer, state.control_namespace());
+            is_all_new |= central.settings.installation() != self.central.settings.installation();
+            self.central = central;
         }
         let mut known = std::mem::take(&mut self.tenants);
         let is_self_service = self.is_self_service;
@@ -85,13 +91,19 @@ impl SettingsCache {
     }
 
     fn parse(&self, state: &State, sealer: &Sealer, namespace: &str) -> Parsed {
+        let is_central = namespace == state.control_namespace();
+        let installation =
+            if is_central { default_installation(state) } else { self.central.settings.installation().to_owned() };
         let scope = match namespace {
-            _ if namespace == state.control_namespace() => Scope::Central { self_service: self.is_self_service },
+            _ if is_central => Scope::Central { self_service: self.is_self_service },
             _ => Scope::Tenant { namespace: namespace.to_owned() },
         };
         let [config_map, secret] = objects(state, namespace);
         let secrets = secret.map(|record| decrypt(sealer, namespace, record)).unwrap_or_default();
-        Parsed { versions: versions(state, namespace), ..Parsed::new(scope, &data(config_map), &secrets, &self.url) }
+        Parsed {
+            versions: versions(state, namespace),
+            ..Parsed::new(scope, &data(config_map), &secrets, (&self.url, &installation))
+        }
     }
 
     /// Returns the settings that apply to an object in `namespace`.
@@ -105,11 +117,21 @@ impl SettingsCache {
         parsed.map(|parsed| &parsed.settings)
     }
 
+    fn service(&self, destination: &Destination) -> Option<&Service> {
+        self.of(destination)?.service(&destination.service).map(|service| &**service)
+    }
+
+    /// Returns the type of a destination's service, unless the settings lack it.
+    pub(super) fn kind(&self, destination: &Destination) -> Option<ServiceKind> {
+        self.service(destination).map(Service::kind)
+    }
+
     pub(super) fn audience(&self, destination: &Destination) -> Audience {
         use ServiceKind::{Email, GoogleChat, Mattermost, Slack, Teams, Telegram};
 
-        match self.of(destination).and_then(|settings| settings.service(&destination.service)).map(|it| it.kind()) {
+        match self.kind(destination) {
             Some(Email | GoogleChat | Mattermost | Slack | Teams | Telegram) => Audience::People,
+            _ if self.service(destination).is_some_and(Service::has_github_limits) => Audience::Github,
             _ => Audience::Programs,
         }
     }
@@ -134,8 +156,10 @@ impl SettingsCache {
 }
 
 impl Parsed {
-    fn new(scope: Scope, data: &StringMap, secrets: &Secrets, url: &str) -> Self {
-        let settings = Arc::new(Settings::parse(scope, data, secrets).with_default_url(url));
+    fn new(scope: Scope, data: &StringMap, secrets: &Secrets, (url, installation): (&str, &str)) -> Self {
+        let settings = Arc::new(
+            Settings::parse(scope, data, secrets).with_default_url(url).with_default_installation(installation),
+        );
         let rules = Rules { central: &settings, tenant: None };
         Self {
             versions: [None; 2],
@@ -145,6 +169,13 @@ impl Parsed {
             settings,
         }
     }
+}
+
+/// Returns a name that differs between installations and survives a restore. The trust domain alone is not enough,
+/// because it can be configured.
+fn default_installation(state: &State) -> String {
+    let random = state.object(&ObjectKey::new(Kind::Namespace, "", "default")).map_or("", |record| record.uid.as_str());
+    format!("{}-{}", state.meta().trust_domain, random.chars().take(INSTALLATION_SUFFIX_CHARS).collect::<String>())
 }
 
 fn objects<'a>(state: &'a State, namespace: &str) -> [Option<&'a ObjectRecord>; 2] {

@@ -1,10 +1,12 @@
-//! Tests that a rollout over several clusters, a blocked deletion and a lost cluster each cause one message.
+//! Tests that a rollout over several clusters, a stuck rollback, a blocked deletion and a lost cluster each cause one
+//! message.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use windlass_decide::rollouts::RolloutView;
+use windlass_engine::Propagation;
 use windlass_formats::json;
 use windlass_hub_core::{
     ObjectKey,
@@ -123,6 +125,52 @@ fn each_fleet_event_is_one_message() -> Result<()> {
         expect(&mock, 12, &["on-cluster-disconnected", "west"]).await?;
         edit(&fleet, ObjectKey::new(Kind::Cluster, "", "west"), &["spec", "airGapped"], json!(true)).await?;
         expect(&mock, 13, &["on-cluster-reconnected", "west", r#""airGapped":true"#]).await?;
+        fleet.stop().await;
+        Ok(())
+    })
+}
+
+#[test]
+fn a_stuck_rollback_needs_a_decision() -> Result<()> {
+    scenario(async {
+        let fleet = InProcessFleet::start_with(|config| config.git_poll = Duration::from_millis(200)).await?;
+        let mock = MockService::start().await?;
+        let settings = json!({
+            "service.webhook.hook": format!("url: {}/hook", mock.url),
+            "subscriptions": "[{recipients: [hook], triggers: [on-approval-needed, on-rollout-succeeded, on-decision-needed]}]",
+        });
+        fleet.create(Kind::ConfigMap, &config_map(&settings)).await?;
+        let agents = [fleet.join(1, "east", "https://east").await?, fleet.join(2, "west", "https://west").await?];
+        let git = GitServer::temporary().await?;
+        let repository = git.create("shop")?;
+        let commit = |value: &str| {
+            let map =
+                json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "one"}, "data": {"a": value}});
+            repository.write("web/one.yaml", &map.to_string())?;
+            repository.commit_and_push(value).map(drop)
+        };
+        commit("first")?;
+        let spec = json!({"approval": true, "minReady": "0s", "deadline": "5s"});
+        let policy = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RolloutPolicy", "metadata": {"name": "asked"}, "spec": spec});
+        fleet.create(Kind::RolloutPolicy, &policy).await?;
+        fleet.create(Kind::ApplicationSet, &application_set(repository.url())).await?;
+        expect(&mock, 1, &["on-approval-needed"]).await?;
+        approve(&fleet).await?;
+        expect(&mock, 2, &["on-rollout-succeeded"]).await?;
+
+        commit("second")?;
+        expect(&mock, 3, &["on-approval-needed"]).await?;
+        // Neither revision can be applied from now on.
+        for agent in &agents {
+            agent.cluster.with(|cluster| {
+                let key = cluster.iter().map(|(key, _)| key.clone()).find(|key| key.name == "one");
+                let deleted = key.map(|key| cluster.delete(&key, None, Propagation::Background));
+                assert!(matches!(deleted, Some(Ok(_))));
+                cluster.faults.reject("ConfigMap", "one", "over quota");
+            });
+        }
+        approve(&fleet).await?;
+        expect(&mock, 4, &["on-decision-needed", "after the rollback"]).await?;
         fleet.stop().await;
         Ok(())
     })

@@ -41,12 +41,21 @@ async fn credentials_follow_a_redirect_only_within_their_server() {
     assert_eq!(same.requests()[1], expected);
 
     let other = Mock::start(&Value::Null).await;
-    let first = Mock::start(&redirect(302, &other.url("/second"))).await;
+    let first = Mock::start(&redirect(307, &other.url("/second"))).await;
     assert_eq!(send(Addresses::default(), &webhook(&first.url("/first"))).await, SENT);
-    assert_eq!(other.requests(), [json!({"method": "GET", "path": "/second", "headers": {}, "text": ""})]);
+    assert_eq!(other.requests(), [json!({"method": "POST", "path": "/second", "headers": {}, "text": "text"})]);
 
     let endless = Mock::start(&redirect(307, "/first")).await;
-    assert_fails(&send(Addresses::default(), &webhook(&endless.url("/first"))).await, "more than 5 times");
+    assert_fails(&send(Addresses::default(), &webhook(&endless.url("/first"))).await, "more than 5");
+}
+
+#[tokio::test]
+async fn a_redirect_that_would_drop_the_body_is_a_failure() {
+    for status in [301, 302, 303] {
+        let mock = Mock::start(&redirect(status, "/sign-in")).await;
+        assert_fails(&send(Addresses::default(), &webhook(&mock.url("/first"))).await, "redirect");
+        assert_eq!(mock.requests().len(), 1);
+    }
 }
 
 #[tokio::test]
@@ -88,12 +97,12 @@ async fn a_server_that_never_responds_is_given_up() {
 
 #[tokio::test]
 async fn a_long_response_is_cut() {
-    let mock = Mock::start(&json!([{"body": "x".repeat(3 * RESPONSE_BYTES_MAX)}])).await;
+    let mock = Mock::start(&json!([{"body": "x".repeat(3 * usize::try_from(RESPONSE_BYTES_MAX).unwrap())}])).await;
     let request =
         Request { method: "GET".into(), url: mock.url("/"), headers: Vec::new(), body: String::new(), timeout: None };
     let sender = Sender::new(Addresses::default());
-    let response = sender.clients.send(request, HttpOptions::default(), &Certificates::new()).await.unwrap();
-    assert!((RESPONSE_BYTES_MAX..2 * RESPONSE_BYTES_MAX).contains(&response.body.len()));
+    let response = crate::http::send(&sender.client, request).await.unwrap();
+    assert!((RESPONSE_BYTES_MAX..2 * RESPONSE_BYTES_MAX).contains(&(response.body.len() as u64)));
 }
 
 #[tokio::test]
@@ -127,4 +136,19 @@ async fn a_github_app_signs_once_for_several_messages() {
     let paths: Vec<Value> = mock.requests().iter().map(|request| request["path"].clone()).collect();
     let status = "/api/v3/repos/a/b/statuses/c0ffee";
     assert_eq!(paths, ["/api/v3/app/installations/2/access_tokens", status, status]);
+}
+
+#[tokio::test]
+async fn the_secondary_rate_limit_of_github_is_a_pause() {
+    let limit = json!({"message": "You have exceeded a secondary rate limit."});
+    let mock = Mock::start(&json!([{"path": "/statuses/", "status": 403, "body": limit}])).await;
+    let part = json!({"repoURLPath": "https://git.test/a/b", "revisionPath": "c0ffee", "status": {"state": "success"}});
+    let message = Message { part: part.as_object().unwrap().clone(), ..Message::default() };
+    let key = openssl(Path::new("."), "genrsa 2048");
+    let github = service(
+        "github",
+        &json!({"appID": 1, "installationID": 2, "privateKey": key, "enterpriseBaseURL": mock.url("")}),
+    );
+    let outcome = Sender::new(Addresses::default()).send(&delivery(&github, "", &message), &Certificates::new()).await;
+    assert!(matches!(outcome, Outcome::Retry { retry_after: Some(wait), .. } if wait.as_secs() == 60), "{outcome:?}");
 }

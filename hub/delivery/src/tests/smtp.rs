@@ -75,3 +75,28 @@ async fn a_temporary_rejection_is_retried() {
     let Some(mailpit) = Mailpit::start("--enable-chaos --chaos-triggers Sender:451:100").await else { return };
     assert_retries(&send(&email(&mailpit, &json!({})), &Message::plain("m"), &Certificates::new()).await, "451");
 }
+
+#[tokio::test]
+async fn an_unknown_recipient_does_not_stop_the_others() {
+    let Some(mailpit) = Mailpit::start("--smtp-allowed-recipients ^b@").await else { return };
+    let outcome = send(&email(&mailpit, &json!({})), &Message::plain("m"), &Certificates::new()).await;
+    for part in ["a@mail.test", "neither PLAIN nor LOGIN", "1 of 2 recipients"] {
+        assert_fails(&outcome, part);
+    }
+    assert_eq!(mailpit.mails().await.len(), 1);
+}
+
+#[tokio::test]
+async fn the_greeting_has_a_host_name() {
+    let Some(mailpit) = Mailpit::start("").await else { return };
+    for settings in [json!({}), json!({"localName": "hub.corp.test"})] {
+        assert_eq!(send(&email(&mailpit, &settings), &Message::plain("m"), &Certificates::new()).await, SENT);
+    }
+    let mails = mailpit.mails().await;
+    let names: Vec<&str> =
+        mails.iter().map(|mail| mail["Headers"]["Received"][0].as_str().unwrap().split(' ').nth(1).unwrap()).collect();
+    assert!(
+        names.contains(&"hub.corp.test") && names.iter().all(|name| name.contains('.') && !name.starts_with('[')),
+        "{names:?}"
+    );
+}

@@ -10,10 +10,11 @@ use super::{
 };
 use crate::{
     StringMap, catalogue,
+    incident::IncidentSubject,
     keys::{self, KeyLedger, KeyScope, Keys},
     notification::{self, Notification},
     services::{Incident, IncidentAction},
-    settings::{Settings, sort_problems},
+    settings::{Settings, TemplateSetting, sort_problems},
     subscriptions::Destination,
     trigger::{self, Condition, Repetition},
 };
@@ -102,13 +103,7 @@ fn evaluate_route(
             // Without a key, the notification is sent once the settings are corrected.
             let Some(templates) = templates.as_ref().filter(|_| subscriber.is_reachable) else { continue };
             ledger.insert(key.clone());
-            let variables = snapshot.get_or_insert_with(|| {
-                let sources: String = templates.iter().map(|template| template.sources.as_str()).collect();
-                let is_built_in = templates.iter().all(|template| template.is_built_in);
-                let variables = notification::application_variables(input.application, input.project);
-                // The built-in templates read none of the optional fields.
-                notification::snapshot(variables, if is_built_in { "" } else { &sources })
-            });
+            let variables = snapshot.get_or_insert_with(|| snapshot_for(input, templates));
             evaluation.notifications.push(Notification {
                 tenant: settings.tenant().map(str::to_owned),
                 trigger: route.name.clone(),
@@ -123,6 +118,15 @@ fn evaluate_route(
         }
     }
     evaluation.triggers.push((route.name.clone(), is_any_true));
+}
+
+/// Returns the variables that `templates` need.
+pub(super) fn snapshot_for(input: &ApplicationInput<'_>, templates: &[&TemplateSetting]) -> Value {
+    let sources: String = templates.iter().map(|template| template.sources.as_str()).collect();
+    let is_built_in = templates.iter().all(|template| template.is_built_in);
+    let variables = notification::application_variables(input.application, input.project);
+    // The built-in templates read none of the optional fields.
+    notification::snapshot(variables, if is_built_in { "" } else { &sources })
 }
 
 /// The results of a condition's expressions, which are the same for all destinations.
@@ -231,7 +235,7 @@ impl<'a> Observation<'a> {
 }
 
 /// Returns the incident of a built-in health trigger, if the destination receives both the outage and the recovery.
-fn health_incident(
+pub(super) fn health_incident(
     application: &Value,
     route: &Route<'_>,
     all: &[Route<'_>],
@@ -248,7 +252,8 @@ fn health_incident(
             && other.subscribers.contains_key(destination)
     });
     let field = |name| json::text(application, &["metadata", name]);
-    is_paired.then(|| Incident { key: format!("health-degraded/{}/{}", field("namespace"), field("name")), action })
+    let subject = IncidentSubject::Health { namespace: field("namespace"), name: field("name") };
+    is_paired.then(|| Incident { key: subject.to_string(), action })
 }
 
 /// Returns the revisions of the latest operation, or an empty string if there is no operation.
@@ -281,7 +286,7 @@ fn is_stale(application: &Value) -> bool {
         && time(&["status", "operationState", "finishedAt"]).is_none_or(|finished| Some(finished) > compared)
 }
 
-fn metadata(object: &Value, field: &str) -> StringMap {
+pub(super) fn metadata(object: &Value, field: &str) -> StringMap {
     let entries = json::at(object, &["metadata", field]).and_then(Value::as_object).into_iter().flatten();
     entries.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect()
 }

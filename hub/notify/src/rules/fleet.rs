@@ -33,7 +33,7 @@ impl Rules<'_> {
         };
         let routes =
             routes::resolve(&settings, &subject.labels, &subject.annotations, select, &mut announcement.problems);
-        let variable = event.to_variable(&subject.labels, now);
+        let variable = event.to_variable(subject, now);
         let repository: Arc<dyn Repository> = Arc::new(NoRepository);
         for route in routes.iter().filter(|route| route.trigger.is_for_events) {
             let evaluator = Evaluator::new(route.settings, route.trigger, &[("event", &variable)], &repository, now);

@@ -1,4 +1,4 @@
-//! Prometheus Alertmanager: posts one alert to every replica.
+//! Prometheus Alertmanager: posts alerts to every replica.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use windlass_formats::time::Millis;
 
 use super::{
-    exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, basic_authorization},
+    exchange::{Delivery, Failure, Request, STATE_BYTES_MAX, Sent, StateChange, Transport, basic_authorization},
     fields::{Field, Fields as _, InvalidField, Shape, TEXT},
     github::git_source,
     message::{IncidentAction, Message, hash},
@@ -18,9 +18,9 @@ const TARGETS_MAX: usize = 5;
 /// The highest `timeout`, with which all replicas still fit into the time limit of a delivery.
 const TIMEOUT_SECONDS_MAX: u64 = 10;
 const TIMEOUT_SECONDS_DEFAULT: u64 = 3;
-/// How long the alert of an incident fires unless it is resolved. An alert without an end expires after Alertmanager's
-/// `resolve_timeout`, which would announce a recovery that has not happened.
-const INCIDENT_LIFE: Millis = Millis::from_secs(24 * 3600);
+/// How long the alert of an incident fires unless it is repeated or resolved. It is long, so that an outage of the hubs
+/// does not look like a recovery.
+pub const INCIDENT_LIFE: Millis = Millis::from_secs(24 * 3600);
 
 pub(super) const SETTINGS: &[Field] = &[
     ("targets", Shape::List(&Shape::Literal)),
@@ -86,41 +86,69 @@ impl Alertmanager {
         let message = delivery.message;
         let stored = delivery.state.and_then(|state| serde_json::from_str::<Value>(state).ok());
         let labels = stored.map_or_else(|| labels(message), Ok)?;
-        let body = json!([alert(message, &labels, transport.now())]);
+        let is_complete = self.post(&json!([alert(message, &labels, transport.now())]), transport).await?;
+        // A replica that has missed the end would keep firing.
+        if !is_complete && message.incident_action() == Some(IncidentAction::Resolve) {
+            return Ok(StateChange::Keep);
+        }
+        Ok(StateChange::for_incident(message, Some(labels.to_string())))
+    }
+
+    pub(super) async fn repeat(&self, alerts: &[(Message, String)], transport: &mut impl Transport) -> Sent {
+        let now = transport.now();
+        let convert =
+            |(message, labels): &(Message, String)| Some(alert(message, &serde_json::from_str(labels).ok()?, now));
+        let body: Value = alerts.iter().filter_map(convert).collect();
+        self.post(&body, transport).await.map(|_| StateChange::Keep)
+    }
+
+    /// Returns whether all replicas have accepted the alerts. They share their notifications, so one is enough.
+    async fn post(&self, alerts: &Value, transport: &mut impl Transport) -> Result<bool, Failure> {
         let mut failures = Vec::new();
         for url in &self.urls {
-            let mut request = Request { timeout: Some(self.timeout), ..Request::json("POST", url.clone(), &body) };
+            let mut request = Request { timeout: Some(self.timeout), ..Request::json("POST", url.clone(), alerts) };
             request.headers.extend(self.authorization.clone().map(|value| ("authorization".to_owned(), value)));
-            match transport.request(request).await {
-                Ok(response) if response.status == 200 => {}
-                Ok(response) => failures.push(response.failure(response.describe("Alertmanager"))),
-                Err(failure) => failures.push(failure),
-            }
+            failures.extend(transport.request(request).await.and_then(|it| it.success("Alertmanager")).err());
         }
-        // The replicas share their alerts' notifications, so one of them is enough. If all fail, a retry is worthwhile
-        // as long as one failure is temporary.
         let has_failed = failures.len() == self.urls.len();
-        match failures.into_iter().min_by_key(|failure| matches!(failure, Failure::Permanent { .. })) {
+        match Failure::most_hopeful(failures) {
             Some(failure) if has_failed => Err(failure),
-            _ => Ok(StateChange::for_incident(message, Some(labels.to_string()))),
+            failure => Ok(failure.is_none()),
         }
     }
 }
 
-fn labels(message: &Message) -> Result<Value, Failure> {
-    let own = message.part.get("labels").filter(|labels| labels.as_object().is_some_and(|labels| !labels.is_empty()));
+/// Returns the labels of a new alert: the template's, and those of the message that the template does not set.
+pub(super) fn labels(message: &Message) -> Result<Value, Failure> {
+    let own = message.part.get("labels").and_then(Value::as_object).filter(|labels| !labels.is_empty());
+    let mut labels: Map<String, Value> =
+        message.labels.iter().map(|(name, value)| (name.clone(), value.as_str().into())).collect();
+    let mut set = |name: &str, value: &str| drop(labels.insert(name.to_owned(), value.into()));
+    message.incident.iter().for_each(|incident| set("incident", &incident.key));
     match (own, &message.incident) {
-        (Some(labels), _) => Ok(labels.clone()),
+        (Some(own), _) => labels.extend(own.clone()),
         (None, Some(incident)) => {
-            let name = incident.key.split('/').next().unwrap_or_default();
-            Ok(json!({"alertname": name, "incident": incident.key, "severity": "error"}))
+            set("alertname", incident.key.split('/').next().unwrap_or_default());
+            set("severity", message.severity.as_str());
         }
-        // Alertmanager would merge different messages that have the same labels.
         (None, None) if message.use_defaults => {
-            Ok(json!({"alertname": "windlass", "id": hash(&message.text).get(..16), "severity": "info"}))
+            set("alertname", "windlass");
+            set("severity", message.severity.as_str());
+            // Alertmanager would merge different messages that have the same labels.
+            set("id", hash(&message.text).get(..16).unwrap_or_default());
         }
-        (None, None) => Err(Failure::permanent("the template has no alertmanager.labels; add at least one label")),
+        (None, None) => {
+            return Err(Failure::permanent("the template has no alertmanager.labels; add at least one label"));
+        }
     }
+    let labels = Value::Object(labels);
+    if message.incident.is_some() && labels.to_string().len() > STATE_BYTES_MAX {
+        return Err(Failure::permanent(format!(
+            "the labels of an incident are larger than {STATE_BYTES_MAX} bytes; move long values to \
+             alertmanager.annotations"
+        )));
+    }
+    Ok(labels)
 }
 
 fn alert(message: &Message, labels: &Value, now: Millis) -> Value {

@@ -29,6 +29,7 @@ pub(super) const SETTINGS: &[Field] = &[
     ("html", Shape::Flag),
     ("insecure_skip_verify", Shape::Flag),
     ("tls", Shape::Literal),
+    ("localName", Shape::Literal),
 ];
 
 pub(super) const PART: &[Field] = &[("subject", TEXT), ("body", Shape::Template(Format::MailBody))];
@@ -42,6 +43,8 @@ pub struct MailServer {
     pub insecure_skip_verify: bool,
     /// The user name and the password.
     pub login: Option<(String, String)>,
+    /// The name for `EHLO`, if the settings specify one.
+    pub local_name: Option<String>,
 }
 
 impl fmt::Debug for MailServer {
@@ -66,6 +69,8 @@ pub enum MailSecurity {
 pub struct Mail {
     pub from: String,
     pub to: Vec<String>,
+    /// The addresses of `to` that have not received the mail yet.
+    pub recipients: Vec<String>,
     pub subject: String,
     pub body: String,
     pub is_html: bool,
@@ -105,7 +110,11 @@ impl Email {
             _ => return Err(InvalidField::new("tls", "expected implicit or starttls")),
         };
         let insecure_skip_verify = settings.values.flag("insecure_skip_verify");
-        let server = MailServer { host, port, security, insecure_skip_verify, login };
+        let local_name = settings.values.non_empty("localName").map(|name| name.trim().to_owned());
+        if local_name.as_ref().is_some_and(|name| !name.bytes().all(|byte| byte.is_ascii_graphic())) {
+            return Err(InvalidField::new("localName", "expected a host name"));
+        }
+        let server = MailServer { host, port, security, insecure_skip_verify, login, local_name };
         Ok(Self { server, from, is_html: settings.values.flag("html") })
     }
 
@@ -116,15 +125,26 @@ impl Email {
         // Built-in messages are written as plain text, whose line breaks HTML would lose.
         let html_message = message.part.non_empty(HTML_MESSAGE).filter(|_| !message.use_defaults);
         let body = message.part.non_empty("body").or(html_message);
+        let to = parse_recipients(delivery.recipient)?;
+        let recipients = to.iter().filter(|address| !transport.delivered_parts().contains(*address)).cloned().collect();
         let mail = Mail {
             from: self.from.clone(),
-            to: parse_recipients(delivery.recipient)?,
+            to,
+            recipients,
             subject: truncate(subject.replace(char::is_control, " ").trim(), SUBJECT_CHARS_MAX),
             body: body.unwrap_or(&message.text).to_owned(),
             is_html: self.is_html && body.is_some(),
         };
-        transport.send_mail(&self.server, &mail).await?;
-        Ok(StateChange::Keep)
+        if mail.recipients.is_empty() {
+            return Ok(StateChange::Keep);
+        }
+        let refused = transport.send_mail(&self.server, &mail).await?;
+        let accepted = mail.recipients.iter().filter(|address| refused.iter().all(|(other, _)| other != *address));
+        transport.delivered_parts().extend(accepted.cloned());
+        let remark =
+            format!("{} of {} recipients have the mail", mail.to.len().saturating_sub(refused.len()), mail.to.len());
+        let failure = Failure::most_hopeful(refused.into_iter().map(|(_, failure)| failure));
+        failure.map_or(Ok(StateChange::Keep), |failure| Err(failure.with_remark(&remark)))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The interface between the services and the code that does their I/O: requests, responses and outcomes.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeSet, fmt, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
@@ -8,6 +8,7 @@ use windlass_formats::{json, percent, time::Millis};
 
 use super::{
     email::{Mail, MailServer},
+    github::GithubApp,
     message::{IncidentAction, Message},
     settings::Service,
 };
@@ -15,7 +16,7 @@ use super::{
 /// The longest wait that a service can request with `Retry-After`.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// The maximum size of the state that a delivery stores.
-const STATE_BYTES_MAX: usize = 4 << 10;
+pub(super) const STATE_BYTES_MAX: usize = 4 << 10;
 
 /// One message for one destination.
 #[derive(Clone, Copy, Debug)]
@@ -87,33 +88,50 @@ impl Failure {
     pub fn permanent(reason: impl Into<String>) -> Self {
         Self::Permanent { reason: reason.into() }
     }
+
+    /// Appends a remark to the reason.
+    #[must_use]
+    pub fn with_remark(mut self, remark: &str) -> Self {
+        let (Self::Temporary { reason, .. } | Self::Permanent { reason }) = &mut self;
+        *reason = format!("{reason}; {remark}");
+        self
+    }
+
+    /// Returns the failure that decides about a retry: a temporary one if there is any.
+    pub(super) fn most_hopeful(failures: impl IntoIterator<Item = Self>) -> Option<Self> {
+        failures.into_iter().min_by_key(|failure| matches!(failure, Self::Permanent { .. }))
+    }
 }
 
 /// The result of a service's `send` function.
 pub(super) type Sent = Result<StateChange, Failure>;
+
+/// The parts of a message that the service has acknowledged, such as one recipient of a mail. A retry skips them.
+pub type DeliveredParts = BTreeSet<String>;
 
 /// The I/O that a delivery needs.
 pub trait Transport: Send {
     /// Sends an HTTP request and follows its redirects. A response with any status is a success.
     fn request(&mut self, request: Request) -> impl Future<Output = Result<Response, Failure>> + Send;
 
-    /// Submits a mail to an SMTP server.
-    fn send_mail(&mut self, server: &MailServer, mail: &Mail) -> impl Future<Output = Result<(), Failure>> + Send;
+    /// Submits a mail to an SMTP server. Returns the recipients that the server has refused, each with the reason.
+    fn send_mail(
+        &mut self,
+        server: &MailServer,
+        mail: &Mail,
+    ) -> impl Future<Output = Result<Vec<(String, Failure)>, Failure>> + Send;
 
     /// Returns the wall-clock time.
     fn now(&self) -> Millis;
 
-    /// Returns the `Authorization` header that authenticates a GitHub App.
-    ///
-    /// # Errors
-    /// Fails if the private key is invalid.
-    fn authorize_github_app(&self, app_id: &str, private_key: &str) -> Result<String, Failure>;
+    /// Returns an access token of a GitHub App's installation.
+    fn github_token(&mut self, app: &GithubApp) -> impl Future<Output = Result<String, Failure>> + Send;
 
-    /// Returns the access token that was cached under `key`, unless it is about to expire.
-    fn cached_token(&self, key: &str) -> Option<String>;
+    /// Discards a token that GitHub has rejected.
+    fn forget_github_token(&mut self, app: &GithubApp);
 
-    /// Caches a new access token that is valid for an hour, or removes a rejected one.
-    fn cache_token(&mut self, key: &str, token: Option<&str>);
+    /// Returns the parts that this and earlier attempts have delivered.
+    fn delivered_parts(&mut self) -> &mut DeliveredParts;
 }
 
 /// An HTTP request. Its URL, headers and body can all contain credentials.
@@ -179,16 +197,14 @@ pub(super) fn join_url(base: &str, path: &str) -> String {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Response {
     pub status: u16,
-    /// The headers, with lower-case names.
-    pub headers: Vec<(String, String)>,
+    /// Whether the response reports an exceeded rate limit.
+    pub is_throttled: bool,
+    /// The pause that the response requests.
+    pub retry_after: Option<Duration>,
     pub body: Vec<u8>,
 }
 
 impl Response {
-    pub(super) fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
-    }
-
     /// Returns the body as JSON, or null if it is not JSON.
     pub(super) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_default()
@@ -199,12 +215,22 @@ impl Response {
     }
 
     pub(super) fn retry_after(&self) -> Option<Duration> {
-        self.header("retry-after")?.trim().parse().ok().map(limit_wait)
+        self.retry_after.map(|pause| pause.min(RETRY_AFTER_MAX))
     }
 
-    /// Returns the JSON body of a successful response.
+    /// Returns the JSON body of a response that acknowledges the request. A web page does not: it comes from a proxy or
+    /// a sign-in form, whatever its status is.
     pub(super) fn success(&self, server: &str) -> Result<Value, Failure> {
-        if self.is_success() { Ok(self.json()) } else { Err(self.failure(self.describe(server))) }
+        if !self.is_success() {
+            return Err(self.failure(self.describe(server)));
+        }
+        if self.body.trim_ascii_start().starts_with(b"<") {
+            return Err(Failure::temporary(format!(
+                "a web page was returned instead of an acknowledgement by {server}; check the service's URL, and that \
+                 it needs no sign-in"
+            )));
+        }
+        Ok(self.json())
     }
 
     /// Describes an unsuccessful response by its status and the error message in its JSON body. Other bodies are left
@@ -222,6 +248,7 @@ impl Response {
     /// behind it is being deployed.
     pub(super) fn failure(&self, reason: String) -> Failure {
         match self.status {
+            _ if self.is_throttled => Failure::Temporary { reason, retry_after: self.retry_after() },
             404 | 408 | 429 | 500 | 502.. => Failure::Temporary { reason, retry_after: self.retry_after() },
             401 | 403 => Failure::permanent(format!("{reason}; check the credentials in the service's settings")),
             _ => Failure::Permanent { reason },

@@ -18,6 +18,8 @@ use super::{
 const DESCRIPTION_CHARS_MAX: usize = 140;
 /// The longest comment that GitHub accepts.
 const COMMENT_CHARS_MAX: usize = 65_536;
+/// The longest summary or text of a check run that GitHub accepts.
+const OUTPUT_BYTES_MAX: usize = 65_535;
 /// The number of items in one page of a list, unless a request specifies another.
 const PAGE_ITEMS: usize = 30;
 /// The maximum number of pages that are searched for a tagged comment.
@@ -28,6 +30,7 @@ pub(super) const SETTINGS: &[Field] = &[
     ("installationID", Shape::Literal),
     ("privateKey", Shape::Secret),
     ("enterpriseBaseURL", Shape::Literal),
+    ("ignoreRateLimits", Shape::Flag),
 ];
 
 const DEPLOYMENT: &[Field] = &[
@@ -63,12 +66,30 @@ pub(super) const PART: &[Field] = &[
     ("repositoryDispatch", Shape::Object(DISPATCH)),
 ];
 
+/// An installation of a GitHub App, with the app's key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct GithubApp {
+    pub api_url: String,
+    pub app_id: String,
+    pub installation_id: String,
+    pub private_key: String,
+}
+
+impl std::fmt::Debug for GithubApp {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("GithubApp").field("app_id", &self.app_id).finish_non_exhaustive()
+    }
+}
+
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Github {
-    api_url: String,
-    app_id: u64,
-    installation_id: u64,
-    private_key: String,
+    app: GithubApp,
+    pub(super) ignores_rate_limits: bool,
+}
+
+/// Returns the repository, the commit and the label of a rendered part's status. GitHub shows the newest status of each.
+pub(super) fn status_identity(part: &Map<String, Value>) -> Option<[&str; 3]> {
+    Some([part.text("repoURLPath"), part.text("revisionPath"), part.get("status")?.text("label")])
 }
 
 /// Returns the URL and the synced revision of an Application's only source, or of its first Git source.
@@ -110,12 +131,13 @@ impl Github {
         let url = settings.url("enterpriseBaseURL", Some("https://api.github.com"))?;
         let (url, host) = (url.trim_end_matches('/'), host_of(&url));
         let is_api = url.ends_with("/api/v3") || host.starts_with("api.") || host.contains(".api.");
-        Ok(Self {
+        let app = GithubApp {
             api_url: if is_api { url.to_owned() } else { format!("{url}/api/v3") },
-            app_id: id("appID")?,
-            installation_id: id("installationID")?,
+            app_id: id("appID")?.to_string(),
+            installation_id: id("installationID")?.to_string(),
             private_key: settings.required("privateKey")?,
-        })
+        };
+        Ok(Self { app, ignores_rate_limits: settings.values.flag("ignoreRateLimits") })
     }
 
     pub(super) async fn send(&self, delivery: &Delivery<'_>, transport: &mut impl Transport) -> Sent {
@@ -134,7 +156,7 @@ impl Github {
         }
         let description = truncate(&delivery.message.text, DESCRIPTION_CHARS_MAX);
         let check_run = part.get("checkRun").map(|check_run| check_run_body(check_run, revision)).transpose()?;
-        let mut api = Api::authenticate(self, repository, transport).await?;
+        let mut api = Api::authenticate(&self.app, repository, transport).await?;
         if let Some(status) = part.get("status") {
             let body = json!({
                 "state": status.text("state"),
@@ -142,21 +164,21 @@ impl Github {
                 "context": status.text("label"),
                 "target_url": status.text("targetURL"),
             });
-            api.write("POST", &format!("statuses/{}", percent::encode_path(revision)), &body).await?;
+            api.deliver("status", "POST", &format!("statuses/{}", percent::encode_path(revision)), &body).await?;
         }
-        if let Some(deployment) = part.get("deployment") {
+        if let Some(deployment) = part.get("deployment").filter(|_| !api.has_delivered("deployment")) {
             send_deployment(&mut api, deployment, revision, &description).await?;
         }
         if let Some(comment) = part.get("pullRequestComment") {
             send_comments(&mut api, comment, revision).await?;
         }
         if let Some(body) = check_run {
-            api.write("POST", "check-runs", &body).await?;
+            api.deliver("checkRun", "POST", "check-runs", &body).await?;
         }
         if let Some(dispatch) = part.get("repositoryDispatch") {
             let payload = dispatch.embedded_json("client_payload").unwrap_or_else(|| json!({}));
             let body = json!({"event_type": dispatch.text("event_type"), "client_payload": payload});
-            api.write("POST", "dispatches", &body).await?;
+            api.deliver("repositoryDispatch", "POST", "dispatches", &body).await?;
         }
         Ok(StateChange::Keep)
     }
@@ -193,13 +215,15 @@ async fn send_deployment(
     let found = if let Some(found) = existing.into_iter().next() {
         found
     } else {
-        let body = json!({
+        let mut body = json!({
             "ref": deployment.non_empty("reference").unwrap_or(revision),
             "environment": environment,
-            "required_contexts": deployment.get("requiredContexts"),
             "auto_merge": deployment.get("autoMerge").unwrap_or(&Value::Bool(true)),
             "transient_environment": deployment.flag("transientEnvironment"),
         });
+        if let Some(contexts) = deployment.get("requiredContexts") {
+            windlass_formats::json::set(&mut body, &["required_contexts"], contexts.clone());
+        }
         api.write("POST", "deployments", &body).await?
     };
     let id = found.get("id").and_then(Value::as_u64).ok_or_else(|| {
@@ -215,7 +239,7 @@ async fn send_deployment(
         "environment_url": deployment.text("environmentURL"),
         "log_url": deployment.text("logURL"),
     });
-    api.write("POST", &format!("deployments/{id}/statuses"), &body).await.map(drop)
+    api.deliver("deployment", "POST", &format!("deployments/{id}/statuses"), &body).await
 }
 
 /// Comments on each pull request of the revision. A comment with a tag replaces the earlier comment with that tag.
@@ -233,9 +257,9 @@ async fn send_comments(api: &mut Api<'_, impl Transport>, comment: &Value, revis
             None => None,
         };
         match existing {
-            Some(id) => api.write("PATCH", &format!("issues/comments/{id}"), &body).await?,
-            None => api.write("POST", &comments, &body).await?,
-        };
+            Some(id) => api.deliver(&comments, "PATCH", &format!("issues/comments/{id}"), &body).await?,
+            None => api.deliver(&comments, "POST", &comments, &body).await?,
+        }
     }
     Ok(())
 }
@@ -266,6 +290,11 @@ fn check_run_body(check_run: &Value, revision: &str) -> Result<Value, Failure> {
         body.entry("status").or_insert_with(|| "completed".into());
     } else if body.text("status") == "completed" || body.contains_key("completed_at") {
         return Err(Failure::permanent("the template's github.checkRun is completed, so it needs a conclusion"));
+    }
+    for value in body.get_mut("output").and_then(Value::as_object_mut).into_iter().flat_map(Map::values_mut) {
+        if let Value::String(text) = value {
+            text.truncate(text.floor_char_boundary(OUTPUT_BYTES_MAX));
+        }
     }
     body.insert("head_sha".to_owned(), revision.into());
     body.insert("external_id".to_owned(), "argocd-notifications".into());

@@ -8,7 +8,11 @@ use super::{
     fields::{Field, Fields as _, Shape, TEXT},
     message::{Message, hash},
     settings::{RecipientMap, SettingsReader},
+    shorten::shorten,
 };
+
+/// The largest message that Google Chat accepts.
+const BODY_BYTES_MAX: usize = 32_000;
 
 pub(super) const SETTINGS: &[Field] = &[("webhooks", Shape::Map(&Shape::Secret))];
 
@@ -41,7 +45,8 @@ impl GoogleChat {
         let url = self.url(delivery.recipient)?;
         let url =
             delivery.message.part.non_empty("threadKey").map_or_else(|| url.to_owned(), |key| in_thread(url, key));
-        let response = transport.request(Request::json("POST", url, &body(delivery.message))).await?;
+        let response =
+            transport.request(Request::json("POST", url, &shorten(body(delivery.message), BODY_BYTES_MAX))).await?;
         if let Some(error) = response.success("Google Chat")?.get("error").filter(|error| !error.is_null()) {
             let status = error.get("code").and_then(Value::as_u64).and_then(|code| u16::try_from(code).ok());
             let response = Response { status: status.unwrap_or(response.status), ..response };

@@ -27,7 +27,7 @@ impl Grafana {
         let body = json!({"time": time, "isRegion": false, "tags": tags, "text": delivery.message.text});
         let (base, query) = self.api_url.split_at(self.api_url.find('?').unwrap_or(self.api_url.len()));
         let request = Request::json("POST", join_url(base, "annotations") + query, &body).bearer(&self.api_key);
-        let response = transport.request(request).await?;
-        if response.status == 200 { Ok(StateChange::Keep) } else { Err(response.failure(response.describe("Grafana"))) }
+        transport.request(request).await?.success("Grafana")?;
+        Ok(StateChange::Keep)
     }
 }

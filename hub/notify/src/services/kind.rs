@@ -95,6 +95,12 @@ impl ServiceKind {
         }
     }
 
+    /// Returns whether the service keeps an incident open until a message resolves it.
+    #[must_use]
+    pub const fn tracks_incidents(self) -> bool {
+        matches!(self, Self::Alertmanager | Self::Opsgenie | Self::PagerDuty)
+    }
+
     /// Returns whether one plain message can replace several. Webhooks and GitHub expect the format of a template.
     #[must_use]
     pub const fn accepts_digest(self) -> bool {

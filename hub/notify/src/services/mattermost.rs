@@ -5,8 +5,15 @@ use serde_json::json;
 use super::{
     exchange::{Delivery, Request, Sent, StateChange, Transport, join_url},
     fields::{Field, Fields as _, InvalidField, JSON_LIST, Shape},
+    message::truncate,
     settings::{SettingsReader, require_channel},
+    shorten::shorten,
 };
+
+/// The longest message that Mattermost accepts.
+const TEXT_CHARS_MAX: usize = 16_383;
+/// The largest attachments of a post. Mattermost accepts several times as much for all its properties.
+const ATTACHMENTS_BYTES_MAX: usize = 256 << 10;
 
 pub(super) const SETTINGS: &[Field] = &[("apiURL", Shape::Literal), ("token", Shape::Secret)];
 
@@ -27,8 +34,8 @@ impl Mattermost {
         let attachments = delivery.message.part.embedded_json("attachments").unwrap_or_else(|| json!([]));
         let body = json!({
             "channel_id": require_channel(delivery.recipient)?,
-            "message": delivery.message.text,
-            "props": {"attachments": attachments},
+            "message": truncate(&delivery.message.text, TEXT_CHARS_MAX),
+            "props": {"attachments": shorten(attachments, ATTACHMENTS_BYTES_MAX)},
         });
         let request = Request::json("POST", join_url(&self.api_url, "api/v4/posts"), &body).bearer(&self.token);
         transport.request(request).await?.success("Mattermost")?;

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{fields::Fields as _, kind::ServiceKind};
+use super::{alertmanager, fields::Fields as _, github, kind::ServiceKind};
+use crate::{StringMap, labels::INSTALLATION};
 
 /// The longest key that is used as it is. PagerDuty accepts at most 255 characters, and longer keys are hashed.
 const KEY_BYTES_MAX: usize = 200;
@@ -20,11 +21,37 @@ pub struct Message {
     /// The incident that this message opens or resolves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incident: Option<Incident>,
+    /// The installation, and the Application, cluster, project or rollout that the message is about.
+    #[serde(skip_serializing_if = "StringMap::is_empty")]
+    pub labels: StringMap,
+    /// The severity, unless the template specifies one.
+    pub severity: Severity,
     /// Whether the fields that a service requires are derived from `text` if they are missing.
     pub use_defaults: bool,
     /// The fields that were left out because they did not render to valid JSON or YAML.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+}
+
+/// The urgency of a message.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Severity {
+    #[default]
+    Info,
+    /// A user should act, but nothing has failed.
+    Warning,
+    Error,
+}
+
+impl Severity {
+    /// Returns the name that Alertmanager's routes and PagerDuty use.
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Info => "info",
+            Self::Warning => "warning",
+            Self::Error => "error",
+        }
+    }
 }
 
 /// A problem that one message announces and a later message resolves.
@@ -55,12 +82,41 @@ impl Message {
     pub fn state_key(&self, kind: ServiceKind, recipient: &str) -> Option<String> {
         let key = match kind {
             ServiceKind::Slack => self.part.non_empty("groupingKey")?,
-            ServiceKind::PagerDuty | ServiceKind::Opsgenie | ServiceKind::Alertmanager => {
-                self.incident.as_ref()?.key.as_str()
-            }
+            _ if kind.tracks_incidents() => self.incident.as_ref()?.key.as_str(),
             _ => return None,
         };
         Some(shorten_key(&format!("{recipient:?}/{key}")))
+    }
+
+    /// Returns the key of the incident in a result of [`Self::state_key`], unless that is a hash.
+    #[must_use]
+    pub fn incident_in<'a>(state_key: &'a str, recipient: &str) -> Option<&'a str> {
+        state_key.strip_prefix(&format!("{recipient:?}/"))
+    }
+
+    /// Returns the state that the delivery of this message would store for a new incident.
+    #[must_use]
+    pub fn alert_identity(&self, kind: ServiceKind) -> Option<String> {
+        let identity = match kind {
+            ServiceKind::Alertmanager => alertmanager::labels(self).ok().map(|labels| labels.to_string()),
+            ServiceKind::Opsgenie => self.alert_key("alias"),
+            ServiceKind::PagerDuty => self.alert_key("dedupKey"),
+            _ => None,
+        };
+        identity.filter(|identity| identity.len() <= super::exchange::STATE_BYTES_MAX)
+    }
+
+    /// Returns whether `later` sets the same commit status on GitHub, and this message does nothing else.
+    #[must_use]
+    pub fn is_replaced_by(&self, later: &Self) -> bool {
+        let status = github::status_identity(&self.part);
+        status.is_some() && self.github_writes() == 1 && status == github::status_identity(&later.part)
+    }
+
+    /// Returns the usual number of requests of this message that count against GitHub's limits for new content.
+    #[must_use]
+    pub fn github_writes(&self) -> usize {
+        self.part.values().filter(|part| part.is_object()).count() + usize::from(self.part.contains_key("deployment"))
     }
 
     pub(super) fn has_defaults(&self) -> bool {
@@ -71,10 +127,12 @@ impl Message {
         self.incident.as_ref().map(|incident| incident.action)
     }
 
-    /// Returns the identity of the alert: the template's field `name`, or else the key of the incident.
+    /// Returns the identity of the alert: the template's field `name`, or else the installation and the key of the
+    /// incident.
     pub(super) fn alert_key(&self, name: &str) -> Option<String> {
         let own = self.part.non_empty(name).map(str::to_owned);
-        own.or_else(|| self.incident.as_ref().map(|incident| shorten_key(&incident.key)))
+        let installation = self.labels.get(INSTALLATION).map(|name| format!("{name}/")).unwrap_or_default();
+        own.or_else(|| self.incident.as_ref().map(|incident| shorten_key(&format!("{installation}{}", incident.key))))
     }
 
     /// Returns the first line of the text that is not blank.

@@ -6,7 +6,7 @@ use windlass_formats::percent;
 use super::{
     exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, join_url},
     fields::{Field, Fields as _, InvalidField, Shape, TEXT},
-    message::{IncidentAction, truncate},
+    message::{IncidentAction, Severity, truncate},
     settings::{RecipientMap, SettingsReader, host_of, is_loopback},
 };
 
@@ -14,6 +14,8 @@ use super::{
 const SOURCE: &str = "Argo CD";
 /// The length at which Opsgenie cuts the title of an alert.
 const TITLE_CHARS_MAX: usize = 130;
+/// The longest description that Opsgenie accepts. It accepts longer notes.
+const TEXT_CHARS_MAX: usize = 15_000;
 
 pub(super) const SETTINGS: &[Field] = &[("apiUrl", Shape::Literal), ("apiKeys", Shape::Map(&Shape::Secret))];
 
@@ -55,7 +57,7 @@ impl Opsgenie {
         let (path, body) = match &alias {
             Some(alias) if message.incident_action() == Some(IncidentAction::Resolve) => (
                 format!("v2/alerts/{}/close?identifierType=alias", percent::encode(alias)),
-                json!({"source": SOURCE, "note": message.text}),
+                json!({"source": SOURCE, "note": truncate(&message.text, TEXT_CHARS_MAX)}),
             ),
             _ => ("v2/alerts".to_owned(), alert(delivery, alias.as_deref())?),
         };
@@ -84,6 +86,20 @@ fn alert(delivery: &Delivery<'_>, alias: Option<&str>) -> Result<Value, Failure>
             alert.insert("description".to_owned(), message.text.as_str().into());
         } else if !part.is_empty() {
             return Err(Failure::permanent("the template's opsgenie section has no description; add one"));
+        }
+    }
+    for name in ["message", "description", "note"] {
+        if let Some(Value::String(text)) = alert.get_mut(name) {
+            *text = truncate(text, TEXT_CHARS_MAX);
+        }
+    }
+    // Opsgenie's own default, P3, is left for errors.
+    if part.is_empty() && message.use_defaults && message.severity != Severity::Error {
+        alert.insert("priority".to_owned(), if message.severity == Severity::Warning { "P4" } else { "P5" }.into());
+    }
+    for (name, value) in &message.labels {
+        if let Some(details) = alert.entry("details").or_insert_with(|| json!({})).as_object_mut() {
+            details.entry(name.as_str()).or_insert_with(|| value.as_str().into());
         }
     }
     alert.extend(alias.map(|alias| ("alias".to_owned(), alias.into())));

@@ -3,17 +3,19 @@
 use serde_json::{Map, Value, json};
 
 use super::{
-    exchange::{Delivery, Failure, Request, Sent, StateChange, Transport},
-    fields::{Field, Fields as _, Shape, TEXT},
+    exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, join_url},
+    fields::{Field, Fields as _, InvalidField, Shape, TEXT},
     message::{IncidentAction, Message, truncate},
     settings::{RecipientMap, SettingsReader},
 };
 
-const URL: &str = "https://events.pagerduty.com/v2/enqueue";
+const DEFAULT_URL: &str = "https://events.pagerduty.com";
 /// The longest summary that PagerDuty accepts.
 const SUMMARY_CHARS_MAX: usize = 1024;
+/// The longest message in the details. PagerDuty accepts 512 KB for a whole event.
+const DETAILS_CHARS_MAX: usize = 64_000;
 
-pub(super) const SETTINGS: &[Field] = &[("serviceKeys", Shape::Map(&Shape::Secret))];
+pub(super) const SETTINGS: &[Field] = &[("apiURL", Shape::Literal), ("serviceKeys", Shape::Map(&Shape::Secret))];
 
 pub(super) const PART: &[Field] = &[
     ("summary", TEXT),
@@ -28,12 +30,13 @@ pub(super) const PART: &[Field] = &[
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct PagerDuty {
+    api_url: String,
     pub(super) keys: RecipientMap,
 }
 
 impl PagerDuty {
-    pub(super) fn read(settings: &mut SettingsReader) -> Self {
-        Self { keys: settings.recipients("serviceKeys") }
+    pub(super) fn read(settings: &mut SettingsReader) -> Result<Self, InvalidField> {
+        Ok(Self { api_url: settings.url("apiURL", Some(DEFAULT_URL))?, keys: settings.recipients("serviceKeys") })
     }
 
     /// Triggers or resolves an alert. The state of an open incident is its deduplication key.
@@ -52,13 +55,16 @@ impl PagerDuty {
             event.insert("client".to_owned(), "ArgoCD".into());
             event.extend(message.part.non_empty("url").map(|url| ("client_url".to_owned(), url.into())));
         }
-        transport.request(Request::json("POST", URL.to_owned(), &event.into())).await?.success("PagerDuty")?;
+        transport
+            .request(Request::json("POST", join_url(&self.api_url, "v2/enqueue"), &event.into()))
+            .await?
+            .success("PagerDuty")?;
         Ok(StateChange::for_incident(message, dedup_key))
     }
 }
 
 fn payload(message: &Message) -> Result<Map<String, Value>, Failure> {
-    let severity = if message.incident.is_some() { "error" } else { "info" };
+    let severity = message.severity.as_str();
     let mut payload = Map::new();
     for (name, default) in [("summary", message.headline()), ("severity", severity), ("source", "windlass")] {
         let value = message.part.non_empty(name).or_else(|| message.has_defaults().then_some(default));
@@ -69,8 +75,12 @@ fn payload(message: &Message) -> Result<Map<String, Value>, Failure> {
     for name in ["component", "group", "class"] {
         payload.extend(message.part.non_empty(name).map(|value| (name.to_owned(), value.into())));
     }
+    let mut details = message.labels.clone();
     if message.part.non_empty("summary").is_none() {
-        payload.insert("custom_details".to_owned(), json!({"message": message.text}));
+        details.insert("message".to_owned(), truncate(&message.text, DETAILS_CHARS_MAX));
+    }
+    if !details.is_empty() {
+        payload.insert("custom_details".to_owned(), json!(details));
     }
     Ok(payload)
 }

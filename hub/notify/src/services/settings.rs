@@ -128,7 +128,7 @@ impl Service {
             ServiceKind::Grafana => Settings::Grafana(Grafana::read(&mut reader)?),
             ServiceKind::Mattermost => Settings::Mattermost(Mattermost::read(&mut reader)?),
             ServiceKind::Opsgenie => Settings::Opsgenie(Opsgenie::read(&mut reader)?),
-            ServiceKind::PagerDuty => Settings::PagerDuty(PagerDuty::read(&mut reader)),
+            ServiceKind::PagerDuty => Settings::PagerDuty(PagerDuty::read(&mut reader)?),
             ServiceKind::Slack => Settings::Slack(Slack::read(&mut reader)?),
             ServiceKind::Teams => Settings::Teams(Teams::read(&mut reader)),
             ServiceKind::Telegram => Settings::Telegram(Telegram::read(&reader)?),
@@ -181,6 +181,12 @@ impl Service {
             Settings::Alertmanager(_) | Settings::Github(_) | Settings::Grafana(_) | Settings::Webhook(_) => Ok(()),
         };
         checked.map_err(|failure| failure.to_string())
+    }
+
+    /// Returns whether the service is GitHub, and the hub keeps to its limits for new content.
+    #[must_use]
+    pub const fn has_github_limits(&self) -> bool {
+        matches!(&self.settings, Settings::Github(github) if !github.ignores_rate_limits)
     }
 
     pub(super) fn sends_html(&self) -> bool {

@@ -5,9 +5,16 @@ use serde_json::{Map, Value};
 use super::{
     exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, join_url},
     fields::{Field, Fields as _, InvalidField, JSON_LIST, Shape, TEXT},
-    message::Message,
+    message::{Message, truncate},
     settings::{SettingsReader, require_channel},
 };
+
+/// The longest text that Slack accepts in a new message.
+const TEXT_CHARS_MAX: usize = 40_000;
+/// The longest text that Slack accepts in an update.
+const UPDATE_CHARS_MAX: usize = 4_000;
+/// The name of the reply among the delivered parts.
+const REPLY: &str = "reply";
 
 pub(super) const SETTINGS: &[Field] = &[
     ("token", Shape::Secret),
@@ -126,8 +133,9 @@ impl Slack {
         let policy = DeliveryPolicy::parse(part.text("deliveryPolicy")).unwrap_or(DeliveryPolicy::Post);
         let thread = delivery.state.filter(|_| is_grouped).and_then(|state| state.split_once(' '));
         if let Some((channel, timestamp)) = thread {
-            if policy != DeliveryPolicy::Update {
+            if policy != DeliveryPolicy::Update && !transport.delivered_parts().contains(REPLY) {
                 self.post(delivery, Some(timestamp), transport).await?;
+                transport.delivered_parts().insert(REPLY.to_owned());
             }
             if policy == DeliveryPolicy::Post || self.update(delivery.message, channel, timestamp, transport).await? {
                 return Ok(StateChange::Keep);
@@ -149,7 +157,7 @@ impl Slack {
         thread: Option<&str>,
         transport: &mut impl Transport,
     ) -> Result<Value, Failure> {
-        let mut form = self.form(delivery.message, require_channel(delivery.recipient)?);
+        let mut form = self.form(delivery.message, require_channel(delivery.recipient)?, TEXT_CHARS_MAX);
         form.extend(thread.map(|timestamp| ("thread_ts", timestamp.to_owned())));
         if delivery.message.part.flag("notifyBroadcast") {
             form.push(("reply_broadcast", "true".to_owned()));
@@ -165,7 +173,7 @@ impl Slack {
         timestamp: &str,
         transport: &mut impl Transport,
     ) -> Result<bool, Failure> {
-        let mut form = self.form(message, channel);
+        let mut form = self.form(message, channel, UPDATE_CHARS_MAX);
         form.extend([("as_user", "true"), ("thread_ts", timestamp), ("ts", timestamp)].map(|(k, v)| (k, v.to_owned())));
         let result = self.call("chat.update", &form, transport).await?;
         if LOST_MESSAGE_ERRORS.contains(&result.text("error")) { Ok(false) } else { check_result(result).map(|_| true) }
@@ -176,9 +184,9 @@ impl Slack {
         transport.request(request).await?.success("Slack")
     }
 
-    fn form(&self, message: &Message, channel: &str) -> Form {
+    fn form(&self, message: &Message, channel: &str, chars_max: usize) -> Form {
         let part = &message.part;
-        let mut form = vec![("channel", channel.to_owned()), ("text", message.text.clone())];
+        let mut form = vec![("channel", channel.to_owned()), ("text", truncate(&message.text, chars_max))];
         let username = part.non_empty("username").unwrap_or(&self.username);
         if !username.is_empty() {
             form.push(("username", username.to_owned()));

@@ -8,7 +8,11 @@ use super::{
     fields::{Field, Fields as _, JSON_LIST, Shape, TEXT},
     message::Message,
     settings::{RecipientMap, SettingsReader, host_of, is_loopback},
+    shorten::shorten,
 };
+
+/// The largest request. Teams accepts about 28 KB, and can count two bytes for each character.
+const BODY_BYTES_MAX: usize = 13_500;
 
 pub(super) const SETTINGS: &[Field] = &[("recipientUrls", Shape::Map(&Shape::Secret))];
 
@@ -61,7 +65,7 @@ impl Teams {
         let url = self.url(delivery.recipient)?.to_owned();
         let card = delivery.message.part.embedded_json("adaptiveCard").unwrap_or_else(|| build_card(delivery.message));
         let attachment = json!({"contentType": "application/vnd.microsoft.card.adaptive", "content": card});
-        let body = json!({"type": "message", "attachments": [attachment]});
+        let body = shorten(json!({"type": "message", "attachments": [attachment]}), BODY_BYTES_MAX);
         transport.request(Request::json("POST", url, &body)).await?.success("Teams")?;
         Ok(StateChange::Keep)
     }

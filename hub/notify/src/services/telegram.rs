@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{
-    exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, limit_wait},
+    exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, join_url, limit_wait},
     fields::{Field, Fields as _, InvalidField, Shape},
     message::truncate,
     settings::SettingsReader,
@@ -12,10 +12,11 @@ use super::{
 /// The longest message that Telegram accepts.
 const TEXT_CHARS_MAX: usize = 4096;
 
-pub(super) const SETTINGS: &[Field] = &[("token", Shape::Secret)];
+pub(super) const SETTINGS: &[Field] = &[("apiURL", Shape::Literal), ("token", Shape::Secret)];
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Telegram {
+    api_url: String,
     token: String,
 }
 
@@ -25,11 +26,11 @@ impl Telegram {
         if token.contains(['/', '\\', '?', '#', ' ']) {
             return Err(InvalidField::new("token", "expected a bot token of the form ID:KEY"));
         }
-        Ok(Self { token })
+        Ok(Self { api_url: settings.url("apiURL", Some("https://api.telegram.org"))?, token })
     }
 
     pub(super) async fn send(&self, delivery: &Delivery<'_>, transport: &mut impl Transport) -> Sent {
-        let url = format!("https://api.telegram.org/bot{}/sendMessage", self.token);
+        let url = join_url(&self.api_url, &format!("bot{}/sendMessage", self.token));
         let mut plain = parse_chat(delivery.recipient)?;
         plain.push(("text", truncate(&delivery.message.text, TEXT_CHARS_MAX)));
         let mut form = plain.clone();
@@ -48,7 +49,9 @@ impl Telegram {
                 retry_after: Some(limit_wait(seconds)),
             });
         }
-        response.success("Telegram")?;
+        if response.success("Telegram")?.get("ok") == Some(&Value::Bool(false)) {
+            return Err(Failure::permanent(response.describe("Telegram")));
+        }
         Ok(StateChange::Keep)
     }
 }

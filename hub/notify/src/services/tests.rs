@@ -1,5 +1,6 @@
 //! Tests of the services, with a transport that records requests instead of sending them.
 
+mod acknowledgement;
 mod chat;
 mod escaping;
 mod github;
@@ -7,7 +8,7 @@ mod incidents;
 mod settings;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     pin::pin,
     task::{Context, Poll, Waker},
 };
@@ -31,36 +32,38 @@ struct Recorder {
     responses: VecDeque<Response>,
     requests: Vec<Request>,
     mails: Vec<(MailServer, Mail)>,
-    tokens: BTreeMap<String, String>,
+    /// The addresses that the mail server refuses.
+    unknown_addresses: Vec<String>,
+    forgotten_tokens: usize,
+    parts: DeliveredParts,
 }
 
 impl Transport for Recorder {
     async fn request(&mut self, request: Request) -> Result<Response, Failure> {
         self.requests.push(request);
-        let accepted = json!({"ok": true, "channel": "C7", "ts": format!("1.{}", self.requests.len()), "token": "t-1"});
+        let accepted = json!({"ok": true, "channel": "C7", "ts": format!("1.{}", self.requests.len())});
         Ok(self.responses.pop_front().unwrap_or_else(|| response(200, &accepted)))
     }
 
-    async fn send_mail(&mut self, server: &MailServer, mail: &Mail) -> Result<(), Failure> {
+    async fn send_mail(&mut self, server: &MailServer, mail: &Mail) -> Result<Vec<(String, Failure)>, Failure> {
         self.mails.push((server.clone(), mail.clone()));
-        Ok(())
+        Ok(self.unknown_addresses.iter().map(|address| (address.clone(), Failure::permanent("550"))).collect())
     }
 
     fn now(&self) -> Millis {
         NOW
     }
 
-    fn authorize_github_app(&self, app_id: &str, _: &str) -> Result<String, Failure> {
-        Ok(format!("Bearer jwt-{app_id}"))
+    async fn github_token(&mut self, _: &GithubApp) -> Result<String, Failure> {
+        Ok("t-1".to_owned())
     }
 
-    fn cached_token(&self, key: &str) -> Option<String> {
-        self.tokens.get(key).cloned()
+    fn forget_github_token(&mut self, _: &GithubApp) {
+        self.forgotten_tokens += 1;
     }
 
-    fn cache_token(&mut self, key: &str, token: Option<&str>) {
-        self.tokens.remove(key);
-        self.tokens.extend(token.map(|token| (key.to_owned(), token.to_owned())));
+    fn delivered_parts(&mut self) -> &mut DeliveredParts {
+        &mut self.parts
     }
 }
 
@@ -74,6 +77,9 @@ impl Recorder {
         let Poll::Ready(outcome) = pin!(deliver(&delivery, self)).poll(&mut Context::from_waker(Waker::noop())) else {
             panic!("the recorder never waits");
         };
+        if matches!(outcome, Outcome::Sent { .. }) {
+            self.parts.clear();
+        }
         outcome
     }
 
@@ -97,7 +103,7 @@ impl Recorder {
 }
 
 fn response(status: u16, body: &Value) -> Response {
-    Response { status, headers: Vec::new(), body: body.to_string().into_bytes() }
+    Response { status, body: body.to_string().into_bytes(), ..Response::default() }
 }
 
 /// Renders templates with the Application as their data.

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use windlass_notify::{NoRepository, Notification, services::IncidentAction};
+use windlass_notify::{
+    NoRepository, Notification,
+    services::{IncidentAction, ServiceKind},
+};
 
 use crate::harness::{HOOK, NOTHING, NOW, Timeline, application, healthy, render, settings};
 
@@ -83,6 +86,23 @@ fn a_recovery_resolves_the_incident_of_the_outage() {
     let [opened, resolved] = [opened.incident.unwrap(), resolved.incident.unwrap()];
     assert_eq!((opened.action, resolved.action), (IncidentAction::Open, IncidentAction::Resolve));
     assert_eq!(opened.key, resolved.key);
+}
+
+#[test]
+fn an_alert_has_the_labels_of_its_application_unless_its_template_sets_them() {
+    let own = ("template.app-sync-failed", "alertmanager: {labels: {cluster: north, severity: page}}");
+    let service = ("service.alertmanager", "targets: [am.test]");
+    for (data, cluster, severity) in [(&[service][..], "oslo", "error"), (&[service, own][..], "north", "page")] {
+        let mut timeline = Timeline::new(settings(data).with_default_installation("live"))
+            .subscribe("on-sync-failed.alertmanager", "");
+        let mut failed = application("Failed", "c1", "Healthy");
+        failed["spec"]["project"] = json!("retail");
+        let sent = timeline.evaluate(failed).notifications.remove(0);
+        let message = timeline.central.prepare(&sent, NOW, Arc::new(NoRepository)).unwrap().message;
+        let labels: Value = serde_json::from_str(&message.alert_identity(ServiceKind::Alertmanager).unwrap()).unwrap();
+        let values = ["installation", "application", "project", "cluster", "severity"].map(|name| &labels[name]);
+        assert_eq!(values, ["live", "shop", "retail", cluster, severity]);
+    }
 }
 
 #[test]

@@ -106,7 +106,7 @@ fn selectors_annotations_and_conditions_filter_events() {
     let trigger = ("trigger.on-rollout-succeeded", "[{when: event.rollout.clusters > 10, send: [rollout-succeeded]}]");
     let settings = settings(&[SLACK, ("subscriptions", global), trigger]);
     let annotations = vec![map(&[("notifications.argoproj.io/subscribe.on-rollout-succeeded.slack", "team")])];
-    let mut subject = EventSubject { labels: map(&[]), annotations };
+    let mut subject = EventSubject { annotations, ..EventSubject::default() };
     let large = FleetEvent::RolloutSucceeded { rollout: rollout() };
     assert_eq!(deliveries(&announce(&settings, &large, &subject)), ["on-rollout-succeeded slack:team"]);
     subject.labels = map(&[("stage", "live")]);

@@ -5,13 +5,16 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use windlass_decide::wording;
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord, notifications::Subject};
+use windlass_hub_core::{
+    Change, ChangeType, ObjectKey, ObjectRecord,
+    notifications::{Destination, Subject},
+};
 use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
 use windlass_notify::{
     ApplicationInput, CONFIG_MAP, Mode, NOTIFIED_ANNOTATION, Problem, ProblemKind, StringMap, TenantTurn,
 };
 
-use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX};
+use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX, incidents::Observation};
 use crate::notifications::{
     outbox::{Outbox, WARNINGS_MAX, shorten},
     settings::strings,
@@ -72,6 +75,32 @@ impl Evaluator {
         let mode = if is_old || self.gap.is_some() { mode } else { Mode::Send };
         let snapshot = Snapshot { key, record, adjust: &|_| {}, mode, clears_failures: self.clears_failures };
         self.evaluate(inputs, snapshot, outbox);
+    }
+
+    /// Returns the state of an Application's outage, or `None` if its namespace must wait for its turn.
+    pub(super) fn observe_application(
+        &mut self,
+        inputs: &Inputs,
+        key: &ObjectKey,
+        record: &ObjectRecord,
+        now: Millis,
+    ) -> Option<Observation> {
+        let (state, namespace) = (&inputs.state, key.name.namespace.as_str());
+        if self.shares.turn(namespace) == TenantTurn::Later {
+            return None;
+        }
+        let project = state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), record.project()));
+        let (mut object, project) = (inputs.sources.application(state, key, record), project.map(|it| it.value()));
+        normalize(&mut object);
+        let repository = Arc::clone(&inputs.sources) as _;
+        let input =
+            ApplicationInput { application: &object, project: project.as_ref(), now, mode: Mode::Send, repository };
+        let health = self.settings.rules(namespace).observe_health(&input);
+        self.shares.charge(namespace, health.tenant_steps);
+        let subscribers = health.subscribers.into_iter().map(|((tenant, to), opening)| {
+            (Destination { tenant, service: to.service, recipient: to.recipient }, opening)
+        });
+        Some(Observation { subscribers: subscribers.collect(), has_ended: health.is_healthy })
     }
 
     fn evaluate(&mut self, inputs: &Inputs, snapshot: Snapshot<'_>, outbox: &mut Outbox) {

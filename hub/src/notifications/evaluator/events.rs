@@ -37,7 +37,13 @@ impl Evaluator {
         let object = record.value();
         let is_new_phase =
             change.previous.as_ref().is_none_or(|before| phase(&before.brief_status()) != phase(&object));
-        let signal = fleet::rollout(&inputs.state, &key.name, &object, is_new_phase);
+        let mut signal = fleet::rollout(&inputs.state, &key.name, &object, is_new_phase);
+        // A rollback that was stuck before an upgrade is not announced, because its message does not change.
+        if let Some(stuck) = fleet::stuck_rollback(&inputs.state, &key.name)
+            && change.previous.as_ref().is_none_or(|before| message(&before.value()) != message(&object))
+        {
+            signal = stuck;
+        }
         self.announce_object(inputs, (key, record, &object), signal, Mode::Send, outbox);
     }
 
@@ -63,7 +69,9 @@ impl Evaluator {
                 let is_recent = finished_at.is_some_and(|at| outbox.wall.since(at) < MESSAGE_AGE_MAX);
                 let was_missed = self.gap.is_some_and(|gap| record.revision > gap);
                 let is_unfinished = self.unfinished_rollouts.remove(&key.name);
-                fleet::rollout(&inputs.state, &key.name, &object, is_recent && (was_missed || is_unfinished))
+                let stuck = fleet::stuck_rollback(&inputs.state, &key.name).filter(|_| was_missed || is_unfinished);
+                let has_just_ended = is_recent && (was_missed || is_unfinished);
+                stuck.unwrap_or_else(|| fleet::rollout(&inputs.state, &key.name, &object, has_just_ended))
             }
             Kind::Cluster => fleet::cluster(&inputs.state, &key.name.name, &record.uid),
             _ => fleet::application_set(&key.name, &object),
@@ -73,13 +81,7 @@ impl Evaluator {
 
     /// Evaluates a hub, one of its problems, a freeze, or the backups.
     pub(super) fn visit_hubs(&mut self, inputs: &Inputs, subject: &Subject, mode: Mode, outbox: &mut Outbox) {
-        let incident = inputs.hubs.get(subject).map(Option::as_deref);
-        let signal = match subject {
-            Subject::Hub(node) => fleet::hub(&inputs.state, *node, incident.map(|message| message.is_none())),
-            Subject::HubProblem { node, reason } => fleet::hub_problem(&inputs.state, *node, reason, incident),
-            Subject::Freeze(id) => fleet::freeze(&inputs.state, id),
-            _ => fleet::backup(&inputs.state),
-        };
+        let signal = fleet::of_hubs(&inputs.state, subject, &inputs.hubs);
         let about = About { subject, uid: "", project: "" };
         self.announce(
             inputs,
@@ -165,4 +167,8 @@ impl Evaluator {
 
 fn phase(rollout: &Value) -> &str {
     json::text(rollout, &["status", "phase"])
+}
+
+fn message(rollout: &Value) -> &str {
+    json::text(rollout, &["status", "message"])
 }

@@ -1,5 +1,7 @@
 //! Tests of which changes of the replicated state are announced, across leader changes and an upgrade.
 
+mod incidents;
+
 use std::sync::Arc;
 
 use proptest::prelude::*;
@@ -49,8 +51,13 @@ impl Sources for StoredOnly {
         &self.0
     }
 
+    /// Returns the stored object, with the health that its label `health` names.
     fn application(&self, _: &State, _: &ObjectKey, record: &ObjectRecord) -> Value {
-        record.value()
+        let mut object = record.value();
+        if let Some(health) = record.labels.get("health") {
+            object["status"] = json!({"health": {"status": health}});
+        }
+        object
     }
 
     fn summarize(&self, _: &[PendingChange]) -> String {
@@ -146,7 +153,7 @@ impl Hub {
             hubs: self.incidents.clone(),
             now: self.now,
         };
-        let mut outbox = Outbox::new(state.notifications(), state.meta().now, WALL);
+        let mut outbox = Outbox::new(state.notifications(), self.now, WALL);
         evaluator.run(&inputs, &mut outbox);
         if is_stored {
             outbox.into_command().into_iter().for_each(|command| self.apply(command));

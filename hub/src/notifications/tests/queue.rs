@@ -63,7 +63,11 @@ impl Model {
     }
 
     fn start(&mut self) -> Vec<Attempt> {
-        let audience = |to: &Destination| if to.service == "chat" { Audience::People } else { Audience::Programs };
+        let audience = |to: &Destination| match to.service.as_str() {
+            "chat" => Some(Audience::People),
+            "github" => Some(Audience::Github),
+            _ => Some(Audience::Programs),
+        };
         self.pacer.start(&self.records, self.now, audience)
     }
 
@@ -238,10 +242,64 @@ fn an_old_message_is_given_up_unless_it_is_being_sent() {
     let mut model = Model::default();
     model.event(&to("hook", "")).unwrap();
     model.now = MESSAGE_AGE_MAX.plus(Millis(1));
-    model.batch(|outbox| outbox.expire(|_, _| true, &|_, _| true));
+    model.batch(|outbox| outbox.expire(|_, _| true, |_| false, &|_, _| true));
     assert_eq!(model.records.pending(), 1);
-    model.batch(|outbox| outbox.expire(|_, _| false, &|_, _| true));
+    model.batch(|outbox| outbox.expire(|_, _| false, |_| false, &|_, _| true));
     assert_eq!((model.records.pending(), model.warnings().len()), (0, 1));
+}
+
+#[test]
+fn a_fleet_stays_within_the_limits_of_github_and_keeps_its_newest_statuses() {
+    let (mut model, mut sent) = (Model::default(), Vec::new());
+    for (round, number) in (0..2).flat_map(|round| (0..600).map(move |number| (round, number))) {
+        let subject = Subject::Object(ObjectKey::new(Kind::Application, "argocd", format!("a{number}")));
+        model.batch(|outbox| outbox.enqueue(to("github", ""), header(subject), &round.to_string())).unwrap();
+    }
+    while model.records.pending() > 0 {
+        model.batch(|outbox| outbox.expire(|_, _| false, |_| true, &|_, _| true));
+        let Some(attempt) = model.start().pop() else {
+            model.now = model.now.plus(Millis::from_secs(20));
+            continue;
+        };
+        sent.push((model.now, model.contents(&attempt)[0]));
+        model.finish(&attempt, &SENT);
+    }
+    for (count, seconds) in [(80, 60), (500, 3_600)] {
+        assert!(
+            sent.windows(count + 1).all(|run| run[count].0.since(run[0].0) > Millis::from_secs(seconds)),
+            "{count}"
+        );
+    }
+    assert_eq!(sent.iter().filter(|(_, round)| *round == 1).count(), 600);
+}
+
+#[test]
+fn a_requested_pause_is_kept_in_full_and_uses_up_no_attempt() {
+    let (mut model, pause) = (Model::default(), Millis::from_secs(1_000));
+    model.event(&to("hook", "")).unwrap();
+    for _ in 0..2 * ATTEMPTS_MAX {
+        let attempt = model.start().pop().unwrap();
+        model.finish(
+            &attempt,
+            &AttemptResult::Unavailable { reason: "status 429".to_owned(), retry_after: Some(pause) },
+        );
+        model.now = model.now.plus(Millis(pause.0 - 1));
+        assert_eq!(model.start(), []);
+        model.now = model.now.plus(Millis(1));
+    }
+}
+
+#[test]
+fn delivered_parts_are_stored_until_their_message_leaves_the_queue() {
+    let mut model = Model::default();
+    model.event(&to("chat", "a")).unwrap();
+    let (attempt, parts) = (model.start().pop().unwrap(), BTreeSet::from(["reply".to_owned()]));
+    model.batch(|outbox| outbox.note(&attempt, &AttemptEffects { parts: parts.clone(), ..AttemptEffects::default() }));
+    model.finish(&attempt, &unavailable());
+    assert_eq!(attempt.delivered_parts(&model.records), parts);
+    assert!(Attempt { messages: 2, ..attempt }.delivered_parts(&model.records).is_empty());
+    model.drain(&SENT);
+    assert_eq!(model.records.threads().len(), 0);
 }
 
 #[test]

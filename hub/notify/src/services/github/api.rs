@@ -2,44 +2,39 @@
 
 use serde_json::Value;
 
-use super::Github;
-use crate::services::{
-    exchange::{Failure, Request, Response, Transport, limit_wait},
-    fields::Fields as _,
-    message::hash,
-};
+use super::GithubApp;
+use crate::services::exchange::{Failure, Request, Transport};
 
 /// An authenticated client for one repository.
 pub(super) struct Api<'a, T> {
     transport: &'a mut T,
+    app: &'a GithubApp,
     repository_url: String,
     token: String,
-    /// The cache key of the token, if the token came from the cache.
-    cached_as: Option<String>,
 }
 
 impl<'a, T: Transport> Api<'a, T> {
-    /// Returns a client for `repository`, which is `OWNER/NAME`. Requests a token unless one is cached.
-    pub(super) async fn authenticate(app: &Github, repository: String, transport: &'a mut T) -> Result<Self, Failure> {
-        let Github { api_url, app_id, installation_id, private_key } = app;
-        let repository_url = format!("{api_url}/repos/{repository}");
-        // The private key is part of the cache key, so that knowing an app's IDs is not enough to use its token.
-        let key = hash(&format!("{api_url:?} {app_id} {installation_id} {private_key}"));
-        if let Some(token) = transport.cached_token(&key) {
-            return Ok(Self { transport, repository_url, token, cached_as: Some(key) });
+    /// Returns a client for `repository`, which is `OWNER/NAME`.
+    pub(super) async fn authenticate(
+        app: &'a GithubApp,
+        repository: String,
+        transport: &'a mut T,
+    ) -> Result<Self, Failure> {
+        let token = transport.github_token(app).await?;
+        Ok(Self { transport, app, repository_url: format!("{}/repos/{repository}", app.api_url), token })
+    }
+
+    pub(super) fn has_delivered(&mut self, part: &str) -> bool {
+        self.transport.delivered_parts().contains(part)
+    }
+
+    /// Sends the request that completes one part of a message, unless an earlier attempt has done so.
+    pub(super) async fn deliver(&mut self, part: &str, method: &str, path: &str, body: &Value) -> Result<(), Failure> {
+        if !self.has_delivered(part) {
+            self.write(method, path, body).await?;
+            self.transport.delivered_parts().insert(part.to_owned());
         }
-        let url = format!("{api_url}/app/installations/{installation_id}/access_tokens");
-        // An empty JSON body, exactly as Argo CD sends it.
-        let request = Request::new("POST", url, "null\n".to_owned())
-            .header("content-type", "application/json")
-            .header("authorization", transport.authorize_github_app(&app_id.to_string(), private_key)?);
-        let response = transport.request(request).await?;
-        let token = check(&response, transport, "GitHub's token endpoint")?.text("token").to_owned();
-        if token.is_empty() {
-            return Err(Failure::permanent("GitHub returned no installation token; check enterpriseBaseURL"));
-        }
-        transport.cache_token(&key, Some(&token));
-        Ok(Self { transport, repository_url, token, cached_as: None })
+        Ok(())
     }
 
     pub(super) async fn list(&mut self, path: &str) -> Result<Vec<Value>, Failure> {
@@ -55,23 +50,10 @@ impl<'a, T: Transport> Api<'a, T> {
 
     async fn call(&mut self, request: Request) -> Result<Value, Failure> {
         let response = self.transport.request(request.header("authorization", format!("token {}", self.token))).await?;
-        if let Some(key) = self.cached_as.as_ref().filter(|_| response.status == 401) {
-            self.transport.cache_token(key, None);
+        if response.status == 401 {
+            self.transport.forget_github_token(self.app);
             return Err(Failure::temporary("GitHub no longer accepts the installation token"));
         }
-        check(&response, &*self.transport, "GitHub")
-    }
-}
-
-/// GitHub reports an exceeded rate limit with HTTP 403 as well as 429.
-fn check(response: &Response, transport: &impl Transport, server: &str) -> Result<Value, Failure> {
-    let reset = response.header("x-ratelimit-reset").filter(|_| response.header("x-ratelimit-remaining") == Some("0"));
-    let reset = reset.and_then(|time| time.parse::<u64>().ok());
-    let until_reset = reset.map(|time| limit_wait(time.saturating_sub(transport.now().as_secs())));
-    match response.retry_after().or(until_reset) {
-        Some(wait) if matches!(response.status, 403 | 429) => {
-            Err(Failure::Temporary { reason: response.describe(server), retry_after: Some(wait) })
-        }
-        _ => response.success(server),
+        response.success("GitHub")
     }
 }

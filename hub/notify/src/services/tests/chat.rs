@@ -52,7 +52,7 @@ fn slack_errors_are_temporary_or_permanent() {
     assert_fails(&outcome(response(200, &json!({"ok": false, "error": "not_in_channel"}))), "invite the Slack app");
     assert_fails(&outcome(response(200, &json!("a login page"))), "check apiURL");
     assert!(matches!(outcome(response(200, &json!({"ok": false, "error": "internal_error"}))), Outcome::Retry { .. }));
-    let limited = Response { status: 429, headers: vec![("retry-after".into(), "999999".into())], body: Vec::new() };
+    let limited = Response { status: 429, retry_after: Some(Duration::from_secs(999_999)), ..Response::default() };
     let reason = "Slack returned HTTP 429".to_owned();
     assert_eq!(outcome(limited), Outcome::Retry { reason, retry_after: Some(Duration::from_secs(3600)) });
 }

@@ -15,12 +15,11 @@ fn app() -> Value {
     })
 }
 
-/// Sends a part, and returns the requests after the one for the token.
+/// Sends a part, and returns its requests.
 fn send(part: &Value, responses: &[(u16, Value)]) -> Recorder {
-    let mut recorder = Recorder::replying(&[&[(201, json!({"token": "t-1"}))], responses].concat());
+    let mut recorder = Recorder::replying(responses);
     let message = message(&github(), json!({"message": "ä".repeat(141), "github": part}), &app());
     assert_eq!(recorder.send(&github(), "", &message, None), SENT);
-    assert_eq!(recorder.requests.remove(0).url, "https://api.github.com/app/installations/2/access_tokens");
     recorder.requests.iter_mut().for_each(|request| request.url = request.url.replace(REPOSITORY, ""));
     recorder
 }
@@ -44,6 +43,8 @@ fn a_deployment_is_created_once() {
     });
     assert_eq!(recorder.json(1), expected);
     assert_eq!(send(&part, &[(200, json!([{"id": 6}]))]).calls(), [list, "POST /deployments/6/statuses"]);
+    let recorder = send(&json!({"deployment": {"state": "success"}}), &[(200, json!([])), (201, json!({"id": 5}))]);
+    assert_eq!(recorder.json(1).get("required_contexts"), None);
 }
 
 #[test]
@@ -80,33 +81,48 @@ fn check_runs_and_dispatches_are_sent() {
 }
 
 #[test]
-fn a_token_is_reused_only_with_the_same_key_and_until_it_is_rejected() {
+fn a_rejected_token_is_discarded() {
     let status = message(&github(), json!({"github": {"status": {"state": "success"}}}), &app());
-    let mut recorder = Recorder::default();
-    let mut count_requests = |service: &Service, response: Option<Response>| {
-        recorder.requests.clear();
-        recorder.responses.extend(response);
-        (recorder.send(service, "", &status, None) == SENT, recorder.requests.len())
-    };
-    assert_eq!(count_requests(&github(), None), (true, 2));
-    assert_eq!(count_requests(&github(), None), (true, 1));
-    assert_eq!(count_requests(&service("github", "{appID: 1, installationID: 2, privateKey: other}"), None), (true, 2));
-    assert_eq!(count_requests(&github(), Some(response(401, &json!({})))), (false, 1));
-    assert_eq!(count_requests(&github(), None), (true, 2));
+    let mut recorder = Recorder::replying(&[(401, json!({}))]);
+    assert!(matches!(recorder.send(&github(), "", &status, None), Outcome::Retry { .. }));
+    assert_eq!(recorder.forgotten_tokens, 1);
+}
+
+#[test]
+fn a_retry_sends_only_the_parts_that_have_failed() {
+    let part =
+        json!({"status": {"state": "success"}, "checkRun": {"name": "cd"}, "repositoryDispatch": {"event_type": "a"}});
+    let all = message(&github(), json!({"github": part}), &app());
+    let mut recorder = Recorder::replying(&[(201, json!({})), (201, json!({})), (502, json!({}))]);
+    assert!(matches!(recorder.send(&github(), "", &all, None), Outcome::Retry { .. }));
+    recorder.requests.clear();
+    assert_eq!(recorder.send(&github(), "", &all, None), SENT);
+    assert_eq!(recorder.calls(), [format!("POST {REPOSITORY}/dispatches")]);
+}
+
+#[test]
+fn only_a_status_of_the_same_commit_and_label_replaces_another() {
+    let of = |part: Value| message(&github(), json!({"github": part}), &app());
+    let status = |state: &str, label: &str| json!({"state": state, "label": label});
+    let (pending, success) =
+        (of(json!({"status": status("pending", "a")})), of(json!({"status": status("success", "a")})));
+    assert!(pending.is_replaced_by(&success));
+    assert!(!pending.is_replaced_by(&of(json!({"status": status("success", "b")}))));
+    assert!(!pending.is_replaced_by(&of(json!({"status": status("success", "a"), "revisionPath": "other"}))));
+    assert!(!of(json!({"status": status("pending", "a"), "checkRun": {"name": "cd"}})).is_replaced_by(&success));
 }
 
 #[test]
 fn rate_limits_are_retried_and_rejections_are_reported() {
     let status = message(&github(), json!({"github": {"status": {"state": "fine"}}}), &app());
-    let reset = (NOW.as_secs() + 90).to_string();
-    let headers = vec![("x-ratelimit-remaining".into(), "0".into()), ("x-ratelimit-reset".into(), reset)];
+    let retry_after = Some(std::time::Duration::from_secs(90));
     let mut recorder = Recorder::default();
-    recorder.responses.push_back(Response { status: 403, headers, body: Vec::new() });
+    recorder.responses.push_back(Response { status: 403, is_throttled: true, retry_after, body: Vec::new() });
     let outcome = recorder.send(&github(), "", &status, None);
     assert!(matches!(outcome, Outcome::Retry { retry_after: Some(wait), .. } if wait.as_secs() == 90), "{outcome:?}");
 
     let invalid = json!({"message": "Validation Failed", "errors": [{"message": "state is not included"}]});
-    let mut recorder = Recorder::replying(&[(201, json!({"token": "t"})), (422, invalid)]);
+    let mut recorder = Recorder::replying(&[(422, invalid)]);
     assert_fails(&recorder.send(&github(), "", &status, None), "Validation Failed: state is not included");
 
     let unsynced = message(&github(), json!({"github": {"status": {}}}), &json!({"spec": app()["spec"]}));

@@ -52,8 +52,41 @@ fn alertmanager_ends_the_alert_with_the_same_labels() {
     let alertmanager = service("alertmanager", "targets: ['am.test:9093']");
     let recorder = open_and_resolve(&alertmanager, json!({"alertmanager": {"labels": {"team": "a"}}}));
     let (open, resolve) = (&recorder.json(0)[0], &recorder.json(1)[0]);
-    assert_eq!([&open["labels"], &resolve["labels"]], [&json!({"alertname": "down", "team": "a"}); 2]);
+    assert_eq!(
+        [&open["labels"], &resolve["labels"]],
+        [&json!({"alertname": "down", "incident": "disconnected/east", "team": "a"}); 2]
+    );
     assert_eq!([&open["endsAt"], &resolve["endsAt"]], ["2026-01-02T00:00:00Z", "2026-01-01T00:00:00Z"]);
+}
+
+#[test]
+fn an_end_that_one_replica_has_missed_keeps_the_incident() {
+    let alertmanager = service("alertmanager", "targets: [a.test, b.test]");
+    let resolve = with_incident(Message::plain("back"), IncidentAction::Resolve);
+    assert_eq!(Recorder::replying(&[(503, json!({}))]).send(&alertmanager, "", &resolve, None), SENT);
+    assert_eq!(Recorder::default().send(&alertmanager, "", &resolve, None), RESOLVED);
+}
+
+#[test]
+fn the_identity_of_a_new_incident_names_the_installation_and_an_old_one_stays() {
+    let of = |installation: &str, action| {
+        let labels = [("installation".to_owned(), installation.to_owned())].into();
+        with_incident(Message { labels, ..Message::plain("down") }, action)
+    };
+    for (kind, settings, old) in [
+        ("pagerdutyv2", "{apiURL: 'https://eu.test', serviceKeys: {ops: k}}", "old-identity"),
+        ("opsgenie", "apiKeys: {ops: k}", "old-identity"),
+        ("alertmanager", "targets: [am.test]", r#"{"incident":"old-identity"}"#),
+    ] {
+        let (service, mut recorder) = (service(kind, settings), Recorder::default());
+        let [live, test] = ["live", "test"].map(|name| of(name, IncidentAction::Open));
+        let [first, second] = [&live, &test].map(|open| stored_state(recorder.send(&service, "ops", open, None)));
+        assert_ne!(first, second, "{kind}");
+        assert_eq!(live.alert_identity(service.kind()), Some(first), "{kind}");
+        assert_eq!(recorder.send(&service, "ops", &of("live", IncidentAction::Resolve), Some(old)), RESOLVED);
+        let Request { url, body, .. } = &recorder.requests[2];
+        assert!(format!("{url}{body}").contains("old-identity") && !format!("{url}{body}").contains("live"), "{kind}");
+    }
 }
 
 #[test]

@@ -1,0 +1,47 @@
+//! The labels and the severity of an alert, by which services route and silence it.
+
+use windlass_formats::json;
+
+use crate::{StringMap, notification::Notification, services::Severity};
+
+/// The label, and the key of `context`, with the name of the installation.
+pub(crate) const INSTALLATION: &str = "installation";
+
+/// The labels, each with a place of its value among a notification's variables. The last place with a value is used.
+const LABELS: [(&str, &[&str]); 10] = [
+    ("application", &["app", "metadata", "name"]),
+    ("application_namespace", &["app", "metadata", "namespace"]),
+    ("cluster", &["app", "spec", "destination", "server"]),
+    ("cluster", &["app", "spec", "destination", "name"]),
+    ("cluster", &["event", "cluster"]),
+    ("hub", &["event", "hub"]),
+    ("project", &["app", "spec", "project"]),
+    ("project", &["event", "project"]),
+    ("project", &["event", "freeze", "project"]),
+    ("rollout", &["event", "rollout", "name"]),
+];
+
+impl Notification {
+    /// Returns the labels. A notification that no trigger has caused has none.
+    pub(crate) fn labels(&self, installation: &str) -> StringMap {
+        let values = LABELS.into_iter().map(|(name, path)| (name, json::text(&self.variables, path)));
+        let values = values.chain([(INSTALLATION, installation)]);
+        let present = values.filter(|(_, value)| !value.is_empty() && !self.trigger.is_empty());
+        let mut labels = StringMap::new();
+        labels.extend(present.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        labels
+    }
+
+    /// Returns the highest severity of the templates. An incident of other templates than the built-in ones is an error.
+    pub(crate) fn severity(&self) -> Severity {
+        let other = if self.incident.is_some() { Severity::Error } else { Severity::Info };
+        let of_template = |name: &String| match name.as_str() {
+            "app-sync-failed" | "app-health-degraded" | "decision-needed" | "rollout-rolled-back" => Severity::Error,
+            "app-sync-status-unknown" | "approval-needed" | "deletion-awaiting-approval" | "freeze-started" => {
+                Severity::Warning
+            }
+            _ => other,
+        };
+        self.templates.iter().map(of_template).max().unwrap_or(other)
+    }
+}

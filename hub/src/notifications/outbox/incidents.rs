@@ -1,0 +1,102 @@
+//! Keeps the records of incidents in step with the queue, and enforces their limit.
+
+use windlass_formats::{fair::FairShare, time::Millis};
+use windlass_hub_core::notifications::{Destination, IncidentRecord, MessageHeader, NotificationWrite, Subject};
+use windlass_notify::services::{INCIDENT_LIFE, Incident, IncidentAction, StateChange};
+
+use super::{NoRoom, Outbox};
+use crate::notifications::incidents;
+
+/// The maximum number of incidents. At the limit, further ones wait as they do for a full queue.
+const INCIDENTS_MAX: usize = 20_000;
+
+impl Outbox {
+    pub(in crate::notifications) const fn now(&self) -> Millis {
+        self.now
+    }
+
+    /// Queues a message that opens or resolves an incident, and records that. `thread` is the key under which an earlier
+    /// state version has stored the incident.
+    pub(in crate::notifications) fn enqueue_incident(
+        &mut self,
+        to: &Destination,
+        header: MessageHeader,
+        content: &str,
+        (incident, thread): (&Incident, &str),
+    ) -> Result<(), NoRoom> {
+        let (subject, uid, project) = (header.subject.clone(), header.uid.clone(), header.project.clone());
+        let known = self.records.incident(&subject, to).cloned().or_else(|| self.inherited_incident(to, thread));
+        if known.is_none() && incident.action == IncidentAction::Resolve {
+            return self.enqueue(to.clone(), header, content);
+        }
+        if known.is_none() && !self.take_incident_share(&project) {
+            return Err(NoRoom::Queue);
+        }
+        let number = self.progress.next_number;
+        self.enqueue(to.clone(), header, content)?;
+        let record = IncidentRecord { key: incident.key.clone(), uid, project, ..known.unwrap_or_default() };
+        self.set_incident(&subject, to, Some(incidents::queued(record, incident.action, number, self.now)));
+        self.change_thread(to, thread, &StateChange::Remove);
+        Ok(())
+    }
+
+    /// Returns the record for an incident that an earlier state version has stored as a thread.
+    pub(in crate::notifications) fn inherited_incident(
+        &self,
+        to: &Destination,
+        thread: &str,
+    ) -> Option<IncidentRecord> {
+        let thread = self.records.thread(to, thread)?;
+        Some(IncidentRecord {
+            is_open: true,
+            since: thread.used_at,
+            is_settled: true,
+            identity: Some(thread.value.clone()),
+            is_confirmed: true,
+            has_expired: self.now.since(thread.used_at) >= INCIDENT_LIFE,
+            ..IncidentRecord::default()
+        })
+    }
+
+    pub(in crate::notifications) fn set_incident(
+        &mut self,
+        subject: &Subject,
+        to: &Destination,
+        record: Option<IncidentRecord>,
+    ) {
+        if self.records.incident(subject, to) != record.as_ref() {
+            self.write(NotificationWrite::incident(subject.clone(), to.clone(), record));
+        }
+    }
+
+    /// Stores the state that the delivery of the message `number` has returned: in its incident, or else as a thread.
+    pub(super) fn acknowledge(
+        &mut self,
+        to: &Destination,
+        subject: &Subject,
+        number: u64,
+        (key, change): &(String, StateChange),
+    ) {
+        match self.records.incident(subject, to).cloned() {
+            Some(record) => {
+                self.set_incident(subject, to, Some(incidents::acknowledged(record, number, change, self.now)))
+            }
+            None => self.change_thread(to, key, change),
+        }
+    }
+
+    /// Returns whether a project may open another incident. Those of clusters, hubs and backups have no project, and
+    /// are not limited.
+    fn take_incident_share(&mut self, project: &str) -> bool {
+        if project.is_empty() || self.records.incidents().len() < INCIDENTS_MAX / 2 {
+            return true;
+        }
+        let records = &self.records;
+        let shares = self.incident_shares.get_or_insert_with(|| {
+            let mut shares = FairShare::new(INCIDENTS_MAX);
+            records.incidents().for_each(|(_, record)| shares.take(&record.project, 1));
+            shares
+        });
+        shares.try_take(project, 1, self.contention)
+    }
+}

@@ -1,0 +1,314 @@
+//! Tests that an incident is open for exactly as long as its problem lasts, whatever happens to leaders and services.
+
+use std::{
+    collections::BTreeSet,
+    pin::pin,
+    task::{Context, Poll, Waker},
+};
+
+use windlass_hub_core::notifications::{Destination, NotificationWrite, ThreadRecord};
+use windlass_notify::{
+    Notification,
+    services::{self, DeliveredParts, Failure, GithubApp, Mail, MailServer, Request, Response, Transport},
+};
+
+use super::*;
+use crate::notifications::{
+    courier::{conclude, render_alerts, stored_state},
+    pacing::Pacer,
+    repetitions::Repetitions,
+};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Behaviour {
+    #[default]
+    Works,
+    IsDown,
+    /// The request takes effect, but its response is lost.
+    LosesResponses,
+    RefusesCredentials,
+}
+
+/// Alertmanager and PagerDuty.
+#[derive(Default)]
+struct Services {
+    behaviour: Behaviour,
+    /// The labels of the alerts that fire.
+    alerts: BTreeSet<String>,
+    /// The keys of PagerDuty's open incidents.
+    pages: BTreeSet<String>,
+    parts: DeliveredParts,
+}
+
+impl Transport for Services {
+    async fn request(&mut self, request: Request) -> Result<Response, Failure> {
+        let body: Value = serde_json::from_str(&request.body).unwrap();
+        let set = |open: &mut BTreeSet<String>, key: &Value, is_open: bool| {
+            if is_open {
+                open.insert(key.to_string())
+            } else {
+                open.remove(&key.to_string())
+            };
+        };
+        match (self.behaviour, body.as_array()) {
+            (Behaviour::IsDown | Behaviour::RefusesCredentials, _) => {}
+            (_, Some(alerts)) => {
+                alerts.iter().for_each(|it| set(&mut self.alerts, &it["labels"], it["endsAt"] != WALL.rfc3339()))
+            }
+            (_, None) => set(&mut self.pages, &body["dedup_key"], body["event_action"] == "trigger"),
+        }
+        let status = match self.behaviour {
+            Behaviour::Works => 200,
+            Behaviour::IsDown | Behaviour::LosesResponses => 504,
+            Behaviour::RefusesCredentials => 401,
+        };
+        Ok(Response { status, ..Response::default() })
+    }
+
+    async fn send_mail(&mut self, _: &MailServer, _: &Mail) -> Result<Vec<(String, Failure)>, Failure> {
+        unreachable!()
+    }
+
+    fn now(&self) -> Millis {
+        WALL
+    }
+
+    async fn github_token(&mut self, _: &GithubApp) -> Result<String, Failure> {
+        unreachable!()
+    }
+
+    fn forget_github_token(&mut self, _: &GithubApp) {}
+
+    fn delivered_parts(&mut self) -> &mut DeliveredParts {
+        &mut self.parts
+    }
+}
+
+fn finish<T>(future: impl Future<Output = T>) -> T {
+    let Poll::Ready(output) = pin!(future).poll(&mut Context::from_waker(Waker::noop())) else { panic!("it waits") };
+    output
+}
+
+/// The hubs, a leader's schedule, and the services.
+struct World {
+    hub: Hub,
+    pacer: Pacer,
+    repetitions: Repetitions,
+    services: Services,
+}
+
+impl World {
+    fn at_version(version: u32) -> Self {
+        let (pacer, repetitions, services) = Default::default();
+        let mut world = Self { hub: Hub::at_version(version), pacer, repetitions, services };
+        world.subscribe(true);
+        world.run(true);
+        world
+    }
+
+    fn subscribe(&mut self, is_subscribed: bool) {
+        let mut data = json!({
+            "service.alertmanager": "targets: [alerts.test]",
+            "service.pagerdutyv2": "{apiURL: 'https://pages.test', serviceKeys: {ops: key}}",
+            // A trigger that reads the details makes the leader request each Application from the sources.
+            "trigger.details": "[{when: 'app.status.conditions != nil', send: [app-created]}]",
+        });
+        if is_subscribed {
+            let triggers = ["on-health-degraded", "on-health-recovered", "on-backup-failed"];
+            let subscription = json!({"recipients": ["alertmanager", "pagerdutyv2:ops"], "triggers": triggers});
+            data["subscriptions"] = json!(json!([subscription]).to_string());
+        }
+        self.hub.configure("argocd", json!({"data": data}));
+    }
+
+    /// Starts or ends a problem. The last one is that of the backups.
+    fn set_problem(&mut self, index: usize, lasts: bool) {
+        if index == BACKUP {
+            let data = json!({"lastError": if lasts { "the disk is full" } else { "" }});
+            return self.hub.put(backup_key(&State::default()), Part::Main, json!({"data": data}));
+        }
+        let metadata = json!({"labels": {"health": if lasts { "Degraded" } else { "Healthy" }}});
+        self.hub.put_application(("argocd", &format!("a{index}")), Part::Main, json!({"metadata": metadata}));
+    }
+
+    fn delete(&mut self, index: usize) {
+        let key = ObjectKey::new(Kind::Application, "argocd", format!("a{index}"));
+        if self.hub.state.object(&key).is_some() {
+            self.hub.apply(Command::Write { writes: vec![Write::Delete { key }] });
+        }
+    }
+
+    fn change_leader(&mut self) {
+        (self.hub.evaluator, self.pacer, self.repetitions) = Default::default();
+    }
+
+    /// Evaluates everything and makes the attempts that are due. The leader fails if their results are not stored.
+    fn run(&mut self, is_stored: bool) {
+        self.hub.queued();
+        let (now, records) = (self.hub.now, self.hub.state.notifications().clone());
+        let evaluator = self.hub.evaluator.as_mut().unwrap();
+        self.repetitions.add(evaluator.take_due_alerts());
+        let (settings, repository) = (evaluator.settings(), Arc::new(NoRepository) as Arc<dyn Repository>);
+        for repetition in self.repetitions.start(&records, now, |to| self.pacer.is_idle(to, now)) {
+            let to = repetition.destination.clone();
+            let own = settings.of(&to).unwrap();
+            let alerts = render_alerts(own, repetition, WALL, &repository);
+            finish(services::repeat(own.service(&to.service).unwrap(), &alerts, &mut self.services));
+            self.repetitions.finish(&to, now);
+        }
+        let mut outbox = Outbox::new(&records, now, WALL);
+        outbox.expire(|_, _| false, |_| false, &|_, _| false);
+        let records = outbox.records().clone();
+        for attempt in self.pacer.start(&records, now, |to| Some(settings.audience(to))) {
+            let notification: Notification =
+                serde_json::from_str(&attempt.queued(&records).next().unwrap().1.content).unwrap();
+            let own = settings.of(&attempt.destination).unwrap();
+            let prepared = own.prepare(&notification, WALL, Arc::clone(&repository)).unwrap();
+            let stored = stored_state(&records, &attempt, &prepared);
+            let outcome = finish(services::deliver(&prepared.delivery(stored.as_deref()), &mut self.services));
+            let (result, effects) = conclude(&prepared, outcome, DeliveredParts::new());
+            outbox.note(&attempt, &effects);
+            outbox.finish(&attempt, &result, &|_, _| false);
+            self.pacer.release(&attempt, &result, now);
+        }
+        match outbox.into_command() {
+            _ if !is_stored => self.change_leader(),
+            Some(command) => self.hub.apply(command),
+            None => {}
+        }
+    }
+
+    /// Runs the leader a number of times, with a pause before each.
+    fn work(&mut self, times: usize, pause_seconds: u64) {
+        for _ in 0..times {
+            self.hub.now = self.hub.now.plus(Millis::from_secs(pause_seconds));
+            self.run(true);
+        }
+    }
+
+    /// Returns the number of alerts and of PagerDuty's incidents for each problem.
+    fn open(&self) -> [[usize; 2]; 3] {
+        let count = |key: &str| {
+            [&self.services.alerts, &self.services.pages].map(|all| all.iter().filter(|it| it.contains(key)).count())
+        };
+        ["argocd/a0", "argocd/a1", "backup-failed"].map(count)
+    }
+}
+
+/// The index of the problem of the backups. Those before it belong to Applications.
+const BACKUP: usize = 2;
+
+#[derive(Clone, Debug)]
+enum Event {
+    Problem(usize, bool),
+    Deletion(usize),
+    Subscription(bool),
+    Service(Behaviour),
+    AlertmanagerRestart,
+    NewLeader,
+    /// The leader fails after its requests.
+    UnstoredResults,
+    Work(usize, u64),
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    let behaviours =
+        vec![Behaviour::Works, Behaviour::IsDown, Behaviour::LosesResponses, Behaviour::RefusesCredentials];
+    prop_oneof![
+        6 => (0..=BACKUP, any::<bool>()).prop_map(|(index, lasts)| Event::Problem(index, lasts)),
+        1 => (0..BACKUP).prop_map(Event::Deletion),
+        1 => any::<bool>().prop_map(Event::Subscription),
+        3 => prop::sample::select(behaviours).prop_map(Event::Service),
+        1 => Just(Event::AlertmanagerRestart),
+        1 => Just(Event::NewLeader),
+        1 => Just(Event::UnstoredResults),
+        5 => (1..5_usize, prop::sample::select(vec![0_u64, 5, 70, 4_000])).prop_map(|(times, pause)| Event::Work(times, pause)),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn the_services_end_up_with_exactly_the_problems_that_last(
+        before_upgrade in any::<[bool; 3]>(),
+        events in prop::collection::vec(event(), 1..30),
+    ) {
+        let (mut world, mut problems) = (World::at_version(7), before_upgrade);
+        problems.iter().enumerate().for_each(|(index, lasts)| world.set_problem(index, *lasts));
+        world.work(3, 1);
+        world.hub.apply(Command::RaiseVersion { version: 8 });
+        for event in events {
+            match event {
+                Event::Problem(index, lasts) => {
+                    problems[index] = lasts;
+                    world.set_problem(index, lasts);
+                }
+                Event::Deletion(index) => {
+                    problems[index] = false;
+                    world.delete(index);
+                }
+                Event::Subscription(is_subscribed) => world.subscribe(is_subscribed),
+                Event::Service(behaviour) => world.services.behaviour = behaviour,
+                Event::AlertmanagerRestart => world.services.alerts.clear(),
+                Event::NewLeader => world.change_leader(),
+                Event::UnstoredResults => world.run(false),
+                Event::Work(times, pause) => world.work(times, pause),
+            }
+        }
+        world.services.behaviour = Behaviour::Works;
+        world.subscribe(true);
+        for _ in 0..6 {
+            world.work(1, 300);
+            world.work(world.hub.state.notifications().pending(), 0);
+        }
+        prop_assert_eq!(world.open(), problems.map(|lasts| [usize::from(lasts); 2]));
+        let lasting = problems.iter().filter(|lasts| **lasts).count();
+        prop_assert_eq!(world.hub.state.notifications().incidents().len(), 2 * lasting);
+    }
+}
+
+#[test]
+fn an_alert_is_repeated_only_to_a_subscriber_and_is_resolved_without_one() {
+    let mut world = World::at_version(8);
+    world.set_problem(0, true);
+    world.run(true);
+    world.services.alerts.clear();
+    world.work(1, 60);
+    assert_eq!(world.open()[0], [1, 1]);
+    assert!(world.services.pages.iter().all(|key| key.starts_with("\"t-1/")), "{:?}", world.services.pages);
+
+    world.subscribe(false);
+    world.services.alerts.clear();
+    world.work(2, 60);
+    assert_eq!(world.open()[0], [0, 1]);
+    world.set_problem(0, false);
+    world.work(1, 60);
+    assert_eq!(world.open()[0], [0, 0]);
+}
+
+#[test]
+fn an_upgrade_sends_no_new_alert_and_resolves_the_old_ones() {
+    for (age_seconds, is_firing) in [(60, true), (100_000, false)] {
+        let mut world = World::at_version(7);
+        world.set_problem(BACKUP, true);
+        world.run(true);
+        // The previous Windlass version has sent the alert without the installation.
+        let labels =
+            json!({"alertname": "backup-failed", "incident": "backup-failed", "severity": "error"}).to_string();
+        let to = Destination { service: "alertmanager".to_owned(), ..Destination::default() };
+        let thread = ThreadRecord { value: labels.clone(), used_at: Millis(0) };
+        let writes = vec![NotificationWrite::Thread(to, "\"\"/backup-failed".to_owned(), Some(thread))];
+        let serial = world.hub.state.notifications().progress().serial;
+        world.hub.apply(Command::Notifications { serial, writes });
+        let firing: BTreeSet<String> = is_firing.then_some(labels).into_iter().collect();
+        world.services.alerts.clone_from(&firing);
+
+        world.hub.apply(Command::RaiseVersion { version: 8 });
+        world.work(3, age_seconds);
+        assert_eq!((&world.services.alerts, world.hub.state.notifications().deliveries().count()), (&firing, 2));
+        world.set_problem(BACKUP, false);
+        world.run(true);
+        assert_eq!(world.open()[BACKUP], [0, 0]);
+    }
+}
