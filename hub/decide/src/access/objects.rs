@@ -368,7 +368,9 @@ pub fn qualified(
 
 /// Returns the RBAC object name of a repository or cluster: its URL, prefixed with its project if it has one.
 pub(super) fn scoped(project: &str, url: &str) -> String {
-    let url = without_password(url.trim());
+    let mut url = without_password(url.trim());
+    // Credentials apply to a URL whatever its query is.
+    url.truncate(url.find('?').unwrap_or(url.len()));
     match project.trim() {
         // In a URL without a scheme, the first segment must not be mistaken for a project.
         "" if !url.split('/').next().is_some_and(|first| first.contains(['.', ':'])) => format!("/{url}"),

@@ -144,6 +144,8 @@ impl Admission {
     /// Adds a project-scoped repository to the project's permitted sources. This does not grant access to shared
     /// credentials.
     pub fn permit(&mut self, project: &str, url: &str) {
+        // Patterns are matched without the query of a Helm repository.
+        let url = url.split_once('?').filter(|_| url.starts_with("http")).map_or(url, |(place, _)| place);
         if let Some(Ok(project)) = self.projects.get_mut(project).filter(|_| !url.contains(['*', '?', '{', '!'])) {
             project.source_repos.push(url.to_owned());
         }

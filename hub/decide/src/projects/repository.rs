@@ -10,8 +10,9 @@ use windlass_model::repository_url::RepositoryUrl;
 /// pattern permits every URL that it does not deny.
 #[must_use]
 pub fn is_source_permitted(patterns: &[String], repo_url: &str) -> bool {
+    let written = repo_url;
     // Decode the URL, because it is also decoded when the repository is fetched.
-    let repo_url = RepositoryUrl::new(&percent::decode(repo_url)).normalized();
+    let repo_url = RepositoryUrl::new(&percent::decode(&location(repo_url))).normalized();
     if repo_url.split(['/', '\\']).any(|part| part == "..") {
         // With `..`, the URL could point outside the pattern that it matches.
         return patterns.iter().any(|pattern| pattern == "*") && !patterns.iter().any(|it| it.starts_with('!'));
@@ -19,12 +20,24 @@ pub fn is_source_permitted(patterns: &[String], repo_url: &str) -> bool {
     let mut any = false;
     for pattern in patterns {
         match pattern.strip_prefix('!') {
-            Some(denied) if is_match(denied, &repo_url) => return false,
+            Some(denied) if denied == written || is_match(denied, &repo_url) => return false,
             Some(_) => any = true,
-            None => any |= pattern == "*" || is_match(pattern, &repo_url),
+            None => {
+                any |= pattern == "*" || (written.contains('?') && pattern == written) || is_match(pattern, &repo_url)
+            }
         }
     }
     any
+}
+
+/// Returns the server and path that an HTTP client would request. In a URL as it is written, a query or a backslash
+/// could make another host look like one that a pattern permits, or hide a path that it denies.
+fn location(url: &str) -> String {
+    let is_http = url
+        .trim()
+        .split_once("://")
+        .is_some_and(|(scheme, _)| ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known)));
+    if is_http { url.split('?').next().unwrap_or_default().replace('\\', "/") } else { url.to_owned() }
 }
 
 fn is_match(pattern: &str, repo_url: &str) -> bool {
@@ -54,6 +67,20 @@ mod tests {
             check(&["file:///git/bad**"], url, false);
             check(&["*", "!file:///git/good"], url, false);
             check(&["*"], url, true);
+        }
+    }
+
+    #[test]
+    fn a_query_changes_neither_the_server_nor_the_path() {
+        check(&["https://*.example.com/*"], "https://charts.example.com/stable?sig=a/b", true);
+        check(&["https://a.test/b?sig=1"], "https://a.test/b?sig=1", true);
+        check(&["*", "!https://a.test/secret"], "https://a.test/secret?a", false);
+        for url in [
+            "https://other.test?.example.com/a",
+            "HTTPS://other.test?.example.com/a",
+            "https://other.test\\.example.com/a",
+        ] {
+            check(&["https://*.example.com/*"], url, false);
         }
     }
 
