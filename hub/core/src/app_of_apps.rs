@@ -34,8 +34,8 @@ pub use self::{
     route::{Route, Shares},
     routing::{Placement, Routing, SETTINGS_SECRETS, hub_object_grants},
     settings::{
-        AwaitedChildren, MIRRORED_NAMES_SETTING, PARENT_DEFAULTS_ANNOTATION, ROUTING_SETTING, SKIP_ARGO_CD_SETTING,
-        WAIT_SETTING, imported_settings,
+        AwaitedChildren, MIRROR_SETTING, MIRRORED_NAMES_SETTING, PARENT_DEFAULTS_ANNOTATION, ROUTING_SETTING,
+        SKIP_ARGO_CD_SETTING, WAIT_SETTING, imported_settings,
     },
     trust::{TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, is_revoked, is_trusted, trusted_in},
 };

@@ -13,6 +13,7 @@ use std::{
 
 use serde_json::{Value, json};
 use windlass_formats::json;
+pub use windlass_hub_core::app_of_apps::MIRROR_SETTING;
 use windlass_hub_core::{
     app_of_apps::{PARENT_ANNOTATION, is_hub_setting},
     names::is_cluster_name,
@@ -29,8 +30,6 @@ use windlass_model::{
 pub use self::named::listed_names;
 use crate::planner::cluster_secrets;
 
-/// The key of `argocd-cm` that names the source, as `CLUSTER/NAMESPACE`.
-pub const MIRROR_SETTING: &str = "windlass.mirrorSecrets";
 /// The annotation of a copy that names its source, as `CLUSTER/NAMESPACE`.
 pub const MIRRORED_FROM_ANNOTATION: &str = "windlass.io/mirrored-from";
 /// The maximum number of mirrored Secrets.

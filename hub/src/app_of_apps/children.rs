@@ -1,5 +1,5 @@
 //! Presents an object to its parent's reconciler, so that the parent waits neither for itself nor for a child that nothing
-//! will sync, and never deletes a Secret with the hub's settings.
+//! will sync, and never deletes the settings that are not in Git.
 
 use std::sync::Arc;
 
@@ -14,16 +14,25 @@ use windlass_hub_core::{
     ObjectKey, State,
     app_of_apps::{self, AwaitedChildren},
 };
-use windlass_model::{ids::NamespacedName, manifest, resource::Kind};
+use windlass_model::{
+    ids::NamespacedName,
+    manifest,
+    resource::{Kind, SETTINGS_CONFIG_MAP},
+};
 
 /// The annotations that make the reconciler keep an object when its manifest or its parent is removed.
 const KEPT: [(&str, &str); 2] =
     [("helm.sh/resource-policy", "keep"), ("argocd.argoproj.io/compare-options", "IgnoreExtraneous")];
 
-pub(super) fn is_settings_secret(state: &State, key: &ObjectKey) -> bool {
-    key.kind == Kind::Secret
-        && is_setting(state, key)
-        && app_of_apps::SETTINGS_SECRETS.contains(&key.name.name.as_str())
+/// Returns whether an object has settings that are not in Git, such as passwords or the trusted projects.
+pub(super) fn is_permanent(state: &State, key: &ObjectKey) -> bool {
+    let name = key.name.name.as_str();
+    is_setting(state, key)
+        && if key.kind == Kind::Secret {
+            app_of_apps::SETTINGS_SECRETS.contains(&name)
+        } else {
+            name == SETTINGS_CONFIG_MAP
+        }
 }
 
 pub(super) fn is_setting(state: &State, key: &ObjectKey) -> bool {
@@ -52,8 +61,9 @@ pub(super) fn as_seen_by(
     key: &ObjectKey,
     mut object: Arc<Value>,
 ) -> Arc<Value> {
-    if is_settings_secret(state, key) {
-        for (annotation, value) in KEPT {
+    if is_permanent(state, key) {
+        // An `argocd-cm` that has left Git still grants access, so the parent stays OutOfSync.
+        for (annotation, value) in KEPT.into_iter().take(if key.kind == Kind::Secret { 2 } else { 1 }) {
             fields::set(Arc::make_mut(&mut object), &["metadata", "annotations", annotation], json!(value));
         }
     }

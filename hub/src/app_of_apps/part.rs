@@ -3,14 +3,16 @@
 //! The hub runs the whole sync as one operation. For each sync wave with resources for the agent, it gives the engine a
 //! synthetic object of kind `Part`. Applying a `Part` sends the agent all of its resources up to that wave, and the
 //! `Part` becomes healthy when the agent reports them healthy. The hub's and the agent's waves therefore wait for each
-//! other, while the agent only sees a series of growing bundles.
+//! other, while the agent only sees a series of growing bundles. Between syncs, `follow` keeps the agent's assignment current.
+
+mod follow;
 
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 use windlass_decide::planner::Applications;
 use windlass_engine::{
-    Apply, Failure, FailureReason, GroupKind, Kinds, Outcome, Reconciler, Scope, StatusView,
+    Apply, DryRun, Failure, FailureReason, GroupKind, Kinds, Outcome, Reconciler, Scope, StatusView,
     health::WAIT_READY_ANNOTATION,
     hook::{self, Role},
     order::{self, Phase, WAVE_ANNOTATION},
@@ -23,9 +25,12 @@ use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::ResourceKey,
     permitted::KindPattern,
-    status::{HealthStatus, OperationPhase, SyncStatus},
+    resource::{APPLY_ONLY_OPTION, RESYNC_OPTION},
+    status::{HealthStatus, OperationPhase, ResourceStatus, SyncStatus},
 };
-use windlass_protocol::message::{Assignment, AssignmentPolicy, Automated, BundleRef, Detail, RetryPolicy};
+use windlass_protocol::message::{
+    Assignment, AssignmentPolicy, Automated, BundleRef, Detail, OperationReport, RetryPolicy,
+};
 use windlass_store::blobs::BlobLease;
 
 use super::port::HubApiAdapter;
@@ -33,6 +38,9 @@ use super::port::HubApiAdapter;
 const GROUP: &str = "windlass.io";
 const VERSION: &str = "v1alpha1";
 const KIND: &str = "Part";
+const OPTIONS_ANNOTATION: &str = "argocd.argoproj.io/sync-options";
+/// The sync options with which a requested sync writes an unchanged `Part`, so that the agent corrects drift.
+const ALWAYS_WRITTEN: &str = "Replace=true,ApplyOutOfSyncOnly=false";
 /// The number of bundles whose waves are cached. It covers the target, the released bundle and one that is being
 /// synced.
 const BUNDLES_MAX: usize = 4;
@@ -41,6 +49,12 @@ const BUNDLES_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct AgentWaves {
     bundles: Vec<(Digest, Vec<AgentWave>)>,
+    /// Whether the parent's automated sync has been edited since the agent's policy was last derived from it.
+    pub(super) is_edited: bool,
+    /// Whether the last update of the agent's assignment has failed.
+    pub(super) is_behind: bool,
+    /// The bundle that could not be assigned for a comparison, because `in-cluster` is not registered.
+    unassignable: Option<Digest>,
 }
 
 /// One sync wave of the agent: the synthetic `Part` object and the bundle of all resources up to that wave.
@@ -48,6 +62,7 @@ pub(super) struct AgentWaves {
 struct AgentWave {
     manifest: Value,
     bundle: Digest,
+    has_hooks: bool,
     /// Protects the bundle's blobs from garbage collection until the replicated state references them.
     lease: BlobLease,
 }
@@ -70,6 +85,32 @@ pub(super) fn permit(mut assignment: Assignment) -> Assignment {
     let part = KindPattern { group: GROUP.to_owned(), kind: KIND.to_owned() };
     assignment.policy.permitted.cluster_allow.push(part);
     assignment
+}
+
+fn is_sync_hook(manifest: &Value) -> bool {
+    let is_synced = |phase: &Phase| matches!(phase, Phase::PreSync | Phase::Sync | Phase::PostSync);
+    matches!(hook::role(manifest), Role::Hook(phases) if phases.iter().any(is_synced))
+}
+
+/// Returns whether the agent has applied the bundle of its current assignment.
+fn is_applied(part: &AssignmentRecord) -> bool {
+    let released = part.released.as_ref().map(|bundle| bundle.digest);
+    part.receipt.as_ref().is_some_and(|receipt| receipt.ordinal == part.ordinal && receipt.applied == released)
+}
+
+/// Returns the error for a sync of selected resources of which the agent applies one. A `Part` cannot be divided.
+pub(super) fn selection_error(machine: &Reconciler, view: &StatusView) -> Option<String> {
+    let is_current = |id| view.operation.as_ref().is_some_and(|report| report.id == Some(id));
+    let asked = machine.assignment().operation.as_ref().filter(|it| !it.resources.is_empty() && is_current(it.id))?;
+    let keys: Vec<ResourceKey> = view.resources.iter().map(ResourceStatus::key).collect();
+    let is_own = |key: &ResourceKey| {
+        keys.iter().any(|own| own == key || *key == ResourceKey { namespace: String::new(), ..own.clone() })
+    };
+    let other = asked.resources.iter().find(|key| !is_own(key)).filter(|_| keys.iter().any(is_part))?;
+    Some(format!(
+        "cannot select {other}: this Application also has objects on the hub, and only those can be selected. Sync the whole \
+         Application"
+    ))
 }
 
 /// Returns the agent's manifests for each of its sync waves: all resources up to that wave, plus that wave's hooks.
@@ -162,21 +203,25 @@ impl AgentWaves {
         }
         let bundles = port.bundles.clone();
         let waves = waves(&[agent, kept_by_agent].concat(), hub_waves.into_iter());
+        let hooked: Vec<i64> =
+            waves.iter().filter(|(_, all)| all.iter().any(is_sync_hook)).map(|(wave, _)| *wave).collect();
         let storing = tokio::task::spawn_blocking(move || {
             let store = |(wave, manifests): (i64, Vec<Value>)| bundles.put(&manifests).map(|stored| (wave, stored));
             waves.into_iter().map(store).collect::<Result<Vec<_>, _>>()
         });
         let stored = storing.await.map_err(|error| BundleError::Worker(error.to_string()))??;
+        // With hooks, every wave runs again if one of them changes.
+        let last = stored.last().filter(|_| !hooked.is_empty()).map(|(_, (bundle, _))| bundle.to_string());
         let stage = |(wave, (bundle, lease)): (i64, (Digest, BlobLease))| {
+            let annotations = json!({
+                WAVE_ANNOTATION: wave.to_string(), WAIT_READY_ANNOTATION: "true", OPTIONS_ANNOTATION: ALWAYS_WRITTEN,
+            });
             let manifest = json!({
                 "apiVersion": format!("{GROUP}/{VERSION}"), "kind": KIND,
-                "metadata": {
-                    "name": format!("in-cluster-wave-{wave}"),
-                    "annotations": {WAVE_ANNOTATION: wave.to_string(), WAIT_READY_ANNOTATION: "true"},
-                },
-                "spec": {"bundle": bundle.to_string()},
+                "metadata": {"name": format!("in-cluster-wave-{wave}"), "annotations": annotations},
+                "spec": {"bundle": bundle.to_string(), "last": last.as_deref().unwrap_or("none")},
             });
-            AgentWave { manifest, bundle, lease }
+            AgentWave { manifest, bundle, has_hooks: hooked.contains(&wave), lease }
         };
         let stages: Vec<AgentWave> = stored.into_iter().map(stage).collect();
         own.extend(stages.iter().map(|stage| stage.manifest.clone()));
@@ -201,6 +246,10 @@ impl AgentWaves {
             fields::set(&mut object, &["metadata", "uid"], json!(format!("{}/{index}", assignment.uid)));
             let condition = if index == current { condition(part) } else { json!({"type": "Ready", "status": "True"}) };
             fields::set(&mut object, &["status"], json!({"conditions": [condition]}));
+            if part.policy.automated.is_none() && !is_applied(part) {
+                // The agent only compares this bundle, so a sync must still apply it.
+                fields::set(&mut object, &["spec", "bundle"], json!("compared"));
+            }
             Arc::new(object)
         };
         stages.iter().take(current + 1).enumerate().map(object).collect()
@@ -225,6 +274,9 @@ impl AgentWaves {
         incarnation: Incarnation,
     ) -> Outcome {
         let failed = |reason, message: String| Outcome::Failed(Failure::new(reason, message));
+        if apply.dry_run != DryRun::No {
+            return Outcome::Applied(Arc::clone(&apply.manifest));
+        }
         let wanted = fields::text(&apply.manifest, &["spec", "bundle"]);
         let Some((whole, stage, is_last)) = self.find(wanted) else {
             return failed(
@@ -253,7 +305,7 @@ impl AgentWaves {
         let named = [assignment.target.as_ref(), assignment.released.as_ref()].into_iter().flatten();
         let revision = named.filter(|bundle| bundle.digest == *whole).map(|bundle| bundle.revision.clone()).next();
         let bundle = BundleRef { digest: stage.bundle, revision: revision.unwrap_or_default() };
-        let policy = Box::new(policy(machine, whole, &bundle, is_last, now));
+        let policy = Box::new(policy(machine, whole, stage, is_last, now));
         let uid = assignment.uid.clone();
         let command = Command::AssignPart { application, uid, incarnation, cluster, bundle, policy };
         if let Err(error) = port.propose(command).await {
@@ -271,13 +323,18 @@ impl AgentWaves {
 /// Returns the sync policy for one wave, which makes the agent apply it automatically.
 ///
 /// Only the last wave contains all resources, so only that wave may prune and self-heal.
-fn policy(machine: &Reconciler, whole: &Digest, bundle: &BundleRef, is_last: bool, now: Millis) -> AssignmentPolicy {
+fn policy(machine: &Reconciler, whole: &Digest, stage: &AgentWave, is_last: bool, now: Millis) -> AssignmentPolicy {
     let (assignment, report) = (machine.assignment(), machine.status().operation);
     let asked = assignment.operation.as_ref().filter(|asked| report.is_some_and(|report| report.id == Some(asked.id)));
     let automated = assignment.policy.automated.unwrap_or_default();
     let prune = asked.map_or(automated.prune, |asked| asked.prune);
     let approved = assignment.policy.prune_approval.as_deref() == Some(&*whole.to_string());
+    let mut sync_options = assignment.policy.sync_options.clone();
+    sync_options
+        .extend(asked.into_iter().flat_map(|asked| &asked.sync_options).filter(|it| *it == APPLY_ONLY_OPTION).cloned());
+    sync_options.extend((stage.has_hooks || asked.is_some()).then(|| RESYNC_OPTION.to_owned()));
     AssignmentPolicy {
+        sync_options,
         automated: Some(Automated {
             prune: prune && is_last,
             self_heal: automated.self_heal && is_last,
@@ -287,7 +344,7 @@ fn policy(machine: &Reconciler, whole: &Digest, bundle: &BundleRef, is_last: boo
         // If an earlier wave fails, the hub retries the whole operation, so the agent must not retry it too.
         retry: if is_last { assignment.policy.retry } else { RetryPolicy { limit: 0, ..assignment.policy.retry } },
         held: None,
-        prune_approval: approved.then(|| bundle.digest.to_string()),
+        prune_approval: approved.then(|| stage.bundle.to_string()),
         // A new value makes the agent start a new attempt even if the manifests are unchanged.
         parameters: now.0,
         ..assignment.policy.clone()
@@ -306,7 +363,7 @@ fn condition(part: &AssignmentRecord) -> Value {
         return json!({"type": "Stalled", "status": "True", "message": failed.message});
     }
     let (kind, status) = match receipt.health {
-        _ if receipt.applied != released => ("Ready", "False"),
+        _ if receipt.applied != released && part.policy.automated.is_some() => ("Ready", "False"),
         HealthStatus::Healthy => ("Ready", "True"),
         HealthStatus::Degraded => ("Stalled", "True"),
         _ => ("Ready", "False"),
@@ -318,11 +375,13 @@ fn condition(part: &AssignmentRecord) -> Value {
 fn wait_for(view: &mut StatusView, part: &AssignmentRecord) {
     let released = part.released.as_ref().map(|bundle| bundle.digest);
     let receipt = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal);
-    if receipt.is_some_and(|receipt| receipt.applied == released) {
+    if is_applied(part) {
         return;
     }
     view.applied = None;
-    let Some(operation) = view.operation.as_mut().filter(|it| it.phase == OperationPhase::Succeeded) else { return };
+    let is_awaited =
+        |it: &&mut OperationReport| it.phase == OperationPhase::Succeeded && part.policy.automated.is_some();
+    let Some(operation) = view.operation.as_mut().filter(is_awaited) else { return };
     let theirs = receipt.and_then(|receipt| receipt.operation.as_ref()).filter(|it| Some(it.bundle) == released);
     match theirs {
         Some(theirs) => {
@@ -348,13 +407,26 @@ fn merge_report(view: &mut StatusView, part: &AssignmentRecord) {
 }
 
 /// Replaces the synthetic `Part` objects in `view` with the resources and status that the agent reported.
-pub(super) async fn merge(view: &mut StatusView, port: &HubApiAdapter) {
+pub(super) async fn merge(view: &mut StatusView, machine: &Reconciler, port: &HubApiAdapter) {
     let state = port.replica.state();
+    let is_current = |id| view.operation.as_ref().is_some_and(|report| report.id == Some(id));
+    let is_dry = machine.assignment().operation.as_ref().is_some_and(|asked| asked.dry_run && is_current(asked.id));
+    let has_parts = view.resources.iter().any(|line| is_part(&line.key()));
+    let refusal = selection_error(machine, view);
+    if let Some(operation) = view.operation.as_mut().filter(|it| has_parts && it.phase.is_final()) {
+        match refusal {
+            Some(message) if operation.phase != OperationPhase::Succeeded => operation.message = message,
+            _ if is_dry => operation.message.push_str("; the dry run covers only the objects on the hub"),
+            Some(_) | None => {}
+        }
+    }
     let record = state.parent(&view.application).filter(|record| record.uid == view.uid);
     let Some(part) = record.and_then(|record| record.part.as_ref()) else { return };
     view.resources.retain(|line| !is_part(&line.key()));
     view.sync_result.retain(|line| line.group != GROUP || line.kind != KIND);
+    let dry_run = view.operation.clone().filter(|_| is_dry);
     merge_report(view, part);
+    view.operation = dry_run.or_else(|| view.operation.take());
     let Some(receipt) = part.receipt.clone() else { return };
     let bundles = port.bundles.clone();
     let reading = tokio::task::spawn_blocking(move || bundles.detail(&receipt.detail?));
@@ -364,7 +436,7 @@ pub(super) async fn merge(view: &mut StatusView, port: &HubApiAdapter) {
     // Of an object on the hub and in the cluster, a copy that is not in sync is shown.
     view.resources.sort_by_key(|line| (line.key(), line.status == SyncStatus::Synced));
     view.resources.dedup_by_key(|line| line.key());
-    view.sync_result.extend(detail.sync_result);
+    view.sync_result.extend(detail.sync_result.into_iter().filter(|_| !is_dry));
     view.conditions.extend(detail.conditions);
     view.conditions.sort();
     view.conditions.dedup();

@@ -37,7 +37,7 @@ pub(super) fn refusal(
         return is_living.then(|| Failure::new(FailureReason::Rejected, format!("cannot delete {key} yet: {why}")));
     }
     let is_prune = matches!(reason, DeletionReason::Prune | DeletionReason::Rollback);
-    if children::is_settings_secret(state, key) || (!is_prune && children::is_setting(state, key)) {
+    if children::is_permanent(state, key) || (!is_prune && children::is_setting(state, key)) {
         let message = format!("cannot delete {key}, which contains hub settings: remove its hook annotations");
         return Some(Failure::new(FailureReason::Rejected, message));
     }

@@ -67,6 +67,8 @@ pub(super) struct ParentSync {
     /// The objects that the parent's deletion neither deletes nor waits for.
     spared: BTreeSet<ObjectKey>,
     claims: FieldClaims,
+    /// Whether the Cluster `in-cluster` is in observe mode.
+    observes: bool,
     /// The setting with which the reconciler's children were read.
     awaited: AwaitedChildren,
     /// The condition about prunes that wait for a rollout. They are polled.
@@ -108,6 +110,7 @@ impl ParentSync {
             unready: BTreeSet::new(),
             spared: BTreeSet::new(),
             claims: FieldClaims::default(),
+            observes: false,
             awaited: AwaitedChildren::All,
             postponed: None,
             denial: None,
@@ -126,6 +129,7 @@ impl ParentSync {
     pub(super) fn assign(&mut self, assignment: Assignment) {
         let assignment = part::permit(assignment);
         if *self.reconciler.assignment() != assignment {
+            self.parts.is_edited |= self.reconciler.assignment().policy.automated != assignment.policy.automated;
             self.reconciler.handle_assignment(assignment);
             self.failed.clear();
             (self.dirty, self.denial_prunes) = (true, None);
@@ -134,6 +138,7 @@ impl ParentSync {
 
     /// Passes the Application's current rules, such as sync windows and pauses, to the reconciler.
     pub(super) fn set_rules(&mut self, rules: ApplicationRules) {
+        self.observes = rules.observes;
         self.dirty |= self.reconciler.handle_rules(rules);
     }
 
@@ -222,7 +227,7 @@ impl ParentSync {
             Ok(encloses) => encloses,
             Err(error) => return Outcome::Failed(Failure::new(FailureReason::Unavailable, error.to_string())),
         };
-        if self.reconciler.is_ending() && (encloses || children::is_settings_secret(&state, &object)) {
+        if self.reconciler.is_ending() && (encloses || children::is_permanent(&state, &object)) {
             tracing::info!(%application, %object, "keeping an object that contains the deleted Application or hub settings");
             self.spared.insert(object);
             return Outcome::Gone;
@@ -260,7 +265,10 @@ impl ParentSync {
     }
 
     fn is_polling(&self) -> bool {
-        !self.failed.is_empty() || !self.unready.is_empty() || !self.reconciler.postponed_prunes().is_empty()
+        self.parts.is_behind
+            || !self.failed.is_empty()
+            || !self.unready.is_empty()
+            || !self.reconciler.postponed_prunes().is_empty()
     }
 
     pub(super) const fn is_dirty(&self) -> bool {
@@ -292,11 +300,24 @@ impl ParentSync {
                 self.postponed = removals::resume_prunes(port, &self.reconciler, clock.now()).await;
                 if !self.reconciler.is_ending() {
                     self.dirty = self.claims.run(port, self.reconciler.assignment()).await;
+                    self.follow_part(port, incarnation).await;
                 }
                 return;
             };
             let outcome = self.perform(action.work, port, clock.now(), incarnation).await;
             self.reconciler.handle_outcome(action.id, outcome, clock.now());
+        }
+    }
+
+    async fn follow_part(&mut self, port: &HubApiAdapter, incarnation: Incarnation) {
+        if !self.reconciler.is_operating()
+            && let Err(failure) = self.parts.follow(port, (&self.reconciler, self.observes), incarnation).await
+        {
+            let application = &self.reconciler.assignment().application;
+            tracing::warn!(%application, error = failure.message, "failed to update the assignment of the agent of in-cluster; retrying");
+            self.parts.is_behind = true;
+        } else {
+            self.parts.is_behind = false;
         }
     }
 
@@ -327,6 +348,9 @@ impl ParentSync {
                 self.reconciler.handle_kinds(port::kinds());
                 Outcome::Done
             }
+            Work::Apply(_) | Work::Delete { .. } if let Some(message) = self.selection_error() => {
+                Outcome::Failed(Failure::new(FailureReason::Rejected, message))
+            }
             Work::Apply(apply) if part::is_part(&apply.key) => {
                 self.parts.apply(port, &self.reconciler, &apply, now, incarnation).await
             }
@@ -354,6 +378,13 @@ impl ParentSync {
             Work::Pods { .. } => Outcome::Observed(Vec::new()),
             Work::Persist(point) => port.save_progress(&application, incarnation, &point).await,
         }
+    }
+
+    fn selection_error(&self) -> Option<String> {
+        let asked = self.reconciler.assignment().operation.as_ref();
+        asked
+            .filter(|it| !it.resources.is_empty() && self.reconciler.is_operating() && !self.reconciler.is_ending())?;
+        part::selection_error(&self.reconciler, &self.reconciler.status())
     }
 
     fn observe(&mut self, port: &HubApiAdapter, kind: &GroupKind, keys: &[ResourceKey]) -> Vec<Arc<serde_json::Value>> {
@@ -406,7 +437,7 @@ impl ParentSync {
             }
         }
         view.conditions.extend(self.postponed.iter().chain(&self.denial).cloned());
-        part::merge(&mut view, port).await;
+        part::merge(&mut view, &self.reconciler, port).await;
         view.release = view.release.filter(|_| port.replica.state().has(Feature::Policies));
         let told = self.told.as_ref().and_then(Receipt::assignment);
         let untold = view.receipt(now, None);

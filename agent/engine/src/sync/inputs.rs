@@ -104,6 +104,14 @@ impl Inputs {
             && attempt.approval == policy.prune_approval
     }
 
+    /// Returns whether the policy demands a sync whatever the comparison shows, and that sync has not succeeded yet.
+    pub(super) fn owes_resync(&self, record: &Record) -> bool {
+        let attempt = record.attempt.as_ref().zip(self.assignment.released.as_ref());
+        self.assignment.policy.sync_options.iter().any(|option| option == windlass_model::resource::RESYNC_OPTION)
+            && attempt
+                .is_none_or(|(attempt, released)| !attempt.succeeded || !self.is_current_attempt(attempt, released))
+    }
+
     /// Returns the dependency rules, if this Application depends on others.
     pub(super) fn dependant_rules(&self) -> Option<&DependencyRules> {
         self.rules.dependencies.as_deref().filter(|rules| rules.is_dependant())

@@ -51,11 +51,12 @@ pub(super) fn note_change(inputs: &Inputs, record: &mut Record) {
     }
 }
 
-/// Returns the bundle of the last successful full sync, unless that would claim a placement that is not applied yet.
+/// Returns the bundle of the last successful full sync, unless that would claim a placement or a demanded sync that
+/// is not applied yet.
 pub(super) fn reported_applied(inputs: &Inputs, record: &Record) -> Option<Digest> {
     let applied = record.applied.as_ref()?.digest;
     let is_released = inputs.assignment.released.as_ref().is_some_and(|released| released.digest == applied);
-    (!is_released || record.placement_change.is_none()).then_some(applied)
+    (!is_released || (record.placement_change.is_none() && !inputs.owes_resync(record))).then_some(applied)
 }
 
 /// Returns whether the placement needs a sync even if every resource of the bundle is in sync.

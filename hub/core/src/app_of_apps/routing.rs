@@ -21,7 +21,7 @@ use super::{
     installation::{PART_OF_LABEL, has_controller, is_component},
     references,
     route::{Route, kind_of, namespace_of, placeholder},
-    settings::{MIRRORED_NAMES_SETTING, ROUTING_SETTING, SKIP_ARGO_CD_SETTING, has_new_defaults},
+    settings::{MIRROR_SETTING, MIRRORED_NAMES_SETTING, ROUTING_SETTING, SKIP_ARGO_CD_SETTING, has_new_defaults},
     trusted_in,
 };
 use crate::{
@@ -130,7 +130,10 @@ impl Routing {
             skips_argo_cd: text(SKIP_ARGO_CD_SETTING) == "true",
             read,
             read_by_others,
-            mirrored: trusted_in(text(MIRRORED_NAMES_SETTING)).into_iter().map(str::to_owned).collect(),
+            mirrored: trusted_in(if text(MIRROR_SETTING).is_empty() { "" } else { text(MIRRORED_NAMES_SETTING) })
+                .into_iter()
+                .map(str::to_owned)
+                .collect(),
         }
     }
 
@@ -242,7 +245,9 @@ impl Routing {
         } else if !is_read {
             "only the generator of an untrusted project refers to it, so update the hub's copy yourself".to_owned()
         } else if is_encrypted {
-            format!("the hub does not decrypt manifests, so list it in {MIRRORED_NAMES_SETTING} in argocd-cm")
+            format!(
+                "the hub does not decrypt manifests, so set {MIRROR_SETTING} in argocd-cm and list it in {MIRRORED_NAMES_SETTING}"
+            )
         } else if !is_granted {
             format!("trust the project with `windlass proj trust`, or list the name in its annotation {HUB_OBJECTS}")
         } else if !self.by_references {
@@ -266,8 +271,8 @@ impl Routing {
             .any(|path| json::at(object, path).is_some_and(|it| manifest::label(it, SECRET_TYPE_LABEL).is_some()));
         (is_read && !has_type && !self.is_mirrored(&key)).then(|| {
             format!(
-                "creates the Secret {name} only in the cluster, but the hub reads its own copy: list it in \
-                 {MIRRORED_NAMES_SETTING} in argocd-cm"
+                "creates the Secret {name} only in the cluster, but the hub reads its own copy: set {MIRROR_SETTING} \
+                 in argocd-cm and list it in {MIRRORED_NAMES_SETTING}"
             )
         })
     }

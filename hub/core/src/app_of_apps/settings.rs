@@ -18,6 +18,8 @@ pub const ROUTING_SETTING: &str = "windlass.routing";
 pub const WAIT_SETTING: &str = "windlass.waitForChildren";
 /// The key that keeps Applications for `in-cluster` from applying and pruning Argo CD's workloads and CRDs.
 pub const SKIP_ARGO_CD_SETTING: &str = "windlass.skipArgoCDComponents";
+/// The key of `argocd-cm` that names the source, as `CLUSTER/NAMESPACE`.
+pub const MIRROR_SETTING: &str = "windlass.mirrorSecrets";
 /// The key that lists, separated by commas, the Secrets that the mirror copies in addition to the labelled ones.
 pub const MIRRORED_NAMES_SETTING: &str = "windlass.mirrorSecretNames";
 /// The annotation that `windlass-hub init` puts on the Namespace `default`. It selects the defaults of a new hub.

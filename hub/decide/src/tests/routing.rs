@@ -92,6 +92,16 @@ fn a_trusted_parent_brings_a_reference_together_with_its_object() {
 }
 
 #[test]
+fn a_listed_name_leaves_a_secret_to_the_mirror_only_if_there_is_one() {
+    for (source, route) in [("", Route::Hub), ("in-cluster/argocd", Route::Cluster)] {
+        let data =
+            json!({ROUTING_SETTING: "references", MIRRORED_NAMES_SETTING: "argocd-secret", MIRROR_SETTING: source});
+        let routing = Routing::of(&hub(&[settings(&data)]));
+        assert_eq!(routes(&marked(&routing, "*", &[plain("Secret", "argocd-secret")]).0), [route]);
+    }
+}
+
+#[test]
 fn an_upgraded_hub_keeps_its_bundles_and_warns() {
     let all = [plain("Secret", "argocd-secret"), plain("Secret", "sso"), plain("ConfigMap", "argocd-other")];
     assert_eq!(marked(&routing(""), "*", &all), (all.to_vec(), 3));

@@ -29,6 +29,10 @@ pub const BY_STEP_OPTION: &str = "windlass.io/by-step=true";
 /// run the hooks.
 pub const APPLY_ONLY_OPTION: &str = "windlass.io/apply-only=true";
 
+/// The sync option that makes an automated sync run once even if no resource differs, so that its hooks run. The hub sets it for
+/// the cluster's part of a parent. Older agents ignore it.
+pub const RESYNC_OPTION: &str = "windlass.io/resync=true";
+
 /// The event that caused a Rollout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RolloutCause {

@@ -132,7 +132,7 @@ impl Decider<'_> {
     /// Returns whether the released bundle needs a sync even if no resource differs. After a failed or superseded sync,
     /// the new bundle may only fix a hook. A rollback may also have changes to undo.
     fn needs_sync_without_diff(&self, released: &BundleRef) -> bool {
-        if rollback::has_to_undo(view_of!(self), self.record, released.digest) {
+        if rollback::has_to_undo(view_of!(self), self.record, released.digest) || self.inputs.owes_resync(self.record) {
             return true;
         }
         let made_way = |report: &OperationReport| {
