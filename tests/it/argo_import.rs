@@ -169,6 +169,13 @@ fn an_argo_cd_installation_is_checked_and_imported() -> Result<()> {
         })
         .await?;
 
+        let shown = hub.look.get("applications", "argocd", "web").await?;
+        let paused = json!({"annotations": {"argocd.argoproj.io/skip-reconcile": "true"}});
+        hub.patch("web", &json!({"metadata": paused, "spec": {"source": {"path": "other"}}})).await?;
+        let kept = hub.look.get("applications", "argocd", "web").await?;
+        let [shown, kept] = [&shown, &kept].map(|web| web["status"]["reconciledAt"].as_str());
+        ensure!(kept >= shown, "an update has moved reconciledAt back from {shown:?} to {kept:?}");
+
         ensure!(hub.windlass(&["proj", "untrust", "default"]).await?.0 == 0, "cannot revoke the trust");
         let repeated = import(&hub, &[&live[..], &["--observe"][..]].concat()).await?;
         ensure!(repeated.contains("argocd/argocd-cmd-params-cm created"), "{repeated}");

@@ -24,7 +24,6 @@ pub(crate) mod patch;
 pub(crate) mod protobuf;
 pub(crate) mod query;
 pub(crate) mod read;
-mod reconciled_at;
 pub(crate) mod reviews;
 pub(crate) mod selector;
 pub(crate) mod summary;

@@ -121,6 +121,8 @@ pub enum Feature {
     StepRollbacks,
     /// Parents can contain themselves, and the settings for their routes and sync waves apply.
     ParentSettings,
+    /// A change of an Application's spec stores the `reconciledAt` that a read returned until then.
+    ReconciledTimes,
     /// The report of a clock that the other hubs outvote does not move the replicated wall-clock time.
     OutvotedClocks,
     /// A parent owns a hub object through a binding to its UID, and a setting only through a grant of its project.
@@ -223,6 +225,7 @@ impl Feature {
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::ParentSettings
+            | Self::ReconciledTimes
             | Self::StepRollbacks => 8,
         }
     }

@@ -1,6 +1,7 @@
 //! Computes the `status` of Applications, ApplicationSets and Rollouts, in Argo CD's format.
 
 pub mod operation;
+pub mod reconciled_at;
 pub mod sources;
 mod version5;
 

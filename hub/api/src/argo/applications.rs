@@ -9,7 +9,7 @@ use windlass_decide::{
     settings,
 };
 use windlass_formats::{json, percent};
-use windlass_hub_core::{ObjectKey, ObjectRecord};
+use windlass_hub_core::{ObjectKey, ObjectRecord, status::reconciled_at};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::{
     repository_url::RepositoryUrl,
@@ -257,6 +257,8 @@ pub(super) fn copy_spec_and_metadata(existing: &mut Value, wanted: &Value, merge
     }
 }
 
+/// The time for which an update waits until the status describes the new spec. Its sources are already rendered.
+const PLAN_TIME_MAX: Duration = Duration::from_secs(5);
 /// The time limit for rendering an Application during validation. It is below the clients' 60-second timeout, so that
 /// they receive the real cause.
 const READ_TIME_MAX: Duration = Duration::from_secs(45);
@@ -319,7 +321,13 @@ async fn update(gate: &ArgoRequest<'_>, name: &str, application: &Value) -> Argo
         copy_spec_and_metadata(existing, &named, false);
         Ok(())
     });
-    Ok(request::json(&updated.await?))
+    let updated = updated.await?;
+    // Terraform polls the status next, and `reconciledAt` may have advanced during the validation.
+    let (replica, key) = (&gate.api.context.replica, ObjectKey::new(Kind::Application, own, name));
+    let mut revisions = replica.live().revision();
+    let planned = revisions.wait_for(|_| !reconciled_at::awaits_plan(&replica.state(), &key.name));
+    let _ = tokio::time::timeout(PLAN_TIME_MAX, planned).await;
+    Ok(request::json(&updated))
 }
 
 async fn update_spec(gate: &ArgoRequest<'_>, name: &str, spec: &Value) -> ArgoResult {

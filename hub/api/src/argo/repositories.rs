@@ -147,7 +147,7 @@ async fn test_new(gate: &ArgoRequest<'_>, kind: SecretType, wanted: &Value) -> R
 }
 
 async fn update(gate: &ArgoRequest<'_>, kind: SecretType, url: &str, wanted: &Value) -> ArgoResult {
-    let known = find(gate, kind, url, wanted.get("project").and_then(Value::as_str)).await?;
+    let known = find(gate, kind, url, Some(json::text(wanted, &["project"]))).await?;
     Ok(request::json(&secrets::update(gate, &known, wanted).await?.to_argo()))
 }
 

@@ -182,7 +182,8 @@ impl View {
             }
             Kind::Application => {
                 complete_status(&mut value, &self.state, key, record, detail, corrections);
-                super::reconciled_at::advance(&mut value, &self.state, &key.name, record);
+                let now = windlass_hub_state::clock::time_of_day(&self.state);
+                windlass_hub_core::status::reconciled_at::advance(&mut value, &self.state, (&key.name, record), now);
             }
             Kind::ApplicationSet => {
                 status::application_set(&mut value, &self.state, key, record);

@@ -64,6 +64,7 @@ async fn a_repository_is_selected_by_url_and_project() {
     }
     assert_eq!(rest(&hub, &format!("PUT {one}"), entry("c", "other")).await.code, 404);
     assert_eq!(rest(&hub, &format!("DELETE {one}"), Value::Null).await.code, 200);
+    assert_eq!(rest(&hub, &format!("PUT {one}"), json!({"repo": url, "username": "global"})).await.code, 404);
     assert_eq!(rest(&hub, &format!("DELETE {one}"), Value::Null).await.code, 400, "two projects have it");
     let left = rest(&hub, "GET repositories", Value::Null).await.body;
     let mut left: Vec<_> =

@@ -18,6 +18,7 @@ use crate::{
     gating::Rolling,
     ownership::ORPHAN_FINALIZER,
     state::{ClusterRecord, ObjectKey, ObjectRecord, ParsedFields},
+    status::reconciled_at,
 };
 
 /// Metadata fields that clients cannot set.
@@ -67,8 +68,11 @@ impl Transaction {
 
     fn replace(&mut self, key: &ObjectKey, part: Part, body: &str, sealed: Option<Vec<u8>>) -> Result<(), Rejection> {
         let record = self.state.object(key).cloned().ok_or_else(|| not_found(key))?;
-        let old = record.value();
+        let mut old = record.value();
         let mut new = json_of(key, body)?;
+        if key.kind == Kind::Application && part == Part::Main && old.get("spec") != new.get("spec") {
+            reconciled_at::advance(&mut old, &self.state, (&key.name, &record), self.wall);
+        }
         let mut is_taken_back = false;
         match part {
             Part::Status => {
