@@ -133,6 +133,8 @@ async fn settings_that_cannot_matter_are_one_note() {
     let data = json!({"server.log.level": "debug", "redis.server": "redis:6379", "server.disable.auth": "false"});
     let ended = check(&config_map("argocd-cmd-params-cm", &data)).await;
     assert!(ended.code == 0 && ended.stdout.lines().count() == 2 && ended.stdout.contains("redis.server"), "{ended:?}");
+    let operator = json!({"ga.trackingid": "", "ga.anonymizeusers": "false", "repositories": ""});
+    assert_eq!(check(&config_map("argocd-cm", &operator)).await.code, 0);
     for (key, code, advice) in [("server.insecure", 0, "listen_http"), ("server.disable.auth", 1, "authentication")] {
         let ended = check(&config_map("argocd-cmd-params-cm", &json!({key: "true"}))).await;
         assert!(ended.code == code && ended.stdout.contains(advice), "{ended:?}");

@@ -14,7 +14,8 @@ const ACCOUNT_KEYS: &str = "the supported keys are accounts.NAME, accounts.NAME.
 /// The first group that matches applies.
 const SETTINGS: &[Group] = &[
     (&["resource.customizations.ignoreResourceUpdates.*", "resource.ignoreResourceUpdatesEnabled"], Unnecessary, ""),
-    (&["timeout.hard.reconciliation", "server.rbac.log.enforce.enable"], Unnecessary, ""),
+    (&["timeout.hard.reconciliation", "server.maxPodLogsToRender", "resource.*EventLabelKeys"], Unnecessary, ""),
+    (&["server.rbac.log.enforce.enable"], Replaced, "reading logs always needs the permission `logs, get`"),
     (&["timeout.reconciliation"], Replaced, "set git.poll_seconds in the hub's configuration file"),
     (&["timeout.reconciliation.jitter"], Replaced, "set git.jitter_seconds in the hub's configuration file"),
     (&["accounts.*", "admin.*"], Unsupported, ACCOUNT_KEYS),
@@ -90,6 +91,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("applicationsetcontroller.enable.tokenref.strict.mode", "false"),
     ("cluster.inClusterEnabled", "true"),
     ("controller.sync.timeout.seconds", "0"),
+    ("ga.anonymizeusers", "false"),
     ("helm.enable", "true"),
     ("hydrator.enabled", "false"),
     ("jsonnet.enable", "true"),
@@ -103,6 +105,7 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("server.disable.auth", "false"),
     ("server.enable.proxy.extension", "false"),
     ("server.insecure", "false"),
+    ("server.rbac.log.enforce.enable", "true"),
     ("server.rootpath", "/"),
     ("server.sync.replace.allowed", "true"),
     ("server.tls.maxversion", "1.3"),
@@ -116,7 +119,9 @@ const DEFAULTS: &[(&str, &str)] = &[
 
 /// Returns the category of an ignored key of `argocd-cm`, and its advice, which may be empty.
 pub(super) fn setting(key: &str, value: &str) -> (WarningKind, &'static str) {
-    classify(SETTINGS, key, value)
+    // A misspelled key of an account is reported whatever its value is.
+    let is_empty = value.trim().is_empty() && !key.starts_with("accounts.");
+    if is_empty { (Unnecessary, "the value is empty") } else { classify(SETTINGS, key, value) }
 }
 
 /// Returns the category of an ignored key of `argocd-cmd-params-cm`, and its advice, which may be empty.

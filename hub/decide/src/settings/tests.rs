@@ -53,10 +53,11 @@ fn keys_of_argocd_cm_are_implemented_or_reported() {
         ("oidc.config", "issuer: https://id\nclientId: a", &["field clientId is not supported"]),
         ("accounts.admin.enabled", "false", &["the supported keys are accounts.NAME"]),
         ("account.ci", "apiKey", &["did you mean `accounts.ci`?"]),
-        ("resource.customization.health.example.com_Shop", "", &["`resource.customizations.health.example.com_Shop`"]),
-        ("resource.customizations.knownTypeFields.a_B", "", &["is not supported"]),
+        ("resource.customization.health.example.com_Shop", "x", &["`resource.customizations.health.example.com_Shop`"]),
+        ("resource.customizations.knownTypeFields.a_B", "x", &["is not supported"]),
+        ("resource.customizations.knownTypeFields.a_B", "", &["the value is empty"]),
         ("resource.customizations.ignoreResourceUpdates.all", "", &["is not needed"]),
-        ("resource.compareoptions", "", &["resource.compareoptions is not supported"]),
+        ("resource.compareoptions", "x", &["resource.compareoptions is not supported"]),
         ("timeout.reconciliation", "30s", &["git.poll_seconds"]),
         ("timeout.reconciliation.jitter", "5s", &["git.jitter_seconds"]),
         ("repository.credentials", "[]", &["`windlass repocreds add`"]),
@@ -238,7 +239,7 @@ proptest! {
         expect(Kind::ConfigMap, &config_map("argocd-cm", key, ""), &[]);
         // Three letters are too few for a suggestion.
         let hint = if key.len() > 3 { format!("did you mean `{key}`?") } else { "is not supported".to_owned() };
-        expect(Kind::ConfigMap, &config_map("argocd-cm", &misspell(key, position), ""), &[&hint]);
+        expect(Kind::ConfigMap, &config_map("argocd-cm", &misspell(key, position), "x"), &[&hint]);
     }
 
     #[test]

@@ -329,7 +329,7 @@ impl Importer<'_> {
     ) -> Result<()> {
         let (id, is_dry, rules) = (&step.id, self.options.dry_run, &self.plan.rules);
         let written = match effect {
-            Err(reason @ SkipReason::Unobserved) => Err(reason.to_string()),
+            Err(reason @ (SkipReason::Unobserved | SkipReason::NameTaken(_))) => Err(reason.to_string()),
             Err(reason) => return output.line(clean(&format!("{id} skipped: {reason}"))),
             Ok(Outcome::Unchanged) => Ok((Outcome::Unchanged, rules.merge(step, self.hub.objects.get(id)).notes)),
             Ok(outcome) if self.absent_namespaces.contains(manifest::namespace(&step.object)) => {

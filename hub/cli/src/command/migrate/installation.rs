@@ -209,7 +209,9 @@ impl Installation {
             let (other, known) = first.entry(name.clone()).or_insert_with(|| (manifest::name(secret), server.clone()));
             if *known != server {
                 let message = format!(
-                    "its Cluster would get the name {name}, like that of the Secret {other}: rename one of the clusters in Argo CD"
+                    "its Cluster would get the name {name}, like that of the Secret {other}: give one of them another name in the \
+                     export, and in the destinations that use it. A rename in Argo CD would delete the Applications that are named \
+                     after the cluster"
                 );
                 found.insert(manifest::name(secret), message);
             }

@@ -95,6 +95,10 @@ pub(super) enum SkipReason {
          NAME --observe`, and repeat the import"
     )]
     Unobserved,
+    #[error(
+        "the hub has its own Application with this name, for the cluster {0}; rename one of them, or pass --overwrite"
+    )]
+    NameTaken(String),
 }
 
 #[derive(Debug)]
@@ -132,8 +136,15 @@ pub(super) fn plan(request: ImportRequest<'_>, hub: &HubObjects, record: &Import
     let awaited = add_new_clusters(&mut clusters, hub, &rules, &steps);
     let fleet = Fleet::new(clusters, Vec::new());
     let protected = protected_objects(hub, &fleet, &cut_over, &steps);
+    // Replacing an Application that no import wrote would orphan its resources in the other cluster.
+    let native_cluster = |step: &ImportStep| {
+        let is_new = step.kind == Kind::Application && step.origin == Origin::ArgoCd && step.last.is_none();
+        let own = fleet.cluster_of(hub.objects.get(&step.id).filter(|_| is_new && !request.overwrite)?)?;
+        (fleet.cluster_of(&step.object).as_ref() != Some(&own)).then_some(own)
+    };
     let effect = |step: &ImportStep| match protected.get(&step.id) {
         Some(cluster) => Err(SkipReason::CutOver(cluster.clone())),
+        None if let Some(cluster) = native_cluster(step) => Err(SkipReason::NameTaken(cluster)),
         None => match rules.effect(step, hub.objects.get(&step.id))? {
             Outcome::Created | Outcome::Updated
                 if request.observe && step.kind == Kind::Application && fleet.cluster_of(&step.object).is_none() =>
@@ -180,7 +191,10 @@ fn was_imported(request: ImportRequest<'_>, hub: &HubObjects, steps: &[ImportSte
     let theirs = key(request.installation.find(Kind::Secret, "argocd-secret"));
     let ours = key(hub.control_object(Kind::Secret, "argocd-secret"));
     let is_on_hub = |step: &ImportStep| {
-        matches!(step.kind, Kind::Application | Kind::ApplicationSet) && hub.objects.contains_key(&step.id)
+        let has_same_place =
+            |live: &Value| live.pointer("/spec/destination") == step.object.pointer("/spec/destination");
+        matches!(step.kind, Kind::Application | Kind::ApplicationSet)
+            && hub.objects.get(&step.id).is_some_and(has_same_place)
     };
     // Only an upgraded hub can have had an import that kept no record.
     let default = hub.objects.get(&shown_name(Kind::Namespace, "", "default"));

@@ -281,3 +281,12 @@ fn an_import_of_application_sets_observes_the_local_cluster_and_prunes_no_policy
     assert_eq!(Vec::from_iter(&plan.observed), ["in-cluster"]);
     assert!(plan.prunable.is_empty());
 }
+
+#[test]
+fn an_application_of_the_hub_for_another_cluster_is_not_replaced() {
+    let clusters = ["east", "west"].map(|name| object("Cluster", name, "spec", json!({})));
+    let mut fake = FakeHub::new([clusters.to_vec(), vec![application("web", "east", "a")]].concat());
+    let plan = fake.import(vec![application("web", "west", "a"), application("new", "west", "a")], true);
+    assert_eq!(effect_on(&plan, "/web"), Err(SkipReason::NameTaken("east".to_owned())));
+    assert_eq!(effect_on(&plan, "/new"), Ok(Outcome::Created));
+}
