@@ -73,6 +73,20 @@ pub struct ParentRecord {
     pub part: Option<AssignmentRecord>,
 }
 
+/// The content of [`Command::FollowPart`](crate::Command::FollowPart). It is stored by position.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PartUpdate {
+    pub application: NamespacedName,
+    pub uid: String,
+    /// Identifies the leader that proposed the command.
+    pub incarnation: windlass_model::ids::Incarnation,
+    /// The UID of the Cluster.
+    pub cluster: String,
+    /// The bundle with which the agent compares the cluster.
+    pub target: windlass_protocol::message::BundleRef,
+    pub policy: windlass_protocol::message::AssignmentPolicy,
+}
+
 /// Whether the hub, the agent or both apply the manifests of an Application whose destination is `in-cluster`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ApplyTargets {

@@ -305,6 +305,7 @@ impl Transaction {
             Command::AssignPart { application, uid, incarnation, cluster, bundle, policy } => {
                 self.assign_part(application, uid, *incarnation, (cluster, bundle, policy)).map(done)
             }
+            Command::FollowPart { update } => self.follow_part(update).map(done),
             // Listed explicitly, so that the compiler reports a new command that neither function handles.
             Command::Bootstrap { .. }
             | Command::Tick { .. }

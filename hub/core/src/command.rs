@@ -419,6 +419,8 @@ pub enum Command {
     Freeze { command: Box<crate::state::freeze::FreezeCommand> },
     /// Begins or ends holds, or records what they depend on.
     Hold { command: Box<crate::state::holds::HoldCommand> },
+    /// Updates the target and the policy of the agent's share of an app-of-apps parent. It releases nothing.
+    FollowPart { update: Box<crate::app_of_apps::PartUpdate> },
 }
 
 impl Command {
@@ -489,7 +491,11 @@ impl Command {
             | Self::AirGap { .. }
             | Self::PluginRun { .. }
             | Self::Notifications { .. } => 7,
-            Self::Deletion { .. } | Self::Dependencies { .. } | Self::Freeze { .. } | Self::Hold { .. } => 8,
+            Self::Deletion { .. }
+            | Self::Dependencies { .. }
+            | Self::Freeze { .. }
+            | Self::Hold { .. }
+            | Self::FollowPart { .. } => 8,
         }
     }
 }

@@ -3,9 +3,11 @@
 //! The hub runs the whole sync as one operation. For each sync wave with resources for the agent, it gives the engine a
 //! synthetic object of kind `Part`. Applying a `Part` sends the agent all of its resources up to that wave, and the
 //! `Part` becomes healthy when the agent reports them healthy. The hub's and the agent's waves therefore wait for each
-//! other, while the agent only sees a series of growing bundles. Between syncs, `follow` keeps the agent's assignment current.
+//! other, while the agent only sees a series of growing bundles. `follow` keeps the agent's target and policy
+//! current, and `status` joins the two reports.
 
 mod follow;
+mod status;
 
 use std::sync::Arc;
 
@@ -19,18 +21,18 @@ use windlass_engine::{
     prepare,
 };
 use windlass_formats::{json as fields, time::Millis};
-use windlass_hub_core::{Command, ObjectKey, State, app_of_apps::Shares, state::AssignmentRecord};
+use windlass_hub_core::{
+    Command, ObjectKey, State, app_of_apps::Shares, cluster_modes::observe::ObservedCluster, state::AssignmentRecord,
+};
 use windlass_hub_state::blobs::{BundleError, Bundles};
 use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::ResourceKey,
     permitted::KindPattern,
     resource::{APPLY_ONLY_OPTION, RESYNC_OPTION},
-    status::{HealthStatus, OperationPhase, ResourceStatus, SyncStatus},
+    status::{HealthStatus, OperationPhase, ResourceStatus},
 };
-use windlass_protocol::message::{
-    Assignment, AssignmentPolicy, Automated, BundleRef, Detail, OperationReport, RetryPolicy,
-};
+use windlass_protocol::message::{Assignment, AssignmentPolicy, Automated, BundleRef, Operation, RetryPolicy};
 use windlass_store::blobs::BlobLease;
 
 use super::port::HubApiAdapter;
@@ -55,6 +57,8 @@ pub(super) struct AgentWaves {
     pub(super) is_behind: bool,
     /// The bundle that could not be assigned for a comparison, because `in-cluster` is not registered.
     unassignable: Option<Digest>,
+    /// The last requested operation, which the assignment drops when it ends.
+    asked: Option<Operation>,
 }
 
 /// One sync wave of the agent: the synthetic `Part` object and the bundle of all resources up to that wave.
@@ -99,9 +103,9 @@ fn is_applied(part: &AssignmentRecord) -> bool {
 }
 
 /// Returns the error for a sync of selected resources of which the agent applies one. A `Part` cannot be divided.
-pub(super) fn selection_error(machine: &Reconciler, view: &StatusView) -> Option<String> {
+pub(super) fn selection_error(asked: Option<&Operation>, view: &StatusView) -> Option<String> {
     let is_current = |id| view.operation.as_ref().is_some_and(|report| report.id == Some(id));
-    let asked = machine.assignment().operation.as_ref().filter(|it| !it.resources.is_empty() && is_current(it.id))?;
+    let asked = asked.filter(|it| !it.resources.is_empty() && is_current(it.id))?;
     let keys: Vec<ResourceKey> = view.resources.iter().map(ResourceStatus::key).collect();
     let is_own = |key: &ResourceKey| {
         keys.iter().any(|own| own == key || *key == ResourceKey { namespace: String::new(), ..own.clone() })
@@ -246,10 +250,6 @@ impl AgentWaves {
             fields::set(&mut object, &["metadata", "uid"], json!(format!("{}/{index}", assignment.uid)));
             let condition = if index == current { condition(part) } else { json!({"type": "Ready", "status": "True"}) };
             fields::set(&mut object, &["status"], json!({"conditions": [condition]}));
-            if part.policy.automated.is_none() && !is_applied(part) {
-                // The agent only compares this bundle, so a sync must still apply it.
-                fields::set(&mut object, &["spec", "bundle"], json!("compared"));
-            }
             Arc::new(object)
         };
         stages.iter().take(current + 1).enumerate().map(object).collect()
@@ -262,6 +262,11 @@ impl AgentWaves {
             let index = stages.iter().position(|stage| stage.bundle.to_string() == bundle)?;
             Some((whole, stages.get(index)?, index + 1 == stages.len()))
         })
+    }
+
+    /// Returns the wave with all of the agent's resources in the bundle `whole`.
+    fn last_wave(&self, whole: &Digest) -> Option<&AgentWave> {
+        self.bundles.iter().find(|(known, _)| known == whole)?.1.last()
     }
 
     /// Applies a `Part` object by assigning the bundle of its wave to the `in-cluster` agent.
@@ -305,7 +310,9 @@ impl AgentWaves {
         let named = [assignment.target.as_ref(), assignment.released.as_ref()].into_iter().flatten();
         let revision = named.filter(|bundle| bundle.digest == *whole).map(|bundle| bundle.revision.clone()).next();
         let bundle = BundleRef { digest: stage.bundle, revision: revision.unwrap_or_default() };
-        let policy = Box::new(policy(machine, whole, stage, is_last, now));
+        // A cutover must not run the hooks of manifests that the cluster already has.
+        let runs_hooks = stage.has_hooks && ObservedCluster::with_uid(&state, &cluster).is_none();
+        let policy = Box::new(policy(machine, (whole, &stage.bundle), (is_last, runs_hooks), now));
         let uid = assignment.uid.clone();
         let command = Command::AssignPart { application, uid, incarnation, cluster, bundle, policy };
         if let Err(error) = port.propose(command).await {
@@ -323,7 +330,12 @@ impl AgentWaves {
 /// Returns the sync policy for one wave, which makes the agent apply it automatically.
 ///
 /// Only the last wave contains all resources, so only that wave may prune and self-heal.
-fn policy(machine: &Reconciler, whole: &Digest, stage: &AgentWave, is_last: bool, now: Millis) -> AssignmentPolicy {
+fn policy(
+    machine: &Reconciler,
+    (whole, wave): (&Digest, &Digest),
+    (is_last, runs_hooks): (bool, bool),
+    now: Millis,
+) -> AssignmentPolicy {
     let (assignment, report) = (machine.assignment(), machine.status().operation);
     let asked = assignment.operation.as_ref().filter(|asked| report.is_some_and(|report| report.id == Some(asked.id)));
     let automated = assignment.policy.automated.unwrap_or_default();
@@ -332,7 +344,7 @@ fn policy(machine: &Reconciler, whole: &Digest, stage: &AgentWave, is_last: bool
     let mut sync_options = assignment.policy.sync_options.clone();
     sync_options
         .extend(asked.into_iter().flat_map(|asked| &asked.sync_options).filter(|it| *it == APPLY_ONLY_OPTION).cloned());
-    sync_options.extend((stage.has_hooks || asked.is_some()).then(|| RESYNC_OPTION.to_owned()));
+    sync_options.extend((runs_hooks || asked.is_some()).then(|| RESYNC_OPTION.to_owned()));
     AssignmentPolicy {
         sync_options,
         automated: Some(Automated {
@@ -344,7 +356,7 @@ fn policy(machine: &Reconciler, whole: &Digest, stage: &AgentWave, is_last: bool
         // If an earlier wave fails, the hub retries the whole operation, so the agent must not retry it too.
         retry: if is_last { assignment.policy.retry } else { RetryPolicy { limit: 0, ..assignment.policy.retry } },
         held: None,
-        prune_approval: approved.then(|| stage.bundle.to_string()),
+        prune_approval: approved.then(|| wave.to_string()),
         // A new value makes the agent start a new attempt even if the manifests are unchanged.
         parameters: now.0,
         ..assignment.policy.clone()
@@ -363,7 +375,7 @@ fn condition(part: &AssignmentRecord) -> Value {
         return json!({"type": "Stalled", "status": "True", "message": failed.message});
     }
     let (kind, status) = match receipt.health {
-        _ if receipt.applied != released && part.policy.automated.is_some() => ("Ready", "False"),
+        _ if receipt.applied != released => ("Ready", "False"),
         HealthStatus::Healthy => ("Ready", "True"),
         HealthStatus::Degraded => ("Stalled", "True"),
         _ => ("Ready", "False"),
@@ -371,84 +383,8 @@ fn condition(part: &AssignmentRecord) -> Value {
     json!({"type": kind, "status": status, "message": receipt.message})
 }
 
-/// Changes `view` so that the operation is not reported as succeeded until the agent has applied its last wave.
-fn wait_for(view: &mut StatusView, part: &AssignmentRecord) {
-    let released = part.released.as_ref().map(|bundle| bundle.digest);
-    let receipt = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal);
-    if is_applied(part) {
-        return;
-    }
-    view.applied = None;
-    let is_awaited =
-        |it: &&mut OperationReport| it.phase == OperationPhase::Succeeded && part.policy.automated.is_some();
-    let Some(operation) = view.operation.as_mut().filter(is_awaited) else { return };
-    let theirs = receipt.and_then(|receipt| receipt.operation.as_ref()).filter(|it| Some(it.bundle) == released);
-    match theirs {
-        Some(theirs) => {
-            operation.phase = theirs.phase;
-            operation.message.clone_from(&theirs.message);
-            operation.finished_at = theirs.finished_at;
-        }
-        None => {
-            operation.phase = OperationPhase::Running;
-            "waiting for the agent of the Cluster named in-cluster".clone_into(&mut operation.message);
-            operation.finished_at = None;
-        }
-    }
-}
-
-/// Changes `view` so that it claims no more than the agent's last status report.
-fn merge_report(view: &mut StatusView, part: &AssignmentRecord) {
-    wait_for(view, part);
-    if view.sync == SyncStatus::Synced {
-        // The agent's last report may still describe an earlier bundle.
-        view.sync = windlass_hub_core::status::sync_status(part);
-    }
-}
-
-/// Replaces the synthetic `Part` objects in `view` with the resources and status that the agent reported.
-pub(super) async fn merge(view: &mut StatusView, machine: &Reconciler, port: &HubApiAdapter) {
-    let state = port.replica.state();
-    let is_current = |id| view.operation.as_ref().is_some_and(|report| report.id == Some(id));
-    let is_dry = machine.assignment().operation.as_ref().is_some_and(|asked| asked.dry_run && is_current(asked.id));
-    let has_parts = view.resources.iter().any(|line| is_part(&line.key()));
-    let refusal = selection_error(machine, view);
-    if let Some(operation) = view.operation.as_mut().filter(|it| has_parts && it.phase.is_final()) {
-        match refusal {
-            Some(message) if operation.phase != OperationPhase::Succeeded => operation.message = message,
-            _ if is_dry => operation.message.push_str("; the dry run covers only the objects on the hub"),
-            Some(_) | None => {}
-        }
-    }
-    let record = state.parent(&view.application).filter(|record| record.uid == view.uid);
-    let Some(part) = record.and_then(|record| record.part.as_ref()) else { return };
-    view.resources.retain(|line| !is_part(&line.key()));
-    view.sync_result.retain(|line| line.group != GROUP || line.kind != KIND);
-    let dry_run = view.operation.clone().filter(|_| is_dry);
-    merge_report(view, part);
-    view.operation = dry_run.or_else(|| view.operation.take());
-    let Some(receipt) = part.receipt.clone() else { return };
-    let bundles = port.bundles.clone();
-    let reading = tokio::task::spawn_blocking(move || bundles.detail(&receipt.detail?));
-    let Some(detail) = reading.await.ok().flatten() else { return };
-    let Ok(detail) = serde_json::from_value::<Detail>(detail) else { return };
-    view.resources.extend(detail.resources);
-    // Of an object on the hub and in the cluster, a copy that is not in sync is shown.
-    view.resources.sort_by_key(|line| (line.key(), line.status == SyncStatus::Synced));
-    view.resources.dedup_by_key(|line| line.key());
-    view.sync_result.extend(detail.sync_result.into_iter().filter(|_| !is_dry));
-    view.conditions.extend(detail.conditions);
-    view.conditions.sort();
-    view.conditions.dedup();
-    view.images.extend(detail.images.unwrap_or_default());
-    view.images.sort();
-    view.images.dedup();
-}
-
 #[cfg(test)]
 mod tests {
-    use windlass_model::ids::{Generation, NamespacedName, OperationId, Ordinal};
-
     use super::*;
 
     fn manifest(name: &str, wave: i64, hook: &str) -> Value {
@@ -476,44 +412,6 @@ mod tests {
         check(&all, &[1], &[(0, &["a"]), (2, &["a", "b", "c"])]);
         // An agent without resources must still receive an empty bundle.
         check(&[], &[1], &[(0, &[])]);
-    }
-
-    /// An agent that waits to prune has not reported on the bundle that lacks the resource, or reports OutOfSync.
-    #[test]
-    fn a_parent_is_synced_only_if_the_agent_is_synced_to_its_current_bundle() {
-        let (old, new) = (Digest::of(b"with the claim"), Digest::of(b"without it"));
-        let bundle = Some(BundleRef { digest: new, revision: "r2".to_owned() });
-        let part = AssignmentRecord {
-            uid: "u".to_owned(),
-            cluster: "c".to_owned(),
-            tracking_name: "root".to_owned(),
-            namespace: String::new(),
-            target: bundle.clone(),
-            released: bundle,
-            last_good: None,
-            ordinal: Ordinal(2),
-            policy: AssignmentPolicy::default(),
-            operation: None,
-            last_operation: OperationId(0),
-            changed_at: Generation::ZERO,
-            receipt: None,
-            rollout: None,
-        };
-        let blank = StatusView::unattended(&part.assignment(&NamespacedName::new("argocd", "root")), "");
-        for (report, expected) in [
-            (None, SyncStatus::OutOfSync),
-            (Some((old, SyncStatus::Synced)), SyncStatus::OutOfSync),
-            (Some((new, SyncStatus::OutOfSync)), SyncStatus::OutOfSync),
-            (Some((new, SyncStatus::Synced)), SyncStatus::Synced),
-        ] {
-            let receipt = report.and_then(|(target, sync)| {
-                let agent = StatusView { target: Some(target), sync, ..blank.clone() };
-                agent.receipt(Millis(0), None).assignment().cloned()
-            });
-            let mut view = StatusView { sync: SyncStatus::Synced, ..blank.clone() };
-            merge_report(&mut view, &AssignmentRecord { receipt, ..part.clone() });
-            assert_eq!(view.sync, expected, "{report:?}");
-        }
     }
 
     #[test]

@@ -19,6 +19,7 @@ use windlass_model::{
     deletion_cause::DeletionCause,
     ids::{Digest, Incarnation},
     manifest::{OWNER_LABEL, ResourceKey},
+    resource::Kind,
     status::Condition,
 };
 use windlass_protocol::{
@@ -67,8 +68,6 @@ pub(super) struct ParentSync {
     /// The objects that the parent's deletion neither deletes nor waits for.
     spared: BTreeSet<ObjectKey>,
     claims: FieldClaims,
-    /// Whether the Cluster `in-cluster` is in observe mode.
-    observes: bool,
     /// The setting with which the reconciler's children were read.
     awaited: AwaitedChildren,
     /// The condition about prunes that wait for a rollout. They are polled.
@@ -110,7 +109,6 @@ impl ParentSync {
             unready: BTreeSet::new(),
             spared: BTreeSet::new(),
             claims: FieldClaims::default(),
-            observes: false,
             awaited: AwaitedChildren::All,
             postponed: None,
             denial: None,
@@ -138,7 +136,6 @@ impl ParentSync {
 
     /// Passes the Application's current rules, such as sync windows and pauses, to the reconciler.
     pub(super) fn set_rules(&mut self, rules: ApplicationRules) {
-        self.observes = rules.observes;
         self.dirty |= self.reconciler.handle_rules(rules);
     }
 
@@ -170,6 +167,9 @@ impl ParentSync {
     pub(super) fn handle_change(&mut self, port: &HubApiAdapter, state: &State, change: &Change) {
         if denials::changes_grants(self.reconciler.assignment(), change) {
             (self.dirty, self.denial_prunes) = (true, None);
+        }
+        if change.key.kind == Kind::Cluster && !change.is_status_only() {
+            self.dirty |= self.parts.note_cluster_change();
         }
         let key = port::resource_key(&change.key);
         let records = std::iter::once(&change.object).chain(&change.previous);
@@ -310,9 +310,7 @@ impl ParentSync {
     }
 
     async fn follow_part(&mut self, port: &HubApiAdapter, incarnation: Incarnation) {
-        if !self.reconciler.is_operating()
-            && let Err(failure) = self.parts.follow(port, (&self.reconciler, self.observes), incarnation).await
-        {
+        if let Err(failure) = self.parts.follow(port, &self.reconciler, incarnation).await {
             let application = &self.reconciler.assignment().application;
             tracing::warn!(%application, error = failure.message, "failed to update the assignment of the agent of in-cluster; retrying");
             self.parts.is_behind = true;
@@ -384,7 +382,7 @@ impl ParentSync {
         let asked = self.reconciler.assignment().operation.as_ref();
         asked
             .filter(|it| !it.resources.is_empty() && self.reconciler.is_operating() && !self.reconciler.is_ending())?;
-        part::selection_error(&self.reconciler, &self.reconciler.status())
+        part::selection_error(asked, &self.reconciler.status())
     }
 
     fn observe(&mut self, port: &HubApiAdapter, kind: &GroupKind, keys: &[ResourceKey]) -> Vec<Arc<serde_json::Value>> {
@@ -437,7 +435,7 @@ impl ParentSync {
             }
         }
         view.conditions.extend(self.postponed.iter().chain(&self.denial).cloned());
-        part::merge(&mut view, &self.reconciler, port).await;
+        self.parts.merge(&mut view, &self.reconciler, port).await;
         view.release = view.release.filter(|_| port.replica.state().has(Feature::Policies));
         let told = self.told.as_ref().and_then(Receipt::assignment);
         let untold = view.receipt(now, None);

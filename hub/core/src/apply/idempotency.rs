@@ -60,6 +60,7 @@ impl State {
             | Command::Withdraw { .. }
             | Command::KeepParent { .. }
             | Command::AssignPart { .. }
+            | Command::FollowPart { .. }
             | Command::Stage { .. }
             | Command::Activate { .. }
             | Command::Proceed { .. }

@@ -1,107 +1,129 @@
-//! Keeps the agent's part of a parent current between syncs.
+//! Keeps the target and the policy of the agent's part of a parent current.
 //!
-//! Invariant: the agent heals and prunes no more than the parent's policy permits now. It gets a bundle that no sync has sent only
-//! without automated sync, to compare it.
+//! Invariant: only a sync releases a bundle, and once it has ended, the agent heals and prunes no more than the parent's policy
+//! permits. Only a sync or a user's edit widens the agent's policy, so an upgrade or a new leader does not.
 
 use windlass_decide::planner::Applications;
 use windlass_engine::{Failure, FailureReason, Reconciler};
-use windlass_hub_core::{Command, ObjectKey, state::AssignmentRecord};
+use windlass_hub_core::{Command, ObjectKey, app_of_apps::PartUpdate, feature::Feature, state::AssignmentRecord};
 use windlass_model::{
-    ids::{Digest, Incarnation},
-    resource::RESYNC_OPTION,
+    ids::Incarnation,
+    resource::{APPLY_ONLY_OPTION, RESYNC_OPTION},
+    status::OperationPhase,
 };
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef};
 
-use super::{AgentWave, AgentWaves, is_applied};
+use super::{AgentWaves, is_applied};
 use crate::app_of_apps::port::HubApiAdapter;
 
+/// The state of the last sync that gave the agent a bundle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Progress {
+    Applied,
+    /// A user has requested it, and the agent has not finished.
+    Requested,
+    /// It has failed, or is automated and unfinished.
+    Unapplied,
+}
+
 impl AgentWaves {
-    /// Assigns the part again if the parent's policy, or the bundle to compare, has changed. No sync may be running.
+    /// Updates the part if the parent's policy or target has changed.
     pub(in crate::app_of_apps) async fn follow(
         &mut self,
         port: &HubApiAdapter,
-        (machine, observes): (&Reconciler, bool),
+        machine: &Reconciler,
         incarnation: Incarnation,
     ) -> Result<(), Failure> {
         let (parent, state) = (machine.assignment(), port.replica.state());
         let record = state.parent(&parent.application).filter(|record| record.uid == parent.uid);
         let part = record.and_then(|record| record.part.as_ref());
-        let (is_passive, is_synced) = (observes || parent.policy.automated.is_none(), part.is_some_and(has_automation));
-        let wanted = parent.released.as_ref().filter(|_| parent.policy.automated.is_some()).or(parent.target.as_ref());
-        let last = wanted.and_then(|whole| Some((whole, self.last_wave(&whole.digest)?)));
-        let compared = last.filter(|_| observes || (is_passive && !is_synced));
-        let (bundle, policy) = if let Some((whole, wave)) = compared {
-            (BundleRef { digest: wave.bundle, revision: whole.revision.clone() }, comparing(&parent.policy))
-        } else if let Some((part, given)) = part.and_then(|part| Some((part, part.released.as_ref()?))) {
-            // Only the last wave has all resources, so only that wave may prune.
-            let is_whole = !is_passive && last.is_some_and(|(_, wave)| wave.bundle == given.digest);
-            let takes_over = !is_synced && parent.released.is_some() && is_applied(part);
-            let may_widen = is_whole && if is_synced { self.is_edited } else { takes_over };
-            (given.clone(), followed(&parent.policy, &part.policy, may_widen, self.is_edited))
-        } else {
-            return Ok(());
+        let given = part.and_then(|part| part.released.as_ref());
+        // During a sync, the agent's status describes the wave that it applies.
+        let whole = parent.target.as_ref().filter(|_| given.is_none() || !machine.is_operating());
+        let share = whole.and_then(|whole| Some((whole, self.last_wave(&whole.digest)?)));
+        let target = share.map(|(whole, wave)| BundleRef { digest: wave.bundle, revision: whole.revision.clone() });
+        let target = target.or_else(|| part?.target.clone()).filter(|_| state.has(Feature::ParentSettings));
+        let Some(target) = target else { return Ok(()) };
+        let policy = match part.zip(given) {
+            Some((part, given)) => {
+                // Only the last wave has all resources, so only that wave may prune.
+                let last = parent.released.as_ref().and_then(|whole| self.last_wave(&whole.digest));
+                let may_widen = self.is_edited && last.is_some_and(|wave| wave.bundle == given.digest);
+                followed(&parent.policy, &part.policy, progress(machine, part), may_widen)
+            }
+            None => AssignmentPolicy { automated: None, prune_approval: None, parameters: 0, ..parent.policy.clone() },
         };
         let is_same = |part: &AssignmentRecord| {
-            part.policy == policy && part.released.as_ref().is_some_and(|given| given.digest == bundle.digest)
+            part.policy == policy
+                && part.target.as_ref().is_some_and(|known| known.digest == target.digest)
+                && (given.is_some() || part.namespace == parent.namespace)
         };
-        if part.is_some_and(is_same) || (part.is_none() && self.unassignable == Some(bundle.digest)) {
+        if part.is_some_and(is_same) || (part.is_none() && self.unassignable == Some(target.digest)) {
             self.is_edited = false;
             return Ok(());
         }
         let find_cluster =
             || Applications::new(&state).cluster_of(state.object(&ObjectKey::application(&parent.application))?);
         let Some(cluster) = part.map(|part| part.cluster.clone()).or_else(find_cluster) else {
-            self.unassignable = Some(bundle.digest);
+            self.unassignable = Some(target.digest);
             return Ok(());
         };
-        if let Some((_, wave)) = compared {
+        if let Some((_, wave)) = share {
             let replicated = port.bundles.replicate([&wave.lease]).await;
             replicated.map_err(|error| Failure::new(FailureReason::Unavailable, error.to_string()))?;
         }
-        let (application, uid, policy) = (parent.application.clone(), parent.uid.clone(), Box::new(policy));
-        port.propose(Command::AssignPart { application, uid, incarnation, cluster, bundle, policy }).await?;
+        let (application, uid) = (parent.application.clone(), parent.uid.clone());
+        let update = Box::new(PartUpdate { application, uid, incarnation, cluster, target, policy });
+        port.propose(Command::FollowPart { update }).await?;
         self.is_edited = false;
         Ok(())
     }
 
-    fn last_wave(&self, whole: &Digest) -> Option<&AgentWave> {
-        self.bundles.iter().find(|(known, _)| known == whole)?.1.last()
+    /// Lets the next update look for the Cluster `in-cluster` again. Returns whether an update has waited for it.
+    pub(in crate::app_of_apps) const fn note_cluster_change(&mut self) -> bool {
+        self.unassignable.take().is_some()
     }
 }
 
-const fn has_automation(part: &AssignmentRecord) -> bool {
-    part.policy.automated.is_some()
-}
-
-/// Returns the policy with which the agent only compares.
-fn comparing(parent: &AssignmentPolicy) -> AssignmentPolicy {
-    AssignmentPolicy { automated: None, held: None, prune_approval: None, parameters: 0, ..parent.clone() }
+fn progress(machine: &Reconciler, part: &AssignmentRecord) -> Progress {
+    if is_applied(part) {
+        return Progress::Applied;
+    }
+    let receipt = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal);
+    let theirs = receipt.and_then(|receipt| receipt.operation.as_ref());
+    let own = machine.status().operation.filter(|report| report.id.is_some());
+    // A failure from before the request belongs to an earlier sync.
+    let has_failed = |since| {
+        theirs.is_some_and(|it| {
+            matches!(it.phase, OperationPhase::Failed | OperationPhase::Error) && it.finished_at >= Some(since)
+        })
+    };
+    if own.is_some_and(|own| !has_failed(own.started_at)) { Progress::Requested } else { Progress::Unapplied }
 }
 
 /// Returns a part's policy with the parent's current settings. It starts no new attempt.
-fn followed(parent: &AssignmentPolicy, part: &AssignmentPolicy, may_widen: bool, is_edited: bool) -> AssignmentPolicy {
-    let own = parent.automated.unwrap_or_default();
-    let automated = part.automated.or_else(|| may_widen.then(Automated::default)).map(|had| {
-        // Without self-heal, a prune belongs to one sync, which a user may have requested.
-        let is_requested = had.prune && !had.self_heal && !is_edited;
-        Automated {
-            prune: is_requested || (own.prune && (had.prune || may_widen)),
+fn followed(
+    parent: &AssignmentPolicy,
+    part: &AssignmentPolicy,
+    progress: Progress,
+    may_widen: bool,
+) -> AssignmentPolicy {
+    let had = part.automated.or_else(|| may_widen.then(Automated::default));
+    let automated = match progress {
+        Progress::Requested => part.automated,
+        Progress::Applied | Progress::Unapplied => parent.automated.zip(had).map(|(own, had)| Automated {
+            prune: own.prune && (had.prune || may_widen),
             self_heal: own.self_heal && (had.self_heal || may_widen),
             allow_empty: had.allow_empty || may_widen,
-        }
-    });
-    let is_of_sync = |option: &&String| [RESYNC_OPTION, super::APPLY_ONLY_OPTION].contains(&option.as_str());
+        }),
+    };
+    // An agent that loses its checkpoint must not run the hooks of a finished sync again.
+    let is_of_sync = |option: &&String| {
+        progress != Progress::Applied && [RESYNC_OPTION, APPLY_ONLY_OPTION].contains(&option.as_str())
+    };
     let sync_options = parent.sync_options.iter().chain(part.sync_options.iter().filter(is_of_sync)).cloned().collect();
     let (retry, parameters, prune_approval) = (part.retry, part.parameters, part.prune_approval.clone());
-    AssignmentPolicy {
-        automated,
-        sync_options,
-        retry,
-        parameters,
-        prune_approval,
-        held: part.held.clone(),
-        ..parent.clone()
-    }
+    AssignmentPolicy { automated, sync_options, retry, parameters, prune_approval, ..parent.clone() }
 }
 
 #[cfg(test)]
@@ -115,12 +137,15 @@ mod tests {
             AssignmentPolicy { automated: (bits < 4).then_some(automated), ..AssignmentPolicy::default() }
         };
         for (parent, part) in (0..5).flat_map(|parent| (0..5).map(move |part| (policy(parent), policy(part)))) {
+            let part = AssignmentPolicy { sync_options: vec![RESYNC_OPTION.to_owned()], ..part };
             for may_widen in [false, true] {
-                let result = followed(&parent, &part, may_widen, true);
+                let result = followed(&parent, &part, Progress::Applied, may_widen);
                 let [own, had, has] = [&parent, &part, &result].map(|it| it.automated.unwrap_or_default());
                 assert_eq!(has.self_heal, own.self_heal && (had.self_heal || may_widen));
                 assert_eq!(has.prune, own.prune && (had.prune || may_widen));
-                assert_eq!(followed(&parent, &result, false, false), result);
+                assert!(result.sync_options.is_empty() && (parent.automated.is_some() || result.automated.is_none()));
+                assert_eq!(followed(&parent, &result, Progress::Applied, false), result);
+                assert_eq!(followed(&parent, &part, Progress::Requested, may_widen), part);
             }
         }
     }

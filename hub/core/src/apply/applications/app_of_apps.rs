@@ -11,7 +11,7 @@ use windlass_model::{
 use windlass_protocol::message::{AssignmentPolicy, AssignmentReceipt, BundleRef, Cascade, Tombstone};
 
 use crate::{
-    app_of_apps::{self, ParentRecord},
+    app_of_apps::{self, ParentRecord, PartUpdate},
     apply::Transaction,
     command::{Rejection, TargetChange},
     effect::Effect,
@@ -53,11 +53,7 @@ impl Transaction {
         (cluster, bundle, policy): (&str, &BundleRef, &AssignmentPolicy),
     ) -> Result<(), Rejection> {
         let record = self.own_record(application, uid, incarnation)?;
-        let whole = self.state.assignment(application).filter(|whole| whole.uid == uid).cloned();
-        let whole = whole.ok_or_else(|| Rejection::Precondition(format!("{application} is not assigned any more")))?;
-        if self.state.cluster(cluster).is_none() {
-            return Err(Rejection::Precondition(format!("cluster {cluster} is not registered")));
-        }
+        let whole = self.whole_assignment(application, uid, cluster)?;
         let known = record.part.filter(|part| part.cluster == cluster);
         let before = known.as_ref().and_then(|part| part.released.clone());
         let ordinal = known.as_ref().map_or(whole.ordinal, |part| part.ordinal).next();
@@ -77,6 +73,47 @@ impl Transaction {
         self.end_withholding(application, &part);
         self.put_parent(application, ParentRecord { part: Some(part), ..record });
         Ok(())
+    }
+
+    /// Keeps the part's release and ordinal, so that the agent's reports still describe it.
+    pub(in crate::apply) fn follow_part(&mut self, update: &PartUpdate) -> Result<(), Rejection> {
+        let PartUpdate { application, uid, incarnation, cluster, target, policy } = update;
+        let record = self.own_record(application, uid, *incarnation)?;
+        let whole = self.whole_assignment(application, uid, cluster)?;
+        let mut part = record.part.clone().unwrap_or_else(|| AssignmentRecord {
+            cluster: cluster.clone(),
+            released: None,
+            last_good: None,
+            operation: None,
+            receipt: None,
+            rollout: None,
+            ..(*whole).clone()
+        });
+        if part.cluster != *cluster {
+            return Err(Rejection::Precondition(format!("another cluster has the resources of {application}")));
+        }
+        if part.released.is_none() {
+            part.namespace.clone_from(&whole.namespace);
+        }
+        (part.target, part.policy) = (Some(target.clone()), policy.clone());
+        part.changed_at = self.next_generation(cluster);
+        self.put_parent(application, ParentRecord { part: Some(part), ..record });
+        Ok(())
+    }
+
+    /// Returns the assignment of a parent whose share goes to the cluster with the UID `cluster`.
+    fn whole_assignment(
+        &self,
+        application: &NamespacedName,
+        uid: &str,
+        cluster: &str,
+    ) -> Result<Arc<AssignmentRecord>, Rejection> {
+        let whole = self.state.assignment(application).filter(|whole| whole.uid == uid).cloned();
+        let whole = whole.ok_or_else(|| Rejection::Precondition(format!("{application} is not assigned any more")))?;
+        if self.state.cluster(cluster).is_none() {
+            return Err(Rejection::Precondition(format!("cluster {cluster} is not registered")));
+        }
+        Ok(whole)
     }
 
     /// Returns the record of an Application that the hub is syncing or deleting. Rejects the command if it comes from a

@@ -61,6 +61,29 @@ fn the_agent_gets_its_part_and_nothing_else() {
 }
 
 #[test]
+fn following_a_parent_releases_nothing() {
+    let (mut hub, name) = (assigned(), NamespacedName::new("argocd", "all"));
+    hub.apply(Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION }).unwrap();
+    let follow = |hub: &mut Hub, content: &str| {
+        let update = app_of_apps::PartUpdate {
+            application: name.clone(),
+            uid: "u".to_owned(),
+            incarnation: Incarnation(1),
+            cluster: CLUSTER.to_owned(),
+            target: bundle(content),
+            policy: AssignmentPolicy::default(),
+        };
+        hub.apply(Command::FollowPart { update: Box::new(update) }).unwrap();
+        hub.state.on_agent(&name).unwrap().clone()
+    };
+    let compared = follow(&mut hub, "first");
+    assert_eq!((compared.target, compared.released), (Some(bundle("first")), None));
+    assign_part(&mut hub, 1, "first").unwrap();
+    let (ordinal, next) = (hub.state.on_agent(&name).unwrap().ordinal, follow(&mut hub, "second"));
+    assert_eq!((next.target, next.released, next.ordinal), (Some(bundle("second")), Some(bundle("first")), ordinal));
+}
+
+#[test]
 fn commands_from_a_former_leader_are_rejected() {
     let mut hub = assigned();
     lead(&mut hub, 2, 1, Vec::new()).unwrap();
