@@ -119,10 +119,9 @@ pub enum Feature {
     DeletionRecords,
     /// The decision annotation of a Rollout can request the rollback of a step.
     StepRollbacks,
-    /// Parents can contain themselves, and the settings for their routes and sync waves apply.
+    /// Parents can contain themselves, and the settings for their routes and sync waves apply. A change of an Application's
+    /// spec stores the `reconciledAt` that a read returned until then.
     ParentSettings,
-    /// A change of an Application's spec stores the `reconciledAt` that a read returned until then.
-    ReconciledTimes,
     /// The report of a clock that the other hubs outvote does not move the replicated wall-clock time.
     OutvotedClocks,
     /// A parent owns a hub object through a binding to its UID, and a setting only through a grant of its project.
@@ -225,7 +224,6 @@ impl Feature {
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::ParentSettings
-            | Self::ReconciledTimes
             | Self::StepRollbacks => 8,
         }
     }

@@ -323,3 +323,18 @@ fn an_operation_may_leave_hooks_out() {
     assert_eq!(driver.phase().0, OperationPhase::Succeeded);
     assert!(driver.live("ConfigMap", "a").is_some() && driver.live("Job", "migrate").is_none());
 }
+
+#[test]
+fn a_demanded_sync_runs_its_hooks_once_and_is_applied_only_afterwards() {
+    let mut driver = slow();
+    driver.assignment.policy.sync_options.push(windlass_model::resource::RESYNC_OPTION.to_owned());
+    let bundle = driver.release(&[hook("migrate", "PreSync", "ok")]);
+    for attempt in 1..=2 {
+        driver.run(Millis(5_000));
+        assert_eq!(driver.status().applied, None, "attempt {attempt}");
+        driver.run(MINUTE);
+        assert_eq!((driver.status().applied, driver.count("apply batch/Job default/migrate")), (Some(bundle), attempt));
+        driver.assignment.policy.parameters += 1;
+        driver.assign();
+    }
+}

@@ -69,7 +69,7 @@ fn current_until(
     // A watch event can describe an earlier version of the object.
     let is_latest = state.object(&ObjectKey::application(name))?.revision == record.revision;
     let inputs = state.status_inputs(name, &record.uid);
-    let assignment = inputs.assignment.filter(|it| it.receipt.is_some() && state.has(Feature::ReconciledTimes))?;
+    let assignment = inputs.assignment.filter(|it| it.receipt.is_some() && state.has(Feature::ParentSettings))?;
     let by_hub = assignment.cluster == app_of_apps::CLUSTER;
     let is_confirmed = is_latest
         && !is_paused(application, state, name)

@@ -270,7 +270,7 @@ pub fn resource_denial(
     let denial = |scope| permitted.check(group, kind, scope, namespace).err();
     match manifest::scope(group, kind) {
         Some(scope) => denial(scope),
-        None => denial(manifest::Scope::Cluster).and(denial(manifest::Scope::Namespaced)),
+        None => denial(manifest::Scope::Cluster).and_then(|_| denial(manifest::Scope::Namespaced)),
     }
 }
 

@@ -137,7 +137,9 @@ fn built_applications<'b>(
         changed.insert(manifest::name(value));
         let nearest = versions.nearest(fleet, spec.project_name(), directory);
         // If the repository defines no projects, they are managed elsewhere.
-        let Some(admission) = nearest.or((!fleet.projects.is_empty()).then_some(&fleet.admission)) else { continue };
+        let Some(admission) = nearest.or_else(|| (!fleet.projects.is_empty()).then_some(&fleet.admission)) else {
+            continue;
+        };
         for denial in admission.check_assuming_cluster(&name, &spec).denials {
             let message = format!("Application '{}', as {directory} builds it: {}", name.name, denial.message);
             findings.push(Finding::new(rule_of(denial.rule), document.file, document.at(&[]).place(), message));

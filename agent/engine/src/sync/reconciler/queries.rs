@@ -121,12 +121,6 @@ impl Reconciler {
         self.cache.get(key).is_some_and(|live| live.facts.deletes_claims)
     }
 
-    /// Returns whether a sync or a self-heal is running.
-    #[must_use]
-    pub fn is_operating(&self) -> bool {
-        self.record.running.is_some()
-    }
-
     /// Returns whether the Application itself is being deleted.
     #[must_use]
     pub fn is_ending(&self) -> bool {

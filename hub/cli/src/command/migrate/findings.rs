@@ -87,7 +87,7 @@ fn action(message: impl Into<String>) -> Finding {
 pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
     let (parents, colliding) = (Parents::of(installation), installation.colliding_clusters());
     let listed = installation.objects().filter(|object| manifest::kind(object) == "ImageUpdater");
-    let updaters: Vec<&Value> = listed.chain(&installation.image_updaters).collect();
+    let updaters: Vec<&Value> = listed.chain(installation.image_updaters.iter().flatten()).collect();
     let mut counts: BTreeMap<[String; 3], usize> = BTreeMap::new();
     for object in installation.objects() {
         *counts.entry(identity(object)).or_default() += 1;
@@ -375,6 +375,11 @@ fn of_settings(installation: &Installation, settings: &Value) -> Vec<Finding> {
         findings.push(action(
             "users sign in through Dex: install the hub with `--set dex.enabled=true --set-file dex.config=FILE` \
              (how-to/sign-in.md#use-dex)",
+        ));
+    }
+    if installation.is_live && installation.image_updaters.is_none() {
+        findings.push(action(
+            "the ImageUpdater objects cannot be listed: if you use Argo CD Image Updater, repeat the check with that permission",
         ));
     }
     let omitted = NEVER_EXPORTED.into_iter().filter(|(kind, name)| installation.find(*kind, name).is_none());

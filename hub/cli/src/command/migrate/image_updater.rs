@@ -13,12 +13,19 @@ use crate::{client::Client, view};
 pub(super) const ADVICE: &str = "relies on Argo CD Image Updater, whose version 1.x cannot use the hub: update its images with \
      Kargo, Renovate or CI (how-to/promote-images.md)";
 const IMAGE_LIST_ANNOTATION: &str = "argocd-image-updater.argoproj.io/image-list";
-const COLLECTION: &str = "/apis/argocd-image-updater.argoproj.io/v1alpha1/imageupdaters";
+const API: &str = "/apis/argocd-image-updater.argoproj.io/v1alpha1";
 
-/// Returns the ImageUpdater objects of Argo CD's cluster. There are none if it lacks the kind, or if the user may not list it.
-pub(super) async fn read(client: &Client) -> Vec<Value> {
-    let list = client.get(COLLECTION).await.unwrap_or_default();
-    view::items(&list, &["items"]).cloned().collect()
+/// Returns the ImageUpdater objects of Argo CD's cluster, or only those of `namespace` if the user may list no others. Returns
+/// `None` if they cannot be listed.
+pub(super) async fn read(client: &Client, namespace: &str) -> Option<Vec<Value>> {
+    for scope in [String::new(), format!("/namespaces/{namespace}")] {
+        match client.get(&format!("{API}{scope}/imageupdaters")).await {
+            Ok(list) => return Some(view::items(&list, &["items"]).cloned().collect()),
+            Err(error) if error.is_not_found() => return Some(Vec::new()),
+            Err(_) => {}
+        }
+    }
+    None
 }
 
 /// Returns whether an Application or a template has the updater's annotation, or one of `updaters` selects it.

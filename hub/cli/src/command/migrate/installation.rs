@@ -55,8 +55,8 @@ pub(crate) struct Installation {
     pub(crate) namespace: Option<String>,
     /// Whether the objects were read from a cluster instead of a file.
     pub(crate) is_live: bool,
-    /// The ImageUpdater objects of the cluster, which are not imported.
-    pub(crate) image_updaters: Vec<Value>,
+    /// The ImageUpdater objects of the cluster, which are not imported. It is `None` if they were not listed.
+    pub(crate) image_updaters: Option<Vec<Value>>,
 }
 
 impl Installation {

@@ -82,7 +82,7 @@ pub(super) async fn read(flags: &ArgoCdFlags, global: &Global) -> Result<Install
             installation.manifests.extend(found.map(|object| exported(object, namespace)));
         }
     }
-    installation.image_updaters = super::image_updater::read(&client).await;
+    installation.image_updaters = super::image_updater::read(&client, namespace).await;
     Ok(installation)
 }
 
@@ -107,7 +107,11 @@ async fn read_objects(client: &Client, namespace: &str) -> Result<Vec<Value>> {
     {
         let patterns = parameters.as_ref().map_or("", |parameters| json::text(parameters, &["data", key]));
         let scope = patterns.trim().is_empty().then_some(namespace);
-        let listed = client.list(kind, scope, &Query::default()).await?;
+        let listed = match client.list(kind, scope, &Query::default()).await {
+            // Argo CD runs without this CustomResourceDefinition.
+            Err(error) if kind == Kind::ApplicationSet && error.is_not_found() => Vec::new(),
+            listed => listed?,
+        };
         let is_managed =
             |own: &str| own == namespace || patterns.split(',').any(|it| matches_namespace(it.trim(), own));
         objects.extend(listed.into_iter().filter(|object| is_managed(manifest::namespace(object))));
