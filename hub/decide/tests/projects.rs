@@ -106,10 +106,14 @@ fn destinations_match_by_server_or_name_and_support_negation() {
 #[test]
 fn a_project_permits_and_denies_a_cluster_by_either_of_its_names() {
     let cluster = ResolvedDestination { alias: "gke_acme".into(), ..to("https://a", "gke-acme") };
+    let permits = |destinations: Value| {
+        let rules = project(json!({"sourceRepos": ["*"], "destinations": destinations}));
+        check(Some(&rules), "argocd/app", app("r", "n"), &cluster).is_empty()
+    };
     for name in ["gke_acme", "gke-acme"] {
-        assert!(check_one(json!([{"name": name, "namespace": "*"}]), &cluster, "n"), "{name}");
+        assert!(permits(json!([{"name": name, "namespace": "*"}])), "{name}");
         let denying = json!([{"name": "*", "namespace": "*"}, {"name": format!("!{name}"), "namespace": "*"}]);
-        assert!(!check_one(denying, &cluster, "n"), "{name}");
+        assert!(!permits(denying), "{name}");
     }
 }
 

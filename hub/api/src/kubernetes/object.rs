@@ -182,7 +182,8 @@ impl View {
             }
             Kind::Application => {
                 complete_status(&mut value, &self.state, key, record, detail, corrections);
-                let now = windlass_hub_state::clock::time_of_day(&self.state);
+                // Without a majority, the state shows nothing about the time after its last entry.
+                let now = if self.is_stale { self.state.meta().wall } else { time_of_day(&self.state) };
                 windlass_hub_core::status::reconciled_at::advance(&mut value, &self.state, (&key.name, record), now);
             }
             Kind::ApplicationSet => {

@@ -98,6 +98,14 @@ async fn two_clusters_that_would_get_one_name_are_unsupported() {
 }
 
 #[tokio::test]
+async fn advice_names_an_application_of_another_namespace_with_that_namespace() {
+    let mut tenant = application(&["status", "resources"], json!([{"requiresPruning": true}]));
+    tenant["metadata"]["namespace"] = json!("tenant");
+    let ended = check(&tenant.to_string()).await;
+    assert!(ended.stdout.contains("`argocd app sync tenant/web --prune`"), "{ended:?}");
+}
+
+#[tokio::test]
 async fn damaged_objects_are_reported() {
     let object = |version: &str, kind: &str, name: &str, data: Value| {
         let field = if kind == "AppProject" { "spec" } else { "data" };

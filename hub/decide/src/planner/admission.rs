@@ -76,8 +76,13 @@ impl Admission {
             let all = objects.iter().copied().filter(move |object| kind_of(object) == Some(kind));
             all.filter(move |object| ["", control_namespace].contains(&manifest::namespace(object)))
         };
-        let settings = |name: &str| own(Kind::ConfigMap).rfind(|it| manifest::name(it) == name).unwrap_or(&Value::Null);
-        let globals = GlobalProjects::parse(json::text(settings(SETTINGS_CONFIG_MAP), &["data", GLOBAL_PROJECTS]));
+        // Several patches can each have some keys of one ConfigMap.
+        let settings = |name: &str| {
+            let maps = own(Kind::ConfigMap).filter(|it| manifest::name(it) == name);
+            let data = maps.filter_map(|it| it.get("data")?.as_object()).flatten();
+            json!({"data": Value::Object(data.map(|(key, value)| (key.clone(), value.clone())).collect())})
+        };
+        let globals = GlobalProjects::parse(json::text(&settings(SETTINGS_CONFIG_MAP), &["data", GLOBAL_PROJECTS]));
         let globals = globals.unwrap_or_default();
         let default = json!({"metadata": {"name": "default"}, "spec": AppProjectSpec::allow_all()});
         let mut written: BTreeMap<&str, &Value> = BTreeMap::from([("default", &default)]);
@@ -86,7 +91,7 @@ impl Admission {
         }
         let find = |name: &str| written.get(name).map(|project| (*project).clone());
         let projects = written.iter().map(|(name, project)| ((*name).to_owned(), globals.merged_spec(project, find)));
-        let parameters = Parameters::parse(control_namespace, settings(PARAMETERS_CONFIG_MAP));
+        let parameters = Parameters::parse(control_namespace, &settings(PARAMETERS_CONFIG_MAP));
         let mut admission =
             Self::new(control_namespace, Self::clusters_in(control_namespace, objects), projects, parameters);
         for secret in own(Kind::Secret).filter(|it| manifest::label(it, SECRET_TYPE_LABEL) == Some("repository")) {

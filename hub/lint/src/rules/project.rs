@@ -339,12 +339,12 @@ fn action(
             ),
         );
     }
-    let place = file.find("list", spot.value.place.line);
-    Some(finding.help("`get` allows listing").fix(
-        "use the action `get`, which also allows listing",
-        true,
-        Some(vec![edit::replace(place, "get")]),
-    ))
+    // A role's name can contain the word too.
+    let texts = [(", list,", ", get,"), (",list,", ",get,")]
+        .into_iter()
+        .find(|(written, _)| file.line(spot.value.place.line).matches(written).count() == 1);
+    let edits = texts.map(|(old, new)| vec![edit::replace(file.find(old, spot.value.place.line), new)]);
+    Some(finding.help("`get` allows listing").fix("use the action `get`, which also allows listing", true, edits))
 }
 
 /// Returns whether `wide` allows everything that `policy` allows. If they are equal, this is true only when `wide`

@@ -83,7 +83,7 @@ fn findings_are_printed_as_json_and_sarif() {
     assert_eq!(place["artifactLocation"]["uri"], "projects/team.yaml", "paths are relative to the repository root");
     assert_eq!(place["region"]["startLine"], 12);
     let replacement = &result["fixes"][0]["artifactChanges"][0]["replacements"][0];
-    assert_eq!(replacement["insertedContent"]["text"], "get");
+    assert_eq!(replacement["insertedContent"]["text"], ", get,");
 }
 
 #[test]

@@ -86,6 +86,7 @@ fn action(message: impl Into<String>) -> Finding {
 /// Returns a report for each object, for the tokens, and for Argo CD's own cluster if it is used without a Secret.
 pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
     let (parents, colliding) = (Parents::of(installation), installation.colliding_clusters());
+    let shadowed = installation.shadowed_clusters();
     let listed = installation.objects().filter(|object| manifest::kind(object) == "ImageUpdater");
     let updaters: Vec<&Value> = listed.chain(installation.image_updaters.iter().flatten()).collect();
     let mut counts: BTreeMap<[String; 3], usize> = BTreeMap::new();
@@ -100,6 +101,7 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
         let mut findings = of_object(installation, &parents, object);
         let collision = colliding.get(name.as_str()).filter(|_| kind_of(object) == Some(Kind::Secret));
         findings.extend(collision.map(|message| finding(Support::Unsupported, message.as_str())));
+        findings.extend(of_shadowed(&shadowed, object));
         let is_updated = match kind_of(object) {
             Some(Kind::Application) => image_updater::is_updated(object, &updaters),
             _ => {
@@ -124,6 +126,16 @@ pub(crate) fn assess(installation: &Installation) -> Vec<ObjectReport> {
         reports.push(ObjectReport::new("Tokens", "of accounts and roles".to_owned(), findings));
     }
     reports
+}
+
+fn of_shadowed(shadowed: &[(&str, String, &str)], object: &Value) -> Option<Finding> {
+    let is_secret = |name: &str| kind_of(object) == Some(Kind::Secret) && manifest::name(object) == name;
+    let (_, cluster, other) = shadowed.iter().find(|(secret, ..)| is_secret(secret))?;
+    let message = format!(
+        "has the server of the Secret {other}, and a server has only one Cluster: remove one Secret, move its namespace limit to an \
+         AppProject, and change the destinations that name {cluster}"
+    );
+    Some(finding(Support::Unsupported, message))
 }
 
 fn identity(object: &Value) -> [String; 3] {
@@ -258,7 +270,10 @@ fn of_admission(installation: &Installation, admission: &Admission, application:
     let namespace = if namespace.is_empty() { installation.control_namespace() } else { namespace };
     let result = admission.check_assuming_cluster(&NamespacedName::new(namespace, manifest::name(application)), &spec);
     let (mut messages, destination, project) = (BTreeSet::new(), &spec.destination, spec.project_name());
-    if admission.resolve(destination).1.is_some_and(|error| error.is_unknown_cluster()) {
+    let is_unknown = admission.resolve(destination).1.is_some_and(|error| error.is_unknown_cluster());
+    if is_unknown && installation.clusters().iter().any(|cluster| cluster.name == destination.name) {
+        messages.insert(format!("the cluster Secret for {} creates no Cluster: see its finding", destination.name));
+    } else if is_unknown {
         let server = destination.server.trim_end_matches('/');
         let cluster = if server.is_empty() { destination.name.clone() } else { format!("NAME --server-url {server}") };
         messages.insert(format!(
@@ -318,7 +333,7 @@ fn of_status(installation: &Installation, application: &Value) -> Vec<Finding> {
         findings.push(action(format!(
             "has resources that are no longer in Git ({first}{others}), which Windlass would not prune: run `argocd app \
              sync {} --prune` before the cutover",
-            manifest::name(application)
+            if manifest::namespace(application).is_empty() { manifest::name(application).to_owned() } else { view::qualified(application) }
         )));
     }
     let namespace = installation.control_namespace();

@@ -219,6 +219,20 @@ impl Installation {
         found
     }
 
+    /// Returns each cluster Secret that has the server of an earlier one, with its cluster's name and that earlier Secret. A server
+    /// has only one Cluster.
+    pub(super) fn shadowed_clusters(&self) -> Vec<(&str, String, &str)> {
+        let (mut first, mut found) = (BTreeMap::new(), Vec::new());
+        for secret in self.of_kind(Kind::Secret).filter(|secret| self.is_own(manifest::namespace(secret))) {
+            let (Some(cluster), own) = (ClusterSecret::read(secret), manifest::name(secret)) else { continue };
+            let other = *first.entry(cluster.server.trim_end_matches('/').to_owned()).or_insert(own);
+            if other != own {
+                found.push((own, cluster.name, other));
+            }
+        }
+        found
+    }
+
     /// Returns whether an Application deploys to Argo CD's own cluster, and no cluster Secret describes that cluster.
     pub(crate) fn has_implicit_in_cluster(&self) -> bool {
         let is_described = |cluster: &ClusterSecret| is_own_server(&cluster.server) || cluster.name == IN_CLUSTER_NAME;
