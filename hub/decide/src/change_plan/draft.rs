@@ -20,7 +20,7 @@ use windlass_model::{
 use super::{Finding, ProblemType};
 use crate::{
     planner::{cluster_secrets, owners, regeneration, sets},
-    removal_gate::{Dependents, RemovalGate},
+    removal_gate::{Dependents, RemovalGate, SYNC_OPTIONS},
     settings::kind_of,
     validate::{Scope, prune, validate},
     wording,
@@ -162,6 +162,15 @@ impl Draft {
         regeneration::batches(writes).into_iter().try_for_each(|writes| self.apply(Command::Write { writes }))
     }
 
+    /// Returns whether a parent's sync refuses unknown fields of a manifest.
+    fn validates(&self, parent: &NamespacedName, manifest: &Value) -> bool {
+        let has = |option| manifest::annotation_has(manifest, SYNC_OPTIONS, option);
+        let parent = self.state.object(&ObjectKey::application(parent)).map(|it| it.value_without_status());
+        let options = parent.as_ref().and_then(|it| json::at(it, &["spec", "syncPolicy", "syncOptions"])?.as_array());
+        let is_off = has("Validate=false") || options.into_iter().flatten().any(|it| it == "Validate=false");
+        has("Validate=true") || !is_off
+    }
+
     /// Applies a manifest with the rights of an app-of-apps parent. `previous` is its manifest before the change.
     ///
     /// # Errors
@@ -174,6 +183,11 @@ impl Draft {
         manifest: &Value,
     ) -> Result<(), String> {
         Gate::admit(&self.state, parent, key, manifest)?;
+        if let Some(field) = prune(key.kind, Scope::Main, &mut manifest.clone()).first()
+            && self.validates(parent, manifest)
+        {
+            return Err(format!("{key} has the unknown field \"{field}\""));
+        }
         let mut stored = self.state.object(key).map(|record| record.value());
         if let Some(secret) = stored.as_mut().filter(|_| key.kind == Kind::Secret) {
             // A plan cannot decrypt the stored values, so it assumes those of the previous manifest.

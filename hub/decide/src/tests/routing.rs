@@ -180,6 +180,20 @@ fn a_wave_waits_only_for_children_that_will_be_synced() {
 }
 
 #[test]
+fn a_plan_refuses_a_child_with_an_unknown_field_unless_validation_is_off() {
+    let state = hub(&[settings(&json!({TRUSTED_PROJECTS: "ops"})), application("root", "ops", "")]);
+    let (root, key) = (NamespacedName::new("argocd", "root"), state.control_key(Kind::Application, "child"));
+    for (options, is_refused) in [("", true), ("Validate=false", false)] {
+        let mut child = application("child", "ops", "");
+        json::set(&mut child, &["metadata", "annotations", "argocd.argoproj.io/sync-options"], json!(options));
+        json::set(&mut child, &["spec", "syncPolicy", "automated", "prun"], json!(true));
+        let applied =
+            crate::change_plan::Draft::of(&state).apply_manifest::<crate::access::Rights>(&root, &key, None, &child);
+        assert_eq!(applied.is_err_and(|error| error.contains("prun")), is_refused, "{options}");
+    }
+}
+
+#[test]
 fn only_a_trusted_parent_closes_a_cycle() {
     let state = hub(&[
         settings(&json!({TRUSTED_PROJECTS: "ops"})),
