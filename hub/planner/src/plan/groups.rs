@@ -22,7 +22,7 @@ use windlass_model::{ids::NamespacedName, manifest::ResourceKey};
 
 use super::{
     Planner, applications::PlanResult, data_moves::exposes_data, proposals::Proposals, tracked_refs::Polled,
-    turns::LOOK_INTERVAL,
+    turns::next_look,
 };
 
 /// The maximum number of Applications that are being rendered or stored at one time. It far exceeds the number of
@@ -90,13 +90,13 @@ impl<'a> OpenProjects<'a> {
         let is_over = |project: &&&str| planner.background.turn_left(project) <= self.began.elapsed();
         let mut overdue: Vec<String> =
             self.counts.keys().filter(is_over).map(|project| (*project).to_owned()).collect();
-        let interval = if overdue.is_empty() { CHECK_INTERVAL } else { LOOK_INTERVAL };
+        let looked_at = (!overdue.is_empty()).then(Instant::now);
         overdue.retain(|project| planner.must_make_way(project, self.began.elapsed()));
         if !overdue.is_empty() {
             planner.background.note_wait(self.began.elapsed());
             return Err(overdue);
         }
-        self.check_at = Instant::now() + interval;
+        self.check_at = Instant::now() + looked_at.map_or(CHECK_INTERVAL, next_look);
         Ok(())
     }
 }

@@ -31,7 +31,10 @@ use super::{Planner, batches::Batch, watch::RefKey};
 /// The time after which work in the background is reported. Most ends sooner, and each condition costs two writes.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// The interval at which a pass looks for waiting projects once a turn is over. Each look reads every Application.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+/// That interval as a multiple of the duration of one look, and its upper limit.
+const LOOK_REST: u32 = 20;
+const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The time after which a pass stops waiting although no other project is known to wait. The results of providers and
 /// plugins, and changes of settings, are not attributed to a project.
 const UNCONTESTED_MAX: Duration = Duration::from_secs(5);
@@ -197,6 +200,12 @@ impl Background {
     }
 }
 
+/// Returns the time until the next call of [`Planner::must_make_way`], after one that began at `looked_at`. A call reads
+/// every Application, so with a fixed interval the cost of planning a fleet would be quadratic.
+pub(super) fn next_look(looked_at: Instant) -> Duration {
+    (looked_at.elapsed() * LOOK_REST).clamp(LOOK_INTERVAL, LOOK_INTERVAL_MAX)
+}
+
 impl Planner {
     /// Returns whether a project whose turn is over must make way, after `waited` for its current work. As long as no
     /// other project needs the planner, the work stays in the pass, where it ends sooner.
@@ -231,11 +240,14 @@ impl Planner {
         let progress = loop {
             match timeout(limit, work.finish()).await {
                 Ok(progress) => break progress,
-                Err(_) if self.must_make_way(project, began.elapsed()) => {
-                    self.count_throttling(project);
-                    break work.check();
+                Err(_) => {
+                    let looked_at = Instant::now();
+                    if self.must_make_way(project, began.elapsed()) {
+                        self.count_throttling(project);
+                        break work.check();
+                    }
+                    limit = next_look(looked_at);
                 }
-                Err(_) => limit = LOOK_INTERVAL,
             }
         };
         self.background.charge(project, began.elapsed());
