@@ -1,6 +1,6 @@
 //! Batches the session changes and status reports of all agents on this hub into [`Command::Batch`] log entries.
 //!
-//! - A batch is sent immediately if it is full or none was sent in the last [`PERIOD`]. A single connection is not
+//! - A batch is sent immediately if it is full or the interval of [`BatchPace`] has passed. A single connection is not
 //!   delayed, and a burst creates few entries.
 //! - Only one batch is in flight. This leaves room in the log for other commands and keeps each session's changes in
 //!   order.
@@ -26,16 +26,16 @@ use windlass_hub_core::{
     Command, State,
     command::{ReceiptBatch, SessionChange},
 };
-use windlass_hub_state::replica::{CommandError, Replica};
+use windlass_hub_state::{
+    batch_pace::BatchPace,
+    replica::{CommandError, Replica},
+};
 use windlass_model::ids::{Epoch, Generation, Incarnation};
 
 use self::pending::{Batch, PendingQueue};
 pub(super) use self::{outcome::Admission, pending::RECEIPTS_BYTES_MAX};
 use super::Registry;
 
-/// The minimum interval between batches that are not full. It limits them to twenty log entries per second, which
-/// leaves room for the commands of users and rollouts.
-const PERIOD: Duration = Duration::from_millis(50);
 /// The grace period before a disconnection is recorded. An agent that reconnects to any hub within it stays Connected.
 const RECONNECT_GRACE: Duration = Duration::from_secs(2);
 /// The maximum number of queued status reports across all sessions, above which sessions stop reading. At 512 bytes
@@ -162,7 +162,7 @@ impl Outbox {
     /// Sends batches until `stop` is cancelled. Then sends a final batch, which includes disconnections still in their
     /// grace period.
     pub(super) async fn run(self: Arc<Self>, stop: CancellationToken) {
-        let mut next = Instant::now();
+        let (mut next, mut pace) = (Instant::now(), BatchPace::default());
         loop {
             let due = self.locked().due(next);
             tokio::select! {
@@ -172,7 +172,8 @@ impl Outbox {
             }
             let batch = self.take(false);
             if !batch.is_empty() {
-                next = Instant::now() + PERIOD;
+                let reports: usize = batch.receipts.iter().map(|it| it.receipts.len()).sum();
+                next = pace.record(batch.sessions.len().max(reports), Instant::now());
                 tokio::select! {
                     () = stop.cancelled() => break,
                     () = self.deliver(batch) => {}

@@ -6,6 +6,7 @@
 //! | [`live`], [`events`] | The newest applied state, and recent changes for watches |
 //! | [`replica`], [`peer_requests`], [`membership`] | Proposing commands, requests to other hubs, and leadership |
 //! | [`wake`] | How the hub's loops wait for changes, deadlines and the leadership |
+//! | [`batch_pace`] | The interval between batches of status reports |
 //! | [`fitness`] | The facts from which the problems of the hubs are computed |
 //! | [`blobs`] | Rendered manifests by digest, replicated to a majority |
 //! | [`sealing`], [`trust`] | Encryption at rest; the root certificate and this hub's keys |
@@ -39,6 +40,7 @@
 //!   after SIGTERM.
 
 mod activity;
+pub mod batch_pace;
 pub mod blobs;
 pub mod calendar;
 pub mod clock;

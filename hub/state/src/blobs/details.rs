@@ -6,22 +6,20 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use bytes::Bytes;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},
-    time::{Instant, sleep},
+    time::{Instant, sleep_until},
 };
 use windlass_model::ids::Digest;
 use windlass_raft::NodeId;
 use windlass_store::blobs::{BlobDigest, BlobLease};
 
 use super::{BundleError, Bundles, blocking};
+use crate::batch_pace::BatchPace;
 
-/// The minimum time between the starts of two batches. A detail that arrives after a quiet period does not wait.
-const BATCH_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum size of a batch. A larger detail is stored alone.
 const BATCH_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of details that are queued or being stored in batches. Further callers wait.
@@ -194,13 +192,16 @@ impl Bundles {
         BATCH_BYTES_MAX.min(self.blobs.batch_bytes_max())
     }
 
-    /// Starts one batch per [`BATCH_INTERVAL`] until the queue is empty. A slow batch does not delay the next one.
+    /// Starts batches until the queue is empty. A detail that arrives after a quiet period does not wait, and a slow batch
+    /// does not delay the next one.
     async fn start_batches(self) {
+        let mut pace = BatchPace::default();
         while let Some(batch) = self.shared.details.next_batch(self.detail_batch_bytes_max()) {
             let is_behind = !self.shared.details.queue().waiting.is_empty();
+            let next_at = pace.record(batch.len(), Instant::now());
             tokio::spawn(self.clone().store_batch(batch));
             if !is_behind {
-                sleep(BATCH_INTERVAL).await;
+                sleep_until(next_at).await;
             }
         }
     }
