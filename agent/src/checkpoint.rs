@@ -440,21 +440,7 @@ impl Checkpoint {
         let index = codec::from_bytes::<BundleIndex>(&index, BLOB_BYTES_MAX)
             .map_err(|error| BundleError::Unreadable { digest, reason: error.to_string() })?;
         let BundleIndex::V1 { resources } = index;
-        let count = u64::try_from(resources.len()).unwrap_or(u64::MAX);
-        let bytes: u64 = resources.iter().map(|resource| u64::from(resource.size)).sum();
-        for (name, value, limit) in [
-            ("bundle_resources", count, limits.bundle_resources),
-            ("bundle_bytes", bytes, limits.bundle_bytes),
-            (
-                "manifest_bytes",
-                resources.iter().map(|resource| u64::from(resource.size)).max().unwrap_or(0),
-                limits.manifest_bytes,
-            ),
-        ] {
-            if value > limit {
-                return Err(BundleError::Limit { name, value, limit });
-            }
-        }
+        check_bundle_limits(&resources, limits)?;
         Ok(resources)
     }
 
@@ -577,6 +563,29 @@ pub(crate) enum BundleError {
     /// The checkpoint cannot be read.
     #[error(transparent)]
     Disk(#[from] CheckpointError),
+}
+
+/// Checks the list of a bundle's manifests against the agent's limits.
+pub(crate) fn check_bundle_limits(
+    resources: &[ResourceRef],
+    limits: &crate::limits::Limits,
+) -> Result<(), BundleError> {
+    let count = u64::try_from(resources.len()).unwrap_or(u64::MAX);
+    let bytes: u64 = resources.iter().map(|resource| u64::from(resource.size)).sum();
+    for (name, value, limit) in [
+        ("bundle_resources", count, limits.bundle_resources),
+        ("bundle_bytes", bytes, limits.bundle_bytes),
+        (
+            "manifest_bytes",
+            resources.iter().map(|resource| u64::from(resource.size)).max().unwrap_or(0),
+            limits.manifest_bytes,
+        ),
+    ] {
+        if value > limit {
+            return Err(BundleError::Limit { name, value, limit });
+        }
+    }
+    Ok(())
 }
 
 const POSITION: &str = "position";

@@ -392,7 +392,7 @@ impl Executor {
                 // The hub sends the full state to an agent that has none, so earlier records may have been lost.
                 let is_full = change.known.is_some() || change.continues_full_state;
                 let memory = if is_full { CheckpointHistory::Lost } else { CheckpointHistory::Whole };
-                self.downloading = change.downloading;
+                self.loader.keep_indexes(std::mem::replace(&mut self.downloading, change.downloading).into_values());
                 if change.known.is_some() {
                     self.shared.reporter().report_all_again();
                     let now = self.clock.now();

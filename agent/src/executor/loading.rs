@@ -12,7 +12,7 @@ use windlass_engine::{
     hook::{self, Role},
 };
 use windlass_model::{ids::Digest, manifest::ResourceKey};
-use windlass_protocol::message::ResourceRef;
+use windlass_protocol::{message::ResourceRef, session::DownloadingApplication};
 
 use self::loaded::LoadedManifests;
 use super::{
@@ -21,7 +21,7 @@ use super::{
     memory::{BundleSize, MemoryExceeded, MemoryLedger, MemoryUse},
 };
 use crate::{
-    checkpoint::{BundleError, Checkpoint, CheckpointError},
+    checkpoint::{BundleError, Checkpoint, CheckpointError, check_bundle_limits},
     limits::Limits,
 };
 
@@ -36,6 +36,8 @@ pub(super) struct Loader {
     /// Empty while a batch is in progress, which has it.
     loaded: LoadedManifests,
     queue: Vec<(Key, Digest)>,
+    /// The indexes that the last downloads have decoded, until the next batch starts.
+    indexes: BTreeMap<Digest, Arc<Vec<ResourceRef>>>,
     is_busy: bool,
     /// Whether memory may have been freed, so that bundles that did not fit should be checked again.
     should_retry: bool,
@@ -52,10 +54,17 @@ impl Loader {
             ledger: MemoryLedger::new(limit),
             loaded: LoadedManifests::default(),
             queue: Vec::new(),
+            indexes: BTreeMap::new(),
             is_busy: false,
             should_retry: false,
             has_changed: true,
         }
+    }
+
+    /// Keeps the indexes of downloads that may have finished, so that the next batch need not decode them again.
+    pub(super) fn keep_indexes(&mut self, downloads: impl Iterator<Item = DownloadingApplication>) {
+        let bundles = downloads.flat_map(|download| download.bundles);
+        self.indexes = bundles.filter_map(|(digest, index)| Some((digest, index?))).collect();
     }
 
     pub(super) const fn retry_refused(&mut self) {
@@ -85,6 +94,8 @@ enum Priority {
 struct LoadRequest {
     key: Key,
     digest: Digest,
+    /// The bundle's index, if it is in memory.
+    index: Option<Arc<Vec<ResourceRef>>>,
     priority: Priority,
     /// Whether the Application is being deleted, in which case loading only its hooks is enough.
     is_ending: bool,
@@ -93,6 +104,15 @@ struct LoadRequest {
     context: DecryptionContext,
     /// Whether the bundle turned out to have encrypted values.
     is_encrypted: bool,
+}
+
+impl LoadRequest {
+    fn resources(&self, disk: &Checkpoint, limits: &Limits) -> Result<Arc<Vec<ResourceRef>>, BundleError> {
+        match &self.index {
+            Some(index) => check_bundle_limits(index, limits).map(|()| Arc::clone(index)),
+            None => disk.bundle_index(self.digest, limits).map(Arc::new),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -176,6 +196,7 @@ impl Executor {
         let queue = std::mem::take(&mut self.loader.queue);
         let requests: Vec<LoadRequest> =
             queue.into_iter().filter_map(|(key, digest)| self.load_request(key, digest)).collect();
+        self.loader.indexes.clear();
         if requests.is_empty() {
             return;
         }
@@ -214,7 +235,17 @@ impl Executor {
         };
         let (context, known_tree) =
             (DecryptionContext::new(&self.rules, slot.reconciler.assignment()), known_tree.unwrap_or(0));
-        Some(LoadRequest { key, digest, priority, is_ending: slot.ending, known_tree, context, is_encrypted: false })
+        let index = self.loader.indexes.get(&digest).cloned();
+        Some(LoadRequest {
+            key,
+            digest,
+            index,
+            priority,
+            is_ending: slot.ending,
+            known_tree,
+            context,
+            is_encrypted: false,
+        })
     }
 
     pub(super) fn handle_bundles(&mut self, batch: LoadedBatch) {
@@ -284,9 +315,9 @@ fn load_batch(
 ) -> LoadedBatch {
     // Only the sizes are kept: the indexes of all Applications together may be large.
     let mut sizes = BTreeMap::new();
-    for LoadRequest { digest, .. } in requests.iter().filter(|_| requests.len() > 1) {
-        let read = || disk.bundle_index(*digest, limits).map_or(0, |resources| index_size(&resources).bytes);
-        sizes.entry(*digest).or_insert_with(read);
+    for request in requests.iter().filter(|_| requests.len() > 1) {
+        let read = || request.resources(disk, limits).map_or(0, |resources| index_size(&resources).bytes);
+        sizes.entry(request.digest).or_insert_with(read);
     }
     requests.sort_by_key(|request| (request.priority, sizes.get(&request.digest).copied()));
     let results = requests.into_iter().map(|request| {
@@ -305,7 +336,7 @@ fn load(
     request: &LoadRequest,
 ) -> Result<LoadResult, BundleError> {
     let LoadRequest { key, digest, .. } = request;
-    let resources = disk.bundle_index(*digest, limits)?;
+    let resources = request.resources(disk, limits)?;
     let mut size = BundleSize { largest_tree: request.known_tree, ..index_size(&resources) };
     let error = match ledger.check(key, *digest, size) {
         Err(error) => error,
@@ -327,7 +358,7 @@ fn load(
             return Ok(LoadResult::HooksOnly(hooks));
         }
     }
-    let keys = resources.into_iter().map(|resource| resource.key).collect();
+    let keys = resources.iter().map(|resource| resource.key.clone()).collect();
     Ok(LoadResult::Refused { error, keys, largest_tree: size.largest_tree })
 }
 
