@@ -422,6 +422,49 @@ fn deleting_the_older_application_of_a_cycle_keeps_the_other() -> Result<()> {
     })
 }
 
+#[test]
+fn the_clusters_part_of_a_parent_is_compared_at_once_and_written_only_by_a_real_sync() -> Result<()> {
+    scenario(async {
+        let setting = Fixture::start().await?;
+        let (git, path) = (&setting.repository, format!("{APPLICATIONS}/platform"));
+        let (mut root, mut child) = (parent(&setting.url()), parent(&setting.url()));
+        root["spec"]["syncPolicy"] = json!({});
+        child["metadata"] = json!({"name": "child", "namespace": "argocd"});
+        child["spec"]["source"]["path"] = json!("child");
+        child["spec"]["destination"]["namespace"] = json!("default");
+        let map = |name: &str, annotations: Value| {
+            let metadata = json!({"name": name, "namespace": "default", "annotations": annotations});
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}).to_string()
+        };
+        git.write("apps/child.yaml", &child.to_string())?;
+        git.write("apps/web.yaml", &map("web", json!({})))?;
+        git.write("apps/hook.yaml", &map("hook", json!({"argocd.argoproj.io/hook": "PreSync"})))?;
+        git.write("child/map.yaml", &map("own", json!({})))?;
+        git.commit("a child, a ConfigMap and a hook")?;
+        setting.group.request_until_accepted(Method::POST, APPLICATIONS, Some(&root)).await?;
+        let is_compared = |it: &Value| {
+            ensure!(names(it).contains(&"web"), "the resources are {:?}", names(it));
+            Ok(())
+        };
+        setting.until("platform", is_compared).await?;
+
+        let mut hooks = Vec::new();
+        for (round, is_dry) in [("dry", true), ("first", false), ("second", false)] {
+            let operation = json!({"initiatedBy": {"username": "admin"}, "info": [{"name": "round", "value": round}], "sync": {"dryRun": is_dry}});
+            setting.edit(&path, |it| json::set(it, &["operation"], operation.clone())).await?;
+            let has_ended = |it: &Value| {
+                is(it, "/status/operationState/operation/info/0/value", round)?;
+                is(it, "/status/operationState/phase", "Succeeded")
+            };
+            setting.until("platform", has_ended).await?;
+            ensure!(setting.in_cluster("ConfigMap", "web").is_none() == is_dry, "after the {round} sync");
+            hooks.extend(setting.in_cluster("ConfigMap", "hook").map(|it| text(&it, "/metadata/uid").to_owned()));
+        }
+        ensure!(matches!(hooks.as_slice(), [first, second] if first != second), "the hooks were {hooks:?}");
+        Ok(())
+    })
+}
+
 /// Checks that the showcase app-of-apps is denied by its project, and deploys once the project permits it.
 #[test]
 fn the_guides_platform_is_deployed() -> Result<()> {

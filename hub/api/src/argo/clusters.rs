@@ -4,12 +4,13 @@ use axum::body::Body;
 use serde_json::{Value, json};
 use windlass_decide::{
     cluster_settings::{PUBLIC_SETTINGS, SETTINGS_ANNOTATION},
+    planner::cluster_secrets::secret_of,
     secret_mirror::MIRRORED_FROM_ANNOTATION,
 };
 use windlass_formats::json;
-use windlass_hub_core::fleet_tokens::FLEET_TOKEN_ANNOTATION;
+use windlass_hub_core::{ObjectKey, fleet_tokens::FLEET_TOKEN_ANNOTATION};
 use windlass_model::{
-    manifest,
+    manifest::{self, TRACKING_ANNOTATION},
     resource::{CLUSTER_ALIAS_ANNOTATION, ClusterPhase, KUBE_SYSTEM_ANNOTATION, Kind, SECRET_TYPE_LABEL, own_server},
     sops::GROUP_ANNOTATION_PREFIX,
     views::{ClusterRef, FactsRef},
@@ -54,8 +55,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
             Ok(request::json(&to_argo_cluster(&cluster_update::update(gate, &current, &body).await?)))
         }
         ("DELETE", [id]) => {
-            let cluster = find(gate, id).await?;
-            gate.delete(&object(Kind::Cluster, "", manifest::name(&cluster)), &json!({})).await?;
+            delete(gate, manifest::name(&find(gate, id).await?)).await?;
             Ok(request::json(&json!({})))
         }
         // The agent watches its cluster, so the hub has no cache to invalidate.
@@ -64,6 +64,25 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
         }
         _ => Err(ArgoError::no_such_path()),
     }
+}
+
+/// Deletes a Cluster, and the Secret with its credentials. A Secret that a parent or the mirror writes stays, because a new copy
+/// would register the cluster again.
+async fn delete(gate: &ArgoRequest<'_>, name: &str) -> Result<(), ArgoError> {
+    let state = gate.api.context.replica.state();
+    let secret =
+        state.object(&ObjectKey::new(Kind::Cluster, "", name)).and_then(|it| secret_of(&state, it)).filter(|key| {
+            state.object(key).is_some_and(|it| {
+                !it.has_annotation(MIRRORED_FROM_ANNOTATION) && !it.has_annotation(TRACKING_ANNOTATION)
+            })
+        });
+    gate.delete(&object(Kind::Cluster, "", name), &json!({})).await?;
+    if let Some(secret) = secret.map(|key| key.name.name.clone())
+        && gate.delete(&object(Kind::Secret, gate.control_namespace(), &secret), &json!({})).await.is_err()
+    {
+        gate.warn(format!("failed to delete the cluster's Secret {secret}: delete it with kubectl"));
+    }
+    Ok(())
 }
 
 /// Returns all clusters that the caller may read, in Argo CD's format.

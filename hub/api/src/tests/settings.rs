@@ -173,6 +173,8 @@ async fn a_cluster_and_its_secret_stay_linked() {
     assert_eq!(hub.get(&path).await.body["metadata"]["labels"], expected);
     let direct = hub.merge(&format!("{CLUSTERS}/east"), &json!({"metadata": {"labels": {"zone": "b"}}})).await;
     assert_warns(&direct, "come from the Secret argocd/s");
+    assert_eq!(rest(&hub, "DELETE clusters/east?id.type=name", Value::Null).await.code, 200);
+    assert_eq!(hub.get(&path).await.code, 404, "the Secret has the cluster's credentials");
 }
 
 #[tokio::test]
