@@ -53,6 +53,10 @@ test("no part of a password is linked or shown, whichever characters it contains
         }
 });
 
+test("the signature of a Helm repository is not shown", () => {
+  assert.equal(withoutCredentials("https://charts.example.com/stable?sig=hunter"), "https://charts.example.com/stable");
+});
+
 test("only HTTP URLs become links", () => {
   for (const url of ["javascript:alert(1)", " data:text/html,x", "//example.com", "https://a:b@example.com", "https://*.example.com/", 7])
     for (const text of [url, `Title|${url}`]) assert.equal(parseLink(text), undefined, text);

@@ -146,7 +146,8 @@ fn check_sources_complete(spec: &ApplicationSpec) -> Vec<Denial> {
         let is_ref = several && !source.reference.is_empty();
         if source.repo_url.is_empty() || (source.path.is_empty() && source.chart.is_empty() && !is_ref) {
             let message = if several {
-                let name = if source.name.is_empty() { &source.repo_url } else { &source.name };
+                let name =
+                    if source.name.is_empty() { without_password(&source.repo_url) } else { source.name.clone() };
                 format!(
                     "spec.source.repoURL and either source.path, source.chart, or source.ref are required for source {name}"
                 )
@@ -309,13 +310,16 @@ pub fn matches_namespace(pattern: &str, namespace: &str) -> bool {
     }
 }
 
+/// The end of a URL whose query is masked. Such a URL cannot be tested.
+pub const MASKED_QUERY: &str = "?***";
+
 /// Removes the user name and password from an HTTP or HTTPS URL, and masks its query, which can be a signature.
 #[must_use]
 pub fn without_password(url: &str) -> String {
     if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://") {
         let user = rest.split('/').next().and_then(|server| server.rsplit_once('@'));
         let rest = user.and_then(|(user, _)| rest.get(user.len() + 1..)).unwrap_or(rest);
-        let (place, query) = rest.split_once('?').map_or((rest, ""), |(place, _)| (place, "?***"));
+        let (place, query) = rest.split_once('?').map_or((rest, ""), |(place, _)| (place, MASKED_QUERY));
         return format!("{scheme}://{place}{query}");
     }
     url.to_owned()

@@ -77,6 +77,8 @@ fn incomplete_sources_are_named() {
     assert_eq!(first(chart).message, "spec.source.targetRevision is required if the manifest source is a helm chart");
     let several = json!({"sources": [{"repoURL": "r", "ref": "v"}, {"repoURL": "r"}]});
     assert_eq!(first(several).rule, ProjectRule::Source);
+    let signed = first(json!({"sources": [{"repoURL": "https://ci:hunter2@charts.test/a?sig=hunter2"}]}));
+    assert!(signed.message.ends_with("for source https://charts.test/a?***"), "{}", signed.message);
 }
 
 #[test]

@@ -83,4 +83,8 @@ export function repositoryPages(repoURL) {
 }
 
 /** Returns a repository URL without the credentials that it may contain. @param {string} repoURL */
-export const withoutCredentials = (repoURL) => repoURL.replace(/^(https?:\/\/).*@/is, "$1").replace(/^(\w+:\/\/[^:/@]*):.*@/s, "$1@");
+export const withoutCredentials = (repoURL) =>
+  repoURL
+    .replace(/^(https?:\/\/).*@/is, "$1")
+    .replace(/^(\w+:\/\/[^:/@]*):.*@/s, "$1@")
+    .replace(/\?.*/s, "");

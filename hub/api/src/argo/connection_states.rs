@@ -10,6 +10,7 @@ use std::{
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
+use windlass_decide::projects::MASKED_QUERY;
 use windlass_formats::json;
 use windlass_model::{
     repository_settings::{RepositoryEntry, SecretType},
@@ -57,7 +58,7 @@ async fn with_state(
     let cached = cache.lock().unwrap_or_else(PoisonError::into_inner).get(&name).cloned();
     if let Some((_, _, state)) = cached.filter(|(of, ..)| *of == version && gate.flag("forceRefresh") != Some(true)) {
         json::set(&mut shown, &["connectionState"], state);
-    } else if Instant::now() < until {
+    } else if Instant::now() < until && !repository.url().ends_with(MASKED_QUERY) {
         let fields = BTreeMap::from([("project".to_owned(), repository.project().to_owned())]);
         let given = RepositoryFields { fields, has_credentials: false };
         let test = gate.api.context.backend.check_repository(repository.url(), given);

@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
+use windlass_decide::projects::MASKED_QUERY;
 use windlass_model::repository_settings::{RepositoryEntry, SecretType};
 
 use super::repository::{self, Connection, CredentialOptions};
@@ -243,7 +244,7 @@ impl DisplayOptions {
         // `-o name` prints no status, so it needs no connection check.
         let check = !self.skip_check && self.output != ListFormat::Name;
         let checks = entries.iter().map(|entry| async move {
-            if !check {
+            if !check || entry.url().ends_with(MASKED_QUERY) {
                 return Connection { status: "Unknown".to_owned(), message: String::new() };
             }
             match repository::check(client, entry.url(), entry.project(), None).await {

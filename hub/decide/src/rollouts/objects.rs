@@ -22,7 +22,7 @@ use windlass_rollout::{
 };
 
 use super::{RolloutView, fleet::Surroundings, removals::COUNTED};
-use crate::explain::MemberProgress;
+use crate::{explain::MemberProgress, projects::without_password};
 
 /// The maximum number of records in one log entry. Storing an entry blocks other requests.
 const PART_RECORDS_MAX: usize = 400;
@@ -178,7 +178,8 @@ impl RolloutView<'_> {
                 .filter(|it| *it > 0 || rollout.rollback_cause().is_some())
                 .map(Value::from),
         );
-        set("repository", Some(json!(self.scope_id.repository)).filter(|_| !self.scope_id.repository.is_empty()));
+        let repository = shown_repositories(&self.scope_id.repository);
+        set("repository", Some(repository).filter(|it| !it.is_empty()).map(Value::from));
         set("pausedBy", self.pause().map(|pause| json!(pause.by)));
         set("waitingFor", rollout.is_open().then(|| json!(waiting_for(&rollout.stage, &rollout.wait))));
         set(
@@ -238,7 +239,7 @@ impl RolloutView<'_> {
         };
         let inputs = [
             ("owner", format!("{}/{}", self.scope_id.kind, self.scope_id.name)),
-            ("repository", self.scope_id.repository.clone()),
+            ("repository", shown_repositories(&self.scope_id.repository)),
             ("revision", self.rollout.revision.clone()),
             (
                 "step",
@@ -263,6 +264,11 @@ impl RolloutView<'_> {
     }
 }
 
+/// Returns the URLs and chart names of a scope without the credentials in the URLs.
+fn shown_repositories(repositories: &str) -> String {
+    repositories.split(' ').map(without_password).collect::<Vec<_>>().join(" ")
+}
+
 /// Returns the value of `status.waitingFor`.
 pub(super) const fn waiting_for(stage: &Stage, wait: &Wait) -> WaitingFor {
     match (stage, wait) {
@@ -277,5 +283,17 @@ pub(super) const fn waiting_for(stage: &Stage, wait: &Wait) -> WaitingFor {
         (_, Wait::Dependency) => WaitingFor::Dependency,
         (_, Wait::Reports | Wait::ReportsOverdue) => WaitingFor::Reports,
         (_, Wait::Disconnected | Wait::Unverified(_)) => WaitingFor::Verification,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::shown_repositories;
+
+    #[test]
+    fn the_repositories_of_a_rollout_are_shown_without_credentials() {
+        let shown =
+            shown_repositories("https://ci:hunter2@git.test/a, https://charts.test/b?sig=hunter2 web, git@git.test/c");
+        assert_eq!(shown, "https://git.test/a, https://charts.test/b?*** web, git@git.test/c");
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 use windlass_decide::{
     planner::resource_denial,
-    projects::{Denial, ProjectRule},
+    projects::{Denial, MASKED_QUERY, ProjectRule, without_password},
 };
 use windlass_formats::json;
 use windlass_model::{
@@ -166,7 +166,7 @@ fn denials(application: &Application<'_>, denials: &[Denial], project: Option<&P
         let mut sources = application.declared_sources().enumerate();
         let meant = sources.find(|(index, (_, source))| {
             denial.message.starts_with(&format!("spec.sources[{index}]"))
-                || denial.message.split(' ').any(|word| word == source.repo_url)
+                || denial.message.split(' ').any(|word| word == without_password(&source.repo_url))
         });
         let (written, url) =
             meant.map_or_else(|| (vec!["source".to_owned()], ""), |(_, (field, source))| (field, &source.repo_url));
@@ -187,7 +187,9 @@ fn denials(application: &Application<'_>, denials: &[Denial], project: Option<&P
             ProjectRule::Destination => {
                 format!("`destinations`: {{{key}: {cluster}, namespace: {}}}", whole.namespace)
             }
-            ProjectRule::SourceRepo => format!("`sourceRepos`: {url}"),
+            ProjectRule::SourceRepo => {
+                format!("`sourceRepos`: {}", without_password(url).trim_end_matches(MASKED_QUERY))
+            }
             ProjectRule::SourceNamespace => format!("`sourceNamespaces`: {}", application.name.namespace),
             _ => String::new(),
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tokio::time::Instant;
-use windlass_decide::planner::RenderableApplication;
+use windlass_decide::{access::without_password, planner::RenderableApplication};
 use windlass_hub_state::repositories::Repositories;
 use windlass_render::{ChartDependency, ChartOrigin, GitDirectory, MountedTree};
 use windlass_source::FetchedChart;
@@ -123,7 +123,8 @@ impl Renderer {
         let name = &chart.name;
         let refuse = |reason: String, is_transient| {
             let kind = if chart.is_unpacked { "the kustomization's Helm chart" } else { "the chart dependency" };
-            let problem = format!("failed to fetch {kind} {name} {version} from {written:?}: {reason}");
+            let shown = without_password(written);
+            let problem = format!("failed to fetch {kind} {name} {version} from {shown:?}: {reason}");
             NotRendered { problems: vec![problem], is_transient }
         };
         let unnamed = || refuse("no Helm repository of that name is registered".to_owned(), false);

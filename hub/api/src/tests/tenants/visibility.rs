@@ -57,6 +57,16 @@ async fn overwrites_are_shown_only_to_an_editor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_signed_url_is_masked_for_a_reader_and_not_tested_in_that_form() {
+    let hub = Hub::shared(&["repositories, get, *"]).await;
+    let signed = json!({"repo": "https://charts.test/a?sig=hunter2", "type": "helm"});
+    assert_eq!(hub.post("/api/v1/repositories?validate=false", &signed).await.code, 200);
+    let list = hub.allows("GET", "/api/v1/repositories", &Value::Null).await;
+    let shown = list["items"].as_array().unwrap().iter().find(|item| item["repo"] == "https://charts.test/a?***");
+    assert_eq!(shown.unwrap()["connectionState"]["status"], "Unknown", "{list}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn masked_annotations_stay_masked_on_clusters() {
     let hub = Hub::shared(&["clusters, get, shop/*"]).await;
     let data = json!({"resource.sensitive.mask.annotations": "api-key"});
