@@ -101,7 +101,7 @@ pub struct Claim {
     /// The identities of the repositories that it, or the parent that declares it, has been able to read.
     pub readable: Vec<String>,
     pub authority: Authority,
-    /// Set if a generator's inputs, and not the author, chose the destination: the identities of the generator's repositories.
+    /// Set if a generator's inputs, and not the author, chose the destination: the repository that has all inputs, if any.
     pub chosen_in: Option<Vec<String>>,
 }
 
@@ -154,7 +154,9 @@ impl Claim {
         let is_owner = |set: &&Arc<ObjectRecord>| record.owners.contains(&set.uid);
         let sets = (!record.owners.is_empty()).then(|| state.objects(Kind::ApplicationSet, None).map(|(_, set)| set));
         let sets: Vec<&ObjectRecord> = sets.into_iter().flatten().filter(is_owner).map(Arc::as_ref).collect();
-        self.chosen_in = sets.iter().find_map(|set| inputs::chosen_in(&set.spec()?, &self.namespace));
+        // `record` is itself a set if the receiver stands for Applications that have yet to be generated.
+        self.chosen_in =
+            sets.iter().copied().chain([record]).find_map(|set| inputs::chosen_in(&set.spec()?, &self.namespace));
         for declaring in sets.into_iter().chain([record]) {
             if Author::Restricted.has_written(declaring) {
                 self.authority = Authority::None;

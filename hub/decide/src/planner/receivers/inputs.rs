@@ -8,10 +8,10 @@ use windlass_model::{repository_url::RepositoryUrl, resource::Generator};
 
 use super::is_literal;
 
-/// Returns the identities of the Git generators' repositories, unless the author of the ApplicationSet with this spec chose
-/// `namespace`. An author chooses it in the template, in a list, or through the Clusters.
+/// Returns `None` if the author of the ApplicationSet with this spec chose `namespace`: in the template, in a list, or through
+/// the Clusters. Otherwise returns the identity of the repository with all other inputs, or an empty list if none has them all.
 pub(super) fn chosen_in(spec: &Value, namespace: &str) -> Option<Vec<String>> {
-    if json::text(spec, &["template", "spec", "destination", "namespace"]) == namespace {
+    if json::text(spec, &["template", "spec", "destination", "namespace"]) == namespace && !namespace.contains("{{") {
         return None;
     }
     let mut pending = spec.get("generators").and_then(Value::as_array).cloned().unwrap_or_default();
@@ -27,5 +27,9 @@ pub(super) fn chosen_in(spec: &Value, namespace: &str) -> Option<Vec<String>> {
             _ => has_outside_input = true,
         }
     }
-    (has_outside_input || !repositories.is_empty()).then_some(repositories)
+    repositories.dedup();
+    if has_outside_input || repositories.len() > 1 {
+        return Some(Vec::new());
+    }
+    (!repositories.is_empty()).then_some(repositories)
 }

@@ -218,6 +218,9 @@ fn a_destination_from_a_generator_has_the_authority_of_its_inputs() {
         (matrix(git(OWN)), "{{namespace}}", false),
         (matrix(git("{{url}}")), "{{namespace}}", false),
         (json!({"pullRequest": {}}), "{{branch}}", false),
+        (json!({"matrix": {"generators": [git(SHOP), git(OWN)]}}), "{{namespace}}", false),
+        (json!({"matrix": {"generators": [git(SHOP), {"pullRequest": {}}]}}), "{{branch}}", false),
+        (json!({"matrix": {"generators": [git(SHOP), git(SHOP)]}}), "{{namespace}}", true),
         (git(OWN), "shop", true),
         (matrix(git(SHOP)), "{{namespace}}", true),
         (matrix(json!({"list": {}})), "{{namespace}}", true),
@@ -233,10 +236,13 @@ fn a_destination_from_a_generator_has_the_authority_of_its_inputs() {
         own["metadata"]["ownerReferences"] = json!([owner]);
         hub.create(Kind::Application, "argocd", "child", "child-uid", own).unwrap();
         let record = hub.state.object(&ObjectKey::new(Kind::Application, "argocd", "child")).unwrap();
-        let mut receiver = receiver(("tenant", SHOP, "shop"), Delay::Stopped);
-        receiver.claim.add_readable(SHOP);
-        receiver.claim.add_owners(&hub.state, record);
-        assert_eq!(receiver.awaited_in(&applications, &place(), LONG).is_some(), holds, "{generator} {namespace}");
+        let set = hub.state.object(&ObjectKey::new(Kind::ApplicationSet, "argocd", "set")).unwrap();
+        for (record, claimed) in [(record, "shop"), (set, namespace)] {
+            let mut receiver = receiver(("tenant", SHOP, claimed), Delay::Stopped);
+            receiver.claim.add_readable(SHOP);
+            receiver.claim.add_owners(&hub.state, record);
+            assert_eq!(receiver.awaited_in(&applications, &place(), LONG).is_some(), holds, "{generator} {claimed}");
+        }
     }
 }
 
