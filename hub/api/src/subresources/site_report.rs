@@ -1,5 +1,7 @@
 //! The endpoint that imports the report of an air-gapped site. See [`windlass_hub_core::air_gap`].
 
+mod stopped;
+
 use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde::Deserialize;
@@ -12,13 +14,14 @@ use windlass_hub_core::{
     feature::Feature,
     holds::HoldCommand,
 };
-use windlass_model::{ids::Digest, resource::Kind, status::SyncStatus};
+use windlass_model::{ids::Digest, resource::Kind};
 use windlass_protocol::{
     clock::SKEW_TOLERATED,
     history::{HistoryClaim, RunningReport},
     message::{AssignmentReceipt, Receipt},
 };
 
+use self::stopped::KnownSite;
 use super::site_kit::check_enrolment;
 use crate::server::{
     body,
@@ -174,12 +177,7 @@ impl ApiServer {
         self.compare_site_history(request, &header, &mut report).await?;
         let replica = &self.context.replica;
         let has_deliveries = replica.state().has(Feature::SiteDeliveries);
-        let known_key = replica.state().air_gap(&header.cluster).map(|site| site.recipient.clone());
-        if !report.is_agent_running && known_key.is_some_and(|known| !known.is_empty() && known != report.recipient) {
-            // These statuses predate the new age key, which may not decrypt the manifests.
-            let statuses = report.applications.iter_mut().filter_map(|status| assignment_of(&mut status.current));
-            statuses.for_each(|status| status.sync = SyncStatus::Unknown);
-        }
+        KnownSite::of(&replica.state(), &header.cluster).forget_outdated_comparisons(&mut report);
         let mut details = prepare_statuses(&mut report, replica.time_of_day());
         let snapshot = report.snapshot.take().filter(|_| has_deliveries).map(String::into_bytes);
         let digest = snapshot.as_deref().map(Digest::of);

@@ -176,7 +176,7 @@ impl State {
         }
         if let Some((name, _)) = self.assignments_of(uid).find(|(name, _)| self.application_hold(name).is_some()) {
             return Some(format!(
-                "{name} is held, so the site keeps its earlier keys and settings for it; run `windlass recovery review`"
+                "{name} is held, so the site keeps its earlier settings for it; run `windlass recovery review`"
             ));
         }
         if let Some(tombstone) = cluster.tombstones.values().next() {
