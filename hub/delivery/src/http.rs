@@ -24,7 +24,8 @@ pub(crate) async fn send(client: &Client, request: Request) -> Result<Response, 
     let method = Method::from_bytes(request.method.as_bytes());
     let method = method.map_err(|_| Failure::permanent("the HTTP method is invalid"))?;
     let sent = outgoing::Request::parse(method, &request.url).map_err(|error| failure(&error))?;
-    let service = format!("the request to {} failed", sent.url().host_str().unwrap_or_default());
+    let first = sent.url().clone();
+    let service = format!("the request to {} failed", first.host_str().unwrap_or_default());
     // Any configured header can be a credential.
     let mut sent = request.headers.iter().fold(sent.body(request.body), |sent, (name, value)| {
         if name.eq_ignore_ascii_case("content-type") { sent.header(name, value) } else { sent.secret(name, value) }
@@ -34,11 +35,19 @@ pub(crate) async fn send(client: &Client, request: Request) -> Result<Response, 
     }
     let failed = |error: outgoing::Failure| failure(&error.of_service(&service));
     let response = client.send(sent).await.map_err(failed)?;
+    let is_redirected = response.url().host_str() != first.host_str() || response.url().path() != first.path();
     let is_throttled = response.failure().is_some_and(|failure| failure.kind == FailureKind::Throttled);
     let retry_after = response.failure().and_then(|failure| failure.retry_after);
     // A long body is cut instead of rejected, because the status shows whether the message has arrived.
     let reply = response.read_start(RESPONSE_BYTES_MAX).await.map_err(failed)?;
-    Ok(Response { status: reply.status.as_u16(), is_throttled, retry_after, body: reply.body })
+    let response = Response { status: reply.status.as_u16(), is_throttled, retry_after, body: reply.body };
+    // A webhook may respond with a page of its own, but a page at another address is usually a sign-in form.
+    if is_redirected && response.is_web_page() {
+        return Err(Failure::permanent(format!(
+            "{service}: a redirect led to a web page; configure the final URL, and check that it needs no sign-in"
+        )));
+    }
+    Ok(response)
 }
 
 pub(crate) fn failure(error: &outgoing::Failure) -> Failure {

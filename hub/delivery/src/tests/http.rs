@@ -59,6 +59,18 @@ async fn a_redirect_that_would_drop_the_body_is_a_failure() {
 }
 
 #[tokio::test]
+async fn a_web_page_acknowledges_a_webhook_only_without_a_redirect() {
+    let (sender, certificates) = (Sender::new(Addresses::default()), Certificates::new());
+    for (status, message) in [(302, Message::plain("m")), (307, post())] {
+        let moved = json!({"path": "/first", "status": status, "headers": {"Location": "/page"}});
+        let mock = Mock::start(&json!([moved, {"path": "/page", "body": "\u{feff}<html>Sign in</html>"}])).await;
+        let (redirected, direct) = (webhook(&mock.url("/first")), webhook(&mock.url("/page")));
+        assert_fails(&sender.send(&delivery(&redirected, "", &message), &certificates).await, "sign-in");
+        assert_eq!(sender.send(&delivery(&direct, "", &message), &certificates).await, SENT);
+    }
+}
+
+#[tokio::test]
 async fn only_configured_retries_happen_immediately() {
     let reply = |status: u16| json!([{"status": status, "headers": {"Retry-After": "0"}, "body": "hunter2"}]);
     for (status, settings, attempts) in [(503, Value::Null, 1), (503, json!(2), 3), (404, json!(2), 1)] {

@@ -17,6 +17,8 @@ use super::{
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// The maximum size of the state that a delivery stores.
 pub(super) const STATE_BYTES_MAX: usize = 4 << 10;
+/// The bytes with which some servers start a UTF-8 page.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// One message for one destination.
 #[derive(Clone, Copy, Debug)]
@@ -214,6 +216,13 @@ impl Response {
         (200..300).contains(&self.status)
     }
 
+    /// Returns whether the response is successful and its body is markup, as that of a sign-in form is.
+    #[must_use]
+    pub fn is_web_page(&self) -> bool {
+        let body = self.body.as_slice();
+        self.is_success() && body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body).trim_ascii_start().starts_with(b"<")
+    }
+
     pub(super) fn retry_after(&self) -> Option<Duration> {
         self.retry_after.map(|pause| pause.min(RETRY_AFTER_MAX))
     }
@@ -224,7 +233,7 @@ impl Response {
         if !self.is_success() {
             return Err(self.failure(self.describe(server)));
         }
-        if self.body.trim_ascii_start().starts_with(b"<") {
+        if self.is_web_page() {
             return Err(Failure::temporary(format!(
                 "a web page was returned instead of an acknowledgement by {server}; check the service's URL, and that \
                  it needs no sign-in"
