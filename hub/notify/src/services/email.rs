@@ -148,10 +148,11 @@ impl Email {
     }
 }
 
-/// Splits a recipient into its comma-separated addresses.
+/// Splits a recipient into its comma-separated addresses. One must be valid. The transport refuses each invalid one,
+/// so that a typo does not stop the mail to the others.
 pub(super) fn parse_recipients(recipient: &str) -> Result<Vec<String>, Failure> {
     let addresses: Vec<&str> = recipient.split(',').map(str::trim).filter(|address| !address.is_empty()).collect();
-    if addresses.is_empty() || !addresses.iter().copied().all(is_address) {
+    if !addresses.iter().copied().any(is_address) || addresses.iter().any(|it| it.contains(char::is_control)) {
         return Err(Failure::permanent(format!("the recipient {recipient:?} is not a list of email addresses")));
     }
     if addresses.len() > ADDRESSES_MAX {

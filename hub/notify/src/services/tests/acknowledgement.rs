@@ -56,6 +56,18 @@ fn a_retry_of_a_mail_goes_only_to_the_refused_recipients() {
 }
 
 #[test]
+fn a_malformed_address_does_not_stop_the_others() {
+    let email = service("email", "{host: mail.test, port: 25, from: hub@mail.test}");
+    let mut recorder = Recorder { unknown_addresses: vec!["b.mail.test".to_owned()], ..Recorder::default() };
+    let to = "a@mail.test, b.mail.test";
+    assert_eq!(email.check_recipient(to), Ok(()));
+    assert_fails(&recorder.send(&email, to, &Message::plain("m"), None), "1 of 2 recipients have the mail");
+    for invalid in ["", "b.mail.test", "a@mail.test, b@mail.test\r\nBcc: c@mail.test"] {
+        assert!(email.check_recipient(invalid).is_err(), "{invalid:?}");
+    }
+}
+
+#[test]
 fn a_failed_update_does_not_repeat_the_reply() {
     let slack = service("slack", "token: key");
     let template = json!({"message": "m", "slack": {"groupingKey": "a", "deliveryPolicy": "PostAndUpdate"}});
