@@ -199,7 +199,10 @@ pub(super) fn backup_key(state: &State) -> ObjectKey {
 }
 
 fn backup(state: &State) -> Signal {
-    let Some(status) = state.object(&backup_key(state)).map(|record| record.value()) else { return Signal::Unchanged };
+    // Without a schedule, no backup clears the last error, and only deleting the status ends the incident.
+    let Some(status) = state.object(&backup_key(state)).map(|record| record.value()) else {
+        return Signal::Ended(None);
+    };
     let error = json::text(&status, &["data", "lastError"]).to_owned();
     Signal::incident(!error.is_empty(), FleetEvent::BackupFailed { error }, FleetEvent::BackupRecovered)
 }

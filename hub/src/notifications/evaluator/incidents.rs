@@ -100,7 +100,12 @@ impl Evaluator {
         });
         match incidents::next_step(&record, circumstances) {
             Step::Wait => {}
-            Step::Forget => outbox.set_incident(subject, to, None),
+            Step::Forget => {
+                if !record.is_settled {
+                    tracing::warn!(%subject, recipient = %to, "failed to resolve an incident; close it in the service");
+                }
+                outbox.set_incident(subject, to, None);
+            }
             Step::Send => {
                 // Without room in the queue, the next check sends it.
                 let about = About { subject, uid: &record.uid, project: &record.project };

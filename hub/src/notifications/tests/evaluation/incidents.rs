@@ -312,3 +312,16 @@ fn an_upgrade_sends_no_new_alert_and_resolves_the_old_ones() {
         assert_eq!(world.open()[BACKUP], [0, 0]);
     }
 }
+
+#[test]
+fn deleting_the_status_of_the_backups_ends_their_incident() {
+    let mut world = World::at_version(8);
+    for _ in 0..2 {
+        world.set_problem(BACKUP, true);
+        world.work(1, 60);
+        assert_eq!(world.open()[BACKUP], [1, 1]);
+        world.hub.apply(Command::Write { writes: vec![Write::Delete { key: backup_key(&State::default()) }] });
+        world.work(2, 60);
+        assert_eq!(world.open()[BACKUP], [0, 0]);
+    }
+}
