@@ -83,32 +83,41 @@ impl Database {
 
     /// Writes records durably, and adds their previous content to `undo`.
     fn commit(&self, records: &[(String, Option<Vec<u8>>)], undo: &mut sled::Batch) -> sled::Result<()> {
+        let changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
+        let (batch, previous) = self.changes(records)?;
+        *undo = previous;
+        self.tree.apply_batch(batch)?;
+        drop(changing);
+        self.sync()
+    }
+
+    /// Returns the batch that writes the changed chunks, and the batch that restores the records. The latter has their
+    /// unchanged chunks too, which another write can replace before this one fails.
+    fn changes(&self, records: &[(String, Option<Vec<u8>>)]) -> sled::Result<(sled::Batch, sled::Batch)> {
         // If a key is repeated, its last record applies.
         let records: BTreeMap<&str, Option<&[u8]>> = records.iter().map(|(key, it)| (&**key, it.as_deref())).collect();
         let (mut batch, mut previous) = (sled::Batch::default(), sled::Batch::default());
-        let changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         for (key, record) in records {
             let stored = self.tree.scan_prefix(chunk_prefix(key));
             let mut stored = stored.collect::<sled::Result<BTreeMap<sled::IVec, sled::IVec>>>()?;
             let whole = record.map(with_checksum).unwrap_or_default();
             for (number, chunk) in whole.chunks(CHUNK).enumerate() {
                 let name = sled::IVec::from(chunk_key(key, number));
-                match stored.remove(&name) {
-                    Some(old) if *old == *chunk => continue,
-                    Some(old) => previous.insert(name.clone(), old),
-                    None => previous.remove(name.clone()),
+                let old = stored.remove(&name);
+                if old.as_deref() != Some(chunk) {
+                    batch.insert(name.clone(), chunk);
                 }
-                batch.insert(name, chunk);
+                match old {
+                    Some(old) => previous.insert(name, old),
+                    None => previous.remove(name),
+                }
             }
             for (name, old) in stored {
                 batch.remove(name.clone());
                 previous.insert(name, old);
             }
         }
-        *undo = previous;
-        self.tree.apply_batch(batch)?;
-        drop(changing);
-        self.sync()
+        Ok((batch, previous))
     }
 }
 
@@ -436,14 +445,28 @@ mod tests {
         let store = Store::open(folder.path(), 1 << 20).unwrap();
         let record = |last: u8| [vec![0; 20 * CHUNK], vec![last]].concat();
         store.commit(&[("a".into(), Some(record(1)))]).unwrap();
-        // Applying the undo batch to an empty tree shows which chunks it has.
-        let (database, mut undo) = (store.database().unwrap(), sled::Batch::default());
-        database.commit(&[("a".into(), Some(record(2)))], &mut undo).unwrap();
+        let database = store.database().unwrap();
+        let (batch, _) = database.changes(&[("a".into(), Some(record(2)))]).unwrap();
+        database.write(batch.clone()).unwrap();
         assert_eq!(store.read("a").unwrap(), Some(record(2)));
+        // Applying the batch to an empty tree shows which chunks it has.
         let replaced = database.tree.open_tree("replaced").unwrap();
-        replaced.apply_batch(undo).unwrap();
+        replaced.apply_batch(batch).unwrap();
         let names: Vec<Vec<u8>> = replaced.iter().keys().map(|name| name.unwrap().to_vec()).collect();
         assert_eq!(names, [chunk_key("a", 0), chunk_key("a", 20)]);
+    }
+
+    #[test]
+    fn undoing_a_write_after_a_later_one_mixes_no_records() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::open(folder.path(), 1 << 20).unwrap();
+        let record = |fill: u8, last: u8| [vec![fill; 3 * CHUNK], vec![last]].concat();
+        store.commit(&[("a".into(), Some(record(0, 1)))]).unwrap();
+        let (database, mut undo) = (store.database().unwrap(), sled::Batch::default());
+        database.commit(&[("a".into(), Some(record(0, 2)))], &mut undo).unwrap();
+        store.commit(&[("a".into(), Some(record(7, 2)))]).unwrap();
+        database.write(undo).unwrap();
+        assert_eq!(store.read("a").unwrap(), Some(record(0, 1)));
     }
 
     #[test]
