@@ -486,16 +486,13 @@ impl Session {
 
     fn keep_detail(&mut self, lease: BlobLease) {
         // By now the oldest blob is either referenced by a committed report or never will be.
-        if self.details.len() >= self.leased_details_max() {
+        let state = self.gateway.replica.state();
+        let applications = state.assignments_of(&self.cluster).chain(state.endings_of(&self.cluster));
+        let limit = leased_details_max(applications, self.waiting.is_some() || !self.gathered.is_empty());
+        while self.details.len() >= limit {
             self.details.pop_front();
         }
         self.details.push_back(lease);
-    }
-
-    fn leased_details_max(&self) -> usize {
-        let state = self.gateway.replica.state();
-        let counted = state.assignments_of(&self.cluster).take(DETAILS_LEASED_MAX / DETAILS_LEASED_PER_APPLICATION);
-        ((counted.count() + 1) * DETAILS_LEASED_PER_APPLICATION).min(DETAILS_LEASED_MAX)
     }
 
     /// Returns whether the session can buffer more status reports during a commit. If not, it stops reading, which
@@ -543,6 +540,16 @@ impl Session {
     }
 }
 
+/// Returns how many status detail blobs a session protects. While a commit is slow, any number of one Application's
+/// details can follow that of another's uncommitted report.
+fn leased_details_max(applications: impl Iterator, has_uncommitted_reports: bool) -> usize {
+    if has_uncommitted_reports {
+        return DETAILS_LEASED_MAX;
+    }
+    let count = applications.take(DETAILS_LEASED_MAX / DETAILS_LEASED_PER_APPLICATION).count();
+    ((count + 1) * DETAILS_LEASED_PER_APPLICATION).min(DETAILS_LEASED_MAX)
+}
+
 /// Returns how many of the leading status reports fit into one log entry, and at least one.
 fn fitting(receipts: &[(ReceiptSeq, Receipt)]) -> usize {
     let mut bytes = 0_usize;
@@ -557,5 +564,17 @@ async fn answer(waiting: &mut Option<BoxFuture<'static, OutboxResult>>) -> Outbo
     match waiting {
         Some(waiting) => waiting.await,
         None => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_cluster_protects_few_details_unless_reports_are_uncommitted() {
+        assert_eq!(leased_details_max(0..1, false), 2 * DETAILS_LEASED_PER_APPLICATION);
+        assert_eq!(leased_details_max(0..1_000, false), DETAILS_LEASED_MAX);
+        assert!(leased_details_max(0..1, true) > RECEIPTS_MAX + GATHERED_MAX);
     }
 }
