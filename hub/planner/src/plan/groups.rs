@@ -96,7 +96,7 @@ impl<'a> OpenProjects<'a> {
             planner.background.note_wait(self.began.elapsed());
             return Err(overdue);
         }
-        self.check_at = Instant::now() + looked_at.map_or(CHECK_INTERVAL, next_look);
+        self.check_at = Instant::now() + looked_at.map_or(CHECK_INTERVAL, |at| next_look(at.elapsed()));
         Ok(())
     }
 }

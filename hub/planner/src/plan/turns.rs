@@ -32,9 +32,8 @@ use super::{Planner, batches::Batch, watch::RefKey};
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 /// The interval at which a pass looks for waiting projects once a turn is over. Each look reads every Application.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// That interval as a multiple of the duration of one look, and its upper limit.
+/// That interval as a multiple of the duration of one look.
 const LOOK_REST: u32 = 20;
-const LOOK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 /// The time after which a pass stops waiting although no other project is known to wait. The results of providers and
 /// plugins, and changes of settings, are not attributed to a project.
 const UNCONTESTED_MAX: Duration = Duration::from_secs(5);
@@ -200,10 +199,10 @@ impl Background {
     }
 }
 
-/// Returns the time until the next call of [`Planner::must_make_way`], after one that began at `looked_at`. A call reads
-/// every Application, so with a fixed interval the cost of planning a fleet would be quadratic.
-pub(super) fn next_look(looked_at: Instant) -> Duration {
-    (looked_at.elapsed() * LOOK_REST).clamp(LOOK_INTERVAL, LOOK_INTERVAL_MAX)
+/// Returns the time until the next call of [`Planner::must_make_way`], given the duration of the last one. A call reads
+/// every Application, so a large fleet gets fewer. A waiting project is still noticed within one turn.
+pub(super) fn next_look(took: Duration) -> Duration {
+    took.saturating_mul(LOOK_REST).clamp(LOOK_INTERVAL, turns::TURN)
 }
 
 impl Planner {
@@ -246,7 +245,7 @@ impl Planner {
                         self.count_throttling(project);
                         break work.check();
                     }
-                    limit = next_look(looked_at);
+                    limit = next_look(looked_at.elapsed());
                 }
             }
         };
@@ -346,5 +345,15 @@ impl Planner {
             is_committed &= self.propose("plan", command).await;
         }
         is_committed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, LOOK_INTERVAL, next_look, turns::TURN};
+
+    #[test]
+    fn a_waiting_project_is_noticed_within_one_turn() {
+        assert_eq!([Duration::ZERO, Duration::MAX].map(next_look), [LOOK_INTERVAL, TURN]);
     }
 }
