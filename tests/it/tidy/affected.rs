@@ -71,6 +71,13 @@ fn a_page_of_the_manual_selects_no_product_test() {
 }
 
 #[test]
+fn a_page_that_a_node_script_reads_selects_the_node_tests() {
+    for path in ["deploy/docs/how-to/install-on-kubernetes.md", "deploy/docs/how-to/upgrade.md"] {
+        assert!(selection(path).contains(&module("node")), "{path}");
+    }
+}
+
+#[test]
 fn an_unknown_file_selects_everything() {
     for path in ["Cargo.lock", "tests/harness/skip.rs", "deploy/new/file.yaml"] {
         assert_eq!(selection(path), ["all()", TIDY, "web"], "{path}");
