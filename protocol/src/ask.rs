@@ -106,7 +106,7 @@ pub enum AskRequest {
     /// Passes input to an open terminal. The response has no lines.
     TerminalInput { of: RequestedApplication, id: TerminalId, inputs: Vec<TerminalInput> },
     /// Requests the result of a dry-run apply of `manifest`, which is JSON, to a resource of the Application. The response is
-    /// one [`LiveObject`], or empty if the resource does not exist or has secret values.
+    /// one [`LiveObject`], or empty if the resource does not exist or has secret values. A rejected manifest is an error.
     Predict { of: RequestedApplication, object: ResourceKey, manifest: String },
     /// Like [`Self::MirroredSecrets`], for the existing Secrets with these names, with the keys that [`is_mirrored_key`] accepts.
     NamedSecrets { namespace: String, names: Vec<String> },

@@ -11,8 +11,11 @@ use windlass_protocol::ask::{AskError, AskFailure};
 
 use super::{ManagedObjects, RequestHandler, line, owned::not_ours, owned_tree::CHILD_KINDS, writer::ResponseWriter};
 use crate::{
-    cluster::{ClusterPort, Freshness, Target, Write, WriteOptions},
-    executor::{merge, perform::Performer},
+    cluster::{ClusterError, ClusterPort, Freshness, Target, Write, WriteOptions},
+    executor::{
+        merge,
+        perform::{Performer, is_inconclusive},
+    },
 };
 
 /// The maximum number of dry-run applies per response. Further objects are returned without a predicted state.
@@ -53,7 +56,8 @@ impl RequestHandler {
 
     /// Returns the live state of a managed resource, and its predicted state after a sync of a manifest that a user has sent.
     ///
-    /// Returns nothing for a resource with secret values, because the result would confirm a guessed value.
+    /// Returns nothing for a resource with secret values, because the result would confirm a guessed value. Fails if the
+    /// API server rejects the manifest.
     pub(super) async fn predict(
         &self,
         application: NamespacedName,
@@ -74,12 +78,25 @@ impl RequestHandler {
             return Ok(Vec::new());
         }
         json::text(&target, &["apiVersion"]).rsplit('/').next().unwrap_or_default().clone_into(&mut managed.version);
-        let Some(predicted) = found.predicted(&managed, &target).await else { return Ok(Vec::new()) };
+        let predicted = match found.dry_run(&managed, &target).await {
+            Ok(predicted) => predicted,
+            Err(error) if is_inconclusive(&error, &live, &target) => overlaid(live, &target),
+            Err(error) => {
+                let is_rejected = matches!(error, ClusterError::Refused { .. } | ClusterError::NoKind { .. });
+                let reason = if is_rejected { AskFailure::Invalid } else { AskFailure::Unavailable };
+                return Err(AskError::new(reason, format!("the dry run of {key} failed: {error}")));
+            }
+        };
         let scripts = found.scripts;
         let shown = tokio::task::spawn_blocking(move || managed.shown_as(&target, &predicted, &scripts)).await;
         let failed = |error| AskError::new(AskFailure::Unavailable, format!("cannot compare a resource: {error}"));
         Ok(vec![shown.map_err(failed)?])
     }
+}
+
+fn overlaid(mut live: Value, target: &Value) -> Value {
+    merge::overlay(&mut live, target);
+    live
 }
 
 impl Live {
@@ -108,10 +125,23 @@ impl Live {
         shown.map_err(|error| AskError::new(AskFailure::Unavailable, format!("cannot compare a resource: {error}")))
     }
 
-    /// Returns the predicted state of an object after a sync, using a server-side dry run.
+    /// Returns the predicted state of an object after a sync. If the dry run fails, the manifest is merged locally.
     async fn predicted(&self, managed: &ManagedObject, target: &Value) -> Option<Value> {
-        let discovery = self.port.discovery(Freshness::Cached).await.ok()?;
-        let resource = discovery.find(&managed.key.group, &managed.key.kind, Some(&managed.version)).ok()?.clone();
+        match self.dry_run(managed, target).await {
+            Ok(predicted) => Some(predicted),
+            Err(error) => {
+                // Only the status code is logged: the message may quote a Secret.
+                tracing::debug!(object = %managed.key, code = error.code(), "the dry-run apply failed; predicting \
+                     the result locally by merging the manifest into the live resource");
+                managed.live.as_ref().map(|live| overlaid(live.parse(), target))
+            }
+        }
+    }
+
+    /// Returns the state of an object after a sync, from a server-side dry run.
+    async fn dry_run(&self, managed: &ManagedObject, target: &Value) -> Result<Value, ClusterError> {
+        let discovery = self.port.discovery(Freshness::Cached).await?;
+        let resource = discovery.find(&managed.key.group, &managed.key.kind, Some(&managed.version))?.clone();
         let place = Target { resource, namespace: managed.key.namespace.clone(), name: managed.key.name.clone() };
         let live = managed.live.as_ref().map(Packed::parse);
         let replicas = |object: &Value| json::at(object, &["spec", "replicas"]).cloned();
@@ -128,30 +158,17 @@ impl Live {
         };
         let target = kept.as_ref().unwrap_or(target);
         let options = WriteOptions { dry_run: true, strict: false };
-        match self.port.write(&place, Write::Apply(target), options).await {
-            Ok(mut predicted) => {
-                // A sync first takes over the fields that another tool applied, so include that in the prediction.
-                if let Some(live) = &live
-                    && let Some(patch) = takeover(live, target)
-                {
-                    merge::without_former(&mut predicted, live, &patch, target);
-                    if let Some(made) = self.made(&place, target).await {
-                        merge::with_defaults(&mut predicted, live, &made);
-                    }
-                }
-                Some(predicted)
-            }
-            Err(error) => {
-                // A sync makes some changes that one apply rejects, such as a new port number, in two steps. Predict
-                // them locally.
-                // Only the status code is logged: the message may quote a Secret.
-                tracing::debug!(object = %managed.key, code = error.code(), "the dry-run apply failed; predicting \
-                     the result locally by merging the manifest into the live resource");
-                let mut laid = live?;
-                merge::overlay(&mut laid, target);
-                Some(laid)
+        let mut predicted = self.port.write(&place, Write::Apply(target), options).await?;
+        // A sync first takes over the fields that another tool applied, so include that in the prediction.
+        if let Some(live) = &live
+            && let Some(patch) = takeover(live, target)
+        {
+            merge::without_former(&mut predicted, live, &patch, target);
+            if let Some(made) = self.made(&place, target).await {
+                merge::with_defaults(&mut predicted, live, &made);
             }
         }
+        Ok(predicted)
     }
 
     /// Returns the object with its defaults, as the API server would create it from the manifest alone. Uses a dry run

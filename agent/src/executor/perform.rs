@@ -412,6 +412,18 @@ fn is_taken(error: &ClusterError) -> bool {
     matches!(error, ClusterError::Refused { code: 422, message, .. } if message.contains("already allocated"))
 }
 
+/// Returns whether a failed dry run of a server-side apply says nothing against the manifest `object`: the agent may not
+/// write, or a sync makes the change in another way.
+pub(crate) fn is_inconclusive(error: &ClusterError, live: &Value, object: &Value) -> bool {
+    let is_repaired = matches!(error, ClusterError::Refused { code: 422, message, .. }
+        if conflicting_fields::removal_patch(live, object, message).is_some());
+    is_repaired
+        || failure(error).reason == FailureReason::Forbidden
+        || is_duplicate_port(error)
+        || is_former_strategy(error)
+        || is_duplicate_key(error)
+}
+
 /// Returns whether server-side apply rejected a list whose entries have the same merge key. Client-side apply accepts
 /// such lists.
 fn is_duplicate_key(error: &ClusterError) -> bool {
@@ -444,6 +456,21 @@ fn is_duplicate_port(error: &ClusterError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rejected_dry_run_counts_unless_a_sync_avoids_it_or_the_agent_may_not_write() {
+        for (code, message, expected) in [
+            (422, "spec.replicas: Invalid value: -1: must be greater than or equal to 0", false),
+            (403, "pods \"x\" is forbidden: exceeded quota", false),
+            (500, ".spec.replica: field not declared in schema", false),
+            (403, "pods is forbidden: User \"x\" cannot patch resource \"pods\"", true),
+            (422, "spec.ports[1].name: Duplicate value: \"http\"", true),
+        ] {
+            let error = ClusterError::Refused { code, reason: String::new(), message: message.into() };
+            let object = serde_json::json!({"spec": {"replicas": -1}});
+            assert_eq!(is_inconclusive(&error, &object, &object), expected, "{message}");
+        }
+    }
 
     #[test]
     fn api_errors_map_to_failure_reasons() {

@@ -233,6 +233,10 @@ async fn diffs(hub: &Server, repository: &GitRepo) -> Result<()> {
     let request = |target: &Value| json!({"liveResources": [resource], "targetManifests": [target]});
     same(&hub.send(diff, &request(&resource["targetState"])).await?.1, "/modified", false)?;
     ensure!(hub.send(diff, &request(&json!("{}"))).await?.0 == 400);
+    let mut invalid: Value = serde_json::from_str(resource["targetState"].as_str().context("no manifest")?)?;
+    invalid["metadata"]["labels"]["team"] = json!("not a label");
+    let (code, answer) = hub.send(diff, &request(&json!(invalid.to_string()))).await?;
+    ensure!(code == 400 && answer.to_string().contains("not a label"), "{code} {answer}");
 
     repository.write("prices/local.yaml", "{apiVersion: v1, kind: ConfigMap, metadata: {name: only-local}}")?;
     repository.commit("not pushed")?;

@@ -132,7 +132,13 @@ async fn compare(
     let tracking_name = tracking_name(application, gate.control_namespace());
     let prepared = (!target.is_null()).then(|| prepare(&target, key, &tracking_name));
     if !known.is_null() && (target == current || prepared.as_ref() == Some(&current)) {
-        return Ok((predicted, live, known.get("modified") == Some(&Value::Bool(true))));
+        let modified = known.get("modified") == Some(&Value::Bool(true));
+        if let Some(prepared) = prepared.as_ref().filter(|_| modified && !live.is_null()) {
+            // The known prediction does not show whether the API server accepts the manifest.
+            let caller = gate.internal(Method::GET).await?;
+            gate.api.dry_run_manifest(&caller, application, key, prepared).await?;
+        }
+        return Ok((predicted, live, modified));
     }
     let Some(prepared) = prepared.filter(|_| !live.is_null()) else {
         let modified = target != live;
