@@ -461,8 +461,27 @@ fn the_clusters_part_of_a_parent_is_compared_at_once_and_written_only_by_a_real_
             hooks.extend(setting.in_cluster("ConfigMap", "hook").map(|it| text(&it, "/metadata/uid").to_owned()));
         }
         ensure!(matches!(hooks.as_slice(), [first, second] if first != second), "the hooks were {hooks:?}");
-        Ok(())
+        observed_sync(&setting, &map("later", json!({}))).await
     })
+}
+
+/// Checks that a requested sync of a new manifest fails in observe mode, so that the cutover has nothing to deploy.
+async fn observed_sync(setting: &Fixture, manifest: &str) -> Result<()> {
+    let observe = |it: &mut Value| json::set(it, &["spec", "mode"], json!("Observe"));
+    setting.edit("/apis/windlass.io/v1alpha1/clusters/in-cluster", observe).await?;
+    setting.repository.write("apps/later.yaml", manifest)?;
+    setting.repository.commit("another ConfigMap")?;
+    let is_compared = |it: &Value| {
+        ensure!(names(it).contains(&"later"), "the resources are {:?}", names(it));
+        Ok(())
+    };
+    setting.until("platform", is_compared).await?;
+    let operation = json!({"initiatedBy": {"username": "admin"}, "sync": {}});
+    setting.edit(&format!("{APPLICATIONS}/platform"), |it| json::set(it, &["operation"], operation.clone())).await?;
+    let failed = setting.until("platform", |it| is(it, "/status/operationState/phase", "Failed")).await?;
+    let message = text(&failed, "/status/operationState/message");
+    ensure!(message.contains("observe mode"), "{message}");
+    Ok(())
 }
 
 /// Checks that the showcase app-of-apps is denied by its project, and deploys once the project permits it.

@@ -29,8 +29,8 @@ use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::ResourceKey,
     permitted::KindPattern,
-    resource::{APPLY_ONLY_OPTION, RESYNC_OPTION},
-    status::{HealthStatus, OperationPhase, ResourceStatus},
+    resource::{APPLY_ONLY_OPTION, BY_STEP_OPTION, RESYNC_OPTION},
+    status::{HealthStatus, OperationPhase, ResourceStatus, SyncStatus},
 };
 use windlass_protocol::message::{Assignment, AssignmentPolicy, Automated, BundleRef, Operation, RetryPolicy};
 use windlass_store::blobs::BlobLease;
@@ -269,6 +269,17 @@ impl AgentWaves {
         self.bundles.iter().find(|(known, _)| known == whole)?.1.last()
     }
 
+    /// Returns whether the agent has not confirmed that the cluster matches its share of `whole`. Between the first and the
+    /// last wave, it compares only a part of that share.
+    fn may_differ(&self, part: Option<&AssignmentRecord>, whole: &Digest, stage: &AgentWave) -> bool {
+        let Some((_, stages)) = self.bundles.iter().find(|(known, _)| known == whole) else { return true };
+        let share = stages.last().map(|last| last.bundle);
+        match part.and_then(|part| part.receipt.as_ref()).filter(|receipt| receipt.target == share) {
+            Some(receipt) => receipt.sync != SyncStatus::Synced,
+            None => stages.first().is_some_and(|first| first.bundle == stage.bundle),
+        }
+    }
+
     /// Applies a `Part` object by assigning the bundle of its wave to the `in-cluster` agent.
     pub(super) async fn apply(
         &self,
@@ -304,6 +315,14 @@ impl AgentWaves {
                     .to_owned(),
             );
         };
+        let (asked, observed) = (running_request(machine), ObservedCluster::with_uid(&state, &cluster));
+        // Otherwise the request would wait, and the cutover would deploy it. A rollout step waits for the other tool.
+        if let Some(observed) = observed
+            && asked.is_some_and(|asked| !asked.sync_options.iter().any(|option| option == BY_STEP_OPTION))
+            && self.may_differ(state.on_agent(&application), whole, stage)
+        {
+            return failed(FailureReason::Rejected, observed.message());
+        }
         if let Err(error) = port.bundles.replicate([&stage.lease]).await {
             return failed(FailureReason::Unavailable, error.to_string());
         }
@@ -311,8 +330,8 @@ impl AgentWaves {
         let revision = named.filter(|bundle| bundle.digest == *whole).map(|bundle| bundle.revision.clone()).next();
         let bundle = BundleRef { digest: stage.bundle, revision: revision.unwrap_or_default() };
         // A cutover must not run the hooks of manifests that the cluster already has.
-        let runs_hooks = stage.has_hooks && ObservedCluster::with_uid(&state, &cluster).is_none();
-        let policy = Box::new(policy(machine, (whole, &stage.bundle), (is_last, runs_hooks), now));
+        let resyncs = (stage.has_hooks || asked.is_some()) && observed.is_none();
+        let policy = Box::new(policy(machine, (whole, &stage.bundle), (is_last, resyncs), now));
         let uid = assignment.uid.clone();
         let command = Command::AssignPart { application, uid, incarnation, cluster, bundle, policy };
         if let Err(error) = port.propose(command).await {
@@ -327,24 +346,29 @@ impl AgentWaves {
     }
 }
 
+/// Returns the request for the current sync, or `None` if the sync is automated.
+fn running_request(machine: &Reconciler) -> Option<&Operation> {
+    let id = machine.status().operation?.id?;
+    machine.assignment().operation.as_ref().filter(|asked| asked.id == id)
+}
+
 /// Returns the sync policy for one wave, which makes the agent apply it automatically.
 ///
 /// Only the last wave contains all resources, so only that wave may prune and self-heal.
 fn policy(
     machine: &Reconciler,
     (whole, wave): (&Digest, &Digest),
-    (is_last, runs_hooks): (bool, bool),
+    (is_last, resyncs): (bool, bool),
     now: Millis,
 ) -> AssignmentPolicy {
-    let (assignment, report) = (machine.assignment(), machine.status().operation);
-    let asked = assignment.operation.as_ref().filter(|asked| report.is_some_and(|report| report.id == Some(asked.id)));
+    let (assignment, asked) = (machine.assignment(), running_request(machine));
     let automated = assignment.policy.automated.unwrap_or_default();
     let prune = asked.map_or(automated.prune, |asked| asked.prune);
     let approved = assignment.policy.prune_approval.as_deref() == Some(&*whole.to_string());
     let mut sync_options = assignment.policy.sync_options.clone();
     sync_options
         .extend(asked.into_iter().flat_map(|asked| &asked.sync_options).filter(|it| *it == APPLY_ONLY_OPTION).cloned());
-    sync_options.extend((runs_hooks || asked.is_some()).then(|| RESYNC_OPTION.to_owned()));
+    sync_options.extend(resyncs.then(|| RESYNC_OPTION.to_owned()));
     AssignmentPolicy {
         sync_options,
         automated: Some(Automated {
@@ -373,6 +397,13 @@ fn condition(part: &AssignmentRecord) -> Value {
     let failed = operation.filter(|it| matches!(it.phase, OperationPhase::Failed | OperationPhase::Error));
     if let Some(failed) = failed.filter(|_| receipt.applied != released) {
         return json!({"type": "Stalled", "status": "True", "message": failed.message});
+    }
+    // A terminated sync leaves the agent with a demand that it may not start.
+    let is_withdrawn = part.policy.automated.is_none() && part.policy.sync_options.iter().any(|it| it == RESYNC_OPTION);
+    if is_withdrawn && receipt.applied != released && operation.is_none_or(|it| it.phase.is_final()) {
+        let message =
+            "the sync ended before the agent of the Cluster named in-cluster applied its resources: sync again";
+        return json!({"type": "Stalled", "status": "True", "message": message});
     }
     let (kind, status) = match receipt.health {
         _ if receipt.applied != released => ("Ready", "False"),

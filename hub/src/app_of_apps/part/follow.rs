@@ -4,7 +4,7 @@
 //! permits. Only a sync or a user's edit widens the agent's policy, so an upgrade or a new leader does not.
 
 use windlass_decide::planner::Applications;
-use windlass_engine::{Failure, FailureReason, Reconciler};
+use windlass_engine::{Failure, FailureReason, Reconciler, resume::StopReason};
 use windlass_hub_core::{Command, ObjectKey, app_of_apps::PartUpdate, feature::Feature, state::AssignmentRecord};
 use windlass_model::{
     ids::Incarnation,
@@ -20,9 +20,9 @@ use crate::app_of_apps::port::HubApiAdapter;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Applied,
-    /// A user has requested it, and the agent has not finished.
+    /// A user has requested it or the hub still waits for it, and the agent has not finished.
     Requested,
-    /// It has failed, or is automated and unfinished.
+    /// It has failed or was terminated, or is automated and only the agent has not finished.
     Unapplied,
 }
 
@@ -89,9 +89,13 @@ fn progress(machine: &Reconciler, part: &AssignmentRecord) -> Progress {
     if is_applied(part) {
         return Progress::Applied;
     }
+    // If the agent lost its automated sync now, the hub's sync would wait for it forever.
+    if machine.is_operating() {
+        return Progress::Requested;
+    }
     let receipt = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal);
     let theirs = receipt.and_then(|receipt| receipt.operation.as_ref());
-    let own = machine.status().operation.filter(|report| report.id.is_some());
+    let own = machine.status().operation.filter(|it| it.id.is_some() && it.message != StopReason::Terminated.as_str());
     // A failure from before the request belongs to an earlier sync.
     let has_failed = |since| {
         theirs.is_some_and(|it| {
