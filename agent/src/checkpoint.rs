@@ -16,6 +16,7 @@ mod partial;
 mod recovery;
 mod stamp;
 mod store;
+mod writers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

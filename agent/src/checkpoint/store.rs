@@ -16,7 +16,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::CheckpointError;
+use super::{CheckpointError, writers::Writers};
 
 /// The maximum number of bytes of a record in one sled value.
 const CHUNK: usize = 4_000;
@@ -41,6 +41,7 @@ pub(super) struct Store {
     /// The locked directory. It keeps other processes out while the database is closed.
     _lock: File,
     state: Mutex<StoreState>,
+    writers: Writers,
     path: PathBuf,
     cache_bytes: u64,
 }
@@ -61,38 +62,28 @@ struct StoreState {
 struct Database {
     tree: sled::Db,
     file: File,
-    /// Locked from the comparison with the stored chunks until their replacement, so that no record mixes two writes.
-    changing: Mutex<()>,
 }
 
 impl Database {
     fn new(tree: sled::Db, path: &Path) -> sled::Result<Self> {
         let file = File::options().read(true).write(true).open(path.join("db"))?;
-        Ok(Self { tree, file, changing: Mutex::default() })
+        Ok(Self { tree, file })
     }
 
     fn write(&self, batch: sled::Batch) -> sled::Result<()> {
         self.tree.apply_batch(batch)?;
-        self.sync()
-    }
-
-    fn sync(&self) -> sled::Result<()> {
         self.tree.flush()?;
         Ok(self.file.sync_data()?)
     }
 
     /// Writes records durably, and adds their previous content to `undo`.
     fn commit(&self, records: &[(String, Option<Vec<u8>>)], undo: &mut sled::Batch) -> sled::Result<()> {
-        let changing = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let (batch, previous) = self.changes(records)?;
         *undo = previous;
-        self.tree.apply_batch(batch)?;
-        drop(changing);
-        self.sync()
+        self.write(batch)
     }
 
-    /// Returns the batch that writes the changed chunks, and the batch that restores the records. The latter has their
-    /// unchanged chunks too, which another write can replace before this one fails.
+    /// Returns the batch that writes the changed chunks, and the batch that restores them.
     fn changes(&self, records: &[(String, Option<Vec<u8>>)]) -> sled::Result<(sled::Batch, sled::Batch)> {
         // If a key is repeated, its last record applies.
         let records: BTreeMap<&str, Option<&[u8]>> = records.iter().map(|(key, it)| (&**key, it.as_deref())).collect();
@@ -104,9 +95,10 @@ impl Database {
             for (number, chunk) in whole.chunks(CHUNK).enumerate() {
                 let name = sled::IVec::from(chunk_key(key, number));
                 let old = stored.remove(&name);
-                if old.as_deref() != Some(chunk) {
-                    batch.insert(name.clone(), chunk);
+                if old.as_deref() == Some(chunk) {
+                    continue;
                 }
+                batch.insert(name.clone(), chunk);
                 match old {
                     Some(old) => previous.insert(name, old),
                     None => previous.remove(name),
@@ -158,11 +150,13 @@ impl Store {
         let database = Database::new(tree, path)
             .map_err(|error| failed("cannot open the file of the agent's checkpoint database", source_of(error)))?;
         let state = Mutex::new(StoreState { open: Some(Arc::new(database)), ..StoreState::default() });
-        Ok(Self { _lock: lock, state, path: path.to_owned(), cache_bytes })
+        Ok(Self { _lock: lock, state, writers: Writers::default(), path: path.to_owned(), cache_bytes })
     }
 
     /// Writes records in one atomic batch, which is durable on return. A value of `None` removes the record.
     pub(super) fn commit(&self, records: &[(String, Option<Vec<u8>>)]) -> Result<(), CheckpointError> {
+        // The turn outlasts a failure's handling, so the next writer of these records finds the database closed.
+        let _turn = self.writers.turn(records.iter().map(|(key, _)| key.clone()).collect());
         // This reference keeps sled's lock, so the database cannot be reopened before `undo` is registered.
         let (database, mut undo) = (self.database()?, sled::Batch::default());
         database.commit(records, &mut undo).map_err(|error| {
@@ -454,19 +448,6 @@ mod tests {
         replaced.apply_batch(batch).unwrap();
         let names: Vec<Vec<u8>> = replaced.iter().keys().map(|name| name.unwrap().to_vec()).collect();
         assert_eq!(names, [chunk_key("a", 0), chunk_key("a", 20)]);
-    }
-
-    #[test]
-    fn undoing_a_write_after_a_later_one_mixes_no_records() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = Store::open(folder.path(), 1 << 20).unwrap();
-        let record = |fill: u8, last: u8| [vec![fill; 3 * CHUNK], vec![last]].concat();
-        store.commit(&[("a".into(), Some(record(0, 1)))]).unwrap();
-        let (database, mut undo) = (store.database().unwrap(), sled::Batch::default());
-        database.commit(&[("a".into(), Some(record(0, 2)))], &mut undo).unwrap();
-        store.commit(&[("a".into(), Some(record(7, 2)))]).unwrap();
-        database.write(undo).unwrap();
-        assert_eq!(store.read("a").unwrap(), Some(record(0, 1)));
     }
 
     #[test]
