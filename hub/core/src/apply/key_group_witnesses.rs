@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// Returns the names of the Clusters that a group's ConfigMap lists.
-fn members(group: &Value) -> impl Iterator<Item = &str> {
+pub(super) fn members(group: &Value) -> impl Iterator<Item = &str> {
     let fields = group.get("data").and_then(Value::as_object).into_iter().flatten();
     fields.filter_map(|(field, _)| field.strip_prefix(HOLDER_PREFIX))
 }

@@ -60,6 +60,7 @@ impl Transaction {
         json::set(&mut value, &["metadata", "generation"], json!(1));
         json::set(&mut value, &["metadata", "creationTimestamp"], json!(self.wall.rfc3339()));
         let requests = UserRequests::of(&value);
+        self.note_group_additions(key, &Value::Null, &value);
         self.put(key, value, sealed);
         self.note_requests(key, uid, &UserRequests::default(), &requests);
         self.after_write(key, uid);
@@ -89,7 +90,7 @@ impl Transaction {
                 self.check_own_replace(key, &old, &new)?;
                 self.check_rollout(key, &old, &new)?;
                 self.legacy_check_replace(key, &old, &new)?;
-                self.note_group_removal(key, &old, &new);
+                self.note_group_write(key, &old, &mut new);
                 let project = |value| json::text(value, &["spec", "project"]);
                 if key.kind == Kind::Cluster && self.state.has(Feature::MovedClusters) && project(&old) != project(&new)
                 {
@@ -121,6 +122,7 @@ impl Transaction {
             let requests = UserRequests::of(&new);
             self.put(key, new, sealed.or_else(|| record.sealed.clone()));
             self.note_requests(key, &record.uid, &UserRequests::of(&old), &requests);
+            self.finish_group_removals(key, &old);
         }
         self.after_write(key, &record.uid);
         if is_taken_back {

@@ -105,7 +105,7 @@ pub struct ClusterHistory {
     /// The first generation that got a mark.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_marked: Option<Generation>,
-    /// The key groups from which the cluster was ever removed. A hold delays no such removal.
+    /// The key groups from which the cluster was removed, until it is added again. A hold delays no such removal.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub left_groups: BTreeSet<String>,
 }

@@ -48,7 +48,7 @@ pub(super) fn policies(state: &State, cluster: &str) -> BTreeMap<String, SopsPol
 pub(crate) struct Memberships {
     /// The wrapped keys of each group whose ConfigMap confirms the membership. No other key leaves the hub.
     pub(crate) keys: BTreeMap<String, String>,
-    /// The other groups that the Cluster's annotations name.
+    /// The other groups that the Cluster's annotations name, unless the cluster was removed from them.
     pub(crate) unconfirmed: BTreeSet<String>,
 }
 
@@ -64,7 +64,8 @@ pub(crate) fn memberships(state: &State, cluster: &str) -> Memberships {
     let member =
         cluster_object(state, cluster).filter(|(_, it)| it.has_annotation_with_prefix(GROUP_ANNOTATION_PREFIX));
     let Some((name, record)) = member else { return found };
-    let was_held = state.cluster_history(cluster).is_some_and(|history| history.was_held);
+    let history = state.cluster_history(cluster);
+    let was_held = history.is_some_and(|history| history.was_held);
     for (group, membership) in GroupMembership::of_cluster(&record.value()) {
         let list = state.object(&state.control_key(Kind::ConfigMap, format!("{GROUP_RECORD_PREFIX}{group}")));
         let entry = list.and_then(|list| list.data_text(&format!("{HOLDER_PREFIX}{name}")));
@@ -75,7 +76,7 @@ pub(crate) fn memberships(state: &State, cluster: &str) -> Memberships {
         });
         if is_confirmed || !state.has(Feature::BoundKeyGroups) {
             found.keys.insert(group, membership.wrapped);
-        } else {
+        } else if history.is_none_or(|history| !history.left_groups.contains(&group)) {
             found.unconfirmed.insert(group);
         }
     }
@@ -88,7 +89,7 @@ pub(crate) fn removed_groups(state: &State, cluster: &str) -> BTreeSet<String> {
     let left = state.cluster_history(cluster).into_iter().flat_map(|history| history.left_groups.iter().cloned());
     // The CLI of an earlier release removes only the annotation.
     let own = wrapped_keys(record);
-    left.chain(state.groups_of(name)).filter(|group| !own.contains_key(group)).collect()
+    left.chain(state.groups_of(name).into_iter().filter(|group| !own.contains_key(group))).collect()
 }
 
 fn wrapped_keys(cluster: &ObjectRecord) -> BTreeMap<String, String> {

@@ -103,8 +103,8 @@ fn a_member_reveals_a_hub_that_was_reverted_to_before_a_removal() {
     hub.create(Kind::Cluster, "", "lost", "lost", cluster).unwrap();
     let is_confirmed = |hub: &Hub| {
         let groups = memberships(&hub.state, "lost");
-        assert_ne!(groups.keys.is_empty(), groups.unconfirmed.is_empty(), "the hub sends only confirmed keys");
-        groups.unconfirmed.is_empty()
+        assert!(groups.keys.is_empty() || groups.unconfirmed.is_empty(), "the hub sends only confirmed keys");
+        !groups.keys.is_empty()
     };
     hub.store_object(&group(json!({"holder.east": "east key 1", "holder.lost": "lost key 1"})));
     assert!(is_confirmed(&hub));
@@ -113,7 +113,7 @@ fn a_member_reveals_a_hub_that_was_reverted_to_before_a_removal() {
     hub.store_object(&group(json!({"holder.east": "east key 1"})));
     assert!(!is_confirmed(&hub), "the annotation alone is a membership");
     assert_eq!(hub.generation(), Generation(generation.0 + 1));
-    assert!(removed_groups(&hub.state, "lost").is_empty());
+    assert_eq!(Vec::from_iter(removed_groups(&hub.state, "lost")), ["prod"]);
 
     let claim = HistoryClaim::new((Epoch(1), hub.generation()), hub.state.history_mark(CLUSTER));
     hub.state = before;
@@ -129,5 +129,65 @@ fn the_hub_remembers_a_removal_after_the_group_has_forgotten_it() {
     for data in [json!({"holder.east": ""}), json!({"generation": "2"})] {
         hub.store_object(&config_map("windlass-key-group-prod", &data));
         assert_eq!(Vec::from_iter(removed_groups(&hub.state, CLUSTER)), ["prod"], "{data}");
+    }
+}
+
+/// Returns the Cluster `west`, with this many keys of the group `prod`.
+fn group_member(generation: Option<usize>) -> Value {
+    let mut metadata = json!({"name": "west"});
+    if let Some(generation) = generation {
+        let membership = GroupMembership { cluster_key: "key".to_owned(), generation, ..GroupMembership::default() };
+        metadata["annotations"] = json!({"key-group.windlass.io/prod": serde_json::to_string(&membership).unwrap()});
+    }
+    json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata, "spec": {}})
+}
+
+fn store_group(hub: &mut Hub, data: &Value) {
+    hub.store_object(&config_map("windlass-key-group-prod", data));
+}
+
+/// Returns a hub that was upgraded after `key-group add` had annotated `west`, and before it listed it.
+fn upgraded_with_member(generation: usize) -> Hub {
+    let mut hub = Hub::with_root(7, &[]);
+    hub.create(Kind::Cluster, "", "west", "west", group_member(Some(generation))).unwrap();
+    store_group(&mut hub, &json!({"recipient": "a", "generation": "2"}));
+    hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+    hub
+}
+
+/// Returns the number of groups that `west` gets the keys of, is unconfirmed in, and was removed from.
+fn group_counts(hub: &Hub) -> [usize; 3] {
+    let groups = memberships(&hub.state, "west");
+    [groups.keys.len(), groups.unconfirmed.len(), removed_groups(&hub.state, "west").len()]
+}
+
+#[test]
+fn neither_the_upgrade_nor_a_rotation_by_an_earlier_cli_takes_a_members_keys() {
+    assert_eq!(group_counts(&upgraded_with_member(1)), [0, 1, 0], "a rotation has left it out");
+    let mut hub = upgraded_with_member(2);
+    assert_eq!(group_counts(&hub), [1, 0, 0]);
+    hub.store_object(&group_member(Some(3)));
+    let bare = json!({"recipient": "b", "generation": "3"});
+    for data in [bare, json!({"recipient": "b", "generation": "3", "holder.west": ""})] {
+        store_group(&mut hub, &data);
+        assert_eq!(group_counts(&hub), [1, 0, 0], "{data}");
+    }
+}
+
+#[test]
+fn only_an_addition_ends_a_removal() {
+    let entry = json!({"generation": "2", "rotationDue": "true", "holder.west": "west key 1"});
+    // An earlier CLI leaves the entry.
+    for data in [json!({"generation": "2", "rotationDue": "true"}), entry.clone()] {
+        let mut hub = upgraded_with_member(2);
+        store_group(&mut hub, &data);
+        hub.store_object(&group_member(None));
+        hub.store_object(&group_member(Some(2)));
+        assert_eq!(group_counts(&hub), [0, 0, 1], "{data}");
+        let unconfirmed = json!({"generation": "2", "holder.west": "unconfirmed"});
+        for (data, expected) in [(&unconfirmed, [0, 0, 1]), (&entry, [1, 0, 0]), (&unconfirmed, [0, 1, 0])] {
+            store_group(&mut hub, data);
+            assert_eq!(group_counts(&hub), expected, "{data}");
+        }
     }
 }
