@@ -175,12 +175,7 @@ impl Exporter {
                  with `windlass airgap import`; or start the site with `windlass airgap kit`"
             ))
         })?;
-        if site.state.has_restored_kit(&site.uid) {
-            return Err(BackendError::Invalid(format!(
-                "the kit of cluster {name:?} predates a restore of the hub, so it may have been revoked since: import \
-                 the site's report with --key first, or run `windlass airgap revoke-kit`"
-            )));
-        }
+        check_kit(&site, &request)?;
         if request.generation.is_some_and(|generation| generation != site.desired.to) {
             return Err(BackendError::Invalid(format!(
                 "the desired state of cluster {name:?} changed while its images were pulled: run the export again"
@@ -378,4 +373,23 @@ fn unavailable(error: impl ToString) -> BackendError {
 
 fn internal(error: impl ToString) -> BackendError {
     BackendError::Internal(error.to_string())
+}
+
+/// Refuses an export for a kit that may have been revoked.
+fn check_kit(site: &ExportedSite, request: &ExportRequest) -> Result<(), BackendError> {
+    let name = &site.name;
+    if site.state.has_restored_kit(&site.uid) {
+        return Err(BackendError::Invalid(format!(
+            "the kit of cluster {name:?} predates a restore of the hub, so it may have been revoked since: import \
+             the site's report with --key first, or run `windlass airgap revoke-kit`"
+        )));
+    }
+    if let Some(kit) = site.state.pending_kit(&site.uid).filter(|_| !request.to_kit) {
+        return Err(BackendError::Invalid(format!(
+            "cluster {name:?} has not reported yet, so anyone with the kit {} could decrypt the export: import the \
+             site's report first, or pass --to-kit if that kit was neither lost nor revoked",
+            kit.id.short()
+        )));
+    }
+    Ok(())
 }

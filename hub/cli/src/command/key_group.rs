@@ -3,6 +3,7 @@
 //! Private keys never reach the hub unencrypted. A ConfigMap records the group's public key, and an annotation of each member
 //! Cluster contains the private keys, encrypted to that cluster's agent.
 
+mod audience;
 mod delivery;
 mod entitlement;
 mod key_file;
@@ -35,7 +36,8 @@ use windlass_sops::{GROUP_FINGERPRINTS, fingerprint};
 
 pub(super) use self::entitlement::{is_key_group, keep_membership};
 use self::{
-    entitlement::{HubEpoch, generation, holder, holder_key, is_entitled, is_unconfirmed, roster},
+    audience::Audience,
+    entitlement::{HubEpoch, generation, holder, holder_key, is_unconfirmed, roster},
     key_file::GroupKeys,
 };
 use super::{
@@ -82,7 +84,13 @@ pub(crate) enum KeyGroupCommand {
     /// Add a new key to a group, and give it to the current members
     ///
     /// Members keep the earlier keys, so that existing files and rollbacks keep working.
-    Rotate(GroupWithKeys),
+    Rotate {
+        #[command(flatten)]
+        group: GroupWithKeys,
+        /// Only print the clusters that would get the new key
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Print the keys of a group, encrypted to an age recipient
     Backup {
         #[command(flatten)]
@@ -176,7 +184,7 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
         KeyGroupCommand::Remove { group, clusters, key_file } => {
             remove(client, group, &clusters, key_file, output).await
         }
-        KeyGroupCommand::Rotate(group) => rotate(client, &group, output).await,
+        KeyGroupCommand::Rotate { group, dry_run } => rotate(client, &group, dry_run, output).await,
         KeyGroupCommand::Backup { group, to } => {
             output.raw(&encrypt_armored(&to, group.keys(client).await?.text().as_bytes()).context("invalid --to")?)
         }
@@ -212,12 +220,11 @@ async fn add_members(client: &Client, group: &GroupWithKeys, members: &[Value], 
     group.group.record_holders(client, members).await
 }
 
-async fn rotate(client: &Client, options: &GroupWithKeys, output: &mut Output) -> Result<()> {
+async fn rotate(client: &Client, options: &GroupWithKeys, is_dry_run: bool, output: &mut Output) -> Result<()> {
     let (group, name) = (&options.group, &options.group.name);
     let mut keys = options.keys(client).await?;
-    let (record, epoch, members) = (group.get(client).await?, epoch(client).await?, group.members(client).await?);
-    let unconfirmed = members.iter().map(|(cluster, _)| cluster).filter(|it| is_unconfirmed(&record, it, epoch));
-    let unconfirmed: Vec<&str> = unconfirmed.map(manifest::name).collect();
+    let audience = Box::pin(Audience::of(client, group, &keys)).await?;
+    let unconfirmed = &audience.unconfirmed;
     ensure!(
         unconfirmed.is_empty(),
         "the key was not rotated, because these members predate a restore, a reverted hub or an import of the group, so they may \
@@ -225,11 +232,13 @@ async fn rotate(client: &Client, options: &GroupWithKeys, output: &mut Output) -
          {name}`",
         unconfirmed.join(", ")
     );
-    let members = members.into_iter().filter(|(cluster, it)| is_entitled(&keys, (Some(&record), epoch), cluster, it));
-    let members: Vec<Value> = members.map(|(cluster, _)| cluster).collect();
-    keys.rotate(roster(&members))?;
+    output.print_message(audience.describe());
+    if is_dry_run {
+        return Ok(());
+    }
+    keys.rotate(roster(&audience.holders()))?;
     keys.save(&options.key_file)?;
-    group.distribute(client, &keys, KeyOrigin::Generated, output).await?;
+    group.distribute(client, (&keys, KeyOrigin::Generated), audience, output).await?;
     output.print_message(format!(
         "Back up the key file. Put the output of `windlass key-group recipients {name}` into .sops.yaml, then run `sops \
          updatekeys` and `sops rotate --in-place` on each file."
@@ -260,16 +269,16 @@ impl GroupName {
         self.find(client).await?.with_context(missing)
     }
 
-    /// Records the newest public key and its holders. `existing` is the group's ConfigMap, if it has one.
+    /// Records the newest public key and its holders, with the `kept` entries. `existing` is the group's ConfigMap, if it has one.
     async fn publish(
         &self,
         client: &Client,
         (keys, origin): (&GroupKeys, KeyOrigin),
-        holders: &[Value],
+        (holders, kept): (&[Value], Vec<(String, Value)>),
         existing: Option<Value>,
     ) -> Result<()> {
         let epoch = epoch(client).await?;
-        let mut data = Value::Object(holders.iter().map(|it| holder(it, epoch)).collect());
+        let mut data = Value::Object(holders.iter().map(|it| holder(it, epoch)).chain(kept).collect());
         json::set(&mut data, &[RECIPIENT], keys.recipient(keys.generation()).into());
         json::set(&mut data, &["generation"], keys.generation().to_string().into());
         json::set(&mut data, &[GROUP_FINGERPRINTS], keys.fingerprints().into());
@@ -331,32 +340,24 @@ impl GroupName {
     async fn distribute(
         &self,
         client: &Client,
-        keys: &GroupKeys,
-        origin: KeyOrigin,
+        (keys, origin): (&GroupKeys, KeyOrigin),
+        audience: Audience,
         output: &mut Output,
     ) -> Result<()> {
-        let (record, epoch) = (self.find(client).await?, epoch(client).await?);
-        let (mut holders, mut outdated, mut unverified) = (Vec::new(), Vec::new(), Vec::new());
-        for (cluster, membership) in self.members(client).await? {
-            if !is_entitled(keys, (record.as_ref(), epoch), &cluster, &membership) {
-                unverified.push(manifest::name(&cluster).to_owned());
-                continue;
-            }
-            if membership.generation < keys.generation() {
-                outdated.push(cluster.clone());
-            }
-            holders.push(cluster);
-        }
+        let holders = audience.holders();
+        let Audience { record, entitled, skipped, kept, .. } = audience;
+        let outdated = entitled.into_iter().filter(|(_, membership)| membership.generation < keys.generation());
+        let outdated: Vec<Value> = outdated.map(|(cluster, _)| cluster).collect();
         let name = &self.name;
         let unfinished = || format!("some members lack the newest key; run `windlass key-group restore {name}`");
         self.add(client, keys, &outdated, output).await.with_context(unfinished)?;
-        self.publish(client, (keys, origin), &holders, record).await.with_context(unfinished)?;
+        self.publish(client, (keys, origin), (holders.as_slice(), kept), record).await.with_context(unfinished)?;
         ensure!(
-            unverified.is_empty(),
-            "these clusters were skipped, because they were removed, their age key has changed, or their membership \
-             predates a restore: {}. Verify them, then run `windlass key-group add {name}` or `windlass key-group \
-             remove {name}`",
-            unverified.join(", ")
+            skipped.is_empty(),
+            "these clusters were skipped, because they were removed, have missed a rotation, have a new age key or only a \
+             kit, or their membership predates a restore: {}. Verify them, then run `windlass key-group add {name}` or \
+             `windlass key-group remove {name}`",
+            skipped.join(", ")
         );
         Ok(())
     }
@@ -394,7 +395,10 @@ async fn create(client: &Client, Members { group, clusters }: &Members, output: 
     let keys = GroupKeys::generate(roster(&members));
     keys.create(key_file)?;
     let retry = || format!("the key file was written; run `windlass key-group restore {}` to register it", group.name);
-    group.publish(client, (&keys, KeyOrigin::Generated), &members, None).await.with_context(retry)?;
+    group
+        .publish(client, (&keys, KeyOrigin::Generated), (members.as_slice(), Vec::new()), None)
+        .await
+        .with_context(retry)?;
     output.line(format!("key group '{}' created", group.name))?;
     output.print_message(format!("Back up {}: the hub has no readable copy of the key.", key_file.display()));
     group.add(client, &keys, &members, output).await
@@ -469,7 +473,9 @@ async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Res
     if from.is_some() {
         keys.create(&group.key_file).context("--from restores a lost key file; omit it to use the existing one")?;
     }
-    group.group.distribute(client, &keys, KeyOrigin::KeyFile, output).await?;
+    let audience = Box::pin(Audience::of(client, &group.group, &keys)).await?;
+    output.print_message(audience.describe());
+    group.group.distribute(client, (&keys, KeyOrigin::KeyFile), audience, output).await?;
     output.line(format!("key group '{}' restored", group.group.name))
 }
 

@@ -48,6 +48,9 @@ pub struct ExportRequest {
     pub images: BTreeMap<String, String>,
     /// The generation that `images` belongs to. The hub refuses the request if the desired state has changed since.
     pub generation: Option<Generation>,
+    /// Whether the user vouches for the site's pending kit. A reverted hub has no trace of a later revocation.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub to_kit: bool,
 }
 
 /// One item in the response to an [`ExportRequest`].

@@ -82,6 +82,17 @@ async fn refuses_a_kit_whose_revocation_is_lost(centre: &Centre) -> Result<()> {
     Ok(fs::remove_file(record)?)
 }
 
+/// The pending kit looks the same as one that another machine revoked before the hub was reverted.
+async fn gives_a_pending_kit_nothing_unasked(centre: &Centre) -> Result<()> {
+    ensure_refused(centre.run(&["airgap", "export", "--cluster", "north", "-o", "unasked"]).await, "--to-kit")?;
+    let keys = fs::read(centre.files.join("plants.key"))?;
+    centre.run(&["key-group", "rotate", "plants", "--key-file", "plants.key", "--dry-run"]).await?;
+    ensure!(fs::read(centre.files.join("plants.key"))? == keys, "the dry run has rotated the key");
+    ensure_refused(centre.run(&["key-group", "rotate", "plants", "--key-file", "plants.key"]).await, "were skipped")?;
+    ensure!(centre.run(&["key-group", "list"]).await?.contains("north (outdated)"));
+    Ok(())
+}
+
 #[test]
 fn a_kit_enrols_one_agent_which_keeps_its_key_only_while_it_is_needed() -> Result<()> {
     let Some(sops) = Sops::locate()? else { return Ok(()) };
@@ -117,6 +128,7 @@ fn a_kit_enrols_one_agent_which_keeps_its_key_only_while_it_is_needed() -> Resul
         fs::remove_dir_all(centre.files.join("drive"))?;
         write_kit(&centre, &["-o", "drive", "--replace-agent"]).await?;
         refuses_a_kit_whose_revocation_is_lost(&centre).await?;
+        Box::pin(gives_a_pending_kit_nothing_unasked(&centre)).await?;
         let (mut successor, key) = install(&centre, &plane, "successor").await?;
         successor.start(&["--config", text(&successor.folder.join("etc/windlass/agent.toml"))?]).await?;
         enrol(&centre, &successor, &["--key", &key]).await?;

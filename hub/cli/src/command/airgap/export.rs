@@ -43,6 +43,9 @@ pub(crate) struct Export {
     /// Include everything, even if the site's last report confirmed it
     #[arg(long)]
     full: bool,
+    /// Allow a site that has not reported yet, and encrypt its Secrets to its kit
+    #[arg(long, conflicts_with = "selector")]
+    to_kit: bool,
     /// Maximum size of one file with manifests, in MiB [default: just below 4096]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=4096))]
     part_size: Option<u64>,
@@ -54,7 +57,15 @@ impl Export {
     /// Returns the options for the export in a kit.
     pub(super) fn for_kit(cluster: &str, directory: &Path, pull: PullOptions) -> Self {
         let (clusters, images) = (vec![cluster.to_owned()], ImageOptions { images: true, pull });
-        Self { clusters, selector: None, output: directory.to_owned(), full: true, part_size: None, images }
+        Self {
+            clusters,
+            selector: None,
+            output: directory.to_owned(),
+            full: true,
+            to_kit: true,
+            part_size: None,
+            images,
+        }
     }
 }
 
@@ -85,7 +96,7 @@ pub(super) async fn write(client: &Client, options: Export, output: &mut Output)
     let mut table = Table::new(&["CLUSTER", "EXPORT", "APPS", "INCLUDED", "OMITTED"]);
     let (mut deletions, mut notes, mut failed) = (Vec::new(), Vec::new(), Vec::new());
     for cluster in &clusters {
-        let site = SiteExport { client, cluster, is_full: options.full };
+        let site = SiteExport { client, cluster, is_full: options.full, to_kit: options.to_kit };
         match Box::pin(site.write(&mut writer, images.as_mut(), output)).await {
             Ok((index, site_notes)) => {
                 notes.extend(site_notes);
@@ -121,6 +132,7 @@ struct SiteExport<'a> {
     client: &'a Client,
     cluster: &'a str,
     is_full: bool,
+    to_kit: bool,
 }
 
 impl SiteExport<'_> {
@@ -132,7 +144,7 @@ impl SiteExport<'_> {
         output: &mut Output,
     ) -> Result<(SiteIndex, Vec<String>)> {
         let (client, cluster) = (self.client, self.cluster);
-        let mut request = ExportRequest { full: self.is_full, ..ExportRequest::default() };
+        let mut request = ExportRequest { full: self.is_full, to_kit: self.to_kit, ..ExportRequest::default() };
         let site = preview(client, cluster).await.with_context(|| format!("cannot export cluster '{cluster}'"))?;
         let mut notes = Vec::new();
         if !site.changes.is_empty() {

@@ -70,10 +70,26 @@ pub(super) fn is_entitled(
     let (name, (entry, identity)) = (manifest::name(cluster), holder(cluster, hub));
     let Some(record) = record else { return false };
     keys.has_admitted(membership, name, ClusterRef::new(cluster).status().recipient())
+        && membership.generation >= generation(record)
         && !keys.removed.contains(name)
         && json::at(record, &["data", entry.as_str()])
             .is_some_and(|it| *it == identity || (hub.has_empty_entries && it == ""))
         && (generation(record) == keys.generation() || keys.roster.get(name) == Some(&cluster_key(cluster)))
+}
+
+/// Returns the entry of a member that a rotation skips, unless it may have been removed. Dropping it would take its keys.
+pub(super) fn kept_entry(
+    keys: &GroupKeys,
+    (record, hub): (&Value, HubEpoch),
+    cluster: &Value,
+    membership: &GroupMembership,
+) -> Option<(String, Value)> {
+    let field = holder_key(cluster);
+    let entry = holder_entry(json::text(cluster, &["metadata", "uid"]), &membership.cluster_key, hub.epoch);
+    let is_member = json::text(record, &["data", field.as_str()]) == entry.as_str()
+        && generation(record) == keys.generation()
+        && !keys.removed.contains(manifest::name(cluster));
+    is_member.then_some((field, Value::String(entry)))
 }
 
 /// Returns whether an object is the ConfigMap of a key group.
@@ -156,11 +172,14 @@ mod tests {
         assert!(!GroupMembership::of_cluster(&imported).is_empty());
         keep_membership(Kind::Cluster, &mut imported, Some(&both[1]));
         assert!(GroupMembership::of_cluster(&imported).is_empty(), "an import has restored the keys");
+        let is_kept = |keys: &GroupKeys| kept_entry(keys, (&first, at(1)), &both[1], &annotations[1]).is_some();
+        assert!(is_kept(&keys));
         keys.removed.insert("lost".to_owned());
         assert_eq!(entitled(&keys, Some(&first)), [true, false], "removed in the key file");
+        assert!(!is_kept(&keys));
         keys.rotate(roster(&both[..1])).unwrap();
-        for record in [Some(&first), Some(&record(2, &both[..1]))] {
-            assert_eq!(entitled(&keys, record), [true, false], "{record:?}");
-        }
+        assert!(!is_kept(&keys));
+        assert_eq!(entitled(&keys, Some(&first)), [true, false]);
+        assert_eq!(entitled(&keys, Some(&record(2, &both))), [false; 2], "both have missed a rotation");
     }
 }
