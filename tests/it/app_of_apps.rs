@@ -2,6 +2,8 @@
 //!
 //! Sync waves must wait for health across hub objects and cluster resources, also after a leader change.
 
+mod operations;
+
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};

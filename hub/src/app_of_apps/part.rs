@@ -3,10 +3,11 @@
 //! The hub runs the whole sync as one operation. For each sync wave with resources for the agent, it gives the engine a
 //! synthetic object of kind `Part`. Applying a `Part` sends the agent all of its resources up to that wave, and the
 //! `Part` becomes healthy when the agent reports them healthy. The hub's and the agent's waves therefore wait for each
-//! other, while the agent only sees a series of growing bundles. `follow` keeps the agent's target and policy
-//! current, and `status` joins the two reports.
+//! other, while the agent only sees a series of growing bundles. `request` passes an operation on, `follow` keeps the
+//! agent's target and policy current, and `status` joins the two reports.
 
 mod follow;
+mod request;
 mod status;
 
 use std::sync::Arc;
@@ -22,17 +23,23 @@ use windlass_engine::{
 };
 use windlass_formats::{json as fields, time::Millis};
 use windlass_hub_core::{
-    Command, ObjectKey, State, app_of_apps::Shares, cluster_modes::observe::ObservedCluster, state::AssignmentRecord,
+    Command, ObjectKey, State,
+    app_of_apps::{PartRelease, PartUpdate, Shares},
+    cluster_modes::observe::ObservedCluster,
+    feature::Feature,
+    state::AssignmentRecord,
 };
 use windlass_hub_state::blobs::{BundleError, Bundles};
 use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::ResourceKey,
     permitted::KindPattern,
-    resource::{APPLY_ONLY_OPTION, BY_STEP_OPTION, RESYNC_OPTION},
+    resource::{BY_STEP_OPTION, RESYNC_OPTION},
     status::{HealthStatus, OperationPhase, ResourceStatus, SyncStatus},
 };
-use windlass_protocol::message::{Assignment, AssignmentPolicy, Automated, BundleRef, Operation, RetryPolicy};
+use windlass_protocol::message::{
+    Assignment, AssignmentPolicy, Automated, BundleRef, Operation, OperationReport, RetryPolicy,
+};
 use windlass_store::blobs::BlobLease;
 
 use super::port::HubApiAdapter;
@@ -43,6 +50,8 @@ const KIND: &str = "Part";
 const OPTIONS_ANNOTATION: &str = "argocd.argoproj.io/sync-options";
 /// The sync options with which a requested sync writes an unchanged `Part`, so that the agent corrects drift.
 const ALWAYS_WRITTEN: &str = "Replace=true,ApplyOutOfSyncOnly=false";
+/// The sync option that marks a part whose policy has caught up with its parent's, so that any later difference is an edit.
+const FOLLOWS_OPTION: &str = "windlass.io/follows=true";
 /// The number of bundles whose waves are cached. It covers the target, the released bundle and one that is being
 /// synced.
 const BUNDLES_MAX: usize = 4;
@@ -96,10 +105,11 @@ fn is_sync_hook(manifest: &Value) -> bool {
     matches!(hook::role(manifest), Role::Hook(phases) if phases.iter().any(is_synced))
 }
 
-/// Returns whether the agent has applied the bundle of its current assignment.
-fn is_applied(part: &AssignmentRecord) -> bool {
-    let released = part.released.as_ref().map(|bundle| bundle.digest);
-    part.receipt.as_ref().is_some_and(|receipt| receipt.ordinal == part.ordinal && receipt.applied == released)
+/// Returns the agent's report on the sync of its current wave.
+fn wave_report(part: &AssignmentRecord) -> Option<&OperationReport> {
+    let report = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal)?.operation.as_ref()?;
+    let is_current = part.part_request().is_none_or(|asked| report.id == Some(asked.id));
+    (is_current && report.bundle == part.released.as_ref()?.digest).then_some(report)
 }
 
 /// Returns the error for a sync of selected resources of which the agent applies one. A `Part` cannot be divided.
@@ -326,14 +336,7 @@ impl AgentWaves {
         if let Err(error) = port.bundles.replicate([&stage.lease]).await {
             return failed(FailureReason::Unavailable, error.to_string());
         }
-        let named = [assignment.target.as_ref(), assignment.released.as_ref()].into_iter().flatten();
-        let revision = named.filter(|bundle| bundle.digest == *whole).map(|bundle| bundle.revision.clone()).next();
-        let bundle = BundleRef { digest: stage.bundle, revision: revision.unwrap_or_default() };
-        // A cutover must not run the hooks of manifests that the cluster already has.
-        let resyncs = (stage.has_hooks || asked.is_some()) && observed.is_none();
-        let policy = Box::new(policy(machine, (whole, &stage.bundle), (is_last, resyncs), now));
-        let uid = assignment.uid.clone();
-        let command = Command::AssignPart { application, uid, incarnation, cluster, bundle, policy };
+        let command = release(&state, machine, (whole, stage, is_last), cluster, (incarnation, now));
         if let Err(error) = port.propose(command).await {
             return Outcome::Failed(error);
         }
@@ -343,6 +346,44 @@ impl AgentWaves {
             || failed(FailureReason::Conflict, "another hub became the leader during the sync".to_owned()),
             Outcome::Applied,
         )
+    }
+}
+
+/// Returns the command that gives a wave of the bundle `whole` to the agent of the Cluster with the UID `cluster`.
+fn release(
+    state: &State,
+    machine: &Reconciler,
+    (whole, stage, is_last): (&Digest, &AgentWave, bool),
+    cluster: String,
+    (incarnation, now): (Incarnation, Millis),
+) -> Command {
+    let (assignment, asked) = (machine.assignment(), running_request(machine));
+    let is_observed = ObservedCluster::with_uid(state, &cluster).is_some();
+    let application = assignment.application.clone();
+    let named = [assignment.target.as_ref(), assignment.released.as_ref()].into_iter().flatten();
+    let revision = named.filter(|bundle| bundle.digest == *whole).map(|bundle| bundle.revision.clone()).next();
+    let bundle = BundleRef { digest: stage.bundle, revision: revision.unwrap_or_default() };
+    let has_operations = state.has(Feature::ParentSettings);
+    let operation = request::for_wave(asked, &assignment.policy, order::wave(&stage.manifest), is_last)
+        .filter(|_| has_operations && !is_observed);
+    // A cutover must not run the hooks of manifests that the cluster already has.
+    let resyncs = (stage.has_hooks || asked.is_some() || operation.is_some()) && !is_observed;
+    let mut policy = policy(machine, (whole, &stage.bundle), (is_last, resyncs), now);
+    if operation.is_some() {
+        policy.automated = assignment.policy.automated.map(|own| Automated {
+            prune: own.prune && is_last,
+            self_heal: own.self_heal && is_last,
+            allow_empty: true,
+        });
+    }
+    let uid = assignment.uid.clone();
+    if has_operations {
+        let seen = assignment.operation.as_ref().map(|it| it.id).unwrap_or_default();
+        let release = Some(PartRelease { operation, seen });
+        let update = PartUpdate { application, uid, incarnation, cluster, target: bundle, policy, release };
+        Command::FollowPart { update: Box::new(update) }
+    } else {
+        Command::AssignPart { application, uid, incarnation, cluster, bundle, policy: Box::new(policy) }
     }
 }
 
@@ -366,9 +407,8 @@ fn policy(
     let prune = asked.map_or(automated.prune, |asked| asked.prune);
     let approved = assignment.policy.prune_approval.as_deref() == Some(&*whole.to_string());
     let mut sync_options = assignment.policy.sync_options.clone();
-    sync_options
-        .extend(asked.into_iter().flat_map(|asked| &asked.sync_options).filter(|it| *it == APPLY_ONLY_OPTION).cloned());
     sync_options.extend(resyncs.then(|| RESYNC_OPTION.to_owned()));
+    sync_options.push(FOLLOWS_OPTION.to_owned());
     AssignmentPolicy {
         sync_options,
         automated: Some(Automated {
@@ -389,24 +429,24 @@ fn policy(
 
 /// Returns the `Ready` or `Stalled` condition of the current `Part`, based on the agent's last status report.
 fn condition(part: &AssignmentRecord) -> Value {
-    let released = part.released.as_ref().map(|bundle| bundle.digest);
     let Some(receipt) = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal) else {
         return json!({"type": "Ready", "status": "False", "message": "waiting for the agent of the Cluster named in-cluster"});
     };
-    let operation = receipt.operation.as_ref().filter(|operation| Some(operation.bundle) == released);
+    let (operation, is_applied) = (wave_report(part), part.is_part_applied());
     let failed = operation.filter(|it| matches!(it.phase, OperationPhase::Failed | OperationPhase::Error));
-    if let Some(failed) = failed.filter(|_| receipt.applied != released) {
+    if let Some(failed) = failed.filter(|_| !is_applied) {
         return json!({"type": "Stalled", "status": "True", "message": failed.message});
     }
     // A terminated sync leaves the agent with a demand that it may not start.
-    let is_withdrawn = part.policy.automated.is_none() && part.policy.sync_options.iter().any(|it| it == RESYNC_OPTION);
-    if is_withdrawn && receipt.applied != released && operation.is_none_or(|it| it.phase.is_final()) {
+    let is_demanded = part.is_part_terminated() || part.policy.sync_options.iter().any(|it| it == RESYNC_OPTION);
+    let is_withdrawn = is_demanded && part.policy.automated.is_none() && part.part_request().is_none();
+    if is_withdrawn && !is_applied && operation.is_none_or(|it| it.phase.is_final()) {
         let message =
             "the sync ended before the agent of the Cluster named in-cluster applied its resources: sync again";
         return json!({"type": "Stalled", "status": "True", "message": message});
     }
     let (kind, status) = match receipt.health {
-        _ if receipt.applied != released => ("Ready", "False"),
+        _ if !is_applied => ("Ready", "False"),
         HealthStatus::Healthy => ("Ready", "True"),
         HealthStatus::Degraded => ("Stalled", "True"),
         _ => ("Ready", "False"),

@@ -178,6 +178,21 @@ fn resource_options_override_application_options() {
 }
 
 #[test]
+fn a_wave_of_a_parent_does_not_recreate_the_resources_of_earlier_waves() {
+    let mut driver = Driver::new(None);
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}});
+    driver.release(&[annotated(map, OPTIONS_ANNOTATION, "Replace=true,Force=true")]);
+    let [created, kept, recreated] = [0, 1, 0].map(|wave| {
+        let option = format!("{}={wave}", windlass_model::resource::FROM_WAVE_OPTION);
+        driver.sync(|operation| operation.sync_options.push(option.clone()));
+        driver.run(MINUTE);
+        driver.live("ConfigMap", "a").unwrap()["metadata"]["uid"].clone()
+    });
+    assert_eq!(created, kept);
+    assert_ne!(kept, recreated);
+}
+
+#[test]
 fn namespaces_and_crds_are_never_recreated() {
     let mut driver = Driver::new(None);
     let namespace = |label: &str| {

@@ -14,15 +14,16 @@ use crate::freezes::has_started_release;
 /// Returns the limits of a frozen Application for the engine that syncs it on `cluster`.
 pub(super) fn of_application(state: &State, cluster: &str, name: &NamespacedName) -> Option<FreezeRules> {
     let frozen = state.frozen(name)?;
-    let mut ordinal = frozen.ordinal;
+    let (mut ordinal, mut operation) = (frozen.ordinal, frozen.operation);
     if let Some(parent) =
         state.assignment(name).filter(|it| it.cluster == app_of_apps::CLUSTER && it.cluster != cluster)
     {
-        // The agent's share of a parent has its own counter, and follows whatever the hub syncs.
+        // The agent's share of a parent has its own counters, and follows whatever the hub syncs.
         let is_permitted = parent.ordinal > frozen.ordinal || parent.last_operation > frozen.operation;
         ordinal = if is_permitted { Ordinal::ZERO } else { Ordinal(u64::MAX) };
+        operation.0 = if is_permitted { 0 } else { u64::MAX };
     }
-    let (operation, permits_deletion) = (frozen.operation, frozen.has_permitted_deletion);
+    let permits_deletion = frozen.has_permitted_deletion;
     Some(FreezeRules { ordinal, operation, permits_deletion, stops_older_agents: false })
 }
 

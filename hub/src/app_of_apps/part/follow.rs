@@ -1,29 +1,28 @@
 //! Keeps the target and the policy of the agent's part of a parent current.
 //!
 //! Invariant: only a sync releases a bundle, and once it has ended, the agent heals and prunes no more than the parent's policy
-//! permits. Only a sync or a user's edit widens the agent's policy, so an upgrade or a new leader does not.
+//! permits. An upgrade does not widen a policy that lags behind the parent's: only a sync or a user's edit does.
 
 use windlass_decide::planner::Applications;
 use windlass_engine::{Failure, FailureReason, Reconciler, resume::StopReason};
 use windlass_hub_core::{Command, ObjectKey, app_of_apps::PartUpdate, feature::Feature, state::AssignmentRecord};
-use windlass_model::{
-    ids::Incarnation,
-    resource::{APPLY_ONLY_OPTION, RESYNC_OPTION},
-    status::OperationPhase,
-};
+use windlass_model::{ids::Incarnation, resource::RESYNC_OPTION, status::OperationPhase};
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef};
 
-use super::{AgentWaves, is_applied};
+use super::{AgentWaves, FOLLOWS_OPTION};
 use crate::app_of_apps::port::HubApiAdapter;
 
 /// The state of the last sync that gave the agent a bundle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
     Applied,
-    /// A user has requested it or the hub still waits for it, and the agent has not finished.
+    /// A user has requested it, and the agent's automated sync has not finished it. This happens in observe mode.
     Requested,
-    /// It has failed or was terminated, or is automated and only the agent has not finished.
+    /// It is automated, and the hub still waits for the agent.
+    Awaited,
+    /// It has failed, the agent has an operation for it, or it is automated and only the agent has not finished.
     Unapplied,
+    Terminated,
 }
 
 impl AgentWaves {
@@ -48,8 +47,11 @@ impl AgentWaves {
             Some((part, given)) => {
                 // Only the last wave has all resources, so only that wave may prune.
                 let last = parent.released.as_ref().and_then(|whole| self.last_wave(&whole.digest));
-                let may_widen = self.is_edited && last.is_some_and(|wave| wave.bundle == given.digest);
-                followed(&parent.policy, &part.policy, progress(machine, part), may_widen)
+                let follows = self.is_edited || has_caught_up(&parent.policy, &part.policy);
+                let may_widen = follows && last.is_some_and(|wave| wave.bundle == given.digest);
+                let mut policy = followed(&parent.policy, &part.policy, progress(machine, part), may_widen);
+                policy.sync_options.extend(follows.then(|| FOLLOWS_OPTION.to_owned()));
+                policy
             }
             None => AssignmentPolicy { automated: None, prune_approval: None, parameters: 0, ..parent.policy.clone() },
         };
@@ -73,7 +75,7 @@ impl AgentWaves {
             replicated.map_err(|error| Failure::new(FailureReason::Unavailable, error.to_string()))?;
         }
         let (application, uid) = (parent.application.clone(), parent.uid.clone());
-        let update = Box::new(PartUpdate { application, uid, incarnation, cluster, target, policy });
+        let update = Box::new(PartUpdate { application, uid, incarnation, cluster, target, policy, release: None });
         port.propose(Command::FollowPart { update }).await?;
         self.is_edited = false;
         Ok(())
@@ -85,13 +87,25 @@ impl AgentWaves {
     }
 }
 
+/// Returns whether a part heals and prunes like its parent, or has done so before.
+fn has_caught_up(parent: &AssignmentPolicy, part: &AssignmentPolicy) -> bool {
+    let settings = |policy: &AssignmentPolicy| policy.automated.map(|it| (it.prune, it.self_heal));
+    settings(parent) == settings(part) || part.sync_options.iter().any(|option| option == FOLLOWS_OPTION)
+}
+
 fn progress(machine: &Reconciler, part: &AssignmentRecord) -> Progress {
-    if is_applied(part) {
+    if part.is_part_applied() {
         return Progress::Applied;
+    }
+    if part.is_part_terminated() {
+        return Progress::Terminated;
+    }
+    if part.part_request().is_some() {
+        return Progress::Unapplied;
     }
     // If the agent lost its automated sync now, the hub's sync would wait for it forever.
     if machine.is_operating() {
-        return Progress::Requested;
+        return if super::running_request(machine).is_some() { Progress::Requested } else { Progress::Awaited };
     }
     let receipt = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal);
     let theirs = receipt.and_then(|receipt| receipt.operation.as_ref());
@@ -113,18 +127,20 @@ fn followed(
     may_widen: bool,
 ) -> AssignmentPolicy {
     let had = part.automated.or_else(|| may_widen.then(Automated::default));
+    let own = parent.automated.unwrap_or_default();
+    let limited = |had: Automated| Automated {
+        prune: own.prune && (had.prune || may_widen),
+        self_heal: own.self_heal && (had.self_heal || may_widen),
+        allow_empty: had.allow_empty || may_widen,
+    };
     let automated = match progress {
-        Progress::Requested => part.automated,
-        Progress::Applied | Progress::Unapplied => parent.automated.zip(had).map(|(own, had)| Automated {
-            prune: own.prune && (had.prune || may_widen),
-            self_heal: own.self_heal && (had.self_heal || may_widen),
-            allow_empty: had.allow_empty || may_widen,
-        }),
+        Progress::Terminated => None,
+        Progress::Requested => part.automated.map(|had| Automated { prune: had.prune, ..limited(had) }),
+        Progress::Awaited => part.automated.map(limited),
+        Progress::Applied | Progress::Unapplied => parent.automated.and(had).map(limited),
     };
     // An agent that loses its checkpoint must not run the hooks of a finished sync again.
-    let is_of_sync = |option: &&String| {
-        progress != Progress::Applied && [RESYNC_OPTION, APPLY_ONLY_OPTION].contains(&option.as_str())
-    };
+    let is_of_sync = |option: &&String| progress != Progress::Applied && option.as_str() == RESYNC_OPTION;
     let sync_options = parent.sync_options.iter().chain(part.sync_options.iter().filter(is_of_sync)).cloned().collect();
     let (retry, parameters, prune_approval) = (part.retry, part.parameters, part.prune_approval.clone());
     AssignmentPolicy { automated, sync_options, retry, parameters, prune_approval, ..parent.clone() }
@@ -149,8 +165,22 @@ mod tests {
                 assert_eq!(has.prune, own.prune && (had.prune || may_widen));
                 assert!(result.sync_options.is_empty() && (parent.automated.is_some() || result.automated.is_none()));
                 assert_eq!(followed(&parent, &result, Progress::Applied, false), result);
-                assert_eq!(followed(&parent, &part, Progress::Requested, may_widen), part);
+                let [requested, awaited, unapplied, terminated] =
+                    [Progress::Requested, Progress::Awaited, Progress::Unapplied, Progress::Terminated]
+                        .map(|progress| followed(&parent, &part, progress, may_widen).automated);
+                assert_eq!(requested, part.automated.map(|_| Automated { self_heal: has.self_heal, ..had }));
+                assert_eq!(awaited, part.automated.map(|_| Automated { allow_empty: true, ..has }));
+                assert_eq!((unapplied, terminated), (result.automated, None));
             }
         }
+    }
+
+    #[test]
+    fn a_new_leader_tells_an_edit_from_a_policy_that_has_never_caught_up() {
+        let manual = AssignmentPolicy::default();
+        let edited = AssignmentPolicy { automated: Some(Automated::default()), ..AssignmentPolicy::default() };
+        let marked = AssignmentPolicy { sync_options: vec![FOLLOWS_OPTION.to_owned()], ..AssignmentPolicy::default() };
+        assert!(has_caught_up(&manual, &manual) && has_caught_up(&edited, &marked));
+        assert!(!has_caught_up(&edited, &manual));
     }
 }

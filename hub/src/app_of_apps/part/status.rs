@@ -1,29 +1,36 @@
 //! Joins the status of a parent's objects on the hub with the agent's report on its part.
 
-use windlass_engine::{Reconciler, StatusView, health};
+use windlass_engine::{Reconciler, StatusView, health, resume::StopReason};
 use windlass_hub_core::state::AssignmentRecord;
 use windlass_model::status::{HealthStatus, OperationPhase, SyncStatus};
 use windlass_protocol::message::{AssignmentReceipt, Detail};
 
-use super::{AgentWaves, GROUP, KIND, is_applied, is_part, selection_error};
+use super::{AgentWaves, GROUP, KIND, is_part, selection_error, wave_report};
 use crate::app_of_apps::port::HubApiAdapter;
 
 /// Changes `view` so that the operation is not reported as succeeded until the agent has applied its last wave.
 fn wait_for(view: &mut StatusView, part: &AssignmentRecord) {
     let has_sent = view.sync_result.iter().any(|line| line.group == GROUP && line.kind == KIND);
-    view.applied.take_if(|_| !is_applied(part));
-    let Some(released) = part.released.as_ref().filter(|_| !is_applied(part)) else { return };
-    let Some(operation) = view.operation.as_mut().filter(|it| it.phase == OperationPhase::Succeeded) else { return };
-    let receipt = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal);
-    let theirs = receipt.and_then(|receipt| receipt.operation.as_ref());
+    view.applied.take_if(|_| !part.is_part_applied());
+    if part.released.is_none() || part.is_part_applied() {
+        return;
+    }
     // A success that has not applied the part belongs to an earlier sync of the same bundle.
-    match theirs.filter(|it| it.bundle == released.digest && it.phase != OperationPhase::Succeeded) {
+    let theirs = wave_report(part).filter(|it| it.phase != OperationPhase::Succeeded);
+    let is_stopping = part.is_part_terminated() && theirs.is_some_and(|it| !it.phase.is_final());
+    let waits = |phase: OperationPhase| phase == OperationPhase::Succeeded || (is_stopping && phase.is_final());
+    let Some(operation) = view.operation.as_mut().filter(|it| waits(it.phase)) else { return };
+    match theirs {
         Some(theirs) => {
             operation.phase = theirs.phase;
             operation.message.clone_from(&theirs.message);
             operation.finished_at = theirs.finished_at;
         }
-        None if part.policy.automated.is_some() => {
+        None if part.is_part_terminated() => {
+            operation.phase = OperationPhase::Failed;
+            StopReason::Terminated.as_str().clone_into(&mut operation.message);
+        }
+        None if part.policy.automated.is_some() || part.part_request().is_some() => {
             operation.phase = OperationPhase::Running;
             "waiting for the agent of the Cluster named in-cluster".clone_into(&mut operation.message);
             operation.finished_at = None;

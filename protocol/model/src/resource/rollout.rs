@@ -33,6 +33,10 @@ pub const APPLY_ONLY_OPTION: &str = "windlass.io/apply-only=true";
 /// the cluster's part of a parent. Older agents ignore it.
 pub const RESYNC_OPTION: &str = "windlass.io/resync=true";
 
+/// The name of the sync option whose value is the first wave in which a requested sync rewrites resources that are in sync. The
+/// hub sets it for the cluster's part of a parent, whose earlier waves are already written. Older agents ignore it.
+pub const FROM_WAVE_OPTION: &str = "windlass.io/from-wave";
+
 /// The event that caused a Rollout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RolloutCause {

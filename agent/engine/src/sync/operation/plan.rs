@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use windlass_model::manifest::ResourceKey;
+use windlass_model::{manifest::ResourceKey, resource::FROM_WAVE_OPTION};
 use windlass_protocol::message::Operation as RequestedOperation;
 
 use super::task::{Stage, Task, TaskState, TaskWork};
@@ -142,6 +142,10 @@ impl TaskPlanner<'_> {
         else {
             return false;
         };
+        let first = self.options.value(FROM_WAVE_OPTION).and_then(|wave| wave.parse::<i64>().ok());
+        if first.is_some_and(|first| order::wave(manifest) < first) {
+            return false;
+        }
         let is = |option: &str| self.options.is(manifest, option, "true");
         requested.force || is("Replace") || (!is("RespectIgnoreDifferences") && !self.ignore.of(key).is_empty())
     }

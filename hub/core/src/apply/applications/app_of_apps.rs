@@ -8,13 +8,14 @@ use windlass_model::{
     ids::{Incarnation, NamespacedName},
     resource::{IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind},
 };
-use windlass_protocol::message::{AssignmentPolicy, AssignmentReceipt, BundleRef, Cascade, Tombstone};
+use windlass_protocol::message::{AssignmentPolicy, AssignmentReceipt, BundleRef, Cascade, Operation, Tombstone};
 
 use crate::{
-    app_of_apps::{self, ParentRecord, PartUpdate},
+    app_of_apps::{self, ParentRecord, PartRelease, PartUpdate},
     apply::Transaction,
     command::{Rejection, TargetChange},
     effect::Effect,
+    feature::Feature,
     state::{AssignmentRecord, ClusterRecord, ObjectKey, ObjectRecord, is_proven},
 };
 
@@ -57,7 +58,9 @@ impl Transaction {
         let known = record.part.filter(|part| part.cluster == cluster);
         let before = known.as_ref().and_then(|part| part.released.clone());
         let ordinal = known.as_ref().map_or(whole.ordinal, |part| part.ordinal).next();
+        let used = known.as_ref().filter(|_| self.state.has(Feature::ParentSettings)).map(|part| part.last_operation);
         let part = AssignmentRecord {
+            last_operation: whole.last_operation.max(used.unwrap_or_default()),
             cluster: cluster.to_owned(),
             target: Some(bundle.clone()),
             released: Some(bundle.clone()),
@@ -75,9 +78,49 @@ impl Transaction {
         Ok(())
     }
 
-    /// Keeps the part's release and ordinal, so that the agent's reports still describe it.
+    /// Releases a wave together with its operation, so that the agent never has only one of them.
+    fn release_part(&mut self, update: &PartUpdate, release: &PartRelease) -> Result<(), Rejection> {
+        let PartUpdate { application, uid, incarnation, cluster, target, policy, .. } = update;
+        let whole = self.whole_assignment(application, uid, cluster)?;
+        if whole.operation.as_ref().is_some_and(|asked| asked.terminate && asked.id > release.seen) {
+            return Err(Rejection::Precondition(format!("the sync of {application} was terminated")));
+        }
+        self.assign_part(application, uid, *incarnation, (cluster.as_str(), target, policy))?;
+        if let Some(operation) = &release.operation {
+            self.operate_part(application, operation);
+        }
+        Ok(())
+    }
+
+    /// If `operation` terminates a parent's sync, passes it on to an agent that has not applied its wave.
+    pub(in crate::apply) fn terminate_part(&mut self, application: &NamespacedName, uid: &str, operation: &Operation) {
+        if !operation.terminate || !self.state.has(Feature::ParentSettings) {
+            return;
+        }
+        let part = self.state.parent(application).filter(|record| record.uid == uid).and_then(|it| it.part.as_ref());
+        if part.is_some_and(|part| part.released.is_some() && !part.is_part_applied()) {
+            self.operate_part(application, operation);
+        }
+    }
+
+    /// Gives a part an operation. Each wave needs its own ID, so a part counts separately, but never below its parent.
+    fn operate_part(&mut self, application: &NamespacedName, operation: &Operation) {
+        let Some(record) = self.state.parent(application).cloned() else { return };
+        let Some(mut part) = record.part.clone() else { return };
+        part.last_operation = part.last_operation.next().max(operation.id);
+        part.operation = Some(Operation { id: part.last_operation, ..operation.clone() });
+        // An agent that has not started the wave would start it automatically.
+        part.policy.automated.take_if(|_| operation.terminate);
+        part.changed_at = self.next_generation(&part.cluster);
+        self.put_parent(application, ParentRecord { part: Some(part), ..(*record).clone() });
+    }
+
+    /// Unless the update is a release, keeps the part's release and ordinal, so that the agent's reports still describe it.
     pub(in crate::apply) fn follow_part(&mut self, update: &PartUpdate) -> Result<(), Rejection> {
-        let PartUpdate { application, uid, incarnation, cluster, target, policy } = update;
+        let PartUpdate { application, uid, incarnation, cluster, target, policy, release } = update;
+        if let Some(release) = release {
+            return self.release_part(update, release);
+        }
         let record = self.own_record(application, uid, *incarnation)?;
         let whole = self.whole_assignment(application, uid, cluster)?;
         let mut part = record.part.clone().unwrap_or_else(|| AssignmentRecord {
@@ -96,6 +139,9 @@ impl Transaction {
             part.namespace.clone_from(&whole.namespace);
         }
         (part.target, part.policy) = (Some(target.clone()), policy.clone());
+        if part.is_part_terminated() {
+            part.policy.automated = None;
+        }
         part.changed_at = self.next_generation(cluster);
         self.put_parent(application, ParentRecord { part: Some(part), ..record });
         Ok(())
@@ -199,6 +245,12 @@ impl Transaction {
             part.last_good.clone_from(&part.released);
         }
         part.receipt = Some(receipt.clone());
+        if self.state.has(Feature::ParentSettings) {
+            // Clear the request, or an agent that lost its local state would run it again.
+            let is_over = part.has_ended();
+            let is_applied = part.is_part_applied();
+            part.operation.take_if(|asked| is_over || (asked.terminate && is_applied));
+        }
         self.put_parent(application, ParentRecord { part: Some(part), ..(*record).clone() });
         let (cluster, application) = (app_of_apps::CLUSTER.to_owned(), application.clone());
         self.effects.push(Effect::Refresh { cluster, application, hard: false });

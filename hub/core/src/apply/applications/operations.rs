@@ -95,6 +95,7 @@ impl Transaction {
         if pins && !operation.terminate && operation.bundle.is_none() {
             operation.bundle.clone_from(&record.released);
         }
+        self.terminate_part(application, uid, &operation);
         record.operation = Some(operation);
         self.put_assignment(application, record);
         Ok(())

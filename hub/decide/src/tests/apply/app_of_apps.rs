@@ -72,6 +72,7 @@ fn following_a_parent_releases_nothing() {
             cluster: CLUSTER.to_owned(),
             target: bundle(content),
             policy: AssignmentPolicy::default(),
+            release: None,
         };
         hub.apply(Command::FollowPart { update: Box::new(update) }).unwrap();
         hub.state.on_agent(&name).unwrap().clone()
@@ -81,6 +82,41 @@ fn following_a_parent_releases_nothing() {
     assign_part(&mut hub, 1, "first").unwrap();
     let (ordinal, next) = (hub.state.on_agent(&name).unwrap().ordinal, follow(&mut hub, "second"));
     assert_eq!((next.target, next.released, next.ordinal), (Some(bundle("second")), Some(bundle("first")), ordinal));
+}
+
+#[test]
+fn a_termination_reaches_the_agent_and_no_update_undoes_it() {
+    let (mut hub, name) = (assigned(), NamespacedName::new("argocd", "all"));
+    hub.apply(Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION }).unwrap();
+    let automated = Some(Automated::default());
+    let update = |release| Command::FollowPart {
+        update: Box::new(app_of_apps::PartUpdate {
+            application: name.clone(),
+            uid: "u".to_owned(),
+            incarnation: Incarnation(1),
+            cluster: CLUSTER.to_owned(),
+            target: bundle("wave"),
+            policy: AssignmentPolicy { automated, ..AssignmentPolicy::default() },
+            release,
+        }),
+    };
+    let termination = crate::planner::termination();
+    let forced = Operation { terminate: false, force: true, ..termination.clone() };
+    let wave = app_of_apps::PartRelease { operation: Some(forced), seen: windlass_model::ids::OperationId::ZERO };
+    let sent = |hub: &Hub| {
+        let part = hub.state.on_agent(&name).unwrap();
+        let operation = part.operation.as_ref().unwrap();
+        (operation.id.0, operation.force, operation.terminate, part.policy.automated)
+    };
+    for id in [1, 2] {
+        hub.apply(update(Some(wave.clone()))).unwrap();
+        assert_eq!(sent(&hub), (id, true, false, automated));
+    }
+    hub.apply(Command::Operate { application: name.clone(), uid: "u".to_owned(), operation: termination }).unwrap();
+    assert_eq!(sent(&hub), (3, false, true, None));
+    assert!(matches!(hub.apply(update(Some(wave))), Err(Rejection::Precondition(_))));
+    hub.apply(update(None)).unwrap();
+    assert_eq!(sent(&hub), (3, false, true, None));
 }
 
 #[test]
