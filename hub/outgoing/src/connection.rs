@@ -60,6 +60,8 @@ pub struct Connection {
     pub proxy: Option<(Url, String)>,
     /// A host name and the addresses that replace its DNS records. Only [`Purpose::Operator`] applies it.
     pub pinned: Option<(String, Vec<SocketAddr>)>,
+    /// Whether to use HTTP/1.1 even if the server offers HTTP/2.
+    pub is_http1_only: bool,
 }
 
 impl fmt::Debug for Connection {
@@ -83,6 +85,9 @@ impl Connection {
             .pool_max_idle_per_host(4)
             .redirect(Policy::none())
             .tls_danger_accept_invalid_certs(self.trust == Trust::Unverified);
+        if self.is_http1_only {
+            builder = builder.http1_only();
+        }
         if let Some(addresses) = purpose.addresses() {
             builder = builder.dns_resolver(Arc::new(addresses));
         }
@@ -94,8 +99,12 @@ impl Connection {
         if let Trust::Also(roots) | Trust::Only(roots) = &self.trust {
             let others = if matches!(self.trust, Trust::Also(_)) { ExtraRoots::System } else { ExtraRoots::Nobody };
             let own = self.certificate.as_ref().map(|(chain, key)| (chain.as_str(), key.as_str()));
-            let tls = servers::client(roots, others, own);
-            builder = builder.tls_backend_preconfigured(tls.map_err(|error| unusable("the TLS certificates", &error))?);
+            let mut tls =
+                servers::client(roots, others, own).map_err(|error| unusable("the TLS certificates", &error))?;
+            if self.is_http1_only {
+                tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+            }
+            builder = builder.tls_backend_preconfigured(tls);
         }
         match (purpose, &self.pinned, &self.proxy) {
             (Purpose::Sidecar | Purpose::Metadata, ..) => builder = builder.no_proxy(),

@@ -181,7 +181,8 @@ impl Failure {
 fn parse_error(body: &[u8]) -> (String, String) {
     let text = String::from_utf8_lossy(body);
     let Ok(json) = serde_json::from_str::<Value>(&text) else {
-        let element = |name| xml_element(&text, name).filter(|_| text.contains("<Error>")).unwrap_or_default();
+        let is_error = text.contains("<Error>") || text.contains("<Error ");
+        let element = |name| xml_element(&text, name).filter(|_| is_error).unwrap_or_default();
         return (element("Code").to_owned(), element("Message").to_owned());
     };
     let find =

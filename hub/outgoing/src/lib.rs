@@ -1,5 +1,5 @@
 //! Makes every outgoing HTTP request of the hub and the CLI: to repositories, registries, SCM providers, identity
-//! providers, cloud providers and notification services.
+//! providers, cloud providers, S3 and notification services.
 //!
 //! A [`Client`] serves one [`Purpose`], which decides the addresses and proxies that it may use. It follows redirects,
 //! enforces limits on time and size, and obeys a server's request for a pause. Every error is a [`Failure`].

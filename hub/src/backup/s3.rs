@@ -7,20 +7,22 @@ mod addressing;
 mod credentials;
 mod error;
 mod provider;
+#[cfg(test)]
+mod tests;
+mod transport;
 
-use std::{env, fs, io, sync::Arc, time::Duration};
+use std::{env, io, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::{
-    Certificate, ClientConfigKey, ClientOptions, Error, MultipartUpload as _, ObjectStore, ObjectStoreExt as _,
-    RetryConfig,
+    ClientOptions, Error, MultipartUpload as _, ObjectStore, ObjectStoreExt as _, RetryConfig,
     aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum},
     path::Path,
 };
 use tokio::sync::{OnceCell, mpsc};
 use windlass_model::backup::is_backup_name;
-use windlass_outgoing::{Client, Connection, Failure, FailureKind, Purpose, Trust, aws::Sts};
+use windlass_outgoing::{Attempts, Failure, FailureKind, aws::Sts};
 
 pub use self::error::S3Error;
 use self::{
@@ -28,6 +30,7 @@ use self::{
     credentials::CredentialSource,
     error::{Operation, RequestFailure},
     provider::Provider,
+    transport::Transport,
 };
 use crate::config::S3Settings;
 
@@ -36,11 +39,11 @@ use crate::config::S3Settings;
 const PART_BYTES: usize = 8 << 20;
 /// The maximum number of objects listed under the prefix, which is far above any usual retention.
 const NAMES_MAX: usize = 100_000;
+/// The maximum number of times that the library resumes a download.
 const RETRIES_MAX: usize = 3;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// The S3 read timeout. It applies to each uploaded part and each downloaded chunk, not to a whole transfer.
-const READ_TIMEOUT: &str = "300 seconds";
+/// The attempts at one request to S3, or for credentials.
+const ATTEMPTS: Attempts = Attempts::new(4, RETRY_TIME_MAX);
 
 /// An S3 client for the backups under one bucket and prefix.
 #[derive(Clone, Debug)]
@@ -66,7 +69,8 @@ impl S3 {
 
     fn build(settings: &S3Settings, checksum: Option<Checksum>) -> Result<Self, S3Error> {
         let source = CredentialSource::select(settings, &variable)?;
-        let mut builder = builder_for(settings, &source)?;
+        let transport = Transport::new(settings)?;
+        let mut builder = builder_for(settings, &source, &transport)?;
         if let Some(region) = &settings.region {
             builder = builder.with_region(region);
         }
@@ -76,7 +80,9 @@ impl S3 {
         let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() };
         builder = builder
             .with_bucket_name(&settings.bucket)
-            .with_client_options(client_options(settings)?)
+            // The `AWS_` variables do not set options of the HTTP client.
+            .with_client_options(ClientOptions::default())
+            .with_http_connector(transport)
             .with_retry(retry)
             // Some S3-compatible services lack bulk delete, and retention usually deletes one file per day.
             .with_disable_bulk_delete(true);
@@ -225,7 +231,11 @@ impl S3 {
 }
 
 /// Returns a builder that takes its credentials from `source` and from nowhere else.
-fn builder_for(settings: &S3Settings, source: &CredentialSource) -> Result<AmazonS3Builder, S3Error> {
+fn builder_for(
+    settings: &S3Settings,
+    source: &CredentialSource,
+    transport: &Transport,
+) -> Result<AmazonS3Builder, S3Error> {
     Ok(match source {
         CredentialSource::KeyFiles { id, secret } => AmazonS3Builder::new()
             .with_access_key_id(read(id, "access_key_file")?)
@@ -233,10 +243,8 @@ fn builder_for(settings: &S3Settings, source: &CredentialSource) -> Result<Amazo
         CredentialSource::Environment(source) => {
             let builder = builder_from_environment();
             let region = settings.region.clone().or_else(|| builder.get_config_value(&AmazonS3ConfigKey::Region));
-            let roots = settings.ca_file.as_deref().map(fs::read_to_string).and_then(Result::ok);
-            let trust = roots.map_or(Trust::System, |roots| Trust::Also(roots.into()));
             let sts = Sts {
-                client: Client::new(Purpose::Operator).with_connection(Connection::trusting(trust)),
+                client: transport.client.clone(),
                 url: format!("https://sts.{}.amazonaws.com", region.as_deref().unwrap_or("us-east-1")),
                 session_name: "WebIdentitySession",
             };
@@ -258,25 +266,6 @@ fn builder_from_environment() -> AmazonS3Builder {
 /// Returns the value of an environment variable, unless it is empty.
 fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
-}
-
-fn client_options(settings: &S3Settings) -> Result<ClientOptions, S3Error> {
-    let is_plain = settings.endpoint.as_deref().is_some_and(|url| url.starts_with("http://"));
-    let mut options = ClientOptions::new()
-        .with_no_system_certificates(!windlass_transport::servers::has_system_roots())
-        .with_connect_timeout(CONNECT_TIME_MAX)
-        .with_timeout_disabled()
-        .with_config(ClientConfigKey::ReadTimeout, READ_TIMEOUT)
-        .with_allow_http(is_plain);
-    if let Some(path) = &settings.ca_file {
-        let bad =
-            |error: String| S3Error::Settings { name: "ca_file", message: format!("{}: {error}", path.display()) };
-        let pem = fs::read(path).map_err(|error| bad(error.to_string()))?;
-        for certificate in Certificate::from_pem_bundle(&pem).map_err(|error| bad(error.to_string()))? {
-            options = options.with_root_certificate(certificate);
-        }
-    }
-    Ok(options)
 }
 
 fn read(path: &std::path::Path, name: &'static str) -> Result<String, S3Error> {

@@ -27,6 +27,9 @@ pub(super) fn check_owners(files: &[SourceFile]) -> Vec<String> {
         for name in file.names.iter().filter(|name| !name.in_test) {
             let is_client = match name.segments() {
                 [.., last] if last == "http_client" => true,
+                segments if segments.iter().any(|segment| segment == "ReqwestConnector") => true,
+                // Without a connector, the S3 library creates a client of its own.
+                [.., builder, _] if builder == "AmazonS3Builder" => !file.text.contains(".with_http_connector("),
                 [library, module, ..] if library == "hyper" => module == "client",
                 [library, module, kind, ..] if library == "hyper_util" => module == "client" && kind == "legacy",
                 _ => name.root() == "reqwest",
@@ -62,6 +65,14 @@ fn finds_clients_that_need_ca_certificates() {
     let count = |text: &str| check(&[SourceFile::new("hub/src/a.rs", format!("fn f() {{ {text} }}"))]).len();
     assert_eq!(count("reqwest::Client::builder().build(); kube::Client::try_from(config); ClientOptions::new()"), 3);
     assert_eq!(count("reqwest::Client::builder().tls_certs_only(roots); servers::http_client()"), 0);
+}
+
+#[test]
+fn finds_s3_clients_without_a_connector() {
+    let count = |text: &str| check_owners(&[SourceFile::new("hub/src/a.rs", format!("fn f() {{ {text} }}"))]).len();
+    assert_eq!(count("AmazonS3Builder::new().build()"), 1);
+    assert_eq!(count("AmazonS3Builder::new().with_http_connector(ReqwestConnector::default())"), 1);
+    assert_eq!(count("AmazonS3Builder::new().with_http_connector(transport)"), 0);
 }
 
 #[test]

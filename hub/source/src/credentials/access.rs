@@ -83,7 +83,7 @@ impl Access {
             (false, false) => Trust::Also(Arc::clone(&self.roots)),
         };
         let proxy = self.proxy_url()?.map(|url| (url, self.no_proxy.clone()));
-        Ok(Connection { trust, certificate: self.tls.certificate.clone(), proxy, pinned: None })
+        Ok(Connection { trust, certificate: self.tls.certificate.clone(), proxy, ..Connection::default() })
     }
 
     pub(crate) fn proxy_url(&self) -> Result<Option<Url>, String> {

@@ -1,6 +1,7 @@
 //! Errors of S3 requests, classified so that each message has the right next step.
 
 use object_store::Error;
+use windlass_outgoing::{Failure, FailureKind};
 
 use super::credentials::CredentialSource;
 use crate::config::S3Settings;
@@ -80,10 +81,11 @@ impl Operation {
     }
 }
 
-/// The facts about a failed request. The client library exposes the response only in its error message.
+/// The facts about a failed request.
 #[derive(Debug)]
 pub(super) struct RequestFailure {
     status: Option<u16>,
+    is_throttled: bool,
     /// The error code of S3, such as `AccessDenied`.
     code: String,
     /// One line that describes the failure. It omits the rest of an error response, which can quote a session token.
@@ -93,8 +95,11 @@ pub(super) struct RequestFailure {
 impl RequestFailure {
     pub(super) fn of(error: &Error) -> Self {
         let mut texts: Vec<String> = Vec::new();
-        let mut cause: Option<&dyn std::error::Error> = Some(error);
+        let mut cause: Option<&(dyn std::error::Error + 'static)> = Some(error);
         while let Some(error) = cause {
+            if let Some(failure) = error.downcast_ref::<Failure>() {
+                return Self::of_failure(failure);
+            }
             let text = error.to_string();
             // Drop outer errors that only repeat this cause.
             texts.retain(|outer| !outer.contains(&text));
@@ -104,17 +109,26 @@ impl RequestFailure {
         Self::parse(&texts.join(": "))
     }
 
+    fn of_failure(failure: &Failure) -> Self {
+        Self {
+            status: failure.status.map(|status| status.as_u16()),
+            is_throttled: failure.kind == FailureKind::Throttled,
+            code: failure.detail.split(':').next().unwrap_or_default().to_owned(),
+            detail: failure.to_string(),
+        }
+    }
+
+    /// Parses a message of the client library, which can quote an error from a response with the status 200.
     fn parse(text: &str) -> Self {
         let between = |start: &str, end: &str| Some(text.split_once(start)?.1.split_once(end)?.0);
-        let status = between("status code: ", " ").and_then(|status| status.parse().ok());
-        let status = status.or_else(|| text.contains("redirect without LOCATION").then_some(301));
         let code = between("<Code>", "</Code>").unwrap_or_default().to_owned();
         let detail = match between("<Message>", "</Message>") {
             _ if code.is_empty() => text.to_owned(),
             Some(message) => format!("{code}: {message}"),
             None => code.clone(),
         };
-        Self { status, code, detail: detail.chars().filter(|char| !char.is_control()).take(DETAIL_CHARS_MAX).collect() }
+        let detail = detail.chars().filter(|char| !char.is_control()).take(DETAIL_CHARS_MAX).collect();
+        Self { status: None, is_throttled: code == "SlowDown", code, detail }
     }
 
     /// Returns the error for this failure of `operation` on the object `name`.
@@ -124,10 +138,11 @@ impl RequestFailure {
         source: &CredentialSource,
         (operation, name): (Operation, &str),
     ) -> S3Error {
-        let Self { status, code, detail } = self;
+        let Self { status, is_throttled, code, detail } = self;
         let service = settings.endpoint.as_deref().unwrap_or("AWS").to_owned();
         let (bucket, name, origin) = (settings.bucket.clone(), name.to_owned(), source.description());
         match (status, code.as_str()) {
+            _ if is_throttled => S3Error::Throttled { service, detail },
             (_, "NoSuchKey") => S3Error::NoObject { service, bucket, name },
             (Some(404), "NoSuchBucket" | "") => S3Error::NoBucket { service, bucket },
             (Some(401), _) | (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" | "InvalidToken") => {
@@ -138,7 +153,6 @@ impl RequestFailure {
                 let advice = "set backup.s3.region and backup.s3.endpoint for the region of the bucket";
                 S3Error::Rejected { service, advice, detail }
             }
-            (Some(429), _) | (_, "SlowDown") => S3Error::Throttled { service, detail },
             (Some(408), _) | (_, "RequestTimeout") => S3Error::Unreachable { service, detail },
             (Some(400..=499), _) if operation == Operation::Delete => S3Error::Protected { service, name, detail },
             (Some(403), _) => S3Error::Denied { service, bucket, action: operation.action(), origin, detail },
@@ -157,9 +171,10 @@ mod tests {
 
     use super::*;
 
-    fn message(operation: Operation, text: &str) -> String {
+    fn message(operation: Operation, status: u16, body: &str) -> String {
         let source = CredentialSource::Environment(windlass_outgoing::aws::Source::KeyVariables);
-        RequestFailure::parse(text).classify(&S3Settings::default(), &source, (operation, "a")).to_string()
+        let failure = RequestFailure { status: Some(status), ..RequestFailure::parse(body) };
+        failure.classify(&S3Settings::default(), &source, (operation, "a")).to_string()
     }
 
     #[test]
@@ -178,7 +193,7 @@ mod tests {
             (Operation::Delete, 503, "ServiceUnavailable", "network"),
         ] {
             let body = format!("<Error><Code>{code}</Code><Message>why</Message><Token-0>hidden</Token-0></Error>");
-            let message = message(operation, &format!("Server returned non-2xx status code: {status} Text: {body}"));
+            let message = message(operation, status, &body);
             assert!(message.contains(advice) && !message.contains("hidden"), "{code}: {message}");
         }
     }

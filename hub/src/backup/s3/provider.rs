@@ -14,10 +14,10 @@ use object_store::{CredentialProvider, aws::AwsCredential};
 use tokio::sync::Mutex;
 use windlass_outgoing::{
     Failure,
-    aws::{AccessKey, Source, Sts},
+    aws::{AccessKey, Environment, Source, Sts},
 };
 
-use super::variable;
+use super::{ATTEMPTS, variable};
 
 /// The time for which fetched credentials are reused. AWS replaces them at least five minutes before they expire.
 const REUSE_TIME: Duration = Duration::from_secs(60);
@@ -34,12 +34,26 @@ impl Provider {
         Self { source, sts, cached: Mutex::default() }
     }
 
+    /// Fetches credentials, and tries again after a failure that can be temporary.
+    pub(super) async fn fetch(&self, environment: Environment<'_>) -> Result<AccessKey, Failure> {
+        let mut attempts = ATTEMPTS;
+        loop {
+            let failure = match self.source.fetch(environment, &self.sts).await {
+                Ok(key) => return Ok(key),
+                Err(failure) => failure,
+            };
+            if !attempts.wait_after(&failure).await {
+                return Err(failure);
+            }
+        }
+    }
+
     async fn current(&self) -> Result<Arc<AwsCredential>, Failure> {
         let mut cached = self.cached.lock().await;
         if let Some((_, credential)) = cached.as_ref().filter(|(fetched, _)| fetched.elapsed() < REUSE_TIME) {
             return Ok(Arc::clone(credential));
         }
-        let AccessKey { id, secret, session } = self.source.fetch(&variable, &self.sts).await?;
+        let AccessKey { id, secret, session } = self.fetch(&variable).await?;
         let credential = Arc::new(AwsCredential { key_id: id, secret_key: secret, token: session });
         *cached = Some((Instant::now(), Arc::clone(&credential)));
         Ok(credential)
