@@ -16,6 +16,7 @@ mod repository;
 use std::fmt;
 
 use windlass_formats::glob::{self, Dialect};
+pub use windlass_model::repository_url::{MASKED_QUERY, without_password};
 use windlass_model::{
     ids::NamespacedName,
     permitted::Permitted,
@@ -308,19 +309,4 @@ pub fn matches_namespace(pattern: &str, namespace: &str) -> bool {
         Some(expression) => regex::Regex::new(expression).is_ok_and(|regex| regex.is_match(namespace)),
         None => glob::matches(pattern, namespace, Dialect::Text),
     }
-}
-
-/// The end of a URL whose query is masked. Such a URL cannot be tested.
-pub const MASKED_QUERY: &str = "?***";
-
-/// Removes the user name and password from an HTTP or HTTPS URL, and masks its query, which can be a signature.
-#[must_use]
-pub fn without_password(url: &str) -> String {
-    if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://") {
-        let user = rest.split('/').next().and_then(|server| server.rsplit_once('@'));
-        let rest = user.and_then(|(user, _)| rest.get(user.len() + 1..)).unwrap_or(rest);
-        let (place, query) = rest.split_once('?').map_or((rest, ""), |(place, _)| (place, MASKED_QUERY));
-        return format!("{scheme}://{place}{query}");
-    }
-    url.to_owned()
 }

@@ -19,6 +19,21 @@ use windlass_formats::percent;
 
 pub use self::credential_scope::CredentialScope;
 
+/// The end of a URL whose query is masked.
+pub const MASKED_QUERY: &str = "?***";
+
+/// Removes the user name and password from an HTTP or HTTPS URL, and masks its query, which can be a signature.
+#[must_use]
+pub fn without_password(url: &str) -> String {
+    if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://") {
+        let user = rest.split('/').next().and_then(|server| server.rsplit_once('@'));
+        let rest = user.and_then(|(user, _)| rest.get(user.len() + 1..)).unwrap_or(rest);
+        let (place, query) = rest.split_once('?').map_or((rest, ""), |(place, _)| (place, MASKED_QUERY));
+        return format!("{scheme}://{place}{query}");
+    }
+    url.to_owned()
+}
+
 /// The URL of a Git, Helm or OCI repository, as a user wrote it.
 ///
 /// It does not implement `PartialEq`, so that every caller names its comparison. `Debug` omits the URL, which can

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use windlass_formats::yaml::{self, Dialect, Node, Outline, OutlineContent};
+use windlass_model::repository_url::without_password;
 
 use super::{
     KustomizeHelm,
@@ -159,7 +160,7 @@ fn wanted(chart: &HelmChart, directory: &str) -> ChartDependency {
 
 /// Returns a hint with the `helm pull` command that fetches the chart manually.
 fn pulling(chart: &HelmChart) -> String {
-    let (name, repo, entry) = (&chart.name, chart.repo.trim_end_matches('/'), entry(chart));
+    let (name, repo, entry) = (&chart.name, without_password(chart.repo.trim_end_matches('/')), entry(chart));
     let home = entry.strip_suffix(name).unwrap_or_default().trim_end_matches('/');
     let chart_at = if repo.starts_with("oci://") { format!("{repo}/{name}") } else { format!("{name} --repo {repo}") };
     let version = if chart.version.is_empty() { String::new() } else { format!(" --version {:?}", chart.version) };
