@@ -10,7 +10,6 @@ use std::{
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use windlass_decide::projects::MASKED_QUERY;
 use windlass_formats::json;
 use windlass_model::{
     repository_settings::{RepositoryEntry, SecretType},
@@ -18,7 +17,6 @@ use windlass_model::{
 };
 
 use super::{request::ArgoRequest, secrets};
-use crate::server::backend::RepositoryFields;
 
 /// How long the result of a connection test is reused.
 const CACHED_TIME: Duration = Duration::from_secs(300);
@@ -58,10 +56,8 @@ async fn with_state(
     let cached = cache.lock().unwrap_or_else(PoisonError::into_inner).get(&name).cloned();
     if let Some((_, _, state)) = cached.filter(|(of, ..)| *of == version && gate.flag("forceRefresh") != Some(true)) {
         json::set(&mut shown, &["connectionState"], state);
-    } else if Instant::now() < until && !repository.url().ends_with(MASKED_QUERY) {
-        let fields = BTreeMap::from([("project".to_owned(), repository.project().to_owned())]);
-        let given = RepositoryFields { fields, has_credentials: false };
-        let test = gate.api.context.backend.check_repository(repository.url(), given);
+    } else if Instant::now() < until {
+        let test = gate.api.check_stored_repository(&name, repository.project(), repository.url());
         let (status, message) = match tokio::time::timeout_at(until, test).await {
             Ok(Ok(None)) => ("Successful", String::new()),
             Ok(Ok(Some(problem))) => ("Failed", problem),

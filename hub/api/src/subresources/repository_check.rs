@@ -5,6 +5,9 @@
 //! wrapper is optional. `type` and the other options next to it are those of a repository Secret. If `type` or
 //! `credentials` is missing, the hub uses its stored settings for the URL. The response never contains the credentials,
 //! and the request is not logged or stored.
+//!
+//! With `secretName` next to `spec`, the hub tests the repository in that Secret as it is stored. `url` and `project`
+//! must be those that the caller sees in the Secret, and the rest of `spec` is ignored.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +15,15 @@ use axum::body::Body;
 use http::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::repository_settings::fields::{check_credentials, check_options};
+use windlass_hub_core::ObjectKey;
+use windlass_model::{
+    repository_settings::{
+        RepositoryEntry, SecretType,
+        fields::{check_credentials, check_options},
+    },
+    repository_url::without_password,
+    resource::Kind,
+};
 
 use crate::server::{
     backend::RepositoryFields,
@@ -33,7 +44,10 @@ impl ApiServer {
         if url.is_empty() {
             return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", "spec.url: Required value"));
         }
-        let problem = self.context.backend.check_repository(url, read(spec)?).await?;
+        let problem = match json::text(&input, &["secretName"]) {
+            "" => self.context.backend.check_repository(url, read(spec)?).await?,
+            name => self.check_stored_repository(name, json::text(spec, &["project"]).trim(), url).await?,
+        };
         let connection = if problem.is_none() { "Successful" } else { "Failed" };
         let check = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "RepositoryCheck",
@@ -41,6 +55,42 @@ impl ApiServer {
         });
         Ok(response::json(StatusCode::CREATED, &check))
     }
+
+    /// Tests the repository in the Secret `name`, and returns the problem without credentials. The caller is authorized
+    /// for `project` and `shown_url`, which can lack the credentials of the stored URL.
+    pub(crate) async fn check_stored_repository(
+        &self,
+        name: &str,
+        project: &str,
+        shown_url: &str,
+    ) -> Result<Option<String>, ApiError> {
+        let is_meant = |entry: &RepositoryEntry| {
+            entry.project() == project && (entry.url() == shown_url || without_password(entry.url()) == shown_url)
+        };
+        let Some(entry) = self.stored_repository(name).filter(is_meant) else {
+            let message = format!("the Secret {name:?} has no repository with this URL and project");
+            return Err(ApiError::new(StatusCode::NOT_FOUND, "NotFound", message));
+        };
+        let fields = BTreeMap::from([("project".to_owned(), project.to_owned())]);
+        let given = RepositoryFields { fields, has_credentials: false };
+        let problem = self.context.backend.check_repository(entry.url(), given).await?;
+        Ok(problem.map(|problem| without_login(&problem, entry.url())))
+    }
+
+    fn stored_repository(&self, name: &str) -> Option<RepositoryEntry> {
+        let state = self.context.replica.state();
+        let record = state.object(&ObjectKey::new(Kind::Secret, state.control_namespace(), name))?;
+        let mut secret = record.value();
+        self.context.sealer.join_secret(&mut secret, record.sealed.as_deref()?).ok()?;
+        SecretType::Repository.entries(&[secret]).pop()
+    }
+}
+
+/// Masks the credentials of `url` in a message, and the user name, which can be a token.
+fn without_login(message: &str, url: &str) -> String {
+    let message = message.replace(url, &without_password(url));
+    let Some((before, rest)) = message.split_once("user \"") else { return message };
+    format!("{before}user \"***\"{}", rest.split_once('"').map_or("", |(_, after)| after))
 }
 
 /// Returns the repository's options and credentials from the request. Fails on a credential field that the hub does not
@@ -68,4 +118,16 @@ fn read(spec: &Value) -> Result<RepositoryFields, ApiError> {
     }
     fields.extend(given.iter().map(|(key, value)| (key.clone(), written(value))));
     Ok(RepositoryFields { fields, has_credentials: true })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_login;
+
+    #[test]
+    fn a_token_in_place_of_the_user_name_is_masked() {
+        let url = "https://hunter2@git.test/a";
+        let message = without_login(&format!("{url} refused user \"hunter2\": check it"), url);
+        assert_eq!(message, "https://git.test/a refused user \"***\": check it");
+    }
 }

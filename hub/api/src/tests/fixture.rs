@@ -293,7 +293,8 @@ impl Backend for Stub {
         url: &'a str,
         given: RepositoryFields,
     ) -> BoxFuture<'a, Result<Option<String>, BackendError>> {
-        Box::pin(async move { Ok((given.text("password") != "right").then(|| format!("repository {url}: no"))) })
+        let is_right = given.text("password") == "right" || url.contains(":right@") || url.ends_with("=right");
+        Box::pin(async move { Ok((!is_right).then(|| format!("repository {url}: no"))) })
     }
 
     fn deliver_webhook(&self, headers: HeaderMap, body: Bytes) -> BoxFuture<'_, Result<String, BackendError>> {

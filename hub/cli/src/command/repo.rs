@@ -4,7 +4,6 @@ use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
 use futures::{StreamExt as _, stream};
 use serde_json::{Value, json};
-use windlass_decide::projects::MASKED_QUERY;
 use windlass_model::repository_settings::{RepositoryEntry, SecretType};
 
 use super::repository::{self, Connection, CredentialOptions};
@@ -168,7 +167,7 @@ async fn add(client: &Client, options: Add, output: &mut Output) -> Result<()> {
     fields.extend(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(key, _)| (key.to_owned(), "true".to_owned())));
     fields.insert("type".to_owned(), kind.to_owned());
     if !options.skip_check {
-        let found = repository::check(client, url, &options.project, Some(&fields)).await?;
+        let found = repository::check(client, url, &options.project, &fields).await?;
         if found.status != "Successful" {
             let message =
                 format!("{}; the repository was not added (pass --skip-check to add it anyway)", found.message);
@@ -244,10 +243,10 @@ impl DisplayOptions {
         // `-o name` prints no status, so it needs no connection check.
         let check = !self.skip_check && self.output != ListFormat::Name;
         let checks = entries.iter().map(|entry| async move {
-            if !check || entry.url().ends_with(MASKED_QUERY) {
+            if !check {
                 return Connection { status: "Unknown".to_owned(), message: String::new() };
             }
-            match repository::check(client, entry.url(), entry.project(), None).await {
+            match repository::check_stored(client, entry).await {
                 Ok(connection) => connection,
                 Err(error) => Connection { status: "Unknown".to_owned(), message: format!("{error:#}") },
             }

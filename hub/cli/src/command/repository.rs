@@ -6,7 +6,7 @@ use std::{fs, path::PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_model::{
     repository_settings::{
@@ -232,22 +232,28 @@ pub(super) struct Connection {
     pub(super) message: String,
 }
 
-/// Has the hub check its connection to a repository. Without `fields`, the hub uses its stored credentials.
-pub(super) async fn check(
-    client: &Client,
-    url: &str,
-    project: &str,
-    fields: Option<&SecretData>,
-) -> Result<Connection> {
+/// Has the hub check its connection to a repository. If `fields` has no credentials, it uses the stored ones.
+pub(super) async fn check(client: &Client, url: &str, project: &str, fields: &SecretData) -> Result<Connection> {
     let mut spec = if project.is_empty() { json!({"url": url}) } else { json!({"url": url, "project": project}) };
-    let specified = |key: &'static str| Some((key, json!(fields?.get(key)?)));
+    let specified = |key: &'static str| Some((key, json!(fields.get(key)?)));
     for (key, value) in check_options().filter_map(specified) {
         json::set(&mut spec, &[key], value);
     }
     for (key, value) in check_credentials().filter_map(specified) {
         json::set(&mut spec, &["credentials", key], value);
     }
-    let request = json!({"apiVersion": "windlass.io/v1alpha1", "kind": "RepositoryCheck", "spec": spec});
+    send_check(client, "", &spec).await
+}
+
+/// Has the hub check a repository as it is stored. The entry can lack credentials that the user may not read.
+pub(super) async fn check_stored(client: &Client, entry: &RepositoryEntry) -> Result<Connection> {
+    send_check(client, &entry.secret_name, &json!({"url": entry.url(), "project": entry.project()})).await
+}
+
+async fn send_check(client: &Client, name: &str, spec: &Value) -> Result<Connection> {
+    let request = json!({
+        "apiVersion": "windlass.io/v1alpha1", "kind": "RepositoryCheck", "secretName": name, "spec": spec,
+    });
     let response = client.create(CHECKS, &request).await?;
     let text = |field: &str| json::text(&response, &["status", field]).to_owned();
     Ok(Connection { status: text("connection"), message: text("message") })

@@ -7,7 +7,7 @@ use windlass_hub_core::{ObjectKey, app_of_apps::PARENT_PROJECT_ANNOTATION};
 use windlass_model::{
     ids::NamespacedName,
     manifest,
-    repository_url::RepositoryUrl,
+    repository_url::{RepositoryUrl, without_password},
     resource::{Kind, SECRET_TYPE_LABEL},
 };
 
@@ -85,8 +85,9 @@ impl Authorizer<'_> {
             secrets.filter(|(_, record)| record.labels.get(SECRET_TYPE_LABEL).is_some_and(|kind| kind == "repository"));
         repositories.map(|(_, record)| (self.unseal)(record)).any(|secret| {
             let text = |key| json::text(&secret, &["stringData", key]).trim();
-            text("project") == project
-                && RepositoryUrl::new(text("url")).normalized() == RepositoryUrl::new(url).normalized()
+            let is_same = |known: &str| RepositoryUrl::new(known).normalized() == RepositoryUrl::new(url).normalized();
+            // A reader sees the URL without its credentials.
+            text("project") == project && (is_same(text("url")) || is_same(&without_password(text("url"))))
         })
     }
 

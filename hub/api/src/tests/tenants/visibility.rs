@@ -57,13 +57,28 @@ async fn overwrites_are_shown_only_to_an_editor() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_signed_url_is_masked_for_a_reader_and_not_tested_in_that_form() {
-    let hub = Hub::shared(&["repositories, get, *"]).await;
-    let signed = json!({"repo": "https://charts.test/a?sig=hunter2", "type": "helm"});
-    assert_eq!(hub.post("/api/v1/repositories?validate=false", &signed).await.code, 200);
-    let list = hub.allows("GET", "/api/v1/repositories", &Value::Null).await;
-    let shown = list["items"].as_array().unwrap().iter().find(|item| item["repo"] == "https://charts.test/a?***");
-    assert_eq!(shown.unwrap()["connectionState"]["status"], "Unknown", "{list}");
+async fn a_reader_gets_the_connection_state_of_the_stored_url() {
+    const CHECKS: &str = "/apis/windlass.io/v1alpha1/repositorychecks";
+    let hub = Hub::shared(&["repositories, get, shop/*"]).await;
+    for (name, stored, shown, status) in [
+        ("a", "https://ci:right@git.test/a", "https://git.test/a", "Successful"),
+        ("b", "https://charts.test/b?sig=right", "https://charts.test/b?***", "Successful"),
+        ("c", "https://ci:hunter2@git.test/c?sig=hunter2", "https://git.test/c?***", "Failed"),
+    ] {
+        let mut secret = repository(name, "shop");
+        secret["stringData"] = json!({"url": stored, "project": "shop"});
+        hub.create(HUB_SECRETS, &secret).await;
+        let list = hub.allows("GET", "/api/v1/repositories", &Value::Null).await;
+        let item = list["items"].as_array().unwrap().iter().find(|item| item["repo"] == shown);
+        assert_eq!(item.unwrap()["connectionState"]["status"], status, "{list}");
+
+        let mut request = json!({"secretName": name, "spec": {"url": shown, "project": "shop"}});
+        let check = hub.allows("POST", CHECKS, &request).await;
+        assert_eq!(check["status"]["connection"], status, "{check}");
+        assert!(!format!("{list}{check}").contains("hunter2"), "{list}{check}");
+        request["secretName"] = json!("bank");
+        assert_eq!(hub.guest("POST", CHECKS, &request).await.code, 404);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
