@@ -74,6 +74,19 @@ fn comparable(mut objects: Objects) -> Objects {
     objects
 }
 
+/// Aggregated discovery, which the agent needs, is off by default before Kubernetes 1.27.
+#[test]
+fn the_chart_the_manual_and_the_agent_name_the_same_minimum_kubernetes_version() -> Result<()> {
+    for (path, words) in [
+        ("deploy/charts/windlass-agent/Chart.yaml", "kubeVersion: \">=1.27.0-0\""),
+        ("deploy/docs/how-to/add-clusters.md", "Kubernetes 1.27 or newer"),
+        ("agent/src/cluster/kubernetes/discovery.rs", "Kubernetes 1.27 or newer"),
+    ] {
+        ensure!(fs::read_to_string(workspace_root().join(path))?.contains(words), "{path} lacks {words}");
+    }
+    Ok(())
+}
+
 #[test]
 fn the_chart_and_the_manifests_install_the_same_objects() -> Result<()> {
     let variants = [
