@@ -572,6 +572,7 @@ declare namespace Api {
     type?: string;
     username?: string;
     project?: string;
+    connectionState?: { status: string; message: string };
   }
 
   interface RepositoryCheckSpec {

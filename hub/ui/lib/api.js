@@ -323,6 +323,14 @@ export const createToken = (body) => argo("POST", ["account", body.name, "token"
 /** @returns {Promise<Api.List<Api.Repository>>} */
 export const repositories = () => argo("GET", ["repositories"]);
 
+/** Tests a repository as it is stored, and throws if it fails. The shown URL can lack credentials. @param {Api.Repository} shown */
+export async function checkStoredRepository({ repo, project }) {
+  /** @type {Api.List<Api.Repository>} */
+  const { items } = await argo("GET", ["repositories"], { query: { repo, appProject: project, forceRefresh: "true" } });
+  const state = items.find((one) => one.repo === repo && one.project === project)?.connectionState;
+  if (state?.status !== "Successful") throw new Error(state?.message || "The connection test did not finish. Try again.");
+}
+
 /** @returns {Promise<Api.List<Api.SettingWarning> & {truncated: boolean}>} */
 export const settingWarnings = () => argo("GET", ["settings", "warnings"]);
 

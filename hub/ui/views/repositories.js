@@ -48,7 +48,7 @@ function buttons(existing) {
   const isPermitted = (action) => canI("repositories", action, project ? `${project}/${repo}` : repo);
   const remove = () => api.argo("DELETE", ["repositories", repo], { query: { appProject: project } });
   return row(
-    isPermitted("create") && button("Test", () => reportOutcome(api.checkRepository({ url: repo, project }), "Connection successful.")),
+    isPermitted("create") && button("Test", () => reportOutcome(api.checkStoredRepository(existing), "Connection successful.")),
     isPermitted("update") && button("Edit", () => edit(existing)),
     isPermitted("delete") &&
       button(
