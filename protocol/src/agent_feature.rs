@@ -15,6 +15,9 @@ use crate::{
 /// The key in `status.facts` of a Cluster that lists the features that its agent lacks. The hub sets it, not the agent.
 pub const MISSING_FEATURES_FACT: &str = "missingFeatures";
 
+/// The capability of an agent that obeys [`windlass_model::resource::FROM_WAVE_OPTION`].
+pub const WAVE_OPERATIONS_CAPABILITY: &str = "wave-operations";
+
 /// A feature that agents of an earlier Windlass version lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AgentFeature {
@@ -39,10 +42,12 @@ pub enum AgentFeature {
     Sops,
     /// The agent syncs a user's rollback during a sync window that allows manual syncs.
     UserRollbacks,
+    /// The agent rewrites only the current wave when a user syncs a parent Application.
+    WaveOperations,
 }
 
 impl AgentFeature {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::ApplicationRules,
         Self::CompleteCheckResults,
         Self::ScopedRequests,
@@ -53,6 +58,7 @@ impl AgentFeature {
         Self::Dependencies,
         Self::Sops,
         Self::UserRollbacks,
+        Self::WaveOperations,
     ];
 
     /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
@@ -69,6 +75,7 @@ impl AgentFeature {
             Self::Dependencies => "dependencies",
             Self::Sops => "sops",
             Self::UserRollbacks => "user-rollbacks",
+            Self::WaveOperations => WAVE_OPERATIONS_CAPABILITY,
         }
     }
 
@@ -87,6 +94,7 @@ impl AgentFeature {
             Self::Dependencies => offers(DEPENDENCIES_CAPABILITY),
             Self::Sops => offers(windlass_model::sops::CAPABILITY),
             Self::UserRollbacks => offers(crate::rules::USER_ROLLBACK_CAPABILITY),
+            Self::WaveOperations => offers(WAVE_OPERATIONS_CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }

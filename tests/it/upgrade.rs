@@ -56,7 +56,7 @@ fn an_agent_of_the_release_syncs_prunes_and_heals() -> Result<()> {
         site.look.until("configmaps", "shop", "kept", |_| Ok(())).await?;
 
         let facts = &fleet.hub.look.get("clusters", "", "east").await?["status"]["facts"];
-        ensure!(facts["missingFeatures"] == json!(["user-rollbacks"]), "{facts}");
+        ensure!(facts["missingFeatures"] == json!(["user-rollbacks", "wave-operations"]), "{facts}");
         Ok(())
     })
 }

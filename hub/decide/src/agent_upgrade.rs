@@ -51,6 +51,7 @@ fn restriction(
         | AgentFeature::SingleWriter
         | AgentFeature::HubTime
         | AgentFeature::UserRollbacks
+        | AgentFeature::WaveOperations
         | AgentFeature::SecretMirror => None,
     }
 }

@@ -34,11 +34,12 @@ use windlass_model::{
     ids::{Digest, Incarnation},
     manifest::ResourceKey,
     permitted::KindPattern,
-    resource::{BY_STEP_OPTION, RESYNC_OPTION},
+    resource::{BY_STEP_OPTION, Kind, RESYNC_OPTION},
     status::{HealthStatus, OperationPhase, ResourceStatus, SyncStatus},
 };
-use windlass_protocol::message::{
-    Assignment, AssignmentPolicy, Automated, BundleRef, Operation, OperationReport, RetryPolicy,
+use windlass_protocol::{
+    agent_feature::AgentFeature,
+    message::{Assignment, AssignmentPolicy, Automated, BundleRef, Operation, OperationReport, RetryPolicy},
 };
 use windlass_store::blobs::BlobLease;
 
@@ -333,6 +334,14 @@ impl AgentWaves {
         {
             return failed(FailureReason::Rejected, observed.message());
         }
+        if !takes_operations(&state, &cluster)
+            && let Some(option) = asked.and_then(|asked| request::own_option(asked, &assignment.policy))
+        {
+            let message = format!(
+                "cannot sync with {option} in the Cluster named in-cluster: upgrade its agent and all hubs, or omit the option"
+            );
+            return failed(FailureReason::Rejected, message);
+        }
         if let Err(error) = port.bundles.replicate([&stage.lease]).await {
             return failed(FailureReason::Unavailable, error.to_string());
         }
@@ -349,6 +358,14 @@ impl AgentWaves {
     }
 }
 
+/// Returns whether the agent of the Cluster with the UID `cluster` can apply a wave as an operation.
+fn takes_operations(state: &State, cluster: &str) -> bool {
+    let key = state.cluster(cluster).map(|it| ObjectKey::new(Kind::Cluster, "", it.name.as_str()));
+    let object = key.and_then(|key| state.object(&key));
+    state.has(Feature::ParentSettings)
+        && object.is_some_and(|it| !AgentFeature::WaveOperations.is_missing_in(&it.value()))
+}
+
 /// Returns the command that gives a wave of the bundle `whole` to the agent of the Cluster with the UID `cluster`.
 fn release(
     state: &State,
@@ -363,9 +380,8 @@ fn release(
     let named = [assignment.target.as_ref(), assignment.released.as_ref()].into_iter().flatten();
     let revision = named.filter(|bundle| bundle.digest == *whole).map(|bundle| bundle.revision.clone()).next();
     let bundle = BundleRef { digest: stage.bundle, revision: revision.unwrap_or_default() };
-    let has_operations = state.has(Feature::ParentSettings);
     let operation = request::for_wave(asked, &assignment.policy, order::wave(&stage.manifest), is_last)
-        .filter(|_| has_operations && !is_observed);
+        .filter(|_| takes_operations(state, &cluster) && !is_observed);
     // A cutover must not run the hooks of manifests that the cluster already has.
     let resyncs = (stage.has_hooks || asked.is_some() || operation.is_some()) && !is_observed;
     let mut policy = policy(machine, (whole, &stage.bundle), (is_last, resyncs), now);
@@ -377,7 +393,7 @@ fn release(
         });
     }
     let uid = assignment.uid.clone();
-    if has_operations {
+    if state.has(Feature::ParentSettings) {
         let seen = assignment.operation.as_ref().map(|it| it.id).unwrap_or_default();
         let release = Some(PartRelease { operation, seen });
         let update = PartUpdate { application, uid, incarnation, cluster, target: bundle, policy, release };

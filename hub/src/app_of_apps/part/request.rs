@@ -1,6 +1,9 @@
 //! Converts the operation of a parent to the operation with which the agent applies one wave.
 
-use windlass_model::{ids::OperationId, resource::FROM_WAVE_OPTION};
+use windlass_model::{
+    ids::OperationId,
+    resource::{APPLY_ONLY_OPTION, APPROVE_PRUNE_OPTION, FROM_WAVE_OPTION, OVERRIDE_OPTION},
+};
 use windlass_protocol::{
     message::{AssignmentPolicy, Operation, RetryPolicy},
     retry::OperationRetry,
@@ -40,6 +43,16 @@ pub(super) fn for_wave(
     Some(operation)
 }
 
+/// Returns an option of a request that the agent's automated sync would ignore.
+pub(super) fn own_option<'a>(asked: &'a Operation, parent: &AssignmentPolicy) -> Option<&'a str> {
+    let is_for_hub = |option: &str| {
+        [APPROVE_PRUNE_OPTION, OVERRIDE_OPTION].contains(&option)
+            || (option.starts_with("windlass.io/") && option != APPLY_ONLY_OPTION)
+    };
+    let own = asked.sync_options.iter().find(|option| !is_for_hub(option) && !parent.sync_options.contains(option));
+    asked.force.then_some("force").or(own.map(String::as_str))
+}
+
 #[cfg(test)]
 mod tests {
     use windlass_protocol::message::Automated;
@@ -57,6 +70,11 @@ mod tests {
         let retry = OperationRetry { policy: RetryPolicy { limit: 3, ..RetryPolicy::default() }, refresh: false };
         let sync_options = vec!["Replace=true".to_owned(), retry.to_option()];
         let asked = Operation { prune: true, force: true, sync_options, ..rest };
+        let unforced = Operation { force: false, ..asked.clone() };
+        let replacing =
+            AssignmentPolicy { sync_options: vec!["Replace=true".to_owned()], ..AssignmentPolicy::default() };
+        assert_eq!(own_option(&asked, &replacing), Some("force"));
+        assert_eq!((own_option(&unforced, &manual), own_option(&unforced, &replacing)), (Some("Replace=true"), None));
         for (is_last, limit) in [(false, 0), (true, 3)] {
             let sent = for_wave(Some(&asked), &automated, 2, is_last).unwrap();
             assert!(sent.force && sent.sync_options.starts_with(&asked.sync_options));

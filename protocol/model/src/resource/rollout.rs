@@ -34,7 +34,7 @@ pub const APPLY_ONLY_OPTION: &str = "windlass.io/apply-only=true";
 pub const RESYNC_OPTION: &str = "windlass.io/resync=true";
 
 /// The name of the sync option whose value is the first wave in which a requested sync rewrites resources that are in sync. The
-/// hub sets it for the cluster's part of a parent, whose earlier waves are already written. Older agents ignore it.
+/// hub sets it for the cluster's part of a parent, whose earlier waves are already written.
 pub const FROM_WAVE_OPTION: &str = "windlass.io/from-wave";
 
 /// The event that caused a Rollout.
