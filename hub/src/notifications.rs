@@ -273,7 +273,7 @@ impl Notifier {
         let state = self.replica.state();
         let (to, is_sent) = (&attempt.destination, matches!(result, AttemptResult::Sent { .. }));
         let headers = || attempt.queued(state.notifications()).map(|(_, message)| &message.header);
-        if result != AttemptResult::Replaced {
+        if !matches!(result, AttemptResult::Replaced | AttemptResult::Identified(_)) {
             headers().for_each(|header| self.counters.count_delivery(&header.trigger, &to.service, is_sent));
         }
         if let (Some(header), AttemptResult::Unavailable { reason, .. } | AttemptResult::Rejected { reason }) =

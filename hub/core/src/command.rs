@@ -430,11 +430,7 @@ impl Command {
         match self {
             Self::Reserved7 | Self::Reserved8 => u32::MAX,
             Self::AirGap { command } if matches!(**command, AirGapCommand::Delivery { .. }) => 8,
-            Self::Notifications { writes, .. }
-                if writes.iter().any(|it| matches!(it, NotificationWrite::Incident(..))) =>
-            {
-                8
-            }
+            Self::Notifications { writes, .. } if writes.iter().any(NotificationWrite::is_about_incidents) => 8,
             // Older hubs cannot decode the key of a kind that they do not know.
             Self::Write { writes } if writes.iter().any(|write| write.key().kind == Kind::PlacementDecision) => 6,
             Self::StageTransition { part, .. } | Self::Transition { part, .. }

@@ -145,12 +145,27 @@ pub struct IncidentRecord {
     pub sent_at: Millis,
     /// The number of messages that were queued since `is_open` last changed.
     pub messages: u32,
-    /// The labels, deduplication key or alias with which the incident was last sent.
+    /// The labels, deduplication key or alias of the alert. It is stored before the first request.
     pub identity: Option<String>,
     /// Whether the service has acknowledged an alert with that identity, and not yet its end.
     pub is_confirmed: bool,
-    /// Whether the alert had expired in Alertmanager before the incident was recorded, so that it is only resolved.
+    /// Whether the alert may have been absent when the incident was recorded, so that it is only resolved.
     pub has_expired: bool,
+    /// A hash of the address and the key of the destination, which finds a renamed service or recipient.
+    pub endpoint: Option<String>,
+    /// Whether users were told that the hub cannot resolve the incident.
+    pub is_reported: bool,
+}
+
+/// The search for the incidents that a lost history may have opened.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IncidentReview {
+    /// `state.now` when the loss was noticed.
+    pub since: Millis,
+    /// The last subject that was reviewed.
+    pub after: Option<Subject>,
+    /// The names of the hubs by node ID. A restore removes their records.
+    pub hubs: BTreeMap<u64, String>,
 }
 
 /// A finished delivery. It has failed if its header has an error.
@@ -195,12 +210,19 @@ pub enum NotificationWrite {
     Delivery(u64, Option<DeliveryRecord>),
     /// It needs `Feature::Incidents`.
     Incident(Subject, Destination, Option<Named<IncidentRecord>>),
+    /// It needs `Feature::Incidents`.
+    Review(Option<IncidentReview>),
 }
 
 impl NotificationWrite {
     #[must_use]
     pub fn incident(subject: Subject, destination: Destination, record: Option<IncidentRecord>) -> Self {
         Self::Incident(subject, destination, record.map(Named))
+    }
+
+    /// Returns whether the write needs `Feature::Incidents`.
+    pub(crate) const fn is_about_incidents(&self) -> bool {
+        matches!(self, Self::Incident(..) | Self::Review(_))
     }
 }
 
@@ -222,6 +244,7 @@ pub struct Notifications {
     threads: Map<(Destination, String), ThreadRecord>,
     deliveries: Map<u64, DeliveryRecord>,
     incidents: Map<(Subject, Destination), IncidentRecord>,
+    review: Option<IncidentReview>,
 }
 
 impl Notifications {
@@ -280,6 +303,11 @@ impl Notifications {
         self.incidents.iter().map(|(key, record)| (key, &**record))
     }
 
+    #[must_use]
+    pub const fn review(&self) -> Option<&IncidentReview> {
+        self.review.as_ref()
+    }
+
     /// Returns the incidents of one subject.
     pub fn incidents_of(&self, subject: &Subject) -> Vec<(Destination, IncidentRecord)> {
         let following = self.incidents.range((subject.clone(), Destination::default())..);
@@ -305,6 +333,7 @@ impl Notifications {
             NotificationWrite::Incident(subject, destination, record) => {
                 set(&mut self.incidents, (subject, destination), record.map(|record| record.0));
             }
+            NotificationWrite::Review(review) => self.review = review,
         }
     }
 
@@ -334,7 +363,15 @@ impl Notifications {
         let deliveries = self.deliveries().map(|(number, it)| Write::Delivery(number, Some(it.clone())));
         let incidents =
             self.incidents().map(|((subject, to), it)| Write::incident(subject.clone(), to.clone(), Some(it.clone())));
-        progress.into_iter().chain(subjects).chain(queue).chain(threads).chain(deliveries).chain(incidents)
+        let review = self.review.clone().map(|review| Write::Review(Some(review)));
+        progress
+            .into_iter()
+            .chain(subjects)
+            .chain(queue)
+            .chain(threads)
+            .chain(deliveries)
+            .chain(incidents)
+            .chain(review)
     }
 }
 

@@ -8,10 +8,9 @@ use crate::{StringMap, notification::Notification, services::Severity};
 pub(crate) const INSTALLATION: &str = "installation";
 
 /// The labels, each with a place of its value among a notification's variables. The last place with a value is used.
-const LABELS: [(&str, &[&str]); 10] = [
+const LABELS: [(&str, &[&str]); 9] = [
     ("application", &["app", "metadata", "name"]),
     ("application_namespace", &["app", "metadata", "namespace"]),
-    ("cluster", &["app", "spec", "destination", "server"]),
     ("cluster", &["app", "spec", "destination", "name"]),
     ("cluster", &["event", "cluster"]),
     ("hub", &["event", "hub"]),
@@ -25,7 +24,8 @@ impl Notification {
     /// Returns the labels. A notification that no trigger has caused has none.
     pub(crate) fn labels(&self, installation: &str) -> StringMap {
         let values = LABELS.into_iter().map(|(name, path)| (name, json::text(&self.variables, path)));
-        let values = values.chain([(INSTALLATION, installation)]);
+        let values =
+            values.chain([("cluster", self.cluster.as_deref().unwrap_or_default()), (INSTALLATION, installation)]);
         let present = values.filter(|(_, value)| !value.is_empty() && !self.trigger.is_empty());
         let mut labels = StringMap::new();
         labels.extend(present.map(|(name, value)| (name.to_owned(), value.to_owned())));

@@ -48,6 +48,9 @@ pub struct Notification {
     pub templates: Vec<String>,
     /// The template variables `app` and `appProject`, or `event`, as they were when the trigger fired.
     pub variables: Value,
+    /// The name of the Cluster that an Application is assigned to, if the caller knows it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
     pub incident: Option<Incident>,
     /// The entry of the Application's [`Keys`](crate::Keys) that marks this notification as sent. If the caller removes
     /// that entry, a later evaluation returns the notification again. Empty if the subject is not an Application.
@@ -73,6 +76,7 @@ impl Notification {
             subject: application_subject(application),
             templates,
             variables: application_variables(application, project),
+            cluster: None,
             incident: None,
             key: String::new(),
             created: now,
@@ -95,6 +99,7 @@ impl Notification {
             subject,
             templates: Vec::new(),
             variables: json!({}),
+            cluster: None,
             incident: Some(Incident { key, action: IncidentAction::Resolve }),
             key: String::new(),
             created: now,
@@ -123,6 +128,7 @@ impl Notification {
             subject: format!("{} notifications", notifications.len()),
             templates: vec![catalogue::DIGEST_TEMPLATE.to_owned()],
             variables: fit(json!({"digest": {"count": notifications.len(), "groups": groups}})),
+            cluster: None,
             incident: None,
             key: String::new(),
             created: first.created,

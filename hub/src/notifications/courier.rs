@@ -14,7 +14,6 @@ use windlass_notify::{
 };
 
 use super::{
-    incidents,
     outbox::{Attempt, AttemptEffects, AttemptResult},
     repetitions::Repetition,
     settings::data,
@@ -53,6 +52,9 @@ impl Courier {
             Ok(prepared) => prepared,
             Err(result) => return (result, AttemptEffects::default()),
         };
+        if let Some(identity) = unstored_identity(&records, &attempt, &prepared) {
+            return (AttemptResult::Identified(identity), AttemptEffects::default());
+        }
         for content in possible_replacements(&records, &attempt, &prepared) {
             let later = self.prepare(settings.clone(), Arc::from([content]), now).await;
             if later.is_ok_and(|later| prepared.message.is_replaced_by(&later.message)) {
@@ -130,12 +132,24 @@ fn possible_replacements(records: &Notifications, attempt: &Attempt, prepared: &
     later.take(REPLACEMENTS_MAX).map(|(_, message)| Arc::clone(&message.content)).collect()
 }
 
+/// Returns the identity that must be stored before a message opens its incident, because a request can arrive without
+/// an acknowledgement. A stored identity is replaced only if the service may refuse it for ever.
+pub(super) fn unstored_identity(records: &Notifications, attempt: &Attempt, prepared: &Prepared) -> Option<String> {
+    let (message, kind) = (&prepared.message, prepared.service.kind());
+    let is_opening = message.incident.as_ref()?.action == IncidentAction::Open;
+    let (_, oldest) = attempt.queued(records).next()?;
+    let record = records.incident(&oldest.header.subject, &attempt.destination)?;
+    let stored = record.identity.as_deref();
+    let is_fixed = stored.is_some_and(|stored| record.is_confirmed || Message::is_valid_identity(kind, stored));
+    message.alert_identity(kind).filter(|new| is_opening && !is_fixed && stored != Some(new.as_str()))
+}
+
 /// Returns the state with which a message continues its incident or its thread.
 pub(super) fn stored_state(records: &Notifications, attempt: &Attempt, prepared: &Prepared) -> Option<String> {
     let key = prepared.message.state_key(prepared.service.kind(), &prepared.recipient)?;
     let (_, oldest) = attempt.queued(records).next()?;
     match records.incident(&oldest.header.subject, &attempt.destination).zip(prepared.message.incident.as_ref()) {
-        Some((record, incident)) => incidents::identity(record, incident.action).map(str::to_owned),
+        Some((record, _)) => record.identity.clone(),
         None => records.thread(&attempt.destination, &key).map(|thread| thread.value.clone()),
     }
 }
@@ -158,8 +172,7 @@ pub(super) fn conclude(
         }
         Outcome::Failed { reason } => AttemptResult::Rejected { reason },
     };
-    let is_opening = message.incident.as_ref().is_some_and(|incident| incident.action == IncidentAction::Open);
-    (result, AttemptEffects { parts, identity: message.alert_identity(kind).filter(|_| is_opening), github_writes })
+    (result, AttemptEffects { parts, github_writes })
 }
 
 /// Renders repeated alerts. An alert whose templates fail is repeated without them, so that it keeps firing.

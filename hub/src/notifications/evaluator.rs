@@ -7,6 +7,7 @@
 mod applications;
 mod events;
 mod incidents;
+mod review;
 mod shares;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -15,7 +16,7 @@ use windlass_formats::{fair::Contention, time::Millis};
 use windlass_hub_core::{
     Change, ChangeType, ObjectRecord, State,
     feature::Feature,
-    notifications::{Destination, MessageHeader, Subject},
+    notifications::{Destination, IncidentRecord, MessageHeader, Subject},
 };
 use windlass_hub_state::events::{EventRing, Gone};
 use windlass_model::{
@@ -197,6 +198,7 @@ impl Evaluator {
             stores_cursor = self.schedule(inputs);
             self.evaluate_due(inputs, outbox);
             if self.due.is_empty() {
+                self.review_incidents(inputs, outbox);
                 self.check_incidents(inputs, outbox);
             }
         }
@@ -347,7 +349,13 @@ impl Evaluator {
             return outbox.enqueue(to, header, &content);
         };
         let thread = Message { incident: Some(incident.clone()), ..Message::default() }.state_key(kind, &to.recipient);
-        outbox.enqueue_incident(&to, header, &content, (incident, &thread.unwrap_or_default()))
+        outbox.enqueue_incident(&to, header, &content, (incident, &thread.unwrap_or_default()))?;
+        if let Some((record, endpoint)) =
+            outbox.records().incident(about.subject, &to).cloned().zip(self.settings.endpoint(&to))
+        {
+            outbox.set_incident(about.subject, &to, Some(IncidentRecord { endpoint: Some(endpoint), ..record }));
+        }
+        Ok(())
     }
 
     /// Queues a notification, and returns whether there was room. If not, its subject is evaluated again later.

@@ -165,8 +165,12 @@ fn hub_problem(state: &State, node: Option<u64>, reason: &str, incident: Option<
 }
 
 fn hub_name(state: &State, node: u64) -> String {
-    let name = state.hub(node).map(|record| &record.name).filter(|name| !name.is_empty());
-    name.map_or_else(|| node.to_string(), |name| format!("{node} ({name})"))
+    describe_hub(node, state.hub(node).map(|record| record.name.as_str()))
+}
+
+/// Returns the name of a hub in events and in the keys of incidents.
+pub(super) fn describe_hub(node: u64, name: Option<&str>) -> String {
+    name.filter(|name| !name.is_empty()).map_or_else(|| node.to_string(), |name| format!("{node} ({name})"))
 }
 
 /// Returns the IDs of the freezes whose agents have had time to confirm them.

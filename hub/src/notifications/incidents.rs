@@ -44,7 +44,18 @@ pub(super) fn intend(record: IncidentRecord, is_open: bool, now: Millis) -> Inci
     if record.is_open == is_open {
         return record;
     }
-    IncidentRecord { is_open, since: now, message: None, is_settled: false, messages: 0, ..record }
+    // After an acknowledged end, the next alert gets a new identity.
+    let identity = if is_open && record.is_settled { None } else { record.identity };
+    IncidentRecord {
+        is_open,
+        since: now,
+        message: None,
+        is_settled: false,
+        messages: 0,
+        identity,
+        is_reported: false,
+        ..record
+    }
 }
 
 /// Returns the record after the message `number` was queued.
@@ -52,12 +63,6 @@ pub(super) fn queued(record: IncidentRecord, action: IncidentAction, number: u64
     let record = intend(record, action == IncidentAction::Open, now);
     let messages = record.messages.saturating_add(1);
     IncidentRecord { message: Some(number), is_settled: false, sent_at: now, messages, ..record }
-}
-
-/// Returns the record after an attempt to open the incident has failed. The alert may have arrived anyway, so its
-/// identity is kept for the end.
-pub(super) fn attempted(record: IncidentRecord, identity: &str) -> IncidentRecord {
-    if record.is_confirmed { record } else { IncidentRecord { identity: Some(identity.to_owned()), ..record } }
 }
 
 /// Returns the record after the service has acknowledged the message `number`.
@@ -71,17 +76,13 @@ pub(super) fn acknowledged(
         StateChange::Set(identity) => {
             (record.identity, record.is_confirmed, record.has_expired) = (Some(identity.clone()), true, false);
         }
+        StateChange::Remove if record.is_open => (record.identity, record.is_confirmed) = (None, false),
         StateChange::Remove => record.is_confirmed = false,
         StateChange::Keep => {}
     }
     // `Keep` means that a replica of Alertmanager has missed the end.
     let is_settled = record.message == Some(number) && *change != StateChange::Keep;
     IncidentRecord { is_settled, sent_at: now, ..record }
-}
-
-/// Returns the identity with which a message is sent. A new alert gets its identity from its template.
-pub(super) fn identity(record: &IncidentRecord, action: IncidentAction) -> Option<&str> {
-    record.identity.as_deref().filter(|_| record.is_confirmed || action == IncidentAction::Resolve)
 }
 
 /// The circumstances of an incident.

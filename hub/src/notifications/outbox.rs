@@ -41,8 +41,8 @@ pub(super) const ATTEMPTS_MAX: u32 = 12;
 pub(super) const REJECTED_ATTEMPTS_MAX: u32 = 3;
 /// The time after which a queued message is given up.
 pub(super) const MESSAGE_AGE_MAX: Millis = Millis::from_secs(3_600);
-/// The same time for the newest message of each subject to GitHub, which accepts only 500 in an hour.
-const NEWEST_STATUS_AGE_MAX: Millis = Millis::from_secs(24 * 3_600);
+/// The same time for GitHub, which accepts only 500 messages in an hour. A superseded status is skipped at its turn.
+const GITHUB_AGE_MAX: Millis = Millis::from_secs(24 * 3_600);
 /// The number of successful deliveries that are kept, and separately the number of failed ones.
 pub(super) const DELIVERIES_MAX: usize = 500;
 /// The maximum number of remembered Slack threads.
@@ -136,6 +136,8 @@ pub(super) enum AttemptResult {
     Rejected { reason: String },
     /// The message was not sent, because a later one sets the same commit status.
     Replaced,
+    /// The message was not sent yet, because the identity of its alert must be stored first.
+    Identified(String),
 }
 
 /// The effects of an attempt in addition to its result.
@@ -143,8 +145,6 @@ pub(super) enum AttemptResult {
 pub(super) struct AttemptEffects {
     /// The parts of a failed message that the service has acknowledged.
     pub(super) parts: DeliveredParts,
-    /// The identity of the alert, if the attempt has failed to open an incident.
-    pub(super) identity: Option<String>,
     /// The number of requests that count against GitHub's limits.
     pub(super) github_writes: usize,
 }
@@ -308,15 +308,11 @@ impl Outbox {
     /// Records the effects of an attempt, before its result.
     pub(super) fn note(&mut self, attempt: &Attempt, effects: &AttemptEffects) {
         let to = &attempt.destination;
-        let oldest = attempt.queued(&self.records).next().filter(|(number, _)| *number == attempt.first);
-        let Some(subject) = oldest.map(|(_, message)| message.header.subject.clone()) else { return };
-        if !effects.parts.is_empty() {
+        let is_current = attempt.queued(&self.records).next().is_some_and(|(number, _)| number == attempt.first);
+        if is_current && !effects.parts.is_empty() {
             let parts = StoredParts { messages: attempt.messages, parts: effects.parts.clone() };
             let change = StateChange::Set(serde_json::to_string(&parts).unwrap_or_default());
             self.change_thread(to, &parts_key(attempt.first), &change);
-        }
-        if let (Some(identity), Some(record)) = (&effects.identity, self.records.incident(&subject, to).cloned()) {
-            self.set_incident(&subject, to, Some(super::incidents::attempted(record, identity)));
         }
     }
 
@@ -340,6 +336,7 @@ impl Outbox {
                 return self.retire(to, messages, exists);
             }
             AttemptResult::Replaced => return self.dequeue(to, attempt.first),
+            AttemptResult::Identified(identity) => return self.identify(to, &oldest.header.subject, identity),
             // A service that requests a pause will accept the message later, so only its age is limited.
             AttemptResult::Unavailable { reason, retry_after: Some(_) } => (reason, u32::MAX),
             AttemptResult::Unavailable { reason, .. } => (reason, ATTEMPTS_MAX),
@@ -355,7 +352,7 @@ impl Outbox {
     }
 
     /// Gives up the messages that have waited for too long, except those whose project has an attempt in progress at their
-    /// destination. At a destination that `takes_statuses`, the newest message of each subject may wait longer.
+    /// destination. At a destination that `takes_statuses`, messages may wait longer.
     pub(super) fn expire(
         &mut self,
         is_busy: impl Fn(&Destination, &str) -> bool,
@@ -364,23 +361,11 @@ impl Outbox {
     ) {
         let (records, now) = (self.records.clone(), self.now);
         for (to, _) in records.destinations() {
-            let expired = records.queue(to).take_while(|(_, it)| now.since(it.queued_at) > MESSAGE_AGE_MAX);
-            let mut newest: Option<BTreeMap<&Subject, u64>> = None;
+            let age_max = if takes_statuses(to) { GITHUB_AGE_MAX } else { MESSAGE_AGE_MAX };
+            let expired = records.queue(to).take_while(|(_, it)| now.since(it.queued_at) > age_max);
             for (number, message) in expired.filter(|(_, it)| !is_busy(to, &it.header.project)) {
                 if self.is_full() {
                     return;
-                }
-                let newest = newest.get_or_insert_with(|| {
-                    let mut newest = BTreeMap::new();
-                    if takes_statuses(to) {
-                        newest.extend(records.queue(to).map(|(number, it)| (&it.header.subject, number)));
-                    }
-                    newest
-                });
-                let is_newest = newest.get(&message.header.subject) == Some(&number);
-                let age_max = if is_newest { NEWEST_STATUS_AGE_MAX } else { MESSAGE_AGE_MAX };
-                if now.since(message.queued_at) <= age_max {
-                    continue;
                 }
                 let mut message = message.clone();
                 let (minutes, last) = (age_max.as_secs() / 60, &message.header.error);

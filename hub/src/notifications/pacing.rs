@@ -183,6 +183,11 @@ impl Pacer {
         lane.is_busy = false;
         match result {
             AttemptResult::Sent { .. } | AttemptResult::Replaced => lane.retry = None,
+            AttemptResult::Identified(_) => {
+                // No request was made.
+                lane.retry = None;
+                pace.rested_at = pace.rested_at.since(Audience::Programs.rate().1);
+            }
             AttemptResult::Unavailable { retry_after, .. } => {
                 lane.retry = retry;
                 pace.resumes_at = pace.resumes_at.max(now.plus(retry_after.unwrap_or_default()));

@@ -126,6 +126,22 @@ impl SettingsCache {
         self.service(destination).map(Service::kind)
     }
 
+    /// Returns the hash of a destination's address and key, if it can have incidents.
+    pub(super) fn endpoint(&self, to: &Destination) -> Option<String> {
+        let endpoints = self.service(to)?.incident_endpoints(&to.recipient);
+        endpoints.into_iter().find(|(recipient, _)| *recipient == to.recipient).map(|(_, endpoint)| endpoint)
+    }
+
+    /// Returns the destination that has the address and key of a removed one, in the settings of the same namespace.
+    pub(super) fn successor(&self, removed: &Destination, endpoint: &str) -> Option<Destination> {
+        let settings = self.of(removed)?;
+        settings.service_names().find_map(|name| {
+            let endpoints = settings.service(name)?.incident_endpoints(&removed.recipient);
+            let (recipient, _) = endpoints.into_iter().find(|(_, other)| other == endpoint)?;
+            Some(Destination { tenant: removed.tenant.clone(), service: name.to_owned(), recipient })
+        })
+    }
+
     pub(super) fn audience(&self, destination: &Destination) -> Audience {
         use ServiceKind::{Email, GoogleChat, Mattermost, Slack, Teams, Telegram};
 

@@ -59,6 +59,7 @@ impl Transaction {
     fn hold_everything(&mut self) {
         let state = self.state.clone();
         self.state.holds.epoch = Some(state.meta.epoch);
+        self.start_incident_review();
         for (cluster, _) in state.clusters() {
             self.edit_history(cluster, |history| (history.marks, history.export_offset) = (History::default(), 0));
             self.hold_cluster(cluster);
@@ -86,6 +87,7 @@ impl Transaction {
         }
         self.hold_cluster(cluster);
         self.unconfirm_groups_of(&record.name);
+        self.start_incident_review();
         let applications = self.applications_on(cluster);
         for application in &applications {
             self.begin_hold(&ObjectKey::application(application), HoldCause::UnknownHistory);

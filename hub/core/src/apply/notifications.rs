@@ -6,7 +6,9 @@ use super::Transaction;
 use crate::{
     command::Rejection,
     feature::Feature,
-    notifications::{NOTIFICATIONS_CONFIG_MAP, NotificationProgress, NotificationWrite, Subject, SubjectRecord},
+    notifications::{
+        IncidentReview, NOTIFICATIONS_CONFIG_MAP, NotificationProgress, NotificationWrite, Subject, SubjectRecord,
+    },
 };
 
 impl Transaction {
@@ -30,6 +32,18 @@ impl Transaction {
         let progress = NotificationProgress { serial: serial.wrapping_add(1), ..self.state.notifications.progress() };
         self.state.notifications.write(NotificationWrite::Progress(progress));
         Ok(())
+    }
+
+    /// Makes the leader look for the incidents that a lost history may have opened.
+    pub(super) fn start_incident_review(&mut self) {
+        let records = &self.state.notifications;
+        if self.state.has(Feature::Incidents) && records.progress().cursor.is_some() {
+            let current = self.state.hubs().map(|(node, hub)| (node, hub.name.clone()));
+            let earlier = records.review().into_iter().flat_map(|review| review.hubs.clone());
+            let review =
+                IncidentReview { since: self.state.meta.now, after: None, hubs: current.chain(earlier).collect() };
+            self.state.notifications.write(NotificationWrite::Review(Some(review)));
+        }
     }
 
     /// Marks the events so far as old, if the state version was just raised from `previous` to one that sends

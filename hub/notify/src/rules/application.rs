@@ -111,6 +111,7 @@ fn evaluate_route(
                 subject: notification::application_subject(input.application),
                 templates: condition.send.clone(),
                 variables: variables.clone(),
+                cluster: None,
                 incident: health_incident(input.application, route, all_routes, destination),
                 key,
                 created: input.now,

@@ -54,6 +54,7 @@ impl Rules<'_> {
                     subject: event.subject().0,
                     templates: condition.send.clone(),
                     variables: notification::snapshot(json!({"event": variable}), ""),
+                    cluster: None,
                     incident: event.incident(),
                     key: String::new(),
                     created: now,

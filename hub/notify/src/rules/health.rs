@@ -67,6 +67,7 @@ impl Rules<'_> {
                     subject: notification::application_subject(application),
                     templates: templates.to_vec(),
                     variables: variables.clone(),
+                    cluster: None,
                     incident: Some(incident),
                     key: String::new(),
                     created: input.now,

@@ -36,7 +36,7 @@ pub(super) const PART: &[Field] =
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Alertmanager {
-    urls: Vec<String>,
+    pub(super) urls: Vec<String>,
     authorization: Option<String>,
     timeout: Duration,
 }

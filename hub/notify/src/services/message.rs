@@ -8,6 +8,7 @@ use crate::{StringMap, labels::INSTALLATION};
 
 /// The longest key that is used as it is. PagerDuty accepts at most 255 characters, and longer keys are hashed.
 const KEY_BYTES_MAX: usize = 200;
+const PAGERDUTY_KEY_CHARS_MAX: usize = 255;
 
 /// A notification for one service. It can be stored as JSON, but not with bincode.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +105,22 @@ impl Message {
             _ => None,
         };
         identity.filter(|identity| identity.len() <= super::exchange::STATE_BYTES_MAX)
+    }
+
+    /// Returns whether every version of a service accepts a result of [`Self::alert_identity`].
+    #[must_use]
+    pub fn is_valid_identity(kind: ServiceKind, identity: &str) -> bool {
+        let is_label_name = |name: &String| {
+            name.starts_with(|first: char| !first.is_ascii_digit())
+                && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+        };
+        match kind {
+            ServiceKind::Alertmanager => {
+                serde_json::from_str::<Map<String, Value>>(identity).is_ok_and(|it| it.keys().all(is_label_name))
+            }
+            ServiceKind::PagerDuty => identity.chars().count() <= PAGERDUTY_KEY_CHARS_MAX,
+            _ => true,
+        }
     }
 
     /// Returns whether `later` sets the same commit status on GitHub, and this message does nothing else.

@@ -34,7 +34,7 @@ pub(super) const PART: &[Field] = &[
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Opsgenie {
-    api_url: String,
+    pub(super) api_url: String,
     pub(super) keys: RecipientMap,
 }
 

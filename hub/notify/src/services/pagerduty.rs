@@ -30,7 +30,7 @@ pub(super) const PART: &[Field] = &[
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct PagerDuty {
-    api_url: String,
+    pub(super) api_url: String,
     pub(super) keys: RecipientMap,
 }
 

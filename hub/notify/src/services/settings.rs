@@ -108,6 +108,25 @@ pub(super) enum Settings {
 }
 
 impl Service {
+    /// Returns the recipients that can have incidents, each with a hash of its address and key. Equal hashes reach the
+    /// same incidents. Alertmanager ignores recipients, so only `recipient` is returned for it.
+    #[must_use]
+    pub fn incident_endpoints(&self, recipient: &str) -> Vec<(String, String)> {
+        let (url, keys) = match &self.settings {
+            Settings::Alertmanager(service) => {
+                return vec![(recipient.to_owned(), super::message::hash(&service.urls.join(" ")))];
+            }
+            Settings::Opsgenie(service) => (&service.api_url, &service.keys),
+            Settings::PagerDuty(service) => (&service.api_url, &service.keys),
+            _ => return Vec::new(),
+        };
+        let endpoint = |name: &String| {
+            let key = keys.get(name).ok()?;
+            Some((name.clone(), super::message::hash(&format!("{url} {key}"))))
+        };
+        keys.entries.keys().filter_map(endpoint).collect()
+    }
+
     /// Parses the settings of a service. References to the Secret must be replaced already.
     ///
     /// # Errors

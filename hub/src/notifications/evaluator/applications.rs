@@ -11,7 +11,7 @@ use windlass_hub_core::{
 };
 use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
 use windlass_notify::{
-    ApplicationInput, CONFIG_MAP, Mode, NOTIFIED_ANNOTATION, Problem, ProblemKind, StringMap, TenantTurn,
+    ApplicationInput, CONFIG_MAP, Mode, NOTIFIED_ANNOTATION, Notification, Problem, ProblemKind, StringMap, TenantTurn,
 };
 
 use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX, incidents::Observation};
@@ -77,12 +77,14 @@ impl Evaluator {
         self.evaluate(inputs, snapshot, outbox);
     }
 
-    /// Returns the state of an Application's outage, or `None` if its namespace must wait for its turn.
+    /// Returns the state of an Application's outage, or `None` if its namespace must wait for its turn. `health`
+    /// replaces the Application's own.
     pub(super) fn observe_application(
         &mut self,
         inputs: &Inputs,
         key: &ObjectKey,
         record: &ObjectRecord,
+        health: Option<&str>,
         now: Millis,
     ) -> Option<Observation> {
         let (state, namespace) = (&inputs.state, key.name.namespace.as_str());
@@ -92,12 +94,16 @@ impl Evaluator {
         let project = state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), record.project()));
         let (mut object, project) = (inputs.sources.application(state, key, record), project.map(|it| it.value()));
         normalize(&mut object);
+        if let Some(health) = health {
+            json::set(&mut object, &["status", "health", "status"], json!(health));
+        }
         let repository = Arc::clone(&inputs.sources) as _;
         let input =
             ApplicationInput { application: &object, project: project.as_ref(), now, mode: Mode::Send, repository };
         let health = self.settings.rules(namespace).observe_health(&input);
         self.shares.charge(namespace, health.tenant_steps);
         let subscribers = health.subscribers.into_iter().map(|((tenant, to), opening)| {
+            let opening = opening.map(|it| Notification { cluster: cluster_name(inputs, key), ..it });
             (Destination { tenant, service: to.service, recipient: to.recipient }, opening)
         });
         Some(Observation { subscribers: subscribers.collect(), has_ended: health.is_healthy })
@@ -143,7 +149,8 @@ impl Evaluator {
         let mut evaluation = quick.unwrap_or_else(|| evaluate(inputs.sources.application(&inputs.state, key, record)));
         self.shares.charge(namespace, quick_steps + evaluation.tenant_steps);
         let about = About { subject: &subject, uid: &record.uid, project: record.project() };
-        for notification in &evaluation.notifications {
+        for notification in &mut evaluation.notifications {
+            notification.cluster = cluster_name(inputs, key);
             if !self.enqueue(about, notification, outbox) {
                 match stored.keys.get(&notification.key) {
                     Some(time) => evaluation.keys.insert(notification.key.clone(), *time),
@@ -171,6 +178,11 @@ impl Evaluator {
         stored.keys = evaluation.keys;
         outbox.set_subject(&subject, stored);
     }
+}
+
+fn cluster_name(inputs: &Inputs, application: &ObjectKey) -> Option<String> {
+    let assignment = inputs.state.assignment(&application.name)?;
+    inputs.state.cluster(&assignment.cluster).map(|cluster| cluster.name.clone())
 }
 
 fn translated(mut object: Value) -> Value {

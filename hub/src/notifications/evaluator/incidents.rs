@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use windlass_hub_core::{
     ObjectKey,
     feature::Feature,
-    notifications::{Destination, IncidentRecord, Subject},
+    notifications::{Destination, IncidentRecord, MessageHeader, Subject},
 };
 use windlass_model::resource::Kind;
 use windlass_notify::{
@@ -20,6 +20,9 @@ use crate::notifications::{
     outbox::Outbox,
     repetitions::DueAlert,
 };
+
+const DESTINATION_IS_GONE: &str = "the settings no longer have a usable service or recipient with that name or key";
+const END_IS_UNACKNOWLEDGED: &str = "the service has not acknowledged its end";
 
 /// The state of one subject's problem.
 pub(super) struct Observation {
@@ -94,18 +97,29 @@ impl Evaluator {
             }
         }
         let is_queued = record.message.is_some_and(|number| outbox.records().is_queued(to, number));
-        let circumstances = Circumstances { problem, service: self.settings.kind(to), is_queued, now: outbox.now() };
+        let endpoint = self.settings.endpoint(to);
+        let service = self.settings.kind(to).filter(|_| endpoint.is_some());
+        if endpoint.is_some() {
+            record.endpoint = endpoint;
+            outbox.set_incident(subject, to, Some(record.clone()));
+        } else if self.hand_over((subject, to), &record, outbox) {
+            return;
+        }
+        let circumstances = Circumstances { problem, service, is_queued, now: outbox.now() };
         let notification = opening.flatten().filter(|_| record.is_open).cloned().unwrap_or_else(|| {
             Notification::resolving(to.tenant.clone(), written, subject.to_string(), record.key.clone(), outbox.wall)
         });
-        match incidents::next_step(&record, circumstances) {
+        let step = incidents::next_step(&record, circumstances);
+        let is_stuck = !record.is_open && !record.is_settled && (service.is_none() || step == Step::Forget);
+        if is_stuck && !record.is_reported && record.identity.is_some() {
+            let cause = if service.is_none() { DESTINATION_IS_GONE } else { END_IS_UNACKNOWLEDGED };
+            let exists = !is_replaced && matches!(subject, Subject::Object(key) if key.kind == Kind::Application);
+            outbox.report_unresolved(to, unresolved((subject, to), &record, &notification, cause), exists);
+            outbox.set_incident(subject, to, Some(IncidentRecord { is_reported: true, ..record.clone() }));
+        }
+        match step {
             Step::Wait => {}
-            Step::Forget => {
-                if !record.is_settled {
-                    tracing::warn!(%subject, recipient = %to, "failed to resolve an incident; close it in the service");
-                }
-                outbox.set_incident(subject, to, None);
-            }
+            Step::Forget => outbox.set_incident(subject, to, None),
             Step::Send => {
                 // Without room in the queue, the next check sends it.
                 let about = About { subject, uid: &record.uid, project: &record.project };
@@ -120,12 +134,37 @@ impl Evaluator {
         }
     }
 
+    /// Moves an incident from a removed destination to one with the same address and key, and returns whether there is
+    /// one. If that has another alert about the subject, the move waits for its end.
+    fn hand_over(
+        &mut self,
+        (subject, to): (&Subject, &Destination),
+        record: &IncidentRecord,
+        outbox: &mut Outbox,
+    ) -> bool {
+        let successor = record.endpoint.as_deref().and_then(|endpoint| self.settings.successor(to, endpoint));
+        let Some(successor) = successor else { return false };
+        match outbox.records().incident(subject, &successor).map(|it| it.identity == record.identity) {
+            Some(false) => return true,
+            Some(true) => {}
+            None => {
+                let moved = IncidentRecord { message: None, messages: 0, ..record.clone() };
+                outbox.set_incident(subject, &successor, Some(moved));
+                self.due_incidents.insert(subject.clone());
+            }
+        }
+        outbox.set_incident(subject, to, None);
+        true
+    }
+
     fn observe(&mut self, inputs: &Inputs, subject: &Subject, outbox: &Outbox) -> Observation {
         let (signal, metadata) = match subject {
             Subject::Object(key) => match inputs.state.object(key) {
                 None => return Observation::ENDED,
                 Some(record) if key.kind == Kind::Application => {
-                    return self.observe_application(inputs, key, record, outbox.wall).unwrap_or(Observation::UNKNOWN);
+                    return self
+                        .observe_application(inputs, key, record, None, outbox.wall)
+                        .unwrap_or(Observation::UNKNOWN);
                 }
                 Some(record) => {
                     let mut signal = fleet::cluster(&inputs.state, &key.name.name, &record.uid);
@@ -170,6 +209,28 @@ impl Evaluator {
             }
             outbox.change_thread(to, thread, &StateChange::Remove);
         }
+    }
+}
+
+/// Returns the header of the failed delivery that tells users to close an incident themselves.
+fn unresolved(
+    (subject, to): (&Subject, &Destination),
+    record: &IncidentRecord,
+    end: &Notification,
+    cause: &str,
+) -> MessageHeader {
+    let key = &record.key;
+    tracing::warn!(%subject, recipient = %to, cause, "failed to resolve an incident; close it in the service");
+    MessageHeader {
+        subject: subject.clone(),
+        uid: record.uid.clone(),
+        project: record.project.clone(),
+        trigger: end.trigger.clone(),
+        created_at: end.created,
+        attempts: 0,
+        error: format!(
+            "the problem has ended, but the incident {key} may still be open in {to}, because {cause}. Close it there"
+        ),
     }
 }
 

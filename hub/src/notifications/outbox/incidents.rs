@@ -1,10 +1,12 @@
 //! Keeps the records of incidents in step with the queue, and enforces their limit.
 
 use windlass_formats::{fair::FairShare, time::Millis};
-use windlass_hub_core::notifications::{Destination, IncidentRecord, MessageHeader, NotificationWrite, Subject};
+use windlass_hub_core::notifications::{
+    Destination, IncidentRecord, IncidentReview, MessageHeader, NotificationWrite, QueuedMessage, Subject,
+};
 use windlass_notify::services::{INCIDENT_LIFE, Incident, IncidentAction, StateChange};
 
-use super::{NoRoom, Outbox};
+use super::{NoRoom, Outbox, shorten};
 use crate::notifications::incidents;
 
 /// The maximum number of incidents. At the limit, further ones wait as they do for a full queue.
@@ -66,6 +68,35 @@ impl Outbox {
     ) {
         if self.records.incident(subject, to) != record.as_ref() {
             self.write(NotificationWrite::incident(subject.clone(), to.clone(), record));
+        }
+    }
+
+    pub(in crate::notifications) fn set_review(&mut self, review: Option<IncidentReview>) {
+        if self.records.review() != review.as_ref() {
+            self.write(NotificationWrite::Review(review));
+        }
+    }
+
+    /// Returns whether incidents that may not exist can be recorded without displacing real ones.
+    pub(in crate::notifications) fn has_spare_incidents(&self) -> bool {
+        self.records.incidents().len() < INCIDENTS_MAX / 2
+    }
+
+    /// Lists the end of an incident as a failed delivery, and sets a condition if its Application `exists`.
+    pub(in crate::notifications) fn report_unresolved(
+        &mut self,
+        to: &Destination,
+        header: MessageHeader,
+        exists: bool,
+    ) {
+        let header = MessageHeader { error: shorten(&header.error), ..header };
+        let (number, message) = (self.next_number(), QueuedMessage { header, queued_at: self.now, content: "".into() });
+        self.retire(to, vec![(number, message)], &|_, _| exists);
+    }
+
+    pub(super) fn identify(&mut self, to: &Destination, subject: &Subject, identity: &str) {
+        if let Some(record) = self.records.incident(subject, to).cloned() {
+            self.set_incident(subject, to, Some(IncidentRecord { identity: Some(identity.to_owned()), ..record }));
         }
     }
 

@@ -271,6 +271,7 @@ fn a_fleet_stays_within_the_limits_of_github_and_keeps_its_newest_statuses() {
         );
     }
     assert_eq!(sent.iter().filter(|(_, round)| *round == 1).count(), 600);
+    assert!(model.records.deliveries().all(|(_, delivery)| !delivery.has_failed()));
 }
 
 #[test]

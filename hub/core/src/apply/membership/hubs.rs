@@ -237,6 +237,7 @@ impl Transaction {
         // Agents follow the highest epoch that they have seen, so of two restores from one backup the later must get
         // the higher epoch.
         let by_time = if self.state.has(Feature::TimedEpochs) { self.wall.0 / 1_000 } else { 0 };
+        self.start_incident_review();
         let meta = &mut self.state.meta;
         cluster_id.clone_into(&mut meta.cluster_id);
         meta.epoch = Epoch((meta.epoch.0 + 1).max(by_time));

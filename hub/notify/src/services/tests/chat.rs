@@ -143,6 +143,14 @@ fn telegram_sends_invalid_markdown_as_plain_text() {
 }
 
 #[test]
+fn telegram_uses_its_api_url() {
+    let telegram = service("telegram", "{token: '1:key', apiURL: 'https://bots.test/api'}");
+    let mut recorder = Recorder::default();
+    assert_eq!(recorder.send(&telegram, "news", &Message::plain("text"), None), SENT);
+    assert_eq!(recorder.calls(), ["POST https://bots.test/api/bot1:key/sendMessage"]);
+}
+
+#[test]
 fn google_chat_cards_replace_the_text() {
     let chat = service("googlechat", "webhooks: {ops: 'https://chat.test/s?token=t&key=k'}");
     let part = json!({"threadKey": "a b", "cardsV2": "- header:\n    title: {{.n}}"});

@@ -6,7 +6,10 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use windlass_hub_core::notifications::{Destination, NotificationWrite, ThreadRecord};
+use windlass_hub_core::{
+    notifications::{Destination, NotificationWrite, ThreadRecord},
+    state::holds::HoldCommand,
+};
 use windlass_notify::{
     Notification,
     services::{self, DeliveredParts, Failure, GithubApp, Mail, MailServer, Request, Response, Transport},
@@ -14,7 +17,8 @@ use windlass_notify::{
 
 use super::*;
 use crate::notifications::{
-    courier::{conclude, render_alerts, stored_state},
+    courier::{conclude, render_alerts, stored_state, unstored_identity},
+    outbox::AttemptResult,
     pacing::Pacer,
     repetitions::Repetitions,
 };
@@ -95,12 +99,23 @@ struct World {
     pacer: Pacer,
     repetitions: Repetitions,
     services: Services,
+    /// The name of the installation, if it is not the default.
+    installation: Option<String>,
+    /// The keys of PagerDuty's recipients.
+    recipients: &'static str,
 }
 
 impl World {
     fn at_version(version: u32) -> Self {
         let (pacer, repetitions, services) = Default::default();
-        let mut world = Self { hub: Hub::at_version(version), pacer, repetitions, services };
+        let mut world = Self {
+            hub: Hub::at_version(version),
+            pacer,
+            repetitions,
+            services,
+            installation: None,
+            recipients: "ops: key",
+        };
         world.subscribe(true);
         world.run(true);
         world
@@ -109,10 +124,13 @@ impl World {
     fn subscribe(&mut self, is_subscribed: bool) {
         let mut data = json!({
             "service.alertmanager": "targets: [alerts.test]",
-            "service.pagerdutyv2": "{apiURL: 'https://pages.test', serviceKeys: {ops: key}}",
+            "service.pagerdutyv2": format!("{{apiURL: 'https://pages.test', serviceKeys: {{{}}}}}", self.recipients),
             // A trigger that reads the details makes the leader request each Application from the sources.
             "trigger.details": "[{when: 'app.status.conditions != nil', send: [app-created]}]",
         });
+        if let Some(name) = &self.installation {
+            data["context"] = json!(format!("installation: {name}"));
+        }
         if is_subscribed {
             let triggers = ["on-health-degraded", "on-health-recovered", "on-backup-failed"];
             let subscription = json!({"recipients": ["alertmanager", "pagerdutyv2:ops"], "triggers": triggers});
@@ -144,6 +162,11 @@ impl World {
 
     /// Evaluates everything and makes the attempts that are due. The leader fails if their results are not stored.
     fn run(&mut self, is_stored: bool) {
+        while self.attempt(is_stored) {}
+    }
+
+    /// Returns whether an identity was stored, so that its message can be sent at once.
+    fn attempt(&mut self, is_stored: bool) -> bool {
         self.hub.queued();
         let (now, records) = (self.hub.now, self.hub.state.notifications().clone());
         let evaluator = self.hub.evaluator.as_mut().unwrap();
@@ -159,11 +182,19 @@ impl World {
         let mut outbox = Outbox::new(&records, now, WALL);
         outbox.expire(|_, _| false, |_| false, &|_, _| false);
         let records = outbox.records().clone();
+        let (mut is_identified, mut is_sent) = (false, false);
         for attempt in self.pacer.start(&records, now, |to| Some(settings.audience(to))) {
             let notification: Notification =
                 serde_json::from_str(&attempt.queued(&records).next().unwrap().1.content).unwrap();
             let own = settings.of(&attempt.destination).unwrap();
             let prepared = own.prepare(&notification, WALL, Arc::clone(&repository)).unwrap();
+            if let Some(result) = unstored_identity(&records, &attempt, &prepared).map(AttemptResult::Identified) {
+                outbox.finish(&attempt, &result, &|_, _| false);
+                self.pacer.release(&attempt, &result, now);
+                is_identified = true;
+                continue;
+            }
+            is_sent = true;
             let stored = stored_state(&records, &attempt, &prepared);
             let outcome = finish(services::deliver(&prepared.delivery(stored.as_deref()), &mut self.services));
             let (result, effects) = conclude(&prepared, outcome, DeliveredParts::new());
@@ -171,11 +202,12 @@ impl World {
             outbox.finish(&attempt, &result, &|_, _| false);
             self.pacer.release(&attempt, &result, now);
         }
-        match outbox.into_command() {
-            _ if !is_stored => self.change_leader(),
-            Some(command) => self.hub.apply(command),
-            None => {}
+        if !is_stored && (is_sent || !is_identified) {
+            self.change_leader();
+            return false;
         }
+        outbox.into_command().into_iter().for_each(|command| self.hub.apply(command));
+        is_identified
     }
 
     /// Runs the leader a number of times, with a pause before each.
@@ -204,6 +236,8 @@ enum Event {
     Deletion(usize),
     Subscription(bool),
     Service(Behaviour),
+    /// A new name for the installation, which changes the identity of new alerts.
+    Installation(u8),
     AlertmanagerRestart,
     NewLeader,
     /// The leader fails after its requests.
@@ -221,6 +255,7 @@ fn event() -> impl Strategy<Value = Event> {
         3 => prop::sample::select(behaviours).prop_map(Event::Service),
         1 => Just(Event::AlertmanagerRestart),
         1 => Just(Event::NewLeader),
+        2 => (0..3_u8).prop_map(Event::Installation),
         1 => Just(Event::UnstoredResults),
         5 => (1..5_usize, prop::sample::select(vec![0_u64, 5, 70, 4_000])).prop_map(|(times, pause)| Event::Work(times, pause)),
     ]
@@ -251,6 +286,10 @@ proptest! {
                 Event::Subscription(is_subscribed) => world.subscribe(is_subscribed),
                 Event::Service(behaviour) => world.services.behaviour = behaviour,
                 Event::AlertmanagerRestart => world.services.alerts.clear(),
+                Event::Installation(number) => {
+                    world.installation = Some(format!("site{number}"));
+                    world.subscribe(true);
+                }
                 Event::NewLeader => world.change_leader(),
                 Event::UnstoredResults => world.run(false),
                 Event::Work(times, pause) => world.work(times, pause),
@@ -323,5 +362,56 @@ fn deleting_the_status_of_the_backups_ends_their_incident() {
         world.hub.apply(Command::Write { writes: vec![Write::Delete { key: backup_key(&State::default()) }] });
         world.work(2, 60);
         assert_eq!(world.open()[BACKUP], [0, 0]);
+    }
+}
+
+#[test]
+fn an_unacknowledged_alert_keeps_its_identity() {
+    let mut world = World::at_version(8);
+    world.set_problem(0, true);
+    world.run(false);
+    world.installation = Some("other".to_owned());
+    world.subscribe(true);
+    world.work(2, 60);
+    assert_eq!(world.open()[0], [1, 1]);
+    world.set_problem(0, false);
+    world.work(2, 60);
+    assert_eq!(world.open()[0], [0, 0]);
+}
+
+#[test]
+fn a_restore_resolves_the_incidents_of_the_lost_history() {
+    let mut world = World::at_version(8);
+    (0..=BACKUP).for_each(|index| world.set_problem(index, false));
+    world.run(true);
+    let backup = world.hub.state.clone();
+    (0..=BACKUP).for_each(|index| world.set_problem(index, true));
+    world.work(4, 1);
+    assert_eq!(world.open(), [[1, 1]; 3]);
+
+    (world.hub.state, world.hub.ring) = (backup, EventRing::default());
+    world.change_leader();
+    world.hub.apply(HoldCommand::Begin.into());
+    world.set_problem(1, true);
+    world.work(12, 100);
+    assert_eq!(world.open(), [[0, 0], [1, 1], [0, 0]]);
+    assert!(world.hub.state.notifications().review().is_none());
+}
+
+#[test]
+fn an_incident_follows_a_renamed_recipient_and_is_reported_after_a_removal() {
+    for (recipients, is_removed) in [("platform: key", false), ("platform: other", true)] {
+        let mut world = World::at_version(8);
+        world.set_problem(0, true);
+        world.run(true);
+        world.recipients = recipients;
+        world.subscribe(false);
+        world.set_problem(0, false);
+        world.work(4, 60);
+        assert_eq!(world.open()[0], [0, usize::from(is_removed)]);
+        let deliveries = world.hub.state.notifications().deliveries();
+        let reports =
+            deliveries.filter(|(_, it)| it.header.error.contains("argocd/a0 may still be open in pagerdutyv2:ops"));
+        assert_eq!(reports.count(), usize::from(is_removed));
     }
 }

@@ -1,0 +1,127 @@
+//! Records the incidents that a lost history may have opened, after a restore or a detected revert.
+//!
+//! Each possible incident is recorded as open, so it is resolved as soon as its problem is known to be absent. The
+//! services ignore the end of an unknown incident. Chat, mail and webhooks have no incidents, and get nothing.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use windlass_decide::fitness::ProblemReason;
+use windlass_formats::time::Millis;
+use windlass_hub_core::{
+    State,
+    notifications::{IncidentRecord, IncidentReview, Subject},
+};
+use windlass_model::resource::Kind;
+use windlass_notify::{EventSubject, FleetEvent, Notification, Repository};
+
+use super::{Evaluator, Inputs, destination};
+use crate::notifications::{fleet, outbox::Outbox};
+
+/// The time that agents get to replace the restored statuses, and that Git gets to bring back newer Applications.
+const REVIEW_DELAY: Millis = Millis::from_secs(300);
+/// The number of subjects in one pass, and of waiting alerts at which the review pauses for the real ones.
+const REVIEW_BATCH: usize = 20;
+
+impl Evaluator {
+    pub(super) fn review_incidents(&mut self, inputs: &Inputs, outbox: &mut Outbox) {
+        let review = outbox.records().review().filter(|it| outbox.now().since(it.since) >= REVIEW_DELAY).cloned();
+        let Some(mut review) = review else { return };
+        // A tenant's service that is down must not delay the review of others.
+        let is_busy = outbox.records().destinations().any(|(to, size)| {
+            size.messages >= REVIEW_BATCH && to.tenant.is_none() && self.settings.endpoint(to).is_some()
+        });
+        if is_busy || !outbox.has_spare_incidents() {
+            return;
+        }
+        let subjects = next_subjects(&inputs.state, &review);
+        let is_finished = subjects.is_empty();
+        for subject in subjects {
+            let Some(openings) = self.possible_openings(inputs, &subject, &review, outbox.wall) else { break };
+            for opening in &openings {
+                self.suspect(inputs, &subject, opening, outbox);
+            }
+            if outbox.is_full() {
+                break;
+            }
+            review.after = Some(subject);
+        }
+        outbox.set_review((!is_finished).then_some(review));
+    }
+
+    /// Returns the notifications that a problem of the subject would cause, or `None` if it must wait for its turn.
+    fn possible_openings(
+        &mut self,
+        inputs: &Inputs,
+        subject: &Subject,
+        review: &IncidentReview,
+        now: Millis,
+    ) -> Option<Vec<Notification>> {
+        let (state, mut metadata) = (&inputs.state, EventSubject::default());
+        let hub_name = |node: u64| fleet::describe_hub(node, review.hubs.get(&node).map(String::as_str));
+        let event = match subject {
+            Subject::Object(key) => {
+                let record = state.object(key)?;
+                if key.kind == Kind::Application {
+                    let observation = self.observe_application(inputs, key, record, Some("Degraded"), now)?;
+                    return Some(observation.subscribers.into_values().flatten().collect());
+                }
+                metadata = fleet::event_subject(state, key, &record.value());
+                FleetEvent::ClusterDisconnected { cluster: key.name.name.clone() }
+            }
+            Subject::Hub(node) => FleetEvent::HubDown { hub: hub_name(*node) },
+            Subject::HubProblem { node, reason } => {
+                let hub = node.map(hub_name).unwrap_or_default();
+                FleetEvent::HubProblem { hub, reason: reason.clone(), message: String::new() }
+            }
+            Subject::Backup => FleetEvent::BackupFailed { error: String::new() },
+            Subject::Freeze(_) => return Some(Vec::new()),
+        };
+        Some(self.settings.rules("").announce(&event, &metadata, now).notifications)
+    }
+
+    /// Records the incident that `opening` would open, unless its destination has none or already has a record.
+    fn suspect(&mut self, inputs: &Inputs, subject: &Subject, opening: &Notification, outbox: &mut Outbox) {
+        let to = destination(opening);
+        let (Some(incident), Some(endpoint)) = (&opening.incident, self.settings.endpoint(&to)) else { return };
+        if outbox.is_full() || outbox.records().incident(subject, &to).is_some_and(|it| it.is_open || !it.is_settled) {
+            return;
+        }
+        let repository: Arc<dyn Repository> = Arc::clone(&inputs.sources) as _;
+        let prepared = self.settings.of(&to).and_then(|it| it.prepare(opening, outbox.wall, repository).ok());
+        let object = if let Subject::Object(key) = subject { inputs.state.object(key) } else { None };
+        let is_application = matches!(subject, Subject::Object(key) if key.kind == Kind::Application);
+        let record = IncidentRecord {
+            key: incident.key.clone(),
+            uid: object.map(|it| it.uid.clone()).unwrap_or_default(),
+            project: object.filter(|_| is_application).map(|it| it.project().to_owned()).unwrap_or_default(),
+            is_open: true,
+            since: outbox.now(),
+            is_settled: true,
+            identity: prepared.and_then(|it| it.message.alert_identity(it.service.kind())),
+            has_expired: true,
+            endpoint: Some(endpoint),
+            ..IncidentRecord::default()
+        };
+        outbox.set_incident(subject, &to, Some(record));
+        self.due_incidents.insert(subject.clone());
+    }
+}
+
+/// Returns the next subjects that can have an incident, in order.
+fn next_subjects(state: &State, review: &IncidentReview) -> Vec<Subject> {
+    let after = review.after.as_ref();
+    let mut subjects = BTreeSet::from([Subject::Backup]);
+    for kind in [Kind::Application, Kind::Cluster] {
+        let all = state.objects(kind, None).map(|(key, _)| key);
+        let later = all.filter(|key| after.is_none_or(|it| matches!(it, Subject::Object(last) if last < *key)));
+        subjects.extend(later.take(REVIEW_BATCH).cloned().map(Subject::Object));
+    }
+    for node in review.hubs.keys().copied() {
+        subjects.insert(Subject::Hub(node));
+        for reason in ProblemReason::ALL.into_iter().filter(|reason| *reason != ProblemReason::Unreachable) {
+            let node = Some(node).filter(|_| !reason.is_cluster_wide());
+            subjects.insert(Subject::HubProblem { node, reason: reason.name() });
+        }
+    }
+    subjects.into_iter().filter(|subject| after.is_none_or(|last| last < subject)).take(REVIEW_BATCH).collect()
+}
