@@ -110,6 +110,26 @@ spec:
           annotations:
             summary: '{{ $value }} Applications wait for a review after a recovery.'
             runbook: deploy/docs/how-to/runbooks.md#windlassapplicationsheld
+        # The types that are left out have alerts of their own, are requested by a user, or end by themselves.
+        - alert: WindlassApplicationCondition
+          expr: |
+            max by (job, project, type) (
+              windlass_application_conditions{type!~"AgentPending|ComparisonError|DeletionError|DeletionNotSent|DeletionPending|ExcludedResourceWarning|Frozen|Held|InvalidSpecError|ObserveMode|OrphanedResourceWarning|Quarantined|ReconcileSkipped|RolloutPending|StatusOutdated|SyncError|SyncPending|Throttled"}
+            ) > 0
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ $value }} Applications of project {{ $labels.project }} have the condition {{ $labels.type }}.'
+            runbook: deploy/docs/how-to/runbooks.md#windlassapplicationcondition
+        - alert: WindlassClusterProblem
+          expr: max by (job, name, reason) (windlass_cluster_problem{reason!="localHold"}) > 0
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'The agent of cluster {{ $labels.name }} reports {{ $labels.reason }}.'
+            runbook: deploy/docs/how-to/runbooks.md#windlassclusterproblem
         - alert: WindlassDeletionSlow
           expr: max by (job, namespace, exported_namespace, name) (windlass_application_deleting) > 0
           for: 12h
@@ -137,7 +157,7 @@ spec:
         - alert: WindlassApplicationSetError
           expr: |
             max by (job, namespace, exported_namespace, name) (
-              argocd_appset_info{job=~".*windlass-hub", resource_update_status=~".*Error.*"}
+              argocd_appset_info{job=~".*windlass-hub", resource_update_status=~".*Error.*|NotPermitted"}
             )
             unless max by (job, namespace, exported_namespace, name) (windlass_appset_deletions_pending_approval) > 0
           for: 15m

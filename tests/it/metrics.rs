@@ -122,6 +122,8 @@ fn check_all_metrics(all: &Scrape) -> Result<()> {
         "windlass_freeze_unconfirmed_agents",
         "windlass_rollout_stuck_rollbacks",
         "windlass_application_deleting",
+        "windlass_application_conditions",
+        "windlass_cluster_problem",
         "argocd_notifications_deliveries_total",
         "argocd_notifications_trigger_eval_total",
     ])?;

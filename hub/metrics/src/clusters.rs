@@ -5,7 +5,7 @@ use std::{
     fmt,
 };
 
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps};
 use windlass_metrics::Exposition;
 use windlass_model::resource::{ClusterPhase, ClusterSpec, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, own_server};
@@ -39,6 +39,25 @@ struct Status {
 struct Facts {
     kubernetes_version: String,
     agent_version: String,
+    api_server_error: Option<IgnoredAny>,
+    disk_error: Option<IgnoredAny>,
+    lease_warning: Option<IgnoredAny>,
+    local_hold: Option<IgnoredAny>,
+    writes_blocked: Option<IgnoredAny>,
+}
+
+impl Facts {
+    /// Returns the names of the facts that are present while the agent has a problem.
+    fn problems(&self) -> impl Iterator<Item = &'static str> {
+        let all = [
+            ("apiServerError", self.api_server_error),
+            ("diskError", self.disk_error),
+            ("leaseWarning", self.lease_warning),
+            ("localHold", self.local_hold),
+            ("writesBlocked", self.writes_blocked),
+        ];
+        all.into_iter().filter(|(_, fact)| fact.is_some()).map(|(name, _)| name)
+    }
 }
 
 impl ClusterFields {
@@ -117,6 +136,12 @@ impl<'a> Clusters<'a> {
                 )?;
             }
             *counts.entry((fields.phase, &fields.facts.agent_version)).or_default() += 1;
+        }
+        let mut samples = out.gauges("windlass_cluster_problem", "A problem that the cluster's agent has reported.")?;
+        for (name, fields) in &self.rows {
+            for reason in fields.facts.problems() {
+                samples.add(&[("name", *name), ("reason", reason)], true)?;
+            }
         }
         let mut samples = out.gauges("windlass_clusters", "The number of clusters.")?;
         counts.into_iter().try_for_each(|((phase, version), count)| {

@@ -26,6 +26,7 @@ pub(crate) struct ApplicationFields {
     pub(crate) is_skipped: bool,
     /// Parsed on first use, because most Applications never need it.
     reconciled_at: OnceLock<Millis>,
+    conditions: OnceLock<Vec<String>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -107,6 +108,27 @@ impl ApplicationFields {
             let Times { metadata, status } = parse(record);
             Millis::parse_rfc3339(&status.reconciled_at).unwrap_or_else(|| metadata.time())
         })
+    }
+
+    /// Returns the types of the stored conditions.
+    pub(crate) fn conditions(&self, record: &ObjectRecord) -> &[String] {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Object {
+            status: Status,
+        }
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Status {
+            conditions: Vec<Condition>,
+        }
+        #[derive(Deserialize)]
+        struct Condition {
+            #[serde(default, rename = "type")]
+            kind: String,
+        }
+        self.conditions
+            .get_or_init(|| parse::<Object>(record).status.conditions.into_iter().map(|it| it.kind).collect())
     }
 
     fn read_spec(&mut self, spec: Spec) {

@@ -132,3 +132,14 @@ fn an_unassigned_application_has_the_labels_of_its_spec() {
     let (_, object) = fleet.state.objects(Kind::Application, None).next().unwrap();
     assert!(ApplicationFields::of(object).unwrap().is_skipped);
 }
+
+#[test]
+fn conditions_are_counted_by_type() {
+    let mut fleet = Fleet::new(2);
+    fleet.deploy("shop");
+    let held =
+        |fleet: &Fleet| sum(&Prometheus::default().scrape(fleet), "windlass_application_conditions", r#"type="Held""#);
+    assert_eq!(held(&fleet), 0);
+    fleet.apply(windlass_hub_core::holds::HoldCommand::Begin.into());
+    assert_eq!(held(&fleet), 2);
+}

@@ -1,11 +1,35 @@
 //! The metrics of situations that last until a user acts, and that no other metric shows.
 
-use std::fmt;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
-use windlass_decide::rollouts::RolloutView;
+use windlass_decide::{rollouts::RolloutView, status::ComputedConditions as _};
+use windlass_formats::time::Millis;
 use windlass_hub_core::State;
 use windlass_metrics::Exposition;
 use windlass_model::resource::Kind;
+
+use crate::fields::ApplicationFields;
+
+/// Writes the number of Applications with each type of condition.
+pub(crate) fn write_conditions(out: &mut Exposition<'_>, state: &State, now: Millis) -> fmt::Result {
+    let mut counts: BTreeMap<(&str, String), u64> = BTreeMap::new();
+    for (key, record) in state.objects(Kind::Application, None) {
+        let Some(fields) = ApplicationFields::of(record) else { continue };
+        let computed = state.status_inputs(&key.name, &record.uid).conditions(now).into_iter().map(|it| it.kind);
+        let kinds: BTreeSet<String> = computed.chain(fields.conditions(record).iter().cloned()).collect();
+        for kind in kinds {
+            *counts.entry((&*fields.project, kind)).or_default() += 1;
+        }
+    }
+    let mut samples = out.gauges("windlass_application_conditions", "The number of Applications with a condition.")?;
+    for ((project, kind), count) in counts {
+        samples.add(&[("project", project), ("type", kind.as_str())], count)?;
+    }
+    Ok(())
+}
 
 pub(crate) fn write(out: &mut Exposition<'_>, state: &State) -> fmt::Result {
     let help = "The number of Applications whose rollback has missed its deadline.";

@@ -106,6 +106,24 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 24m, exp_samples: []}
       - {expr: *firing, eval_time: 25m, exp_samples: [{labels: '{alertname="WindlassApplicationsHeld"}', value: 1}]}
+  - name: WindlassApplicationCondition
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x70}
+      - {series: 'windlass_application_conditions{project="shop", type="Frozen"}', values: 1x70}
+      - {series: 'windlass_application_conditions{project="shop", type="RollbackIncomplete"}', values: _x10 1x61}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 69m, exp_samples: []}
+      - {expr: *firing, eval_time: 70m, exp_samples: [{labels: '{alertname="WindlassApplicationCondition"}', value: 1}]}
+  - name: WindlassClusterProblem
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x25}
+      - {series: 'windlass_cluster_problem{name="oslo", reason="localHold"}', values: 1x25}
+      - {series: 'windlass_cluster_problem{name="oslo", reason="diskError"}', values: _x10 1x16}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 24m, exp_samples: []}
+      - {expr: *firing, eval_time: 25m, exp_samples: [{labels: '{alertname="WindlassClusterProblem"}', value: 1}]}
   - name: WindlassDeletionSlow
     interval: 1m
     input_series:
