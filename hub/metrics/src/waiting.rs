@@ -18,7 +18,7 @@ pub(crate) fn write_conditions(out: &mut Exposition<'_>, state: &State, now: Mil
     let mut counts: BTreeMap<(&str, String), u64> = BTreeMap::new();
     for (key, record) in state.objects(Kind::Application, None) {
         let Some(fields) = ApplicationFields::of(record) else { continue };
-        let computed = state.status_inputs(&key.name, &record.uid).conditions(now).into_iter().map(|it| it.kind);
+        let computed = state.status_inputs(&key.name, &record.uid).condition_types(now).into_iter();
         let kinds: BTreeSet<String> = computed.chain(fields.conditions(record).iter().cloned()).collect();
         for kind in kinds {
             *counts.entry((&*fields.project, kind)).or_default() += 1;

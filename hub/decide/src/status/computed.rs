@@ -1,7 +1,7 @@
 //! The conditions of an Application that follow from the current state.
 
 use windlass_formats::time::Millis;
-use windlass_hub_core::{state::QuarantineRecord, status_inputs::StatusInputs};
+use windlass_hub_core::{State, state::QuarantineRecord, status_inputs::StatusInputs};
 use windlass_model::{
     ids::NamespacedName,
     status::{Condition, conditions},
@@ -15,66 +15,81 @@ pub trait ComputedConditions {
     /// conditions.
     #[must_use]
     fn conditions(&self, now: Millis) -> Vec<Condition>;
+
+    /// Returns the types of the same conditions, without the explanation that is too slow for a whole fleet.
+    #[must_use]
+    fn condition_types(&self, now: Millis) -> Vec<String>;
 }
 
 impl ComputedConditions for StatusInputs<'_> {
     fn conditions(&self, now: Millis) -> Vec<Condition> {
-        let mut conditions = Vec::new();
-        if let (Some(since), Some(silence)) = (self.unreachable_since, self.unreachable_message()) {
-            let message = format!("{silence}, {}", age(now.since(since)));
-            let last_transition_time = Some(since.rfc3339());
-            // Argo CD uses the same condition type for an unreachable cluster.
-            conditions
-                .push(Condition { last_transition_time, ..Condition::new(conditions::COMPARISON_ERROR, message) });
-        }
-        conditions.extend(age_condition(self, now));
-        if let Some(held @ QuarantineRecord { revision, by, at, .. }) = self.quarantine {
-            let is_legacy = self.stored.is_some_and(|(state, _)| state.has_legacy_rollouts());
-            let message = held.legacy_message(self.may_retry).filter(|_| is_legacy).unwrap_or_else(|| {
-                format!(
-                    "Revision {revision} was rolled back by {by} and will not be synced automatically. Push a commit \
-                     that changes the manifests. To deploy this revision anyway, sync manually"
-                )
-            });
-            let last_transition_time = Some(at.rfc3339());
-            conditions.push(Condition { last_transition_time, ..Condition::new(conditions::QUARANTINED, message) });
-        }
-        if let (Some((state, application)), Some(target)) =
-            (self.waiting, self.assignment.and_then(|record| record.target.as_ref()))
-        {
-            if self.is_rerendered {
-                conditions.push(rendering_changed(application, &target.revision));
-            } else if state.restraint(application).is_none()
-                && self.track.is_none_or(|track| track.pending().is_none() && !track.is_leaving())
-            {
-                let why = if self.track.is_some() {
-                    "waits for its rollout to begin".to_owned()
-                } else {
-                    state.why_waiting(application)
-                };
-                conditions
-                    .push(Condition::new(conditions::ROLLOUT_PENDING, format!("commit {} {why}", target.revision)));
-            }
-        }
-        let held = self.stored.and_then(|(state, application)| crate::rollouts::holds::condition(state, application));
-        if let Some((state, application)) = self
-            .stored
-            .filter(|(state, application)| state.application_hold(application).is_none())
-            .filter(|_| self.track.is_some_and(|it| it.is_leaving() || self.quarantine.is_none()))
-        {
-            conditions.extend(crate::rollouts::condition(state, application));
-        }
-        conditions.extend(held);
-        if let Some((state, application)) = self.stored {
-            conditions.extend(crate::freezes::condition(state, application));
-            conditions.extend(crate::freezes::rollback_condition(state, application));
-            conditions.extend(crate::deletions::condition(state, application));
-            conditions.extend(agent_upgrade::conditions(state, application, self.cluster));
-            conditions.extend(windlass_hub_core::dependencies::condition(state, application));
-            conditions.extend(state.notification_conditions(application));
-        }
-        conditions
+        compute(self, now, State::why_waiting)
     }
+
+    fn condition_types(&self, now: Millis) -> Vec<String> {
+        compute(self, now, |_, _| String::new()).into_iter().map(|condition| condition.kind).collect()
+    }
+}
+
+/// `why_waiting` explains a waiting commit that no rollout tracks, which can read all ApplicationSets.
+fn compute(
+    inputs: &StatusInputs<'_>,
+    now: Millis,
+    why_waiting: fn(&State, &NamespacedName) -> String,
+) -> Vec<Condition> {
+    let mut conditions = Vec::new();
+    if let (Some(since), Some(silence)) = (inputs.unreachable_since, inputs.unreachable_message()) {
+        let message = format!("{silence}, {}", age(now.since(since)));
+        let last_transition_time = Some(since.rfc3339());
+        // Argo CD uses the same condition type for an unreachable cluster.
+        conditions.push(Condition { last_transition_time, ..Condition::new(conditions::COMPARISON_ERROR, message) });
+    }
+    conditions.extend(age_condition(inputs, now));
+    if let Some(held @ QuarantineRecord { revision, by, at, .. }) = inputs.quarantine {
+        let is_legacy = inputs.stored.is_some_and(|(state, _)| state.has_legacy_rollouts());
+        let message = held.legacy_message(inputs.may_retry).filter(|_| is_legacy).unwrap_or_else(|| {
+            format!(
+                "Revision {revision} was rolled back by {by} and will not be synced automatically. Push a commit \
+                 that changes the manifests. To deploy this revision anyway, sync manually"
+            )
+        });
+        let last_transition_time = Some(at.rfc3339());
+        conditions.push(Condition { last_transition_time, ..Condition::new(conditions::QUARANTINED, message) });
+    }
+    if let (Some((state, application)), Some(target)) =
+        (inputs.waiting, inputs.assignment.and_then(|record| record.target.as_ref()))
+    {
+        if inputs.is_rerendered {
+            conditions.push(rendering_changed(application, &target.revision));
+        } else if state.restraint(application).is_none()
+            && inputs.track.is_none_or(|track| track.pending().is_none() && !track.is_leaving())
+        {
+            let why = if inputs.track.is_some() {
+                "waits for its rollout to begin".to_owned()
+            } else {
+                why_waiting(state, application)
+            };
+            conditions.push(Condition::new(conditions::ROLLOUT_PENDING, format!("commit {} {why}", target.revision)));
+        }
+    }
+    let held = inputs.stored.and_then(|(state, application)| crate::rollouts::holds::condition(state, application));
+    if let Some((state, application)) = inputs
+        .stored
+        .filter(|(state, application)| state.application_hold(application).is_none())
+        .filter(|_| inputs.track.is_some_and(|it| it.is_leaving() || inputs.quarantine.is_none()))
+    {
+        conditions.extend(crate::rollouts::condition(state, application));
+    }
+    conditions.extend(held);
+    if let Some((state, application)) = inputs.stored {
+        conditions.extend(crate::freezes::condition(state, application));
+        conditions.extend(crate::freezes::rollback_condition(state, application));
+        conditions.extend(crate::deletions::condition(state, application));
+        conditions.extend(agent_upgrade::conditions(state, application, inputs.cluster));
+        conditions.extend(windlass_hub_core::dependencies::condition(state, application));
+        conditions.extend(state.notification_conditions(application));
+    }
+    conditions
 }
 
 /// Returns the age of the status while the Application's cluster is between two scheduled connections, or
