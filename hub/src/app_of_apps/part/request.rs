@@ -50,7 +50,7 @@ pub(super) fn own_option<'a>(asked: &'a Operation, parent: &AssignmentPolicy) ->
             || (option.starts_with("windlass.io/") && option != APPLY_ONLY_OPTION)
     };
     let own = asked.sync_options.iter().find(|option| !is_for_hub(option) && !parent.sync_options.contains(option));
-    asked.force.then_some("force").or(own.map(String::as_str))
+    asked.force.then_some("force").or_else(|| own.map(String::as_str))
 }
 
 #[cfg(test)]
