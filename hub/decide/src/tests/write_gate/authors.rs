@@ -142,6 +142,11 @@ fn group_member(generation: Option<usize>) -> Value {
     json!({"apiVersion": "windlass.io/v1alpha1", "kind": "Cluster", "metadata": metadata, "spec": {}})
 }
 
+fn store_member(hub: &mut Hub, generation: Option<usize>) {
+    let (key, body) = (ObjectKey::new(Kind::Cluster, "", "west"), group_member(generation).to_string());
+    hub.apply(Command::Write { writes: vec![Write::Replace { key, part: Part::Main, body, sealed: None }] }).unwrap();
+}
+
 fn store_group(hub: &mut Hub, data: &Value) {
     hub.store_object(&config_map("windlass-key-group-prod", data));
 }
@@ -166,7 +171,7 @@ fn neither_the_upgrade_nor_a_rotation_by_an_earlier_cli_takes_a_members_keys() {
     assert_eq!(group_counts(&upgraded_with_member(1)), [0, 1, 0], "a rotation has left it out");
     let mut hub = upgraded_with_member(2);
     assert_eq!(group_counts(&hub), [1, 0, 0]);
-    hub.store_object(&group_member(Some(3)));
+    store_member(&mut hub, Some(3));
     let bare = json!({"recipient": "b", "generation": "3"});
     for data in [bare, json!({"recipient": "b", "generation": "3", "holder.west": ""})] {
         store_group(&mut hub, &data);
@@ -181,8 +186,8 @@ fn only_an_addition_ends_a_removal() {
     for data in [json!({"generation": "2", "rotationDue": "true"}), entry.clone()] {
         let mut hub = upgraded_with_member(2);
         store_group(&mut hub, &data);
-        hub.store_object(&group_member(None));
-        hub.store_object(&group_member(Some(2)));
+        store_member(&mut hub, None);
+        store_member(&mut hub, Some(2));
         assert_eq!(group_counts(&hub), [0, 0, 1], "{data}");
         let unconfirmed = json!({"generation": "2", "holder.west": "unconfirmed"});
         for (data, expected) in [(&unconfirmed, [0, 0, 1]), (&entry, [1, 0, 0]), (&unconfirmed, [0, 1, 0])] {
