@@ -126,15 +126,17 @@ impl Repositories {
 
     /// Resolves the repository URL of a chart dependency. `@name` and `alias:name` refer to a registered Helm
     /// repository and give `None` if there is no such repository. Other values are returned unchanged.
+    ///
+    /// Credentials in a registered URL follow the same rules as those in the Secret's other fields.
     #[must_use]
-    pub fn url<'u>(&'u self, written: &'u str, project: &str) -> Option<&'u str> {
+    pub fn url(&self, written: &str, rules: &SourceRules) -> Option<String> {
         let Some(name) = written.strip_prefix('@').or_else(|| written.strip_prefix("alias:")) else {
-            return Some(written);
+            return Some(written.to_owned());
         };
         let of = |project: &str| {
             self.exact.iter().find(|entry| entry.charts.is_some() && entry.name == name && entry.project == project)
         };
-        of(project).or_else(|| of("")).map(|entry| entry.url.as_str())
+        of(&rules.project).or_else(|| of("")).map(|entry| entry.url_for(rules))
     }
 
     /// Returns the repository that a user describes in an API request, such as a connection test. Omitted fields fall

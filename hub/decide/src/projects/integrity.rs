@@ -119,6 +119,12 @@ impl SourceRules {
         is_source_permitted(&self.source_repos, url)
     }
 
+    /// Returns whether `sourceRepos` contains exactly this URL, including any credentials in it.
+    #[must_use]
+    pub fn lists_verbatim(&self, url: &str) -> bool {
+        self.source_repos.iter().any(|listed| listed == url)
+    }
+
     /// Returns whether the project may require signatures for any repository.
     #[must_use]
     pub fn requires_signatures(&self) -> bool {

@@ -128,8 +128,8 @@ impl Renderer {
             NotRendered { problems: vec![problem], is_transient }
         };
         let unnamed = || refuse("no Helm repository of that name is registered".to_owned(), false);
-        let url = repositories.url(written, &application.project).ok_or_else(unnamed)?;
-        let repository = repositories.dependency(url, name, &application.rules);
+        let url = repositories.url(written, &application.rules).ok_or_else(unnamed)?;
+        let repository = repositories.dependency(&url, name, &application.rules);
         self.check_reach(application, name, || repository.clone())?;
         let fetched = tokio::time::timeout_at(until, self.remotes.chart(&repository, version)).await;
         let fetched = fetched.map_err(|_| refuse("the download is still in progress".to_owned(), true))?;

@@ -67,3 +67,22 @@ impl Repositories {
         [fitting(&self.exact, CredentialScope::is), fitting(&self.templates, CredentialScope::contains)]
     }
 }
+
+impl RepositorySecret {
+    /// Returns the URL for a project that can see this Secret. It has no user, password or query unless the project may
+    /// use the Secret's credentials.
+    pub(super) fn url_for(&self, rules: &SourceRules) -> String {
+        let public = without_credentials(&self.url);
+        let may_use = !self.project.is_empty() || rules.may_read(&public) || rules.lists_verbatim(&self.url);
+        if may_use { self.url.clone() } else { public }
+    }
+}
+
+/// Returns the URL of a Helm repository or an OCI registry without its user, password and query.
+fn without_credentials(url: &str) -> String {
+    let place = url.split_once('?').map_or(url, |(place, _)| place);
+    let (scheme, rest) = place.split_at(place.find("://").map_or(0, |at| at + 3));
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let server = authority.rsplit_once('@').map_or(authority, |(_, server)| server);
+    format!("{scheme}{server}{path}")
+}

@@ -51,3 +51,27 @@ fn a_cloud_identity_replaces_the_password_and_follows_source_repos() {
     assert_eq!((found.access.identity, found.credentials), (Some(CloudIdentity::Azure), None));
     assert_eq!(all.repository(url, &project("https://git.test/*")).access.identity, None);
 }
+
+#[test]
+fn an_alias_has_the_credentials_in_its_url_only_for_a_permitted_project() {
+    for (url, public) in [
+        ("https://charts.test/stable?sig=a@b/c", "https://charts.test/stable"),
+        ("https://u:p@charts.test/stable", "https://charts.test/stable"),
+        ("HTTPS://token@charts.test?sig=a", "HTTPS://charts.test"),
+        ("oci://u:p@registry.test/team", "oci://registry.test/team"),
+        ("u:p@registry.test:5000/team", "registry.test:5000/team"),
+    ] {
+        let resolve = |owner: &str, permitted: &str| {
+            let all = registered(&[json!({"url": url, "type": "helm", "name": "platform", "project": owner})]);
+            all.url("@platform", &project(permitted))
+        };
+        for permitted in ["*", public, url] {
+            assert_eq!(resolve("", permitted).as_deref(), Some(url), "{permitted}");
+        }
+        for permitted in ["https://git.test/*", format!("!{public}").as_str()] {
+            assert_eq!(resolve("", permitted).as_deref(), Some(public), "{permitted}");
+        }
+        assert_eq!(resolve("team", "https://git.test/*").as_deref(), Some(url));
+        assert_eq!(resolve("other", "*"), None);
+    }
+}
