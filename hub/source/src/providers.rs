@@ -169,7 +169,8 @@ async fn exchange(
     let headers = HEADERS.iter().filter_map(header).collect();
     let is_read = call.reads == Reads::Everything || failure.is_some();
     let body = if is_read { response.read(BODY_BYTES_MAX).await?.body } else { Vec::new() };
-    Ok((Response { status, headers, body }, failure))
+    let message = failure.as_ref().map(|failure| failure.detail.clone()).unwrap_or_default();
+    Ok((Response { status, headers, body, message }, failure))
 }
 
 /// Runs one provider query with default settings and no hub. Used for local previews.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 use windlass_formats::time::Millis;
 
 use super::{
@@ -79,6 +78,8 @@ pub struct Response {
     /// The response headers with lowercase names. It must include any that are listed in [`HEADERS`].
     pub headers: BTreeMap<String, String>,
     pub body: Vec<u8>,
+    /// The server's error code and message, without the secrets of the request. Errors quote it instead of the body.
+    pub message: String,
 }
 
 impl std::fmt::Debug for Authorization {
@@ -170,7 +171,7 @@ impl Response {
         let exhausted = self.number("x-ratelimit-remaining") == Some(0) || self.header("retry-after").is_some();
         // A secondary limit may appear only in the message. Any `x-ratelimit-reset` header then refers to the primary
         // limit.
-        if !exhausted && matches!(self.status, 403 | 429) && self.server_message().0.contains("secondary rate limit") {
+        if !exhausted && matches!(self.status, 403 | 429) && self.message.contains("secondary rate limit") {
             return Some(Reset::After(SECONDARY_WAIT));
         }
         if self.status != 429 && !(self.status == 403 && exhausted) {
@@ -182,13 +183,8 @@ impl Response {
         Some(after.or_else(|| at().map(|seconds| Reset::At(milliseconds(seconds)))).unwrap_or(Reset::Unknown))
     }
 
-    /// Returns the error message of a JSON body, truncated. No other part of a body is quoted in errors.
     fn server_message(&self) -> ServerMessage {
-        let body: Value = serde_json::from_slice(&self.body).unwrap_or_default();
-        let places = ["/message", "/error", "/error/message", "/errors/0/message"];
-        let text = places.into_iter().filter_map(|place| body.pointer(place)?.as_str()).find(|text| !text.is_empty());
-        let text = text.unwrap_or_default();
-        ServerMessage(text.chars().filter(|c| !c.is_control()).take(MESSAGE_CHARS_MAX).collect())
+        ServerMessage(self.message.chars().take(MESSAGE_CHARS_MAX).collect())
     }
 }
 

@@ -63,7 +63,7 @@ fn plugin(spec: Value) -> Request {
 }
 
 fn ok(body: &Value) -> Response {
-    Response { status: 200, headers: BTreeMap::new(), body: body.to_string().into_bytes() }
+    Response { status: 200, body: body.to_string().into_bytes(), ..Response::default() }
 }
 
 fn with(mut response: Response, name: &str, value: &str) -> Response {
@@ -378,7 +378,7 @@ fn http_errors_are_distinguished() {
         assert!(error.to_string().contains(expect), "{error}");
         error
     };
-    let said = |code: u16, message: &str| Response { status: code, ..ok(&json!({"message": message})) };
+    let said = |code: u16, message: &str| Response { message: message.to_owned(), ..status(code) };
     check(said(401, "Bad credentials"), "(401, \"Bad credentials\")");
     check(said(403, "Resource not accessible"), "forbidden (403");
     check(status(404), "not found (404)");
@@ -515,17 +515,10 @@ fn gitlab_lists_archived_projects_in_addition_to_active_ones() {
 }
 
 #[test]
-fn the_messages_of_bitbucket_are_shown() {
-    for body in [json!({"type": "error", "error": {"message": "why"}}), json!({"errors": [{"message": "why"}]})] {
-        let error = Response { status: 403, ..ok(&body) }.check("GET").unwrap_err().to_string();
-        assert!(error.contains("why"), "{error}");
-    }
-}
-
-#[test]
 fn a_secondary_limit_without_headers_takes_a_minute() {
     for status in [403, 429] {
-        let response = Response { status, ..ok(&json!({"message": "You have exceeded a secondary rate limit."})) };
+        let response =
+            Response { status, message: "You have exceeded a secondary rate limit.".to_owned(), ..Response::default() };
         let refused = with(response, "x-ratelimit-reset", "99999").check("GET");
         assert!(
             matches!(refused, Err(ProviderError::RateLimited { reset: Reset::After(Millis(60_000)), .. })),

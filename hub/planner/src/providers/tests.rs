@@ -159,6 +159,25 @@ async fn server_errors_are_retried_and_client_errors_are_not() {
 }
 
 #[tokio::test]
+async fn an_error_quotes_the_message_of_each_provider_without_the_token() {
+    let forge = FakeProvider::start().await;
+    let store = Store::new();
+    store.secret("default", "scm", "s3cret");
+    let providers = store.providers(ProviderSettings::default());
+    let message = "invalid token: s3cret";
+    for body in [
+        json!({"message": message}),
+        json!({"error": message}),
+        json!({"type": "error", "error": {"message": message}}),
+        json!({"errors": [{"message": message}]}),
+    ] {
+        forge.set(PULLS, move || (StatusCode::UNAUTHORIZED, body.to_string()).into_response());
+        let error = ask(&providers, &forge.request(Some("scm"))).await.unwrap_err().to_string();
+        assert!(error.contains("invalid token: ***") && !error.contains("s3cret"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn malformed_and_oversized_responses_are_errors() {
     let forge = FakeProvider::start().await;
     let providers = Store::new().providers(ProviderSettings::default());

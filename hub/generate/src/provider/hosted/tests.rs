@@ -46,7 +46,7 @@ fn run(
         let page = pages.get(call.url.strip_prefix(base).unwrap()).cloned().unwrap_or_else(|| json!(404));
         let status = if page.get("typeKey").is_some() { 404 } else { page.as_u64().unwrap_or(200) };
         let status = u16::try_from(status).unwrap();
-        query.handle(call.id, &Response { status, headers: BTreeMap::new(), body: page.to_string().into_bytes() })?;
+        query.handle(call.id, &Response { status, body: page.to_string().into_bytes(), ..Response::default() })?;
     }
     let results = query.finish()?;
     Ok(results.iter().map(|result| shown.iter().map(|name| result[*name].clone()).collect::<Value>()).collect())
