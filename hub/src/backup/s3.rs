@@ -26,7 +26,7 @@ use windlass_outgoing::{Attempts, Failure, FailureKind, aws::Sts};
 
 pub use self::error::S3Error;
 use self::{
-    addressing::Addressing,
+    addressing::{Addressing, EndpointVariables},
     credentials::CredentialSource,
     error::{Operation, RequestFailure},
     provider::Provider,
@@ -52,6 +52,8 @@ pub(super) struct S3 {
     /// A client with virtual-hosted URLs, if only the service can show whether the endpoint's host selects the bucket.
     alternative: Option<Arc<AmazonS3>>,
     uses_alternative: OnceCell<bool>,
+    /// The name of the service that receives the requests, for messages.
+    service: String,
     settings: S3Settings,
     source: CredentialSource,
 }
@@ -86,9 +88,15 @@ impl S3 {
             .with_retry(retry)
             // Some S3-compatible services lack bulk delete, and retention usually deletes one file per day.
             .with_disable_bulk_delete(true);
-        let keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
-        let inherited = keys.iter().find_map(|key| builder.get_config_value(key));
-        let (endpoint, addressing) = addressing::of(settings, inherited.as_deref());
+        let variables = EndpointVariables {
+            s3: builder.get_config_value(&AmazonS3ConfigKey::S3Endpoint),
+            general: builder.get_config_value(&AmazonS3ConfigKey::Endpoint),
+        };
+        let service = variables.service_name(settings);
+        if variables.overrides(settings) {
+            tracing::warn!(service, "ignoring backup.s3.endpoint; unset AWS_ENDPOINT_URL_S3 to use that setting");
+        }
+        let (endpoint, addressing) = addressing::of(settings, variables.preferred());
         if let Some(endpoint) = endpoint {
             let key =
                 if settings.endpoint.is_some() { AmazonS3ConfigKey::Endpoint } else { AmazonS3ConfigKey::S3Endpoint };
@@ -102,6 +110,7 @@ impl S3 {
             client: build(addressing == Addressing::Host)?,
             alternative: (addressing == Addressing::Unknown).then(|| build(true)).transpose()?,
             uses_alternative: OnceCell::new(),
+            service,
             settings: settings.clone(),
             source,
         })
@@ -226,7 +235,7 @@ impl S3 {
     }
 
     fn error(&self, operation: Operation, name: &str, error: &Error) -> S3Error {
-        RequestFailure::of(error).classify(&self.settings, &self.source, (operation, name))
+        RequestFailure::of(error).classify(&self.service, &self.settings.bucket, &self.source, (operation, name))
     }
 }
 

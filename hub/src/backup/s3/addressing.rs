@@ -1,4 +1,4 @@
-//! Decides whether a request names the bucket in the host (virtual-hosted) or in the path.
+//! Decides which endpoint receives a request, and whether it names the bucket in the host (virtual-hosted) or the path.
 
 use super::S3Error;
 use crate::config::S3Settings;
@@ -10,6 +10,39 @@ pub(super) enum Addressing {
     Host,
     /// The endpoint may or may not select the bucket: `backups.example.com` can also be the name of the whole service.
     Unknown,
+}
+
+/// The endpoints in the `AWS_` variables.
+pub(super) struct EndpointVariables {
+    /// `AWS_ENDPOINT_URL_S3`. It takes precedence over the settings, because existing backups are at its endpoint.
+    pub(super) s3: Option<String>,
+    /// `AWS_ENDPOINT_URL` or `AWS_ENDPOINT`. The settings take precedence over it.
+    pub(super) general: Option<String>,
+}
+
+impl EndpointVariables {
+    /// Returns the endpoint that applies if the settings have none.
+    pub(super) fn preferred(&self) -> Option<&str> {
+        self.s3.as_deref().or(self.general.as_deref())
+    }
+
+    /// Returns whether requests go to another endpoint than the one in the settings.
+    pub(super) fn overrides(&self, settings: &S3Settings) -> bool {
+        let both = self.s3.as_deref().zip(settings.endpoint.as_deref());
+        both.is_some_and(|(used, configured)| used.trim_end_matches('/') != configured.trim_end_matches('/'))
+    }
+
+    /// Returns the endpoint that receives the requests, with its origin unless that is the settings.
+    pub(super) fn service_name(&self, settings: &S3Settings) -> String {
+        match (settings.endpoint.as_deref(), self.preferred()) {
+            (_, Some(url)) if self.overrides(settings) => {
+                format!("{url} (from AWS_ENDPOINT_URL_S3, which overrides backup.s3.endpoint)")
+            }
+            (Some(url), _) => url.to_owned(),
+            (None, Some(url)) => format!("{url} (from the environment)"),
+            (None, None) => "AWS".to_owned(),
+        }
+    }
 }
 
 /// Returns the endpoint URL and its addressing. `inherited` is the endpoint in the environment.
@@ -90,6 +123,23 @@ mod tests {
             };
             let (actual, addressing) = of(&settings, None);
             assert_eq!((actual.unwrap_or_default().as_str(), addressing), (url, expected), "{endpoint} {bucket}");
+        }
+    }
+
+    #[test]
+    fn messages_name_the_endpoint_that_receives_the_requests() {
+        for (configured, s3, general, expected) in [
+            ("a", "b", "c", "b (from AWS_ENDPOINT_URL_S3, which overrides backup.s3.endpoint)"),
+            ("a", "a/", "", "a"),
+            ("a", "", "c", "a"),
+            ("", "b", "c", "b (from the environment)"),
+            ("", "", "c", "c (from the environment)"),
+            ("", "", "", "AWS"),
+        ] {
+            let [endpoint, s3, general] =
+                [configured, s3, general].map(|url| (!url.is_empty()).then(|| url.to_owned()));
+            let settings = S3Settings { endpoint, ..S3Settings::default() };
+            assert_eq!(EndpointVariables { s3, general }.service_name(&settings), expected);
         }
     }
 

@@ -4,7 +4,6 @@ use object_store::Error;
 use windlass_outgoing::{Failure, FailureKind};
 
 use super::credentials::CredentialSource;
-use crate::config::S3Settings;
 
 /// The maximum length of the detail in a message, because a service may return a whole HTML page.
 const DETAIL_CHARS_MAX: usize = 300;
@@ -134,13 +133,14 @@ impl RequestFailure {
     /// Returns the error for this failure of `operation` on the object `name`.
     pub(super) fn classify(
         self,
-        settings: &S3Settings,
+        service: &str,
+        bucket: &str,
         source: &CredentialSource,
         (operation, name): (Operation, &str),
     ) -> S3Error {
         let Self { status, is_throttled, code, detail } = self;
-        let service = settings.endpoint.as_deref().unwrap_or("AWS").to_owned();
-        let (bucket, name, origin) = (settings.bucket.clone(), name.to_owned(), source.description());
+        let (service, bucket, name) = (service.to_owned(), bucket.to_owned(), name.to_owned());
+        let origin = source.description();
         match (status, code.as_str()) {
             _ if is_throttled => S3Error::Throttled { service, detail },
             (_, "NoSuchKey") => S3Error::NoObject { service, bucket, name },
@@ -174,7 +174,7 @@ mod tests {
     fn message(operation: Operation, status: u16, body: &str) -> String {
         let source = CredentialSource::Environment(windlass_outgoing::aws::Source::KeyVariables);
         let failure = RequestFailure { status: Some(status), ..RequestFailure::parse(body) };
-        failure.classify(&S3Settings::default(), &source, (operation, "a")).to_string()
+        failure.classify("AWS", "backups", &source, (operation, "a")).to_string()
     }
 
     #[test]
