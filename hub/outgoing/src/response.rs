@@ -122,14 +122,20 @@ impl Response {
         self.failure.take().map_or(Ok(self), |failure| Err(*failure))
     }
 
-    /// Returns the URL of the next page of a list, from the `Link` headers (RFC 8288).
+    /// Returns the target of the next page of a list as the `Link` headers (RFC 8288) have it. It can name any server.
+    #[must_use]
+    pub fn next_link(&self) -> Option<String> {
+        let mut links = self.headers().get_all(header::LINK).iter();
+        links.find_map(|value| next_link(&String::from_utf8_lossy(value.as_bytes())).map(str::to_owned))
+    }
+
+    /// Returns the URL of the next page of a list.
     ///
     /// # Errors
     /// Fails if that page is on another server, which must not receive the credentials.
     pub fn next_page(&self) -> Result<Option<Url>, Failure> {
-        let mut links = self.headers().get_all(header::LINK).iter().filter_map(|value| value.to_str().ok());
-        let Some(target) = links.find_map(next_link) else { return Ok(None) };
-        let next = self.url().join(target).ok().filter(|next| next.origin() == self.url().origin());
+        let Some(target) = self.next_link() else { return Ok(None) };
+        let next = self.url().join(&target).ok().filter(|next| next.origin() == self.url().origin());
         let reason = "the server links to another server for the next page, which is not allowed";
         next.map(Some).ok_or_else(|| Failure::new(Cause::Malformed, reason))
     }

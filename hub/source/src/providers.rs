@@ -167,10 +167,11 @@ async fn exchange(
         Some(((*name).to_owned(), pause.map_or_else(|| value.to_owned(), |pause| pause.as_secs().to_string())))
     };
     let headers = HEADERS.iter().filter_map(header).collect();
+    let next_link = response.next_link();
     let is_read = call.reads == Reads::Everything || failure.is_some();
     let body = if is_read { response.read(BODY_BYTES_MAX).await?.body } else { Vec::new() };
     let message = failure.as_ref().map(|failure| failure.detail.clone()).unwrap_or_default();
-    Ok((Response { status, headers, body, message }, failure))
+    Ok((Response { status, headers, next_link, body, message }, failure))
 }
 
 /// Runs one provider query with default settings and no hub. Used for local previews.

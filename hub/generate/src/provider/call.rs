@@ -11,15 +11,8 @@ use super::{
 };
 
 /// The response headers that the caller must include in a [`Response`]. It may drop all others.
-pub const HEADERS: [&str; 7] = [
-    "link",
-    "x-next-page",
-    "x-total-count",
-    "retry-after",
-    "x-ratelimit-remaining",
-    "x-ratelimit-reset",
-    "ratelimit-reset",
-];
+pub const HEADERS: [&str; 6] =
+    ["x-next-page", "x-total-count", "retry-after", "x-ratelimit-remaining", "x-ratelimit-reset", "ratelimit-reset"];
 
 /// The maximum number of HTTP requests per query. It fits 10,000 repositories with one branch and one path check each.
 const CALLS_MAX: usize = 25_000;
@@ -77,6 +70,8 @@ pub struct Response {
     pub status: u16,
     /// The response headers with lowercase names. It must include any that are listed in [`HEADERS`].
     pub headers: BTreeMap<String, String>,
+    /// The target of the `Link` with the relation `next`, if there is one.
+    pub next_link: Option<String>,
     pub body: Vec<u8>,
     /// The server's error code and message, without the secrets of the request. Errors quote it instead of the body.
     pub message: String,
@@ -121,15 +116,21 @@ impl Response {
     /// Returns the next page number from GitLab's `x-next-page` header or from the `Link` with `rel="next"`.
     ///
     /// The link itself is not followed, because it could point to another host, which must not receive the token.
-    pub(super) fn next_page(&self) -> Option<u64> {
-        if let Some(page) = self.number("x-next-page") {
-            return Some(page);
+    /// Fails if the response announces a next page without a number above `current`, because an incomplete list would
+    /// delete Applications.
+    pub(super) fn next_page(&self, current: u64, call: &str) -> Result<Option<u64>, ProviderError> {
+        let linked = |link: &str| -> Option<u64> {
+            let (_, query) = link.split_once('?')?;
+            query.split('&').find_map(|pair| pair.strip_prefix("page="))?.parse().ok()
+        };
+        if self.header("x-next-page").is_none() && self.next_link.is_none() {
+            return Ok(None);
         }
-        let links = self.header("link")?;
-        let next = links.split(',').find(|link| link.split(';').skip(1).any(|part| part.trim() == "rel=\"next\""))?;
-        let url = next.split(';').next()?.trim().trim_start_matches('<').trim_end_matches('>');
-        let (_, query) = url.split_once('?')?;
-        query.split('&').find_map(|pair| pair.strip_prefix("page="))?.parse().ok()
+        let number = self.number("x-next-page").or_else(|| self.next_link.as_deref().and_then(linked));
+        number.filter(|number| *number > current).map(Some).ok_or_else(|| ProviderError::Unreadable {
+            call: call.to_owned(),
+            message: "the link to the next page has no higher page number".to_owned(),
+        })
     }
 
     /// Returns the total number of entries on all pages, if the server reports it.

@@ -190,7 +190,7 @@ impl Pulls {
                 response.read::<Vec<PullBody>>(&call)?.into_iter().map(Pull::from).collect()
             }
         };
-        if let Some(next) = page.after(response, pulls.len())? {
+        if let Some(next) = page.after(response, pulls.len(), &call)? {
             self.list(next)?;
         }
         for pull in pulls {

@@ -195,14 +195,14 @@ impl Repositories {
         match step {
             ListingStep::Repositories(page) => {
                 let bodies: Vec<RepositoryBody> = response.read(&call)?;
-                if let Some(next) = page.after(response, bodies.len())? {
+                if let Some(next) = page.after(response, bodies.len(), &call)? {
                     self.list_repositories(next)?;
                 }
                 bodies.into_iter().try_for_each(|body| self.add_repository(body, &call))
             }
             ListingStep::Labels(repository, page) => {
                 let labels: Vec<NameFields> = response.read(&call)?;
-                let next = page.after(response, labels.len())?;
+                let next = page.after(response, labels.len(), &call)?;
                 if let Some(found) = self.found.get_mut(repository) {
                     found.labels.extend(labels.into_iter().filter_map(|label| label.name));
                 }
@@ -225,7 +225,7 @@ impl Repositories {
                     return Ok(());
                 }
                 let bodies: Vec<BranchBody> = response.read(&call)?;
-                if let Some(next) = page.after(response, bodies.len())? {
+                if let Some(next) = page.after(response, bodies.len(), &call)? {
                     self.list_branches(repository, next)?;
                 }
                 bodies.into_iter().try_for_each(|body| self.add_branch(repository, body))

@@ -48,15 +48,12 @@ impl Page {
     ///
     /// Gitea paginates first and then removes entries that the token cannot see. An empty page therefore does not end
     /// the list; only `Link` and the total do.
-    pub(super) fn after(self, response: &Response, count: usize) -> Result<Option<Self>, ProviderError> {
+    pub(super) fn after(self, response: &Response, count: usize, call: &str) -> Result<Option<Self>, ProviderError> {
         let seen = self.seen.saturating_add(u64::try_from(count).unwrap_or(u64::MAX));
         // The total includes hidden entries, and a server may use smaller pages than requested.
         let passed = if count == 0 { seen.max(self.number.saturating_mul(GITEA_PAGE_SIZE)) } else { seen };
         let counted = || response.total().filter(|total| *total > passed).map(|_| self.number.saturating_add(1));
-        // Ignore a page number that does not increase, to prevent loops.
-        let Some(number) = response.next_page().or_else(counted).filter(|number| *number > self.number) else {
-            return Ok(None);
-        };
+        let Some(number) = response.next_page(self.number, call)?.or_else(counted) else { return Ok(None) };
         let empty = if count == 0 { self.empty + 1 } else { 0 };
         if empty > EMPTY_PAGES_MAX {
             // Fail instead of stopping early, because an incomplete list would delete Applications.

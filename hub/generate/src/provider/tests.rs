@@ -71,6 +71,10 @@ fn with(mut response: Response, name: &str, value: &str) -> Response {
     response
 }
 
+fn linked(response: Response, target: &str) -> Response {
+    Response { next_link: Some(target.to_owned()), ..response }
+}
+
 fn status(status: u16) -> Response {
     Response { status, ..Response::default() }
 }
@@ -116,10 +120,9 @@ const SHA: &str = "0123456789abcdef0123456789abcdef01234567";
 #[test]
 fn github_repositories_have_every_parameter_of_argo() {
     let first = json!([github_repository(1, "shop", &["prod", "web"]), github_repository(2, "old", &[])]);
-    let link =
-        "<https://elsewhere/orgs/acme/repos?per_page=100&page=2>; rel=\"next\", <https://x/?page=9>; rel=\"last\"";
+    let link = "https://elsewhere/orgs/acme/repos?per_page=100&page=2";
     let server = [
-        (&*format!("{GITHUB}/orgs/acme/repos?per_page=100&page=1"), with(ok(&first), "link", link)),
+        (&*format!("{GITHUB}/orgs/acme/repos?per_page=100&page=1"), linked(ok(&first), link)),
         (
             &*format!("{GITHUB}/orgs/acme/repos?per_page=100&page=2"),
             ok(&json!([github_repository(1, "shop", &[]), github_repository(3, "empty", &[])])),
@@ -290,7 +293,7 @@ fn merge_requests_and_gitea_pulls_are_read() {
         (&*format!("{gitlab}&page=1"), with(ok(&merge), "x-next-page", "")),
         (
             "GET https://git/api/v1/repos/acme/shop/pulls?state=open&limit=50&page=1",
-            with(ok(&json!([pull(5, "z", &[])])), "link", "<https://git/x?limit=50&page=2>; rel=\"next\""),
+            linked(ok(&json!([pull(5, "z", &[])])), "https://git/x?limit=50&page=2"),
         ),
         ("GET https://git/api/v1/repos/acme/shop/pulls?state=open&limit=50&page=2", ok(&json!([pull(6, "z", &[])]))),
     ];
@@ -428,22 +431,25 @@ fn endless_pagination_is_stopped() {
     let error = loop {
         let Some(call) = inquiry.next_call() else { panic!("the listing ended") };
         number += 1;
-        let link = format!("<https://x/?page={number}>; rel=\"next\"");
-        let response = if call.url.contains("branches") { status(404) } else { with(ok(&page), "link", &link) };
+        let link = format!("https://x/?page={number}");
+        let response = if call.url.contains("branches") { status(404) } else { linked(ok(&page), &link) };
         if let Err(error) = inquiry.handle(call.id, &response) {
             break error;
         }
     };
     assert!(matches!(error, ProviderError::Limit { .. }), "{error}");
-    // A page that leads back to itself ends the listing.
-    let server = [
-        (
-            &*format!("{GITHUB}/orgs/acme/repos?per_page=100&page=1"),
-            with(ok(&page), "link", "<https://x/?page=1>; rel=\"next\""),
-        ),
-        (&*format!("{GITHUB}/repos/acme/shop/branches/main"), ok(&branch("main", SHA))),
-    ];
-    assert_eq!(run(&request, &server).unwrap().len(), 1);
+}
+
+#[test]
+fn an_unusable_next_page_is_an_error_and_not_the_end() {
+    let request = scm(json!({"github": {"organization": "acme"}}));
+    let page = || ok(&json!([github_repository(1, "shop", &[])]));
+    for response in
+        [linked(page(), "https://x/?page=1"), linked(page(), "https://x/?after=a"), with(page(), "x-next-page", "a")]
+    {
+        let server = [(&*format!("{GITHUB}/orgs/acme/repos?per_page=100&page=1"), response)];
+        assert!(matches!(run(&request, &server), Err(ProviderError::Unreadable { .. })));
+    }
 }
 
 #[test]
@@ -494,7 +500,7 @@ fn an_empty_page_of_gitea_is_not_its_last() {
     let (page, none) = (|number: u32| format!("{api}/orgs/acme/repos?limit=50&page={number}"), ok(&json!([])));
     let counted = |response: Response| with(response, "x-total-count", "101");
     let server = [
-        (&*page(1), with(none.clone(), "link", "<http://gitea/repos?page=2>; rel=\"next\"")),
+        (&*page(1), linked(none.clone(), "http://gitea/repos?page=2")),
         (&*page(2), counted(none.clone())),
         (&*page(3), counted(ok(&json!([{"id": 1, "name": "shop", "default_branch": "main"}])))),
         (&*page(4), counted(none.clone())),

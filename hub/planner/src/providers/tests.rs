@@ -178,6 +178,28 @@ async fn an_error_quotes_the_message_of_each_provider_without_the_token() {
 }
 
 #[tokio::test]
+async fn the_next_page_is_found_in_every_form_of_link() {
+    let forge = FakeProvider::start().await;
+    let providers = Store::new().providers(ProviderSettings::default());
+    forge.pulls(&[2]);
+    let second = forge.replies.lock().unwrap()[PULLS].clone();
+    forge.set(&PULLS.replace("&page=1", "&page=2"), move || second());
+    forge.pulls(&[1]);
+    let first = forge.replies.lock().unwrap()[PULLS].clone();
+    for next in ["<http://other.test/?page=2>; rel=\"next\"", "</?page=2>; rel=next"] {
+        let first = Arc::clone(&first);
+        forge.set(PULLS, move || {
+            let mut response = first();
+            for link in ["</docs>; rel=\"deprecation\"", next] {
+                response.headers_mut().append("link", http::HeaderValue::from_static(link));
+            }
+            response
+        });
+        assert_eq!(numbers(&ask(&providers, &forge.request(None)).await.unwrap()), ["1", "2"], "{next}");
+    }
+}
+
+#[tokio::test]
 async fn malformed_and_oversized_responses_are_errors() {
     let forge = FakeProvider::start().await;
     let providers = Store::new().providers(ProviderSettings::default());
