@@ -256,7 +256,10 @@ impl Renderer {
                     rendering.observed.warnings.extend(opened.iter().filter_map(|opened| opened.warning.clone()));
                     return Ok(rendering);
                 }
-                Err(AttemptError::Problems(problems)) => return Err(problems.into()),
+                Err(AttemptError::Problems(problems)) => {
+                    let mask = |problem: String| parts.iter().fold(problem, |text, part| part.tree.mask_urls(text));
+                    return Err(problems.into_iter().map(mask).collect::<Vec<_>>().into());
+                }
                 Err(AttemptError::Hub(problem)) => {
                     return Err(NotRendered { problems: vec![problem], is_transient: true });
                 }

@@ -13,7 +13,7 @@ use std::{
 };
 
 use tokio::sync::watch;
-use windlass_render::{GitDirectory, MountedTree, Tree, is_web_address};
+use windlass_render::{GitDirectory, MountedTree, Tree, is_signed_url, is_web_address};
 
 use super::{CommitId, CommitTree, RefState, Repository, SourceError, Sources};
 use crate::credentials::repository::redact;
@@ -100,7 +100,10 @@ impl Remotes {
             return Ok(());
         }
         match self.mount_repository(&directory, repository, mounted).await {
-            Err(error @ SourceError::NotFound { .. }) => return Err(unread.unwrap_or(error)),
+            // Git requests lack the signature, so their failure does not show what is wrong with a signed URL.
+            Err(error) if is_signed_url(url) || matches!(error, SourceError::NotFound { .. }) => {
+                return Err(unread.unwrap_or(error));
+            }
             outcome => outcome?,
         }
         mounted.refer(url, &directory);

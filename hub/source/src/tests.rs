@@ -11,6 +11,7 @@ mod keys;
 mod local;
 mod providers;
 mod pure;
+mod refusals;
 mod registry;
 mod remote;
 mod signatures;

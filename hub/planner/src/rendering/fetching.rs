@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tokio::time::Instant;
 use windlass_decide::{access::without_password, planner::RenderableApplication};
 use windlass_hub_state::repositories::Repositories;
-use windlass_render::{ChartDependency, ChartOrigin, GitDirectory, MountedTree};
+use windlass_render::{ChartDependency, ChartOrigin, GitDirectory, MountedTree, mask_url};
 use windlass_source::FetchedChart;
 
 use super::{NotRendered, Renderer};
@@ -56,10 +56,8 @@ impl Renderer {
                 Ok(Err(error)) => (error.to_string(), error.is_transient()),
                 Err(_) => ("the download is still in progress".to_owned(), true),
             };
-            return Err(NotRendered {
-                problems: vec![format!("failed to fetch the remote Kustomize resource {url:?}: {reason}")],
-                is_transient,
-            });
+            let problem = format!("failed to fetch the remote Kustomize resource \"{url}\": {reason}");
+            return Err(NotRendered { problems: vec![mask_url(problem, url)], is_transient });
         }
         Ok(())
     }

@@ -99,6 +99,8 @@ impl<'a> Registry<'a> {
             Ok(response) => response.header("docker-content-digest").and_then(ArchiveDigest::parse),
             // Some registries do not support HEAD.
             Err(failure) if failure.kind == FailureKind::Invalid => None,
+            // A response to HEAD has no body, so only GET shows the reason for a refusal.
+            Err(failure) if failure.kind == FailureKind::Refused && failure.detail.is_empty() => None,
             Err(failure) => return Err(self.error(&failure)),
         };
         if let Some(known) = current.and_then(|digest| Some((digest, self.manifests.get(&self.base_url, digest)?))) {

@@ -9,6 +9,7 @@ use std::{
 
 use flate2::{Compression, read::ZlibDecoder, write::ZlibEncoder};
 use tokio::time::Instant;
+use windlass_model::repository_url::without_password;
 use windlass_outgoing::{
     Request, Response, StatusCode, Url,
     header::{self, HeaderName},
@@ -27,6 +28,7 @@ use crate::{
     Chart, CommitId, Credentials, SourceError,
     credentials::repository::Remote,
     git::{backend::Backend, reference::TargetRevision},
+    network::http::failure_error,
 };
 
 /// The size limit of a chart archive. Most have a few hundred kilobytes, or a few megabytes with dependencies.
@@ -175,9 +177,7 @@ impl ChartClient<'_> {
             if failure.is_transient() {
                 return Err(self.transfer.error(None, failure));
             }
-            // Omit the query from the message: it can contain a signature that grants access to the file.
-            let shown = url.as_str().split('?').next().unwrap_or_default();
-            return Err(self.archive_error(&release.version, &format!("{shown} returned HTTP {}", answer.status())));
+            return Err(self.archive_error(&release.version, &format!("{}: {failure}", without_password(url.as_str()))));
         }
         let content = self.transfer.read(answer, ARCHIVE).await?;
         // Helm does not compare the digest, and public repositories repack archives without updating their index.
@@ -286,8 +286,9 @@ impl ChartClient<'_> {
             last.began = began;
             return Ok(began);
         }
-        let answer =
-            answer.success().map_err(|failure| self.transfer.error(self.remote.credentials.as_ref(), &failure))?;
+        let answer = answer
+            .success()
+            .map_err(|failure| failure_error(&self.remote.label, self.remote.subject().as_deref(), &failure))?;
         let validators = [("etag", header::IF_NONE_MATCH), ("last-modified", header::IF_MODIFIED_SINCE)].into_iter();
         let validators: Vec<_> =
             validators.filter_map(|(given, sent)| Some((sent, answer.header(given)?.to_owned()))).collect();

@@ -9,6 +9,9 @@ use windlass_outgoing::{Url, basic};
 
 use crate::{Access, SourceError, network::ssh};
 
+/// The description of the credentials in a URL's query, for error messages.
+pub(crate) const SIGNED_URL: &str = "the signed URL";
+
 /// The HTTP credentials for a repository. `Debug` never prints the password or token.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
@@ -254,6 +257,12 @@ impl Remote {
         let mut all = self.authorizations(credentials);
         all.sort_by_key(Option::is_some);
         all
+    }
+
+    /// Describes the credentials or the signature for error messages. Returns `None` if requests are anonymous.
+    pub(crate) fn subject(&self) -> Option<String> {
+        let is_signed = matches!(&self.location, RepositoryLocation::Http(url) if url.query().is_some());
+        self.credentials.as_ref().map(Credentials::subject).or_else(|| is_signed.then(|| SIGNED_URL.to_owned()))
     }
 
     fn parse(repository: &Repository) -> Result<Self, SourceError> {

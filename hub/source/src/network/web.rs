@@ -1,9 +1,14 @@
 //! Downloads single files from web servers, for remote Kustomize resources.
 
-use windlass_outgoing::{Cause, Failure, Request, StatusCode, TimeLimit};
+use windlass_outgoing::{Cause, Failure, FailureKind, Request, StatusCode, TimeLimit};
+use windlass_render::is_signed_url;
 
 use super::http::failure_error;
-use crate::{Repository, SourceError, credentials::repository::RepositoryLocation, git::backend::Backend};
+use crate::{
+    Repository, SourceError,
+    credentials::repository::{RepositoryLocation, SIGNED_URL},
+    git::backend::Backend,
+};
 
 impl Backend {
     /// Downloads the file at a URL. Returns `None` if the server has no such file or returns an HTML page.
@@ -29,12 +34,16 @@ impl Backend {
                 _ => failure_error(&repository, None, &failure),
             }
         };
+        let has_only_signature = remote.credentials.is_none() && is_signed_url(&address.url);
         for authorization in remote.authorizations(remote.credentials.as_ref()) {
             let request = Request::get(origin.clone()).authorization(authorization.as_deref());
             let request = request.time(TimeLimit::Total(config.stall_window));
             match Box::pin(client.fetch(request, config.max_file_bytes)).await {
                 // No manifest starts with `<`, so that is an HTML page, such as a repository's home page.
                 Ok(reply) => return Ok(Some(reply.body).filter(|body| body.trim_ascii_start().first() != Some(&b'<'))),
+                Err(failure) if has_only_signature && failure.kind == FailureKind::Refused => {
+                    return Err(failure_error(&remote.label, Some(SIGNED_URL), &failure));
+                }
                 Err(Failure { status: Some(StatusCode::UNAUTHORIZED), .. }) => {}
                 Err(failure) if !failure.is_transient() && matches!(failure.cause, Cause::Status | Cause::Redirect) => {
                     break;

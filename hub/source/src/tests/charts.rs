@@ -308,7 +308,7 @@ async fn credentials_go_only_to_the_server_they_belong_to() {
     let passing = Chart { name: "web".to_owned(), passes_credentials: true, ..Chart::default() };
     let (_dir, sources) = start();
     let refused = sources.resolve(&own, "1.2.0").await.unwrap_err().to_string();
-    assert!(refused.contains("web.tgz returned HTTP 401"), "{refused}");
+    assert!(refused.contains("web.tgz: the server returned HTTP 401"), "{refused}");
     assert_eq!(read(&sources, &own.clone().with_chart(passing), "1.2.0").await.unwrap().0, "1.2.0");
     assert!(other.saw_credentials());
 }
