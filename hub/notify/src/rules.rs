@@ -1,6 +1,7 @@
 //! Decides which notifications an Application or a fleet event causes.
 
 mod application;
+mod commit_status;
 mod conditions;
 mod fleet;
 mod health;

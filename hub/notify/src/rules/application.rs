@@ -4,7 +4,7 @@ use serde_json::Value;
 use windlass_formats::{json, time::Millis};
 
 use super::{
-    ApplicationInput, Evaluation, Mode, Rules, TenantTurn,
+    ApplicationInput, Evaluation, Mode, Rules, TenantTurn, commit_status,
     conditions::Evaluator,
     routes::{self, Route, Selection},
 };
@@ -44,7 +44,8 @@ impl Rules<'_> {
             _ => Selection::Evaluate,
         };
         let labels = metadata(application, "labels");
-        let routes = routes::resolve(&settings, &labels, &annotations, select, &mut evaluation.problems);
+        let mut routes = routes::resolve(&settings, &labels, &annotations, select, &mut evaluation.problems);
+        routes.sort_by_key(commit_status::rank);
         let mut ledger = KeyLedger::open(previous, application, input.now);
         evaluation.is_incomplete = ledger.is_frozen();
         let is_status_usable = !is_stale(application) && (keys::has_sync_status(application) || !ledger.is_frozen());
@@ -95,7 +96,9 @@ fn evaluate_route(
         let mut snapshot = None;
         for (destination, subscriber) in &route.subscribers {
             let scope = KeyScope { tenant: settings.tenant(), trigger: &route.name, destination };
-            let Some(key) = observation.update(scope, ledger) else { continue };
+            let due = observation.update(scope, ledger);
+            let is_postponed = commit_status::postpone(route, all_routes, destination, ledger);
+            let Some(key) = due.filter(|_| !is_postponed) else { continue };
             if input.mode == Mode::Baseline || (subscriber.is_type_form && ledger.is_takeover) {
                 ledger.insert(key);
                 continue;

@@ -11,6 +11,7 @@ use windlass_notify::{
 use crate::harness::{HOOK, NOTHING, NOW, Timeline, application, healthy, render, settings};
 
 const SLACK: (&str, &str) = ("service.slack", "token: t");
+const GITHUB: (&str, &str) = ("service.github", "{appID: 1, installationID: 2, privateKey: first}");
 
 fn subscribed(trigger: &str) -> Timeline {
     Timeline::new(settings(&[SLACK]).with_default_url("https://hub.example.com/"))
@@ -153,5 +154,28 @@ fn a_broken_override_does_not_fall_back_to_the_catalogue() {
             Timeline::new(settings(&[SLACK, broken])).subscribe("on-deployed.slack", "ops").evaluate(healthy());
         assert_eq!(evaluation.notifications, []);
         assert_eq!(evaluation.problems[0].key, broken.0);
+    }
+}
+
+#[test]
+fn a_commit_is_red_for_exactly_as_long_as_a_problem_lasts() {
+    let triggers = ["on-sync-succeeded", "on-health-degraded", "on-sync-status-unknown"];
+    let mut timeline = Timeline::new(settings(&[GITHUB]));
+    for trigger in triggers {
+        timeline = timeline.subscribe(&format!("{trigger}.github"), "");
+    }
+    let [succeeded, degraded, unknown] = triggers;
+    for (sync, health, expected) in [
+        ("Synced", "Degraded", Some(degraded)),
+        ("Synced", "Progressing", None),
+        ("Unknown", "Degraded", Some(unknown)),
+        ("Synced", "Degraded", Some(degraded)),
+        ("Synced", "Healthy", Some(succeeded)),
+        ("Unknown", "Healthy", Some(unknown)),
+        ("Synced", "Healthy", Some(succeeded)),
+    ] {
+        let mut state = application("Succeeded", "c1", health);
+        state["status"]["sync"]["status"] = sync.into();
+        assert_eq!(timeline.triggers(state), expected.as_slice(), "{sync} {health}");
     }
 }

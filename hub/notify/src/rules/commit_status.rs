@@ -1,0 +1,64 @@
+//! Decides which built-in trigger sets the commit status of an Application.
+//!
+//! The built-in templates share one label, and GitHub shows only its newest status. While a destination has been told
+//! about a problem, the triggers of a lower rank therefore wait. They send again when the problem has ended.
+
+use super::routes::Route;
+use crate::{
+    catalogue::{HEALTH_DEGRADED, HEALTH_RECOVERED},
+    keys::{KeyLedger, KeyScope},
+    services::ServiceKind,
+    subscriptions::Destination,
+    trigger::Condition,
+};
+
+/// The triggers whose status is red, the highest rank first.
+const PROBLEMS: [&str; 3] = ["on-sync-status-unknown", "on-sync-failed", HEALTH_DEGRADED];
+/// The other triggers that set a status.
+const PROGRESS: [&str; 4] = ["on-sync-running", "on-sync-succeeded", "on-deployed", HEALTH_RECOVERED];
+
+/// Returns the position of a route that sets the built-in commit status. Routes must be evaluated in this order.
+pub(super) fn rank(route: &Route<'_>) -> Option<usize> {
+    let position = PROBLEMS.into_iter().chain(PROGRESS).position(|name| name == route.name)?;
+    let has_built_in_templates = |condition: &Condition| {
+        route.settings.find_templates(&condition.send).is_ok_and(|found| found.iter().all(|it| it.is_built_in))
+    };
+    let sets_status = route.trigger.is_built_in
+        && route.subscribers.keys().any(|destination| is_github(route, destination))
+        && route.trigger.conditions.iter().all(has_built_in_templates);
+    sets_status.then_some(position)
+}
+
+/// Returns whether a route must wait for the end of a problem. If so, its keys are removed, so that it sends again.
+pub(super) fn postpone(
+    route: &Route<'_>,
+    all: &[Route<'_>],
+    destination: &Destination,
+    ledger: &mut KeyLedger,
+) -> bool {
+    if !is_github(route, destination) {
+        return false;
+    }
+    let Some(own) = rank(route) else { return false };
+    let tenant = route.settings.tenant();
+    let keys_of = |trigger: &str| {
+        let suffix = KeyScope { tenant, trigger, destination }.built_in_suffix();
+        ledger.find(|key| key.ends_with(&suffix))
+    };
+    let is_outranked = all.iter().any(|other| {
+        other.settings.tenant() == tenant
+            && other.subscribers.contains_key(destination)
+            && rank(other).is_some_and(|position| position < own.min(PROBLEMS.len()))
+            && !keys_of(&other.name).is_empty()
+    });
+    // The keys of the recovery also record that there was an outage.
+    if is_outranked && route.name != HEALTH_RECOVERED {
+        let sent = keys_of(&route.name);
+        sent.iter().for_each(|key| ledger.reset(key));
+    }
+    is_outranked
+}
+
+fn is_github(route: &Route<'_>, destination: &Destination) -> bool {
+    route.settings.service(&destination.service).is_some_and(|service| service.kind() == ServiceKind::Github)
+}
