@@ -54,6 +54,11 @@ impl<'a, T: Transport> Api<'a, T> {
             self.transport.forget_github_token(self.app);
             return Err(Failure::temporary("GitHub no longer accepts the installation token"));
         }
+        // GitHub's own 404 concerns one repository, and its retries would delay the messages about all others.
+        if response.status == 404 && response.json().get("message").is_some() {
+            let reason = response.describe("GitHub");
+            return Err(Failure::permanent(format!("{reason}; check that the app is installed for the repository")));
+        }
         response.success("GitHub")
     }
 }

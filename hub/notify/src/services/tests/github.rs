@@ -128,3 +128,11 @@ fn rate_limits_are_retried_and_rejections_are_reported() {
     let unsynced = message(&github(), json!({"github": {"status": {}}}), &json!({"spec": app()["spec"]}));
     assert_fails(&recorder.send(&github(), "", &unsynced, None), "revisionPath");
 }
+
+#[test]
+fn an_unknown_repository_is_a_rejection_and_the_404_of_a_proxy_is_not() {
+    let status = message(&github(), json!({"github": {"status": {"state": "success"}}}), &app());
+    let mut recorder = Recorder::replying(&[(404, json!({"message": "Not Found"})), (404, Value::Null)]);
+    assert_fails(&recorder.send(&github(), "", &status, None), "installed for the repository");
+    assert!(matches!(recorder.send(&github(), "", &status, None), Outcome::Retry { .. }));
+}
