@@ -172,7 +172,7 @@ pub(super) fn conclude(
         }
         Outcome::Failed { reason } => AttemptResult::Rejected { reason },
     };
-    (result, AttemptEffects { parts, github_writes })
+    (result, AttemptEffects { parts, is_set_aside: kind == ServiceKind::Email, github_writes })
 }
 
 /// Renders repeated alerts. An alert whose templates fail is repeated without them, so that it keeps firing.

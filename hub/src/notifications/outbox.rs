@@ -99,7 +99,7 @@ pub(super) enum NoRoom {
     Queue,
 }
 
-/// The oldest messages of one project for one destination, which are sent as one request.
+/// Consecutive messages of one project for one destination, which are sent as one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Attempt {
     pub(super) destination: Destination,
@@ -115,13 +115,13 @@ pub(super) struct Attempt {
 impl Attempt {
     /// Returns the messages of this attempt with their numbers, oldest first.
     pub(super) fn queued<'a>(&'a self, records: &'a Notifications) -> impl Iterator<Item = (u64, &'a QueuedMessage)> {
-        records.queue(&self.destination).filter(|(_, it)| it.header.project == self.project).take(self.messages)
+        let following = records.queue(&self.destination).skip_while(|(number, _)| *number < self.first);
+        following.filter(|(_, it)| it.header.project == self.project).take(self.messages)
     }
 
     /// Returns the parts that earlier attempts with the same messages have delivered.
     pub(super) fn delivered_parts(&self, records: &Notifications) -> DeliveredParts {
-        let stored = records.thread(&self.destination, &parts_key(self.first));
-        let stored = stored.and_then(|it| serde_json::from_str::<StoredParts>(&it.value).ok());
+        let stored = stored_parts(records, &self.destination, self.first);
         stored.filter(|it| it.messages == self.messages).map(|it| it.parts).unwrap_or_default()
     }
 }
@@ -145,6 +145,8 @@ pub(super) enum AttemptResult {
 pub(super) struct AttemptEffects {
     /// The parts of a failed message that the service has acknowledged.
     pub(super) parts: DeliveredParts,
+    /// Whether later messages may pass this one, because its parts are independent recipients.
+    pub(super) is_set_aside: bool,
     /// The number of requests that count against GitHub's limits.
     pub(super) github_writes: usize,
 }
@@ -155,6 +157,17 @@ struct StoredParts {
     /// The number of messages in the attempt. A summary of more messages is a different one.
     messages: usize,
     parts: DeliveredParts,
+    #[serde(default)]
+    is_set_aside: bool,
+}
+
+fn stored_parts(records: &Notifications, to: &Destination, first: u64) -> Option<StoredParts> {
+    serde_json::from_str(&records.thread(to, &parts_key(first))?.value).ok()
+}
+
+/// Returns the number of messages in the attempt that starts with `first`, if later messages may pass them.
+pub(super) fn set_aside_messages(records: &Notifications, to: &Destination, first: u64) -> Option<usize> {
+    stored_parts(records, to, first).filter(|it| it.is_set_aside).map(|it| it.messages)
 }
 
 fn parts_key(number: u64) -> String {
@@ -310,7 +323,11 @@ impl Outbox {
         let to = &attempt.destination;
         let is_current = attempt.queued(&self.records).next().is_some_and(|(number, _)| number == attempt.first);
         if is_current && !effects.parts.is_empty() {
-            let parts = StoredParts { messages: attempt.messages, parts: effects.parts.clone() };
+            let parts = StoredParts {
+                messages: attempt.messages,
+                parts: effects.parts.clone(),
+                is_set_aside: effects.is_set_aside,
+            };
             let change = StateChange::Set(serde_json::to_string(&parts).unwrap_or_default());
             self.change_thread(to, &parts_key(attempt.first), &change);
         }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use windlass_formats::{backoff::Backoff, fair::FairShare, time::Millis};
 use windlass_hub_core::notifications::{Destination, Notifications};
 
-use super::outbox::{Attempt, AttemptResult, Share};
+use super::outbox::{Attempt, AttemptResult, Share, set_aside_messages};
 
 /// The delays after failed attempts. A service can request a longer one.
 const RETRY: Backoff<Millis> = Backoff::doubling(Millis::from_secs(1), Millis::from_secs(300));
@@ -54,8 +54,6 @@ struct Lane {
     is_busy: bool,
     /// Whether the rate limit has delayed the waiting messages.
     is_throttled: bool,
-    /// The message that waits for a retry, and the time of that retry.
-    retry: Option<(u64, Millis)>,
     /// The serial number of its last attempt.
     served: u64,
 }
@@ -64,6 +62,8 @@ struct Lane {
 struct DestinationPace {
     /// The lanes by project.
     lanes: BTreeMap<String, Lane>,
+    /// The numbers of the messages that wait for a retry, each with the time of that retry.
+    retries: BTreeMap<u64, Millis>,
     /// The time at which the whole burst is available again.
     rested_at: Millis,
     /// The end of the pause that the service has requested.
@@ -123,6 +123,7 @@ impl Pacer {
         let mut running: BTreeMap<Share, FairShare> = BTreeMap::new();
         let slots = || FairShare::new(CONCURRENT_MAX * 2);
         self.destinations.retain(|to, pace| {
+            pace.retries.retain(|_, at| *at > now);
             let busy: Vec<_> = pace.lanes.iter().filter(|(_, lane)| lane.is_busy).collect();
             for (project, _) in &busy {
                 running.entry(Share::of(to)).or_insert_with(slots).take(project, 1);
@@ -132,14 +133,16 @@ impl Pacer {
         self.github.retain(|_, used| used.0.back().is_some_and(|at| now.since(*at) <= GITHUB_HOUR));
         // The lane that has waited longest goes first, so neither a flood nor a failing recipient takes the turns of others.
         let mut waiting = waiting(records);
-        waiting.sort_by_cached_key(|it| (self.lane(&it.destination, &it.project).served, it.first));
+        waiting.sort_by_cached_key(|Candidate { attempt, fixed_size }| {
+            (self.lane(&attempt.destination, &attempt.project).served, fixed_size.is_some(), attempt.first)
+        });
         let mut attempts = Vec::new();
-        for attempt in waiting {
+        for Candidate { attempt, fixed_size } in waiting {
             let running = running.entry(Share::of(&attempt.destination)).or_insert_with(slots);
             let reserved = if running.used_by(&attempt.project) == 0 { 0 } else { CONCURRENT_MAX };
             let pace = self.destinations.entry(attempt.destination.clone()).or_default();
             let lane = pace.lanes.entry(attempt.project.clone()).or_default();
-            let is_waiting = lane.retry.is_some_and(|(number, at)| number == attempt.first && at > now);
+            let is_waiting = pace.retries.contains_key(&attempt.first);
             if lane.is_busy || is_waiting || pace.resumes_at > now || running.free() <= reserved {
                 continue;
             }
@@ -158,11 +161,11 @@ impl Pacer {
             }
             let is_storm = audience == Audience::People && (lane.is_throttled || attempt.messages > SUMMARY_ABOVE);
             self.started += 1;
-            *lane = Lane { is_busy: true, is_throttled: false, retry: None, served: self.started };
+            *lane = Lane { is_busy: true, is_throttled: false, served: self.started };
             pace.rested_at = pace.rested_at.max(now).plus(interval);
             running.take(&attempt.project, 1);
-            attempts
-                .push(Attempt { messages: if is_storm { attempt.messages.min(SUMMARY_MAX) } else { 1 }, ..attempt });
+            let messages = if is_storm || fixed_size.is_some() { attempt.messages.min(SUMMARY_MAX) } else { 1 };
+            attempts.push(Attempt { messages, ..attempt });
         }
         attempts
     }
@@ -179,20 +182,21 @@ impl Pacer {
     pub(super) fn release(&mut self, attempt: &Attempt, result: &AttemptResult, now: Millis) {
         let Some(pace) = self.destinations.get_mut(&attempt.destination) else { return };
         let Some(lane) = pace.lanes.get_mut(&attempt.project) else { return };
-        let retry = Some((attempt.first, now.plus(RETRY.delay(attempt.earlier))));
+        let retry_at = now.plus(RETRY.delay(attempt.earlier));
         lane.is_busy = false;
         match result {
-            AttemptResult::Sent { .. } | AttemptResult::Replaced => lane.retry = None,
+            AttemptResult::Sent { .. } | AttemptResult::Replaced => {}
             AttemptResult::Identified(_) => {
                 // No request was made.
-                lane.retry = None;
                 pace.rested_at = pace.rested_at.since(Audience::Programs.rate().1);
             }
             AttemptResult::Unavailable { retry_after, .. } => {
-                lane.retry = retry;
+                pace.retries.insert(attempt.first, retry_at);
                 pace.resumes_at = pace.resumes_at.max(now.plus(retry_after.unwrap_or_default()));
             }
-            AttemptResult::Rejected { .. } => lane.retry = retry,
+            AttemptResult::Rejected { .. } => {
+                pace.retries.insert(attempt.first, retry_at);
+            }
         }
     }
 }
@@ -201,17 +205,33 @@ fn service_of(destination: &Destination) -> (Option<String>, String) {
     (destination.tenant.clone(), destination.service.clone())
 }
 
-/// Returns an attempt with all waiting messages of each lane.
-fn waiting(records: &Notifications) -> Vec<Attempt> {
+/// Messages that can be the next attempt of their lane.
+struct Candidate {
+    attempt: Attempt,
+    /// The number of messages in a mail that is set aside. Its retries must contain the same messages.
+    fixed_size: Option<usize>,
+}
+
+/// Returns the candidates of each lane: every mail that is set aside, and all other waiting messages together.
+fn waiting(records: &Notifications) -> Vec<Candidate> {
     let mut all = Vec::new();
     for (to, _) in records.destinations() {
-        let mut lanes = BTreeMap::<&str, Attempt>::new();
+        let mut lanes = BTreeMap::<&str, Vec<Candidate>>::new();
         for (first, message) in records.queue(to) {
             let (project, earlier) = (&message.header.project, message.header.attempts);
-            let new = || Attempt { destination: to.clone(), project: project.clone(), first, messages: 0, earlier };
-            lanes.entry(project).or_insert_with(new).messages += 1;
+            let fixed_size = if earlier > 0 { set_aside_messages(records, to, first) } else { None };
+            let lane = lanes.entry(project).or_default();
+            if let Some(last) = lane.last_mut()
+                && fixed_size.is_none()
+                && last.fixed_size.is_none_or(|size| last.attempt.messages < size)
+            {
+                last.attempt.messages += 1;
+                continue;
+            }
+            let attempt = Attempt { destination: to.clone(), project: project.clone(), first, messages: 1, earlier };
+            lane.push(Candidate { attempt, fixed_size });
         }
-        all.extend(lanes.into_values());
+        all.extend(lanes.into_values().flatten());
     }
     all
 }

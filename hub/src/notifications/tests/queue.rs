@@ -304,6 +304,29 @@ fn delivered_parts_are_stored_until_their_message_leaves_the_queue() {
 }
 
 #[test]
+fn later_mail_passes_a_mail_that_only_some_recipients_have_refused() {
+    for count in [1, SUMMARY_ABOVE + 1] {
+        let (mut model, parts) = (Model::default(), BTreeSet::from(["oncall".to_owned()]));
+        (0..count).for_each(|_| model.event(&to("chat", "a")).unwrap());
+        let refused = model.start().pop().unwrap();
+        let effects = AttemptEffects { parts: parts.clone(), is_set_aside: true, github_writes: 0 };
+        model.batch(|outbox| outbox.note(&refused, &effects));
+        model.finish(&refused, &unavailable());
+
+        model.event(&to("chat", "a")).unwrap();
+        let later = model.start().pop().unwrap();
+        assert_eq!(model.contents(&later), [model.events]);
+        model.finish(&later, &SENT);
+        assert_eq!(model.start(), []);
+
+        model.now = Millis::from_secs(1);
+        let retry = model.start().pop().unwrap();
+        assert_eq!((retry.first, retry.messages), (refused.first, count));
+        assert_eq!(retry.delivered_parts(&model.records), parts);
+    }
+}
+
+#[test]
 fn a_thread_is_stored_with_its_delivery_and_removed_on_request() {
     let mut model = Model::default();
     for (change, expected) in [
