@@ -36,7 +36,7 @@ app-sync-running:
   github:
     status:
       state: pending
-      label: &label windlass/{{.app.metadata.name}}
+      label: &label '{{with .context.statusPrefix}}{{.}}{{else}}windlass{{end}}/{{if .isNameTaken}}{{.app.metadata.namespace}}/{{end}}{{.app.metadata.name}}'
       targetURL: &link '{{with .context.argocdUrl}}{{trimSuffix "/" .}}/applications/{{$.app.metadata.namespace}}/{{$.app.metadata.name}}{{end}}'
 
 app-sync-succeeded:

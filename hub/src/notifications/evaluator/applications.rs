@@ -12,15 +12,18 @@ use windlass_hub_core::{
 use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
 use windlass_notify::{
     ApplicationInput, CONFIG_MAP, Mode, NOTIFIED_ANNOTATION, Notification, Problem, ProblemKind, StringMap, TenantTurn,
+    services::ServiceKind,
 };
 
-use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX, incidents::Observation};
+use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX, destination, incidents::Observation};
 use crate::notifications::{
     outbox::{Outbox, WARNINGS_MAX, shorten},
     settings::strings,
 };
 
 const OPERATION: [&str; 2] = ["status", "operationState"];
+/// The variable that makes the built-in templates add the namespace to the label of a commit status.
+const NAME_TAKEN: &str = "isNameTaken";
 
 /// One state of an Application.
 #[derive(Clone, Copy)]
@@ -109,6 +112,15 @@ impl Evaluator {
         Some(Observation { subscribers: subscribers.collect(), has_ended: health.is_healthy })
     }
 
+    /// Adds the facts that the Application itself does not contain.
+    fn complete(&self, inputs: &Inputs, key: &ObjectKey, record: &ObjectRecord, notification: &mut Notification) {
+        notification.cluster = cluster_name(inputs, key);
+        let is_for_github = self.settings.kind(&destination(notification)) == Some(ServiceKind::Github);
+        if is_for_github && is_name_taken(inputs, key, record) {
+            json::set(&mut notification.variables, &[NAME_TAKEN], json!(true));
+        }
+    }
+
     fn evaluate(&mut self, inputs: &Inputs, snapshot: Snapshot<'_>, outbox: &mut Outbox) {
         let Snapshot { key, record, adjust, mode, clears_failures } = snapshot;
         let (subject, namespace) = (Subject::Object(key.clone()), key.name.namespace.as_str());
@@ -150,7 +162,7 @@ impl Evaluator {
         self.shares.charge(namespace, quick_steps + evaluation.tenant_steps);
         let about = About { subject: &subject, uid: &record.uid, project: record.project() };
         for notification in &mut evaluation.notifications {
-            notification.cluster = cluster_name(inputs, key);
+            self.complete(inputs, key, record, notification);
             if !self.enqueue(about, notification, outbox) {
                 match stored.keys.get(&notification.key) {
                     Some(time) => evaluation.keys.insert(notification.key.clone(), *time),
@@ -183,6 +195,16 @@ impl Evaluator {
 fn cluster_name(inputs: &Inputs, application: &ObjectKey) -> Option<String> {
     let assignment = inputs.state.assignment(&application.name)?;
     inputs.state.cluster(&assignment.cluster).map(|cluster| cluster.name.clone())
+}
+
+/// Returns whether an older Application in another namespace has the same name. The oldest keeps the short label of its
+/// commit status, which a branch protection may require.
+fn is_name_taken(inputs: &Inputs, key: &ObjectKey, record: &ObjectRecord) -> bool {
+    let namespaces = inputs.state.objects(Kind::Namespace, None).map(|(namespace, _)| namespace.name.name.as_str());
+    namespaces.filter(|namespace| *namespace != key.name.namespace).any(|namespace| {
+        let other = inputs.state.object(&ObjectKey::new(Kind::Application, namespace, key.name.name.as_str()));
+        other.is_some_and(|other| (other.created_at(), namespace) < (record.created_at(), key.name.namespace.as_str()))
+    })
 }
 
 fn translated(mut object: Value) -> Value {

@@ -415,3 +415,31 @@ fn a_project_that_floods_a_central_service_leaves_room_for_another() {
     hub.put(ObjectKey::new(Kind::Application, "argocd", "bank"), Part::Main, object);
     assert_eq!(hub.queued().len(), 3_050);
 }
+
+#[test]
+fn applications_of_the_same_name_have_their_own_commit_status() {
+    let mut hub = Hub::at_version(8);
+    let data = json!({
+        "service.github": "{appID: 1, installationID: 2, privateKey: first}",
+        "subscriptions": "[{recipients: [github], triggers: [on-health-degraded]}]",
+        "context": "statusPrefix: live",
+        // A trigger that reads the details makes the leader request each Application from the sources.
+        "trigger.details": "[{when: 'app.status.conditions != nil', send: [app-created]}]",
+    });
+    hub.configure("argocd", json!({"data": data}));
+    hub.queued();
+    for namespace in ["a", "b"] {
+        hub.put(ObjectKey::new(Kind::Namespace, "", namespace), Part::Main, json!({}));
+        hub.put_application((namespace, "shop"), Part::Main, json!({"metadata": {"labels": {"health": "Degraded"}}}));
+    }
+    hub.queued();
+    let records = hub.state.notifications();
+    let (to, _) = records.destinations().next().unwrap();
+    let settings = hub.evaluator.as_ref().unwrap().settings().of(to).unwrap();
+    let label = |content: &str| {
+        let prepared = settings.prepare(&serde_json::from_str(content).unwrap(), WALL, Arc::new(NoRepository)).unwrap();
+        prepared.message.part["status"]["label"].clone()
+    };
+    let labels: Vec<Value> = records.queue(to).map(|(_, message)| label(&message.content)).collect();
+    assert_eq!(labels, ["live/shop", "live/b/shop"]);
+}
