@@ -50,6 +50,18 @@ async fn credentials_follow_a_redirect_only_within_their_server() {
 }
 
 #[tokio::test]
+async fn a_key_in_the_body_follows_no_redirect_to_another_server() {
+    let other = Mock::start(&Value::Null).await;
+    let moved = json!([{"path": "/v2/enqueue", "status": 307, "headers": {"Location": other.url("/")}}]);
+    let first = Mock::start(&moved).await;
+    let pager =
+        service("pagerdutyv2", &json!({"apiURL": first.url("/"), "serviceKeys": {"ops": "example-routing-key"}}));
+    let (sender, message) = (Sender::new(Addresses::default()), Message::plain("m"));
+    assert_fails(&sender.send(&delivery(&pager, "ops", &message), &Certificates::new()).await, "final URL");
+    assert_eq!((first.requests().len(), other.requests().len()), (1, 0));
+}
+
+#[tokio::test]
 async fn a_redirect_that_would_drop_the_body_is_a_failure() {
     for status in [301, 302, 303] {
         let mock = Mock::start(&redirect(status, "/sign-in")).await;
@@ -113,7 +125,7 @@ async fn a_long_response_is_cut() {
     let request =
         Request { method: "GET".into(), url: mock.url("/"), headers: Vec::new(), body: String::new(), timeout: None };
     let sender = Sender::new(Addresses::default());
-    let response = crate::http::send(&sender.client, request).await.unwrap();
+    let response = crate::http::send(&sender.client, &webhook(&mock.url("/")), request).await.unwrap();
     assert!((RESPONSE_BYTES_MAX..2 * RESPONSE_BYTES_MAX).contains(&(response.body.len() as u64)));
 }
 
