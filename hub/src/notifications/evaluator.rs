@@ -16,7 +16,7 @@ use windlass_formats::{fair::Contention, time::Millis};
 use windlass_hub_core::{
     Change, ChangeType, ObjectRecord, State,
     feature::Feature,
-    notifications::{Destination, IncidentRecord, MessageHeader, Subject},
+    notifications::{Destination, MessageHeader, Subject},
 };
 use windlass_hub_state::events::{EventRing, Gone};
 use windlass_model::{
@@ -190,6 +190,9 @@ impl Evaluator {
             self.start_sweep(inputs);
         }
         self.are_subscriptions_new |= are_settings_new;
+        if are_settings_new {
+            self.schedule_moved_incidents(outbox);
+        }
         inputs.changes.iter().for_each(|recent| self.follow_changes(inputs, recent, outbox));
         self.is_behind = self.cursor < inputs.state.meta().revision;
         let mut stores_cursor = false;
@@ -353,7 +356,7 @@ impl Evaluator {
         if let Some((record, endpoint)) =
             outbox.records().incident(about.subject, &to).cloned().zip(self.settings.endpoint(&to))
         {
-            outbox.set_incident(about.subject, &to, Some(IncidentRecord { endpoint: Some(endpoint), ..record }));
+            incidents::store_endpoint((about.subject, &to), record, endpoint, outbox);
         }
         Ok(())
     }

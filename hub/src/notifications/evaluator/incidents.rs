@@ -23,6 +23,8 @@ use crate::notifications::{
 
 const DESTINATION_IS_GONE: &str = "the settings no longer have a usable service or recipient with that name or key";
 const END_IS_UNACKNOWLEDGED: &str = "the service has not acknowledged its end";
+/// The name in place of a trigger, under which a new address or key of an open incident is listed.
+const INCIDENT_MOVED: &str = "incident-moved";
 
 /// The state of one subject's problem.
 pub(super) struct Observation {
@@ -41,6 +43,15 @@ impl Evaluator {
     /// Returns the alerts that have become due for a repetition since the last call.
     pub(in crate::notifications) fn take_due_alerts(&mut self) -> Vec<DueAlert> {
         std::mem::take(&mut self.due_alerts)
+    }
+
+    /// Makes the incidents due whose destination has a new address or key.
+    pub(super) fn schedule_moved_incidents(&mut self, outbox: &Outbox) {
+        for ((subject, to), record) in outbox.records().incidents() {
+            if self.settings.endpoint(to).is_some_and(|endpoint| has_moved(record, &endpoint)) {
+                self.due_incidents.insert(subject.clone());
+            }
+        }
     }
 
     /// Checks as many incidents as fit into the batch. All triggers must have been evaluated for the current state.
@@ -99,9 +110,8 @@ impl Evaluator {
         let is_queued = record.message.is_some_and(|number| outbox.records().is_queued(to, number));
         let endpoint = self.settings.endpoint(to);
         let service = self.settings.kind(to).filter(|_| endpoint.is_some());
-        if endpoint.is_some() {
-            record.endpoint = endpoint;
-            outbox.set_incident(subject, to, Some(record.clone()));
+        if let Some(endpoint) = endpoint {
+            record = store_endpoint((subject, to), record, endpoint, outbox);
         } else if self.hand_over((subject, to), &record, outbox) {
             return;
         }
@@ -210,6 +220,40 @@ impl Evaluator {
             outbox.change_thread(to, thread, &StateChange::Remove);
         }
     }
+}
+
+fn has_moved(record: &IncidentRecord, endpoint: &str) -> bool {
+    record.endpoint.as_deref().is_some_and(|known| known != endpoint)
+}
+
+/// Stores and returns the record with the current endpoint of its destination. The hub can no longer reach an earlier
+/// endpoint, so it reports the incident there, and opens it again at the new one.
+pub(super) fn store_endpoint(
+    (subject, to): (&Subject, &Destination),
+    mut record: IncidentRecord,
+    endpoint: String,
+    outbox: &mut Outbox,
+) -> IncidentRecord {
+    if has_moved(&record, &endpoint) && record.identity.is_some() && (record.is_open || !record.is_settled) {
+        let key = &record.key;
+        let header = MessageHeader {
+            subject: subject.clone(),
+            uid: record.uid.clone(),
+            project: record.project.clone(),
+            trigger: INCIDENT_MOVED.to_owned(),
+            created_at: outbox.wall,
+            attempts: 0,
+            error: format!(
+                "the address or key of {to} has changed. If the earlier one belongs to another service, close the \
+                 incident {key} there"
+            ),
+        };
+        outbox.report_unresolved(to, header, false);
+        (record.is_settled, record.messages) = (false, 0);
+    }
+    record.endpoint = Some(endpoint);
+    outbox.set_incident(subject, to, Some(record.clone()));
+    record
 }
 
 /// Returns the header of the failed delivery that tells users to close an incident themselves.

@@ -415,3 +415,20 @@ fn an_incident_follows_a_renamed_recipient_and_is_reported_after_a_removal() {
         assert_eq!(reports.count(), usize::from(is_removed));
     }
 }
+
+#[test]
+fn a_new_key_gets_the_open_incident_and_the_old_one_is_reported() {
+    let mut world = World::at_version(8);
+    world.set_problem(0, true);
+    world.run(true);
+    world.recipients = "ops: other";
+    world.services.pages.clear();
+    world.subscribe(true);
+    world.run(true);
+    assert_eq!(world.open()[0], [1, 1]);
+    world.set_problem(0, false);
+    world.work(2, 60);
+    assert_eq!(world.open()[0], [0, 0]);
+    let failed = world.hub.state.notifications().deliveries().filter(|(_, it)| it.has_failed());
+    assert_eq!(failed.map(|(_, it)| it.header.trigger.as_str()).collect::<Vec<_>>(), ["incident-moved"]);
+}
