@@ -149,6 +149,8 @@ pub struct IncidentRecord {
     pub identity: Option<String>,
     /// Whether the service has acknowledged an alert with that identity, and not yet its end.
     pub is_confirmed: bool,
+    /// Whether only some replicas of Alertmanager have acknowledged the end.
+    pub is_partly_resolved: bool,
     /// Whether the alert may have been absent when the incident was recorded, so that it is only resolved.
     pub has_expired: bool,
     /// A hash of the address and the key of the destination, which finds a renamed service or recipient.

@@ -366,6 +366,7 @@ impl Evaluator {
         match self.try_enqueue(about, notification, outbox) {
             Ok(()) => return true,
             Err(NoRoom::Batch) => self.due.insert(about.subject.clone()),
+            Err(NoRoom::Incident) => self.deferred.insert(about.subject.clone()),
             Err(NoRoom::Queue) => {
                 if self.deferred.is_empty() {
                     let service = &notification.destination.service;

@@ -45,14 +45,16 @@ pub(super) fn intend(record: IncidentRecord, is_open: bool, now: Millis) -> Inci
         return record;
     }
     // After an acknowledged end, the next alert gets a new identity.
-    let identity = if is_open && record.is_settled { None } else { record.identity };
+    let is_new = is_open && (record.is_settled || record.is_partly_resolved);
     IncidentRecord {
         is_open,
         since: now,
         message: None,
         is_settled: false,
         messages: 0,
-        identity,
+        identity: record.identity.filter(|_| !is_new),
+        is_confirmed: record.is_confirmed && !is_new,
+        is_partly_resolved: false,
         is_reported: false,
         ..record
     }
@@ -76,9 +78,11 @@ pub(super) fn acknowledged(
         StateChange::Set(identity) => {
             (record.identity, record.is_confirmed, record.has_expired) = (Some(identity.clone()), true, false);
         }
-        StateChange::Remove if record.is_open => (record.identity, record.is_confirmed) = (None, false),
+        StateChange::Remove | StateChange::Keep if record.is_open => {
+            (record.identity, record.is_confirmed) = (None, false)
+        }
         StateChange::Remove => record.is_confirmed = false,
-        StateChange::Keep => {}
+        StateChange::Keep => record.is_partly_resolved = true,
     }
     // `Keep` means that a replica of Alertmanager has missed the end.
     let is_settled = record.message == Some(number) && *change != StateChange::Keep;
@@ -112,5 +116,24 @@ pub(super) fn next_step(record: &IncidentRecord, circumstances: Circumstances) -
         (false, false) if !is_queued && now.since(record.since) > RESOLVE_TIME_MAX => Step::Forget,
         (false, false) if may_send => Step::Send,
         _ => Step::Wait,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_outage_has_a_new_identity_although_a_replica_has_missed_the_end() {
+        let now = Millis(0);
+        let opening = queued(IncidentRecord::default(), IncidentAction::Open, 0, now);
+        let open = acknowledged(opening, 0, &StateChange::Set("old".to_owned()), now);
+        let ending = queued(open, IncidentAction::Resolve, 1, now);
+        let miss_end = |record| acknowledged(record, 1, &StateChange::Keep, now);
+        let reopen = |record| queued(record, IncidentAction::Open, 2, now);
+        assert_eq!(miss_end(ending.clone()).identity.as_deref(), Some("old"));
+        assert_eq!(reopen(ending.clone()).identity.as_deref(), Some("old"));
+        assert_eq!(reopen(miss_end(ending.clone())).identity, None);
+        assert_eq!(miss_end(reopen(ending)).identity, None);
     }
 }

@@ -97,6 +97,8 @@ pub(super) enum NoRoom {
     /// The message fits into the next batch.
     Batch,
     Queue,
+    /// The incident of an earlier object of that name must end first.
+    Incident,
 }
 
 /// Consecutive messages of one project for one destination, which are sent as one request.

@@ -26,6 +26,9 @@ impl Outbox {
         content: &str,
         (incident, thread): (&Incident, &str),
     ) -> Result<(), NoRoom> {
+        if incident.action == IncidentAction::Open && self.has_foreign_alert(to, &header) {
+            return Err(NoRoom::Incident);
+        }
         let (subject, uid, project) = (header.subject.clone(), header.uid.clone(), header.project.clone());
         let known = self.records.incident(&subject, to).cloned().or_else(|| self.inherited_incident(to, thread));
         if known.is_none() && incident.action == IncidentAction::Resolve {
@@ -40,6 +43,17 @@ impl Outbox {
         self.set_incident(&subject, to, Some(incidents::queued(record, incident.action, number, self.now)));
         self.change_thread(to, thread, &StateChange::Remove);
         Ok(())
+    }
+
+    /// Returns whether the alert of an earlier object of that name in another project has yet to end. A new outage would
+    /// continue it, with the labels that route it to that project.
+    fn has_foreign_alert(&self, to: &Destination, header: &MessageHeader) -> bool {
+        let known = self.records.incident(&header.subject, to);
+        known.filter(|it| it.uid != header.uid && it.project != header.project).is_some_and(|record| {
+            let has_ended = !record.is_open && (record.is_settled || record.is_partly_resolved);
+            let is_queued = record.message.is_some_and(|number| self.records.is_queued(to, number));
+            is_queued || (record.identity.is_some() && !has_ended)
+        })
     }
 
     /// Returns the record for an incident that an earlier state version has stored as a thread.

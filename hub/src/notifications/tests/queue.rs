@@ -10,7 +10,7 @@ use windlass_hub_core::{
     notifications::{Destination, MessageHeader, Notifications, Subject},
 };
 use windlass_model::resource::Kind;
-use windlass_notify::services::StateChange;
+use windlass_notify::services::{Incident, IncidentAction, StateChange};
 use windlass_protocol::codec;
 
 use crate::notifications::{outbox::*, pacing::*};
@@ -379,4 +379,23 @@ fn the_events_of_rollouts_leave_room_for_applications_and_other_projects() {
         outbox.contention = windlass_formats::fair::Contention::Shared;
         outbox.enqueue(to("hook", ""), other.clone(), "0").is_ok()
     }));
+}
+
+#[test]
+fn an_outage_does_not_continue_the_alert_of_another_project() {
+    let (mut model, alerts) = (Model::default(), to("alertmanager", ""));
+    let successor = MessageHeader { uid: "v".to_owned(), project: "bank".to_owned(), ..header(shop()) };
+    let announce = |model: &mut Model, header: &MessageHeader, action: IncidentAction| {
+        let incident = Incident { key: "key".to_owned(), action };
+        model.batch(|outbox| outbox.enqueue_incident(&alerts, header.clone(), "0", (&incident, "key")))
+    };
+    for (action, change) in
+        [(IncidentAction::Open, StateChange::Set("old".to_owned())), (IncidentAction::Resolve, StateChange::Remove)]
+    {
+        announce(&mut model, &header(shop()), action).unwrap();
+        assert_eq!(announce(&mut model, &successor, IncidentAction::Open), Err(NoRoom::Incident));
+        model.drain(&AttemptResult::Sent { thread: Some(("key".to_owned(), change)) });
+    }
+    announce(&mut model, &successor, IncidentAction::Open).unwrap();
+    assert_eq!(model.records.incident(&shop(), &alerts).unwrap().identity, None);
 }
