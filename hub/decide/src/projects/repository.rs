@@ -20,7 +20,9 @@ pub fn is_source_permitted(patterns: &[String], repo_url: &str) -> bool {
     let mut any = false;
     for pattern in patterns {
         match pattern.strip_prefix('!') {
-            Some(denied) if denied == written || is_match(denied, &repo_url) => return false,
+            Some(denied) if denied == written || is_match(denied, &repo_url) || is_equivalent(denied, written) => {
+                return false;
+            }
             Some(_) => any = true,
             None => {
                 any |= pattern == "*" || (written.contains('?') && pattern == written) || is_match(pattern, &repo_url)
@@ -42,6 +44,22 @@ fn location(url: &str) -> String {
 
 fn is_match(pattern: &str, repo_url: &str) -> bool {
     glob::matches(&RepositoryUrl::new(pattern).normalized(), repo_url, Dialect::Url)
+}
+
+/// Returns whether a pattern matches another spelling of the URL that receives the same credentials. A user name, a
+/// default port or an extra slash must not evade a `!` pattern.
+fn is_equivalent(pattern: &str, url: &str) -> bool {
+    // Such a pattern selects URLs by a part that the comparison drops.
+    if pattern.contains('?') || pattern.contains("*@") {
+        return false;
+    }
+    let (pattern, url) = (RepositoryUrl::new(pattern), RepositoryUrl::new(url));
+    // One registry has several schemes, but a pattern for all HTTPS servers does not refer to registries.
+    let registry = pattern.chart_credential_scope().filter(|scope| !scope.host().contains(['*', '{', '[']));
+    [pattern.credential_scope().zip(url.credential_scope()), registry.zip(url.chart_credential_scope())]
+        .into_iter()
+        .flatten()
+        .any(|(pattern, url)| glob::matches(&pattern.canonical_url(), &url.canonical_url(), Dialect::Url))
 }
 
 #[cfg(test)]
@@ -81,6 +99,26 @@ mod tests {
             "https://other.test\\.example.com/a",
         ] {
             check(&["https://*.example.com/*"], url, false);
+        }
+    }
+
+    #[test]
+    fn no_spelling_with_the_same_credentials_evades_a_denial() {
+        for (denial, url, expect) in [
+            ("!https://a.test/org/secret", "https://ann@a.test/org/secret", false),
+            ("!https://a.test/org/secret", "https://a%2Fb@a.test/org/secret", false),
+            ("!https://a.test/org/secret", "https://a.test/org//secret.git/", false),
+            ("!https://*.test/org/*", "https://a.test:443/org/secret", false),
+            ("!git@a.test:org/secret", "ssh://git@a.test:22/org/secret", false),
+            ("!oci://a.test/org/secret", "a.test/org/secret", false),
+            ("!https://a.test/org/secret", "https://ann@a.test/org/open", true),
+            ("!https://a.test/org/secret", "https://a.test:8443/org/secret", true),
+            ("!http://a.test/**", "https://a.test/org/open", true),
+            ("!https://*/**", "git@a.test:org/open", true),
+            ("!https://*/**", "oci://a.test/org/open", true),
+            ("!https://*@a.test/**", "https://a.test/org/open", true),
+        ] {
+            check(&["*", denial], url, expect);
         }
     }
 

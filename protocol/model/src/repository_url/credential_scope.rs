@@ -66,6 +66,13 @@ impl CredentialScope {
         self.is_same_server(repository) && repository.path.starts_with(&self.path)
     }
 
+    /// Returns the one URL that represents every spelling with this scope. It has no user and no default port.
+    #[must_use]
+    pub fn canonical_url(&self) -> String {
+        let port = self.port.as_ref().map(|port| format!(":{port}")).unwrap_or_default();
+        format!("{}://{}{port}/{}", self.scheme, self.host, self.path.join("/"))
+    }
+
     /// Returns the number of path segments. Among matching credential templates, the one with the most segments wins.
     #[must_use]
     pub const fn depth(&self) -> usize {
