@@ -41,8 +41,10 @@ pub fn receive_any(
     };
     let authorization =
         header("Authorization").filter(|_| !EVENT_HEADERS.iter().any(|name| headers.contains_key(*name)));
-    // Some installations of Azure DevOps send no header of their own.
-    if headers.contains_key("X-Vss-ActivityId") || basic_login(authorization).is_some() {
+    let by_header = |secret: &[u8]| verify_token(secret, authorization);
+    let as_harbor = || either(attempt(own(HARBOR).as_bytes(), by_header), attempt(shared, by_header));
+    // Some installations of Azure DevOps send no header of their own, and Harbor's secret can look like a login.
+    if headers.contains_key("X-Vss-ActivityId") || (basic_login(authorization).is_some() && as_harbor().is_err()) {
         let (username, password) = basic_login(header("Authorization")).unwrap_or_default();
         let by_password = |secret: &[u8]| verify_token(secret, Some(&password));
         let by_login = |secret: &[u8]| {
@@ -51,9 +53,8 @@ pub fn receive_any(
         either(attempt(own(AZURE_PASSWORD).as_bytes(), by_login), attempt(shared, by_password))?;
         return hosted::parse_azure(body);
     }
-    if let Some(value) = authorization {
-        let by_header = |secret: &[u8]| verify_token(secret, Some(value));
-        either(attempt(own(HARBOR).as_bytes(), by_header), attempt(shared, by_header))?;
+    if authorization.is_some() {
+        as_harbor()?;
         return registries::parse_harbor(body);
     }
     if let Some(event) = header("X-Event-Key") {
@@ -185,6 +186,19 @@ mod tests {
             deliver(AZURE_PASSWORD, "shared", "", &body),
             push(&[old, ssh, old_ssh, "https://dev.azure.com/acme/ops/_git/shop"])
         );
+    }
+
+    #[test]
+    fn the_secret_of_harbor_can_be_a_login() {
+        // `u:p` and `u:q`
+        let (right, wrong) = ("Basic dTpw", "Basic dTpx");
+        let send = |value: &'static str| {
+            let header = (http::header::AUTHORIZATION, http::HeaderValue::from_static(value));
+            let stored = |key: &str| (key == HARBOR).then(|| right.to_owned());
+            receive_any(b"shared", &stored, &[header].into_iter().collect(), br#"{"type": "other"}"#)
+        };
+        assert_eq!(send(right), Err(WebhookError::Event("other".to_owned())));
+        assert_eq!(send(wrong), Err(WebhookError::WrongSignature));
     }
 
     #[test]
