@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use windlass_formats::time::Millis;
+use windlass_model::repository_url::{MASKED_QUERY, without_password};
 
 use super::{
     exchange::{Delivery, Failure, Request, STATE_BYTES_MAX, Sent, StateChange, Transport, basic_authorization},
@@ -46,7 +47,8 @@ pub(super) fn add_defaults(part: &mut Map<String, Value>, template: &str, app: &
     if let Some(labels) = part.get_mut("labels").and_then(Value::as_object_mut).filter(|labels| !labels.is_empty()) {
         labels.entry("alertname").or_insert_with(|| template.into());
     }
-    let url = part.non_empty("generatorURL").unwrap_or_else(|| git_source(app).0);
+    let repository = without_password(git_source(app).0);
+    let url = part.non_empty("generatorURL").unwrap_or_else(|| repository.trim_end_matches(MASKED_QUERY));
     let url = url
         .strip_prefix("git@")
         .map_or_else(|| url.to_owned(), |rest| format!("https://{}", rest.replacen(':', "/", 1)));

@@ -130,3 +130,11 @@ fn a_later_opsgenie_part_keeps_the_lists_that_it_does_not_have() {
     assert_eq!([&alert["description"], &alert["tags"][0]], ["second", "t"]);
     assert_eq!(alert.get("priority"), None);
 }
+
+#[test]
+fn the_default_link_of_an_alert_has_no_credentials() {
+    let app = json!({"spec": {"source": {"repoURL": "https://me:word@charts.test/all?sig=secret", "chart": "shop"}}});
+    let template = json!({"alertmanager": {"labels": {"a": "1"}}});
+    let alert = message(&service("alertmanager", "targets: [a.test]"), template, &app);
+    assert_eq!(alert.part["generatorURL"], "https://charts.test/all");
+}
