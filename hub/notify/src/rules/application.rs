@@ -97,7 +97,8 @@ fn evaluate_route(
         for (destination, subscriber) in &route.subscribers {
             let scope = KeyScope { tenant: settings.tenant(), trigger: &route.name, destination };
             let due = observation.update(scope, ledger);
-            let is_postponed = commit_status::postpone(route, all_routes, destination, ledger);
+            let is_postponed =
+                commit_status::postpone(route, all_routes, destination, &observation.stored_identity, ledger);
             let Some(key) = due.filter(|_| !is_postponed) else { continue };
             if input.mode == Mode::Baseline || (subscriber.is_type_form && ledger.is_takeover) {
                 ledger.insert(key);
@@ -205,10 +206,13 @@ impl<'a> Observation<'a> {
         if (self.is_true || !self.identity.is_empty()) && self.adopt_argo_keys(scope, ledger) {
             ledger.insert(key.clone());
         }
+        // Without an operation, the revision is unknown. During one, the health is still that of the earlier revision.
+        let is_running =
+            matches!(json::text(self.application, &["status", "operationState", "phase"]), "Running" | "Terminating");
+        let keeps_revision = self.identity.is_empty() || (is_running && scope.trigger == catalogue::HEALTH_DEGRADED);
         let mut is_sent = false;
         for stored in ledger.find(|stored| stored.ends_with(&suffix)) {
-            // Without an operation, the revision is unknown and cannot have changed.
-            let is_current = stored == key || self.identity.is_empty();
+            let is_current = stored == key || keeps_revision;
             if self.is_reset || !is_current {
                 ledger.reset(&stored);
             }

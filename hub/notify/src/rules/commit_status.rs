@@ -29,11 +29,13 @@ pub(super) fn rank(route: &Route<'_>) -> Option<usize> {
     sets_status.then_some(position)
 }
 
-/// Returns whether a route must wait for the end of a problem. If so, its keys are removed, so that it sends again.
+/// Returns whether a route must wait for the end of a problem of `revision`, which is empty if it is unknown. If so, its
+/// keys are removed, so that it sends again.
 pub(super) fn postpone(
     route: &Route<'_>,
     all: &[Route<'_>],
     destination: &Destination,
+    revision: &str,
     ledger: &mut KeyLedger,
 ) -> bool {
     if !is_github(route, destination) {
@@ -49,7 +51,7 @@ pub(super) fn postpone(
         other.settings.tenant() == tenant
             && other.subscribers.contains_key(destination)
             && rank(other).is_some_and(|position| position < own.min(PROBLEMS.len()))
-            && !keys_of(&other.name).is_empty()
+            && keys_of(&other.name).iter().any(|key| key.starts_with(revision))
     });
     // The keys of the recovery also record that there was an outage.
     if is_outranked && route.name != HEALTH_RECOVERED {

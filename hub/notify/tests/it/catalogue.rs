@@ -179,3 +179,21 @@ fn a_commit_is_red_for_exactly_as_long_as_a_problem_lasts() {
         assert_eq!(timeline.triggers(state), expected.as_slice(), "{sync} {health}");
     }
 }
+
+#[test]
+fn a_revision_is_degraded_only_after_its_sync() {
+    let states = [
+        ("Succeeded", "c1", "Degraded"),
+        ("Running", "c2", "Degraded"),
+        ("Succeeded", "c2", "Degraded"),
+        ("Running", "c3", "Degraded"),
+        ("Succeeded", "c3", "Healthy"),
+    ];
+    assert_eq!(sending("on-health-degraded", &states), [0, 2]);
+    let mut timeline = Timeline::new(settings(&[GITHUB]))
+        .subscribe("on-health-degraded.github", "")
+        .subscribe("on-sync-running.github", "");
+    let sent =
+        states.map(|(phase, revision, health)| timeline.triggers(application(phase, revision, health)).join(" "));
+    assert_eq!(sent, ["on-health-degraded", "on-sync-running", "on-health-degraded", "on-sync-running", ""]);
+}
