@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `[ONCEPER:][NAMESPACE:]TRIGGER:[INDEX].HASH:SERVICE:RECIPIENT` | Argo CD's key, for a trigger of the ConfigMap |
 //! | `REVISION:builtin/[NAMESPACE]/TRIGGER:SERVICE:RECIPIENT` | a built-in trigger; only the current revision is kept |
+//! | `unpaired:REVISION:builtin/...` | the same, for an outage that has opened no incident |
 //! | `imported:HASH` | the annotation that was imported; its value is zero once the takeover has finished |
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -21,6 +21,26 @@ use crate::{
 
 /// A longer `oncePer` value or revision is stored as its hash.
 const ONCE_PER_BYTES_MAX: usize = 256;
+/// The start of the key of an outage whose message has opened no incident, because its recovery had no subscription.
+const UNPAIRED: &str = "unpaired:";
+
+/// The effect of a message about an outage at a service that has incidents.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pairing {
+    OpensIncident,
+    Unpaired,
+}
+
+impl Pairing {
+    /// Returns `None` for other triggers and services.
+    fn of(application: &Value, route: &Route<'_>, all: &[Route<'_>], destination: &Destination) -> Option<Self> {
+        let service = route.settings.service(&destination.service)?;
+        if route.name != catalogue::HEALTH_DEGRADED || !service.kind().tracks_incidents() {
+            return None;
+        }
+        Some(health_incident(application, route, all, destination).map_or(Self::Unpaired, |_| Self::OpensIncident))
+    }
+}
 
 impl Rules<'_> {
     /// Returns the notifications that the current state of an Application causes, and its new keys.
@@ -96,7 +116,8 @@ fn evaluate_route(
         let mut snapshot = None;
         for (destination, subscriber) in &route.subscribers {
             let scope = KeyScope { tenant: settings.tenant(), trigger: &route.name, destination };
-            let due = observation.update(scope, ledger);
+            let pairing = Pairing::of(input.application, route, all_routes, destination);
+            let due = observation.update(scope, pairing, ledger);
             let is_postponed =
                 commit_status::postpone(route, all_routes, destination, &observation.stored_identity, ledger);
             let Some(key) = due.filter(|_| !is_postponed) else { continue };
@@ -170,10 +191,10 @@ impl<'a> Observation<'a> {
     }
 
     /// Removes the outdated keys of one destination, and returns the key of the notification that is due, if any.
-    fn update(&self, scope: KeyScope<'_>, ledger: &mut KeyLedger) -> Option<String> {
+    fn update(&self, scope: KeyScope<'_>, pairing: Option<Pairing>, ledger: &mut KeyLedger) -> Option<String> {
         match &self.condition.repetition {
             Repetition::AfterFalse | Repetition::OncePer(_) => self.update_configured(scope, ledger),
-            Repetition::Never | Repetition::PerRevision { .. } => self.update_built_in(scope, ledger),
+            Repetition::Never | Repetition::PerRevision { .. } => self.update_built_in(scope, pairing, ledger),
             Repetition::Recovery { .. } => {
                 let [open, resolved] = ["open", "resolved"].map(|state| format!("{state}{}", scope.built_in_suffix()));
                 if self.is_reset {
@@ -200,9 +221,10 @@ impl<'a> Observation<'a> {
         (!ledger.keep(&key)).then_some(key)
     }
 
-    fn update_built_in(&self, scope: KeyScope<'_>, ledger: &mut KeyLedger) -> Option<String> {
+    fn update_built_in(&self, scope: KeyScope<'_>, pairing: Option<Pairing>, ledger: &mut KeyLedger) -> Option<String> {
         let suffix = scope.built_in_suffix();
-        let key = format!("{}{suffix}", self.stored_identity);
+        let plain = format!("{}{suffix}", self.stored_identity);
+        let key = format!("{}{plain}", if pairing == Some(Pairing::Unpaired) { UNPAIRED } else { "" });
         if (self.is_true || !self.identity.is_empty()) && self.adopt_argo_keys(scope, ledger) {
             ledger.insert(key.clone());
         }
@@ -212,7 +234,9 @@ impl<'a> Observation<'a> {
         let keeps_revision = self.identity.is_empty() || (is_running && scope.trigger == catalogue::HEALTH_DEGRADED);
         let mut is_sent = false;
         for stored in ledger.find(|stored| stored.ends_with(&suffix)) {
-            let is_current = stored == key || keeps_revision;
+            let unpaired = stored.strip_prefix(UNPAIRED);
+            let lacks_incident = unpaired.is_some() && pairing == Some(Pairing::OpensIncident);
+            let is_current = (unpaired.unwrap_or(&stored) == plain || keeps_revision) && !lacks_incident;
             if self.is_reset || !is_current {
                 ledger.reset(&stored);
             }

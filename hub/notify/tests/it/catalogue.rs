@@ -197,3 +197,15 @@ fn a_revision_is_degraded_only_after_its_sync() {
         states.map(|(phase, revision, health)| timeline.triggers(application(phase, revision, health)).join(" "));
     assert_eq!(sent, ["on-health-degraded", "on-sync-running", "on-health-degraded", "on-sync-running", ""]);
 }
+
+#[test]
+fn a_subscription_to_the_recovery_opens_the_incident_of_a_lasting_outage() {
+    let degraded = application("Succeeded", "c1", "Degraded");
+    let mut timeline = Timeline::new(settings(&[("service.alertmanager", "targets: [am.test]")]))
+        .subscribe("on-health-degraded.alertmanager", "");
+    assert_eq!(timeline.evaluate(degraded.clone()).notifications[0].incident, None);
+    let mut timeline = timeline.subscribe("on-health-recovered.alertmanager", "");
+    assert!(timeline.evaluate(degraded.clone()).notifications[0].incident.is_some());
+    timeline.annotations.retain(|name, _| !name.contains("recovered"));
+    assert_eq!(timeline.triggers(degraded), NOTHING);
+}
