@@ -208,6 +208,27 @@ async fn send_deployment(
     revision: &str,
     description: &str,
 ) -> Result<(), Failure> {
+    let id = match api.created("deployment") {
+        Some(id) => id,
+        None => find_or_create_deployment(api, deployment, revision).await?,
+    };
+    api.note_created("deployment", id);
+    let body = json!({
+        "state": deployment.text("state"),
+        "description": description,
+        "environment": deployment.text("environment"),
+        "environment_url": deployment.text("environmentURL"),
+        "log_url": deployment.text("logURL"),
+    });
+    api.deliver("deployment", "POST", &format!("deployments/{id}/statuses"), &body).await
+}
+
+/// Returns the ID of the revision's deployment.
+async fn find_or_create_deployment(
+    api: &mut Api<'_, impl Transport>,
+    deployment: &Value,
+    revision: &str,
+) -> Result<u64, Failure> {
     let environment = deployment.text("environment");
     let mut filter = vec![("environment", environment), ("ref", revision)];
     filter.retain(|(_, value)| !value.is_empty());
@@ -226,20 +247,12 @@ async fn send_deployment(
         }
         api.write("POST", "deployments", &body).await?
     };
-    let id = found.get("id").and_then(Value::as_u64).ok_or_else(|| {
+    found.get("id").and_then(Value::as_u64).ok_or_else(|| {
         Failure::permanent(
             "GitHub created no deployment, probably because it auto-merged the default branch instead; \
             set autoMerge: false",
         )
-    })?;
-    let body = json!({
-        "state": deployment.text("state"),
-        "description": description,
-        "environment": environment,
-        "environment_url": deployment.text("environmentURL"),
-        "log_url": deployment.text("logURL"),
-    });
-    api.deliver("deployment", "POST", &format!("deployments/{id}/statuses"), &body).await
+    })
 }
 
 /// Comments on each pull request of the revision. A comment with a tag replaces the earlier comment with that tag.

@@ -28,6 +28,16 @@ impl<'a, T: Transport> Api<'a, T> {
         self.transport.delivered_parts().contains(part)
     }
 
+    /// Returns the ID of the object that an earlier attempt has created for one part of a message.
+    pub(super) fn created(&mut self, part: &str) -> Option<u64> {
+        let parts = self.transport.delivered_parts();
+        parts.iter().find_map(|it| it.strip_prefix(part)?.strip_prefix('#')?.parse().ok())
+    }
+
+    pub(super) fn note_created(&mut self, part: &str, id: u64) {
+        self.transport.delivered_parts().insert(format!("{part}#{id}"));
+    }
+
     /// Sends the request that completes one part of a message, unless an earlier attempt has done so.
     pub(super) async fn deliver(&mut self, part: &str, method: &str, path: &str, body: &Value) -> Result<(), Failure> {
         if !self.has_delivered(part) {

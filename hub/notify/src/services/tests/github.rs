@@ -136,3 +136,14 @@ fn an_unknown_repository_is_a_rejection_and_the_404_of_a_proxy_is_not() {
     assert_fails(&recorder.send(&github(), "", &status, None), "installed for the repository");
     assert!(matches!(recorder.send(&github(), "", &status, None), Outcome::Retry { .. }));
 }
+
+#[test]
+fn a_retry_continues_the_deployment_that_it_has_created() {
+    let part = json!({"deployment": {"state": "success", "reference": "main"}});
+    let deployment = message(&github(), json!({"github": part}), &app());
+    let mut recorder = Recorder::replying(&[(200, json!([])), (201, json!({"id": 5})), (502, json!({}))]);
+    assert!(matches!(recorder.send(&github(), "", &deployment, None), Outcome::Retry { .. }));
+    recorder.requests.clear();
+    assert_eq!(recorder.send(&github(), "", &deployment, None), SENT);
+    assert_eq!(recorder.calls(), [format!("POST {REPOSITORY}/deployments/5/statuses")]);
+}
