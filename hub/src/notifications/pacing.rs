@@ -4,10 +4,10 @@
 //! This module does no I/O, and its time is the leader's monotonic clock. None of its state is replicated, so a new
 //! leader retries every destination at once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use windlass_formats::{backoff::Backoff, fair::FairShare, time::Millis};
-use windlass_hub_core::notifications::{Destination, Notifications};
+use windlass_hub_core::notifications::{Destination, Notifications, Subject};
 
 use super::outbox::{Attempt, AttemptResult, Share, set_aside_messages};
 
@@ -217,9 +217,15 @@ fn waiting(records: &Notifications) -> Vec<Candidate> {
     let mut all = Vec::new();
     for (to, _) in records.destinations() {
         let mut lanes = BTreeMap::<&str, Vec<Candidate>>::new();
+        let mut oldest = BTreeMap::<&Subject, &str>::new();
+        let mut blocked = BTreeSet::new();
         for (first, message) in records.queue(to) {
             let (project, earlier) = (&message.header.project, message.header.attempts);
             let fixed_size = if earlier > 0 { set_aside_messages(records, to, first) } else { None };
+            // The messages of an Application stay in order when it moves to another project.
+            if *oldest.entry(&message.header.subject).or_insert(project) != project.as_str() {
+                blocked.insert(first);
+            }
             let lane = lanes.entry(project).or_default();
             if let Some(last) = lane.last_mut()
                 && fixed_size.is_none()
@@ -231,7 +237,7 @@ fn waiting(records: &Notifications) -> Vec<Candidate> {
             let attempt = Attempt { destination: to.clone(), project: project.clone(), first, messages: 1, earlier };
             lane.push(Candidate { attempt, fixed_size });
         }
-        all.extend(lanes.into_values().flatten());
+        all.extend(lanes.into_values().flatten().filter(|it| !blocked.contains(&it.attempt.first)));
     }
     all
 }

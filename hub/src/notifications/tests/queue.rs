@@ -354,7 +354,8 @@ fn no_project_delays_another_at_a_shared_destination() {
             attempts
         };
         while model.records.pending() > 50 && !answer(&mut model).is_empty() {}
-        let bank = MessageHeader { project: "bank".to_owned(), ..header(shop()) };
+        let subject = Subject::Object(ObjectKey::new(Kind::Application, "argocd", "bank"));
+        let bank = MessageHeader { project: "bank".to_owned(), ..header(subject) };
         model.batch(|outbox| outbox.enqueue(shared.clone(), bank, "0")).unwrap();
         model.now = model.now.plus(Audience::Programs.rate().1);
         let started = model.start();
@@ -398,4 +399,18 @@ fn an_outage_does_not_continue_the_alert_of_another_project() {
     }
     announce(&mut model, &successor, IncidentAction::Open).unwrap();
     assert_eq!(model.records.incident(&shop(), &alerts).unwrap().identity, None);
+}
+
+#[test]
+fn the_messages_of_an_application_stay_in_order_across_projects() {
+    let mut model = Model::default();
+    model.event(&to("github", "")).unwrap();
+    let moved = MessageHeader { project: "bank".to_owned(), ..header(shop()) };
+    model.batch(|outbox| outbox.enqueue(to("github", ""), moved, "2")).unwrap();
+    for (result, expected) in [(unavailable(), 1), (SENT, 1), (SENT, 2)] {
+        let attempts = model.start();
+        assert_eq!(attempts.iter().flat_map(|it| model.contents(it)).collect::<Vec<_>>(), [expected]);
+        model.finish(&attempts[0], &result);
+        model.now = model.now.plus(Millis::from_secs(1));
+    }
 }
