@@ -171,6 +171,12 @@ fn a_stuck_rollback_needs_a_decision() -> Result<()> {
         }
         approve(&fleet).await?;
         expect(&mock, 4, &["on-decision-needed", "after the rollback"]).await?;
+
+        let state = fleet.node.replica.state();
+        let key = ObjectKey::new(Kind::ConfigMap, state.control_namespace(), "argocd-notifications-cm");
+        let later = json!("[{recipients: ['hook:later'], triggers: [on-decision-needed]}]");
+        edit(&fleet, key, &["data", "subscriptions"], later).await?;
+        expect(&mock, 5, &["on-decision-needed"]).await?;
         fleet.stop().await;
         Ok(())
     })

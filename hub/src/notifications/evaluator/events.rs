@@ -38,7 +38,7 @@ impl Evaluator {
         let is_new_phase =
             change.previous.as_ref().is_none_or(|before| phase(&before.brief_status()) != phase(&object));
         let mut signal = fleet::rollout(&inputs.state, &key.name, &object, is_new_phase);
-        // A rollback that was stuck before an upgrade is not announced, because its message does not change.
+        // A change that only records a user's decision is not a new failure.
         if let Some(stuck) = fleet::stuck_rollback(&inputs.state, &key.name)
             && change.previous.as_ref().is_none_or(|before| message(&before.value()) != message(&object))
         {
@@ -69,7 +69,7 @@ impl Evaluator {
                 let is_recent = finished_at.is_some_and(|at| outbox.wall.since(at) < MESSAGE_AGE_MAX);
                 let was_missed = self.gap.is_some_and(|gap| record.revision > gap);
                 let is_unfinished = self.unfinished_rollouts.remove(&key.name);
-                let stuck = fleet::stuck_rollback(&inputs.state, &key.name).filter(|_| was_missed || is_unfinished);
+                let stuck = fleet::stuck_rollback(&inputs.state, &key.name);
                 let has_just_ended = is_recent && (was_missed || is_unfinished);
                 stuck.unwrap_or_else(|| fleet::rollout(&inputs.state, &key.name, &object, has_just_ended))
             }
