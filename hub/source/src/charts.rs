@@ -202,7 +202,7 @@ impl Backend {
     }
 
     async fn open_chart(&self, remote: &Remote, version: &CommitId) -> Option<Arc<ChartTree>> {
-        let key = ArchiveKey::new(&remote.label, version.archive()?);
+        let key = ArchiveKey::new(remote, version.archive()?);
         if let Some(tree) = self.charts().store.unpacked(key) {
             return Some(tree);
         }

@@ -95,7 +95,7 @@ impl ChartClient<'_> {
 
     async fn cache_layer(&self, archive: Archive, layer: Vec<u8>) -> Result<(), String> {
         let (charts, config) = (Arc::clone(self.backend.charts()), self.backend.config().clone());
-        let key = ArchiveKey::new(&self.remote.label, archive);
+        let key = ArchiveKey::new(self.remote, archive);
         let keeping = tokio::task::spawn_blocking(move || {
             if ArchiveDigest::of(&layer) != archive.digest() {
                 return Err(format!("the downloaded layer does not match its digest sha256:{}", archive.digest()));

@@ -219,7 +219,7 @@ impl ChartClient<'_> {
         expected: Option<ArchiveDigest>,
     ) -> Result<ArchiveDigest, SourceError> {
         let (charts, config) = (Arc::clone(self.backend.charts()), self.backend.config().clone());
-        let label = self.remote.label.clone();
+        let remote = Remote::clone(self.remote);
         let keeping = tokio::task::spawn_blocking(move || {
             let digest = ArchiveDigest::of(&content);
             if let Some(expected) = expected.filter(|expected| *expected != digest) {
@@ -227,7 +227,7 @@ impl ChartClient<'_> {
                     "the archive's digest is sha256:{digest}, but the repository lists sha256:{expected}"
                 ));
             }
-            charts.store.add(ArchiveKey::new(&label, Archive::Chart(digest)), content, &config).map(|_| digest)
+            charts.store.add(ArchiveKey::new(&remote, Archive::Chart(digest)), content, &config).map(|_| digest)
         });
         let kept = keeping.await.map_err(|error| self.archive_error(version, &error.to_string()))?;
         kept.map_err(|reason| self.archive_error(version, &reason))

@@ -12,15 +12,15 @@ use std::{
 use windlass_store::disk;
 
 use super::archive::{Archive, ArchiveDigest, ChartTree};
-use crate::SourceConfig;
+use crate::{SourceConfig, credentials::repository::Remote};
 
 /// The size limit of all archives on disk. It is enough for a thousand large charts.
 const DISK_BYTES_MAX: u64 = 1 << 30;
 /// The size limit of all unpacked charts in memory. It is enough for the charts that most fleets deploy at one time.
 const MEMORY_BYTES_MAX: u64 = 64 << 20;
 
-/// The cache key of an archive: its digest and the repository that served it. Another repository therefore cannot
-/// obtain a private archive just by listing its digest.
+/// The cache key of an archive: its digest, the repository that served it, and the credentials and connection settings
+/// of that download. A digest can be public, so it must not give other credentials access to a private archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ArchiveKey {
     name: blake3::Hash,
@@ -28,9 +28,9 @@ pub(super) struct ArchiveKey {
 }
 
 impl ArchiveKey {
-    pub(super) fn new(repository: &str, archive: Archive) -> Self {
+    pub(super) fn new(remote: &Remote, archive: Archive) -> Self {
         let mut hasher = blake3::Hasher::new();
-        hasher.update(archive.digest().bytes()).update(repository.as_bytes());
+        hasher.update(archive.digest().bytes()).update(remote.fingerprint().as_ref()).update(remote.label.as_bytes());
         Self { name: hasher.finalize(), archive }
     }
 }

@@ -430,7 +430,8 @@ impl Remote {
         hasher.finalize().to_hex().chars().take(32).collect()
     }
 
-    /// Returns a hash of the credentials and connection settings. It is only used in memory and never stored.
+    /// Returns a hash of the credentials and connection settings. It is never stored, but the names of cached chart
+    /// archives are derived from it.
     pub(crate) fn fingerprint(&self) -> Fingerprint {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.access.digest());

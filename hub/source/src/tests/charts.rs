@@ -201,6 +201,18 @@ async fn the_query_of_a_repository_is_a_credential() {
 }
 
 #[tokio::test]
+async fn a_public_index_gives_no_access_to_a_cached_private_archive() {
+    let (server, (_dir, sources), archive) = (Server::start().await, start(), chart("1.2.0"));
+    let index = format!("apiVersion: v1\nentries:\n  web:\n{}", entry("1.2.0", "web.tgz", &archive));
+    server.put("/stable/index.yaml", index.as_str());
+    server.put("/stable/index.yaml?sig=hunter2", index);
+    server.put("/stable/web.tgz?sig=hunter2", archive);
+    let version = sources.resolve(&web(&server.url("/stable?sig=hunter2")), "1.2.0").await.unwrap();
+    assert!(sources.resolve(&server.web(), "1.2.0").await.is_err());
+    assert!(sources.tree(&server.web(), &version).await.is_err());
+}
+
+#[tokio::test]
 async fn errors_name_the_missing_chart_or_version() {
     let server = Server::start().await;
     server.publish(&["1.2.0"]);
