@@ -160,20 +160,22 @@ impl Repositories {
             .chart_credential_scope()
             .and_then(|wanted| self.exact.iter().find(|entry| entry.reach.is(&wanted)));
         let mut repository = match charts(&field) {
-            Some(requested) => {
-                let known =
-                    self.with_credentials(Repository::new(url), RepositoryUrl::new(url).chart_credential_scope());
-                known.with_chart(requested)
-            }
+            Some(requested) => self.with_credentials(
+                Repository::new(url).with_chart(requested),
+                RepositoryUrl::new(url).chart_credential_scope(),
+            ),
             None if requested.text("type").is_empty() && registered.is_some_and(is_chart) => {
                 self.chart(&Origin { url: url.to_owned(), ..Origin::default() })
             }
             None => self.git(url),
         };
-        let access = access(&field);
+        let mut access = access(&field);
         if requested.has_credentials {
             repository.credentials = credentials(&field);
+            repository.chart = charts(&field).or(repository.chart);
             take_keys(&mut repository.access, &access);
+        } else {
+            access.identity = None;
         }
         take_options(&mut repository.access, &access);
         repository
@@ -210,6 +212,11 @@ impl Repositories {
         let login = exact().chain(templates()).find(|entry| entry.has_credentials());
         if let Some(entry) = login {
             take_keys(&mut repository.access, &entry.access);
+            // As in `take_options`, only the Secret that selects an identity decides how its token is protected.
+            if let (Some(_), Some(chart)) = (entry.access.identity, &mut repository.chart) {
+                chart.is_plain = entry.charts.as_ref().is_some_and(|own| own.is_plain);
+                chart.tls.clone_from(&entry.access.tls);
+            }
         }
         // A server that requires a client certificate may also require a password.
         let Access { installation, service_account, identity, .. } = &repository.access;
@@ -325,9 +332,15 @@ fn take_keys(access: &mut Access, from: &Access) {
 }
 
 /// Copies the TLS verification, LFS and proxy options that are set in `from` to `access`.
+///
+/// With a cloud identity, TLS and proxy options come only from the settings that select it, which only administrators
+/// can write. Other options could reveal the hub's token to their author.
 fn take_options(access: &mut Access, from: &Access) {
-    access.tls.is_unverified |= from.tls.is_unverified;
     access.has_lfs |= from.has_lfs;
+    if access.identity.is_some() && from.identity != access.identity {
+        return;
+    }
+    access.tls.is_unverified |= from.tls.is_unverified;
     if !from.proxy.is_empty() {
         access.proxy.clone_from(&from.proxy);
         access.no_proxy.clone_from(&from.no_proxy);

@@ -75,3 +75,31 @@ fn an_alias_has_the_credentials_in_its_url_only_for_a_permitted_project() {
         assert_eq!(resolve("other", "*"), None);
     }
 }
+
+#[test]
+fn only_the_secret_with_a_cloud_identity_sets_its_proxy_and_tls() {
+    let url = "oci://registry.test/charts/a";
+    let unsafe_options = json!({"url": url, "type": "oci", "proxy": "http://user.test", "insecure": "true", "insecureOCIForceHttp": "true"});
+    let with_template = |template: Value| Repositories {
+        templates: registered(&[template]).exact,
+        ..registered(std::slice::from_ref(&unsafe_options))
+    };
+    let options = |repository: Repository| {
+        let (access, chart) = (repository.access, repository.chart.unwrap());
+        (access.proxy, access.tls.is_unverified || chart.tls.is_unverified, chart.is_plain)
+    };
+    let origin = Origin { url: url.to_owned(), ..Origin::default() };
+    let fields = unsafe_options.as_object().unwrap().iter();
+    let fields = fields.map(|(key, value)| (key.clone(), value.as_str().unwrap().to_owned())).collect();
+    let requested = RepositoryFields { fields, has_credentials: false };
+
+    let all =
+        with_template(json!({"url": "oci://registry.test", "useGcpIdentity": "true", "proxy": "http://admin.test"}));
+    for repository in [all.at(&origin), all.described(url, &requested)] {
+        assert_eq!(repository.access.identity, Some(CloudIdentity::Gcp));
+        assert_eq!(options(repository), ("http://admin.test".to_owned(), false, false));
+    }
+    let all =
+        with_template(json!({"url": "oci://registry.test", "useGcpIdentity": "true", "insecureOCIForceHttp": "true"}));
+    assert_eq!(options(all.at(&origin)), (String::new(), false, true));
+}
