@@ -54,6 +54,10 @@ impl Client {
             Some(installation) => Some(Box::pin(installation_token(&client, installation)).await?),
             None => None,
         };
+        // An app gets a new token for each query, but its rate limit belongs to the installation.
+        let app_account = inquiry.installation().map(|AppInstallation { app, id, owner, .. }| {
+            format!("{}\n{}\n{}", app.id, app.private_key, id.as_ref().unwrap_or(owner))
+        });
         let response_time = Duration::from_secs(connection.timeout_seconds);
         let end = Instant::now() + INQUIRY_TIME_MAX;
         let mut open = FuturesUnordered::new();
@@ -62,7 +66,7 @@ impl Client {
                 && let Some(mut call) = inquiry.next_call()
             {
                 call.authorization = token.clone().or(call.authorization);
-                let client = client.clone();
+                let client = client.for_account(app_account.clone().unwrap_or_else(|| account(&call)));
                 open.push(async move { (call.id, self.send(&client, &call, response_time).await) });
             }
             match timeout_at(end, open.next()).await {
@@ -107,6 +111,9 @@ impl Client {
                     (Err(ProviderError::Unreachable { call: call.name(), reason: failure.to_string() }), Some(failure))
                 }
             };
+            if let Some(Failure { kind: FailureKind::Throttled, retry_after: Some(pause), .. }) = &failure {
+                return Err(ProviderError::RateLimited { call: call.name(), reset: reset_after(*pause) });
+            }
             let is_repeatable = |failure: &Failure| {
                 call.method == Method::Get
                     && failure.kind == FailureKind::Unavailable
@@ -118,6 +125,19 @@ impl Client {
             }
         }
     }
+}
+
+/// Returns the credentials that the rate limit of a request belongs to.
+fn account(call: &Call) -> String {
+    match &call.authorization {
+        Some(Authorization::Header(_, value)) => value.clone(),
+        Some(Authorization::Basic { username, password }) => basic(username, password),
+        None => String::new(),
+    }
+}
+
+fn reset_after(pause: Duration) -> Reset {
+    Reset::After(Millis::from_secs(pause.as_secs()))
 }
 
 /// Requests the token of a GitHub App for one query.
@@ -132,7 +152,7 @@ async fn installation_token(
     match Tokens::default().get(client, &installation).await {
         Ok(token) => Ok(Authorization::Header("authorization", format!("Bearer {token}"))),
         Err(Failure { kind: FailureKind::Throttled, retry_after, .. }) => {
-            let reset = retry_after.map_or(Reset::Unknown, |pause| Reset::After(Millis::from_secs(pause.as_secs())));
+            let reset = retry_after.map_or(Reset::Unknown, reset_after);
             Err(ProviderError::RateLimited { call: api.clone(), reset })
         }
         Err(failure) => {
@@ -160,12 +180,7 @@ async fn exchange(
     }
     let response = client.send(request.redirects(Redirects::SameOrigin).time(TimeLimit::Total(limit))).await?;
     let (status, failure) = (response.status().as_u16(), response.failure().cloned());
-    let header = |name: &&str| {
-        // The generators read `Retry-After` only as a number of seconds.
-        let pause = failure.as_ref().and_then(|failure| failure.retry_after).filter(|_| *name == "retry-after");
-        let value = response.header(name)?;
-        Some(((*name).to_owned(), pause.map_or_else(|| value.to_owned(), |pause| pause.as_secs().to_string())))
-    };
+    let header = |name: &&str| Some(((*name).to_owned(), response.header(name)?.to_owned()));
     let headers = HEADERS.iter().filter_map(header).collect();
     let next_link = response.next_link();
     let is_read = call.reads == Reads::Everything || failure.is_some();

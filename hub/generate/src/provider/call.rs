@@ -11,15 +11,12 @@ use super::{
 };
 
 /// The response headers that the caller must include in a [`Response`]. It may drop all others.
-pub const HEADERS: [&str; 6] =
-    ["x-next-page", "x-total-count", "retry-after", "x-ratelimit-remaining", "x-ratelimit-reset", "ratelimit-reset"];
+pub const HEADERS: [&str; 3] = ["x-next-page", "x-total-count", "ratelimit-reset"];
 
 /// The maximum number of HTTP requests per query. It fits 10,000 repositories with one branch and one path check each.
 const CALLS_MAX: usize = 25_000;
 /// The maximum number of characters quoted from a server's error message.
 const MESSAGE_CHARS_MAX: usize = 200;
-/// The wait that GitHub recommends after a secondary rate limit without a reset time.
-const SECONDARY_WAIT: Millis = Millis::from_secs(60);
 
 /// An HTTP request for the caller to send. Several may be in flight at once.
 #[derive(Clone, PartialEq, Eq)]
@@ -164,24 +161,11 @@ impl Response {
         })
     }
 
-    /// Returns when the rate limit resets, or `None` if this response is not a rate limit error.
-    ///
-    /// GitHub responds with 403 or 429 and `x-ratelimit-remaining: 0`, or `retry-after` for secondary limits. GitLab
-    /// responds with 429, `retry-after` and `ratelimit-reset`.
+    /// Returns when the rate limit resets, or `None` if the status is not 429. The caller handles a response that
+    /// requests a pause, so only GitLab's own header remains.
     fn rate_limit(&self) -> Option<Reset> {
-        let exhausted = self.number("x-ratelimit-remaining") == Some(0) || self.header("retry-after").is_some();
-        // A secondary limit may appear only in the message. Any `x-ratelimit-reset` header then refers to the primary
-        // limit.
-        if !exhausted && matches!(self.status, 403 | 429) && self.message.contains("secondary rate limit") {
-            return Some(Reset::After(SECONDARY_WAIT));
-        }
-        if self.status != 429 && !(self.status == 403 && exhausted) {
-            return None;
-        }
-        let milliseconds = |seconds: u64| Millis(seconds.saturating_mul(1000));
-        let after = self.number("retry-after").map(|seconds| Reset::After(milliseconds(seconds)));
-        let at = || self.number("x-ratelimit-reset").or_else(|| self.number("ratelimit-reset"));
-        Some(after.or_else(|| at().map(|seconds| Reset::At(milliseconds(seconds)))).unwrap_or(Reset::Unknown))
+        let at = self.number("ratelimit-reset").map(|seconds| Reset::At(Millis(seconds.saturating_mul(1000))));
+        (self.status == 429).then_some(at.unwrap_or(Reset::Unknown))
     }
 
     fn server_message(&self) -> ServerMessage {

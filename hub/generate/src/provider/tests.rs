@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use windlass_formats::time::Millis;
 use windlass_model::resource::{PluginGenerator, PullRequestGenerator, ScmProviderGenerator, SecretRef};
 
 use super::{slug::slug, *};
@@ -390,11 +389,6 @@ fn http_errors_are_distinguished() {
     check(Response { status: 200, body: b"<html>".to_vec(), ..Response::default() }, "cannot parse");
     check(ok(&json!({"message": "no list"})), "cannot parse");
     check(ok(&json!([{"id": 1}])), "no name");
-    let exhausted =
-        with(with(said(403, "API rate limit exceeded"), "x-ratelimit-remaining", "0"), "x-ratelimit-reset", "60");
-    let error = check(exhausted, "at 1970-01-01T00:01:00Z");
-    assert!(matches!(error, ProviderError::RateLimited { reset: Reset::At(Millis(60_000)), .. }));
-    check(with(status(403), "retry-after", "30"), "after 30 s");
     check(with(status(429), "ratelimit-reset", "120"), "at 1970-01-01T00:02:00Z");
     assert!(matches!(check(status(429), "rate limit"), ProviderError::RateLimited { reset: Reset::Unknown, .. }));
 }
@@ -518,17 +512,4 @@ fn gitlab_lists_archived_projects_in_addition_to_active_ones() {
     let request = scm(json!({"gitlab": {"group": "acme", "includeArchivedRepos": true}}));
     let call = QueryRun::new(&request, &stored()).unwrap().next_call().unwrap();
     assert!(!call.url.contains("archived"), "{}", call.url);
-}
-
-#[test]
-fn a_secondary_limit_without_headers_takes_a_minute() {
-    for status in [403, 429] {
-        let response =
-            Response { status, message: "You have exceeded a secondary rate limit.".to_owned(), ..Response::default() };
-        let refused = with(response, "x-ratelimit-reset", "99999").check("GET");
-        assert!(
-            matches!(refused, Err(ProviderError::RateLimited { reset: Reset::After(Millis(60_000)), .. })),
-            "{refused:?}"
-        );
-    }
 }

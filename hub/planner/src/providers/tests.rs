@@ -200,6 +200,29 @@ async fn the_next_page_is_found_in_every_form_of_link() {
 }
 
 #[tokio::test]
+async fn a_pause_applies_to_every_query_with_the_same_token() {
+    const SECONDARY: &str = r#"{"message": "You have exceeded a secondary rate limit."}"#;
+    for (status, header, body) in [
+        (StatusCode::TOO_MANY_REQUESTS, ("retry-after", "600"), ""),
+        (StatusCode::SERVICE_UNAVAILABLE, ("retry-after", "600"), ""),
+        (StatusCode::FORBIDDEN, ("x-ratelimit-remaining", "0"), ""),
+        (StatusCode::FORBIDDEN, ("x-ratelimit-remaining", "9"), SECONDARY),
+    ] {
+        let (forge, store) = (FakeProvider::start().await, Store::new());
+        for (name, token) in [("one", "s3cret"), ("same", "s3cret"), ("other", "an0ther")] {
+            store.secret("default", name, token);
+        }
+        let providers = store.providers(ProviderSettings::default());
+        forge.set(PULLS, move || (status, [header, ("x-ratelimit-reset", "99999999999")], body).into_response());
+        for (secret, requests) in [("one", 1), ("same", 1), ("other", 2)] {
+            let error = ask(&providers, &forge.request(Some(secret))).await.unwrap_err();
+            assert!(matches!(error, ProviderError::RateLimited { .. }), "{error}");
+            assert_eq!(forge.count(), requests, "{status} {secret}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn malformed_and_oversized_responses_are_errors() {
     let forge = FakeProvider::start().await;
     let providers = Store::new().providers(ProviderSettings::default());
