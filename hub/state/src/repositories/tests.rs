@@ -79,7 +79,9 @@ fn an_alias_has_the_credentials_in_its_url_only_for_a_permitted_project() {
 #[test]
 fn only_the_secret_with_a_cloud_identity_sets_its_proxy_and_tls() {
     let url = "oci://registry.test/charts/a";
-    let unsafe_options = json!({"url": url, "type": "oci", "proxy": "http://user.test", "insecure": "true", "insecureOCIForceHttp": "true"});
+    let unsafe_options = json!({
+        "url": url, "type": "oci", "proxy": "http://user.test", "insecure": "true", "insecureOCIForceHttp": "true",
+    });
     let with_template = |template: Value| Repositories {
         templates: registered(&[template]).exact,
         ..registered(std::slice::from_ref(&unsafe_options))
