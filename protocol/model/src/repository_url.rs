@@ -112,15 +112,22 @@ impl<'a> RepositoryUrl<'a> {
     }
 
     /// Returns whether two URLs name the same registered repository or credential template. Surrounding spaces,
-    /// trailing slashes and `.git` are ignored. As in Argo CD, so is case, except in a path on the hub's disk.
+    /// trailing slashes, `.git` and a [`query`](Self::query) are ignored. As in Argo CD, so is case, except in a path on
+    /// the hub's disk.
     #[must_use]
     pub fn is_same_entry(self, other: RepositoryUrl<'_>) -> bool {
         let key = |url: &str| {
-            let url = without_suffixes(url.trim());
+            let url = without_suffixes(split_query(url).0);
             let is_local = url.split_once("://").map_or(url, |(_, rest)| rest).starts_with('/');
             if is_local { url.to_owned() } else { url.to_lowercase() }
         };
         key(self.0) == key(other.0)
+    }
+
+    /// Returns the query of an HTTP or HTTPS URL with its `?`, or an empty string. The query is a credential.
+    #[must_use]
+    pub fn query(self) -> &'a str {
+        split_query(self.0).1
     }
 
     /// Returns the URL in ASCII lower case, without trailing slashes and `.git`. `State::apply` calls this, so the
@@ -168,6 +175,13 @@ fn split_scheme(url: &str) -> Option<(String, String)> {
     }
     let (host, path) = url.split_once(':').filter(|(host, _)| !host.is_empty() && !host.contains('/'))?;
     Some(("ssh".to_owned(), format!("{host}/{path}")))
+}
+
+/// Splits a trimmed HTTP or HTTPS URL before its `?`. Other URLs have no query.
+fn split_query(url: &str) -> (&str, &str) {
+    let url = url.trim();
+    let is_http = split_scheme(url).is_some_and(|(scheme, _)| matches!(scheme.as_str(), "http" | "https"));
+    url.split_at(url.find('?').filter(|_| is_http).unwrap_or(url.len()))
 }
 
 /// Removes trailing slashes, and then one `.git`.

@@ -49,6 +49,26 @@ async fn secrets_with_any_name_are_updated_and_removed_and_keep_the_fields_of_th
 }
 
 #[tokio::test]
+async fn an_upsert_renews_a_signature_unless_it_is_masked() {
+    let hub = Hub::start().await;
+    let signed = |signature: &str| format!("https://charts.example/stable?{signature}");
+    for (signature, is_upsert, code, stored) in [
+        ("sig=1", false, 200, "sig=1"),
+        ("sig=2", false, 400, "sig=1"),
+        ("sig=2", true, 200, "sig=2"),
+        ("***", true, 200, "sig=2"),
+    ] {
+        let route = format!("/api/v1/repositories?validate=false&upsert={is_upsert}");
+        let response = hub.post(&route, &json!({"repo": signed(signature), "type": "helm"})).await;
+        assert_eq!(response.code, code, "{}", response.body);
+        let names = secret_names(&hub, "repository").await;
+        assert_eq!(names.len(), 1);
+        let secret = hub.get(&format!("{SECRETS}/{}", names[0].as_str().unwrap())).await.body;
+        assert_eq!(secret["data"]["url"], STANDARD.encode(signed(stored)));
+    }
+}
+
+#[tokio::test]
 async fn repositories_whose_secret_names_collide_are_both_stored() {
     let hub = Hub::start().await;
     for repository in [json!({"repo": "foobar"}), json!({"repo": "foo", "project": "bar"})] {

@@ -7,6 +7,7 @@ use super::{
     RepositoryEntry, SecretData, SecretType,
     fields::{self, Field, ValueType},
 };
+use crate::repository_url::{MASKED_QUERY, RepositoryUrl};
 
 impl SecretType {
     /// Returns the name of the URL field in Argo CD's type.
@@ -56,6 +57,9 @@ impl RepositoryEntry {
     /// Those are not compared, because the result would reveal them.
     #[must_use]
     pub fn equals_argo(&self, object: &Value) -> bool {
+        if self.url_with_new_query(object).is_some() {
+            return false;
+        }
         let stored = self.to_argo();
         let is_default =
             |value: &Value| matches!(value, Value::Null | Value::Bool(false)) || value == "" || value == "git";
@@ -71,6 +75,15 @@ impl RepositoryEntry {
                 own == other
             }
         })
+    }
+
+    /// Returns the URL in an object of Argo CD's API if it gives this entry another query, such as a renewed signature.
+    /// A masked query leaves the stored one unchanged.
+    #[must_use]
+    pub fn url_with_new_query<'a>(&self, object: &'a Value) -> Option<&'a str> {
+        let url = object.get(self.secret_type.argo_url_field())?.as_str()?;
+        let (stored, wanted) = (RepositoryUrl::new(self.url()), RepositoryUrl::new(url));
+        (stored.is_same_entry(wanted) && ![stored.query(), MASKED_QUERY].contains(&wanted.query())).then_some(url)
     }
 
     /// Returns the JSON merge patch that updates a Secret from an object of Argo CD's API. As in Argo CD, missing

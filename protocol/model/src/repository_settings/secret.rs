@@ -110,14 +110,20 @@ impl RepositoryEntry {
         }
     }
 
-    /// Returns the entries for a URL in any of its spellings, and in `project` if one is specified.
+    /// Returns the entries for a URL in any of its spellings, and in `project` if one is specified. If some of them
+    /// have the URL's query, returns only those.
     #[must_use]
     pub fn matching<'a>(entries: &'a [Self], url: &str, project: Option<&str>) -> Vec<&'a Self> {
         let is_match = |entry: &&Self| {
             RepositoryUrl::new(entry.url()).is_same_entry(RepositoryUrl::new(url))
                 && project.is_none_or(|project| entry.project() == project)
         };
-        entries.iter().filter(is_match).collect()
+        let has_query = |entry: &Self| RepositoryUrl::new(entry.url()).query() == RepositoryUrl::new(url).query();
+        let mut found: Vec<&Self> = entries.iter().filter(is_match).collect();
+        if found.iter().any(|entry| has_query(entry)) {
+            found.retain(|entry| has_query(entry));
+        }
+        found
     }
 
     /// Returns the best of the [`matching`](Self::matching) entries: those without a project, and within one project

@@ -27,6 +27,7 @@ fn each_comparison_ignores_only_its_own_differences() {
         (https, " https://git.example/org/app ", "identity normalized credentials entry"),
         (https, "https://git.example:443/org/app", "identity credentials"),
         (https, "https://ci:secret@git.example/org/app", "identity credentials"),
+        ("https://charts.example/a/?sig=1", "https://charts.example/a?sig=2", "credentials entry"),
         (https, "https://git.example/org/%61pp", "credentials"),
         (https, "http://git.example/org/app", "identity"),
         (https, "git@git.example:org/app.git", "identity"),
