@@ -112,8 +112,8 @@ impl<'a> RepositoryUrl<'a> {
     }
 
     /// Returns whether two URLs name the same registered repository or credential template. Surrounding spaces,
-    /// trailing slashes, `.git` and a [`query`](Self::query) are ignored. As in Argo CD, so is case, except in a path on
-    /// the hub's disk.
+    /// trailing slashes, `.git` and a [`query`](Self::query) are ignored. As in Argo CD, so is case, except in a path
+    /// on the hub's disk.
     #[must_use]
     pub fn is_same_entry(self, other: RepositoryUrl<'_>) -> bool {
         let key = |url: &str| {

@@ -69,12 +69,13 @@ impl ChartClient<'_> {
             return self.find_at(is_at_url, wanted).await;
         }
         // Argo CD treats an `oci://` URL as the chart's full address. Registries report a missing repository with any
-        // of several statuses, so every failure leads to the second attempt.
+        // of several statuses, so every failure but an outage leads to the second attempt.
         let at_url = match self.find_at(true, wanted).await {
             Ok(found) => {
                 charts.remember_place(key, true);
                 return Ok(found);
             }
+            Err(error @ (SourceError::Unreachable { .. } | SourceError::Stalled { .. })) => return Err(error),
             Err(error) => error,
         };
         let found = self.find_at(false, wanted).await;

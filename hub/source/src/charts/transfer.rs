@@ -1,6 +1,6 @@
 //! The limits on the rate and size of downloads from chart servers.
 
-use windlass_outgoing::{Cause, Client, Failure, Response, TimeLimit};
+use windlass_outgoing::{Cause, Client, Failure, FailureKind, Response, StatusCode, TimeLimit};
 
 use crate::{Credentials, SourceConfig, SourceError, network::http::failure_error};
 
@@ -35,6 +35,7 @@ impl Transfer<'_> {
     /// Returns the error for a failed request that was made with `credentials`.
     pub(super) fn error(&self, credentials: Option<&Credentials>, failure: &Failure) -> SourceError {
         let repository = self.label.to_owned();
+        let is_missing = matches!(failure.status, Some(StatusCode::NOT_FOUND | StatusCode::GONE));
         match failure.cause {
             Cause::Stalled => {
                 let (bytes, seconds) = (self.config.stall_min_bytes, self.config.stall_window.as_secs());
@@ -47,6 +48,10 @@ impl Transfer<'_> {
                      (`windlass repo add --insecure-oci-force-http`)"
                 );
                 SourceError::Unreachable { repository, reason }
+            }
+            // A rejected request is no outage. Some registries respond this way to the name of a missing repository.
+            Cause::Status if failure.kind == FailureKind::Invalid && !is_missing => {
+                self.protocol_error(failure.to_string())
             }
             _ => failure_error(self.label, credentials.map(Credentials::subject).as_deref(), failure),
         }

@@ -31,6 +31,8 @@ struct Mock {
     /// The `user:password` that the registry requires, if any.
     login: Mutex<Option<&'static str>>,
     is_limited: Mutex<bool>,
+    /// The status of the registry's next response, if it fails.
+    next_failure: Mutex<Option<StatusCode>>,
     /// The method and path of each request.
     requests: Mutex<Vec<String>>,
 }
@@ -99,6 +101,9 @@ async fn respond(
 fn registry(mock: &Mock, path: &str, headers: &HeaderMap) -> Response {
     if *mock.is_limited.lock().unwrap() {
         return (StatusCode::TOO_MANY_REQUESTS, [(header::RETRY_AFTER, "3600")]).into_response();
+    }
+    if let Some(status) = mock.next_failure.lock().unwrap().take() {
+        return status.into_response();
     }
     let login = mock.login.lock().unwrap().map(|login| format!("Basic {}", STANDARD.encode(login)));
     if login.is_some_and(|login| headers.get(header::AUTHORIZATION).is_none_or(|given| *given != *login.as_str())) {
@@ -199,6 +204,17 @@ async fn a_chart_is_found_behind_an_index_and_at_its_full_url() {
     let mut dependency = mock.chart("team/web", "db");
     dependency.chart.as_mut().unwrap().is_below_url = true;
     assert!(matches!(sources.resolve(&dependency, "1.0.0").await, Err(SourceError::NotFound { .. })));
+}
+
+#[tokio::test]
+async fn an_outage_does_not_select_the_chart_below_the_url() {
+    let (mock, (_dir, sources)) = (Mock::start().await, start());
+    let repository = mock.chart("team", "web");
+    *mock.next_failure.lock().unwrap() = Some(StatusCode::SERVICE_UNAVAILABLE);
+    assert!(matches!(sources.resolve(&repository, "1.x").await, Err(SourceError::Unreachable { .. })));
+    assert_eq!(mock.count(""), 1);
+    *mock.next_failure.lock().unwrap() = Some(StatusCode::BAD_REQUEST);
+    sources.resolve(&repository, "1.x").await.unwrap();
 }
 
 #[tokio::test]
