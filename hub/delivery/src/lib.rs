@@ -1,15 +1,20 @@
 //! Sends notifications over HTTP and SMTP.
 //!
 //! `windlass-notify` decides which requests deliver a message and what their responses mean. This crate sends those
-//! requests with `windlass-outgoing`. It has no queue, and it stores nothing but connections and
-//! GitHub's installation tokens.
+//! requests with `windlass-outgoing`. It has no queue, and it stores nothing but connections,
+//! GitHub's installation tokens, and the replicas that are unreachable.
 
 mod http;
 mod smtp;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, fmt, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
 
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use windlass_formats::time::Millis;
@@ -26,6 +31,8 @@ use windlass_transport::clock::system_time;
 
 /// The time limit of one call of [`Sender::send`], including all requests and immediate retries.
 pub const SEND_TIME_MAX: Duration = Duration::from_secs(60);
+/// The time for which a replica that has not responded is skipped.
+const UNREACHABLE_TIME: Duration = Duration::from_secs(30);
 
 /// The PEM certificates that are trusted for each host name, in addition to the system's: the data of
 /// `argocd-tls-certs-cm`.
@@ -36,6 +43,8 @@ pub struct Sender {
     addresses: Addresses,
     client: Client,
     tokens: Tokens,
+    /// The replicas that have not responded, each with the time of that failure.
+    unreachable: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl fmt::Debug for Sender {
@@ -49,7 +58,12 @@ impl Sender {
     #[must_use]
     pub fn new(addresses: Addresses) -> Self {
         windlass_transport::install_crypto_provider();
-        Self { client: Client::new(Purpose::Tenant(addresses.clone())), addresses, tokens: Tokens::default() }
+        Self {
+            client: Client::new(Purpose::Tenant(addresses.clone())),
+            addresses,
+            tokens: Tokens::default(),
+            unreachable: Mutex::default(),
+        }
     }
 
     /// Sends one message to one destination. It makes a single attempt, unless the service's settings specify retries.
@@ -169,6 +183,17 @@ impl Transport for Attempt<'_> {
 
     fn delivered_parts(&mut self) -> &mut DeliveredParts {
         self.parts
+    }
+
+    fn note_unreachable(&mut self, replica: String) {
+        let mut replicas = self.sender.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
+        replicas.retain(|_, at| at.elapsed() < UNREACHABLE_TIME);
+        replicas.insert(replica, Instant::now());
+    }
+
+    fn is_unreachable(&self, replica: &str) -> bool {
+        let replicas = self.sender.unreachable.lock().unwrap_or_else(PoisonError::into_inner);
+        replicas.get(replica).is_some_and(|at| at.elapsed() < UNREACHABLE_TIME)
     }
 }
 

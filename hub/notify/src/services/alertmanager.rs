@@ -88,7 +88,10 @@ impl Alertmanager {
         let message = delivery.message;
         let stored = delivery.state.and_then(|state| serde_json::from_str::<Value>(state).ok());
         let labels = stored.map_or_else(|| labels(message), Ok)?;
-        let is_complete = self.post(&json!([alert(message, &labels, transport.now())]), transport).await?;
+        let alerts = json!([alert(message, &labels, transport.now())]);
+        let is_optional = |url: &&String| transport.is_unreachable(&self.replica(url));
+        let (optional, required): (Vec<&String>, Vec<&String>) = self.urls.iter().partition(is_optional);
+        let is_complete = self.post(&alerts, &required, &optional, transport).await?;
         // A replica that has missed the end would keep firing.
         if !is_complete && message.incident_action() == Some(IncidentAction::Resolve) {
             return Ok(StateChange::Keep);
@@ -101,21 +104,44 @@ impl Alertmanager {
         let convert =
             |(message, labels): &(Message, String)| Some(alert(message, &serde_json::from_str(labels).ok()?, now));
         let body: Value = alerts.iter().filter_map(convert).collect();
-        self.post(&body, transport).await.map(|_| StateChange::Keep)
+        let all: Vec<&String> = self.urls.iter().collect();
+        self.post(&body, &all, &[], transport).await.map(|_| StateChange::Keep)
     }
 
-    /// Returns whether all replicas have accepted the alerts. They share their notifications, so one is enough.
-    async fn post(&self, alerts: &Value, transport: &mut impl Transport) -> Result<bool, Failure> {
-        let mut failures = Vec::new();
-        for url in &self.urls {
+    /// Returns the identity of a replica. A service with a shorter timeout must not mark it as unreachable for others.
+    fn replica(&self, url: &str) -> String {
+        hash(&format!("{url} {}", self.timeout.as_secs()))
+    }
+
+    /// Returns whether all replicas have accepted the alerts. They share their notifications, so one is enough. The
+    /// `optional` ones are tried only until then, because each wait for their timeout delays all later alerts.
+    async fn post(
+        &self,
+        alerts: &Value,
+        required: &[&String],
+        optional: &[&String],
+        transport: &mut impl Transport,
+    ) -> Result<bool, Failure> {
+        let (mut accepted, mut failures) = (0, Vec::new());
+        let urls = [required, optional].concat();
+        for (index, url) in urls.into_iter().enumerate() {
+            if index >= required.len() && accepted > 0 {
+                break;
+            }
             let mut request = Request { timeout: Some(self.timeout), ..Request::json("POST", url.clone(), alerts) };
             request.headers.extend(self.authorization.clone().map(|value| ("authorization".to_owned(), value)));
-            failures.extend(transport.request(request).await.and_then(|it| it.success("Alertmanager")).err());
+            let response = transport.request(request).await;
+            if matches!(response, Err(Failure::Temporary { .. })) {
+                transport.note_unreachable(self.replica(url));
+            }
+            match response.and_then(|it| it.success("Alertmanager")) {
+                Ok(_) => accepted += 1,
+                Err(failure) => failures.push(failure),
+            }
         }
-        let has_failed = failures.len() == self.urls.len();
         match Failure::most_hopeful(failures) {
-            Some(failure) if has_failed => Err(failure),
-            failure => Ok(failure.is_none()),
+            Some(failure) if accepted == 0 => Err(failure),
+            _ => Ok(accepted == self.urls.len()),
         }
     }
 }

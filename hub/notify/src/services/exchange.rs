@@ -134,6 +134,14 @@ pub trait Transport: Send {
 
     /// Returns the parts that this and earlier attempts have delivered.
     fn delivered_parts(&mut self) -> &mut DeliveredParts;
+
+    /// Records that a replica of a service has not responded.
+    fn note_unreachable(&mut self, _replica: String) {}
+
+    /// Returns whether [`Self::note_unreachable`] was recently called for a replica, by any delivery.
+    fn is_unreachable(&self, _replica: &str) -> bool {
+        false
+    }
 }
 
 /// An HTTP request. Its URL, headers and body can all contain credentials.

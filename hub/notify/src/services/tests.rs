@@ -34,13 +34,20 @@ struct Recorder {
     mails: Vec<(MailServer, Mail)>,
     /// The addresses that the mail server refuses.
     unknown_addresses: Vec<String>,
+    /// The URL that never responds.
+    silent_url: String,
+    unreachable: Vec<String>,
     forgotten_tokens: usize,
     parts: DeliveredParts,
 }
 
 impl Transport for Recorder {
     async fn request(&mut self, request: Request) -> Result<Response, Failure> {
+        let is_silent = request.url == self.silent_url;
         self.requests.push(request);
+        if is_silent {
+            return Err(Failure::temporary("no response"));
+        }
         let accepted = json!({"ok": true, "channel": "C7", "ts": format!("1.{}", self.requests.len())});
         Ok(self.responses.pop_front().unwrap_or_else(|| response(200, &accepted)))
     }
@@ -64,6 +71,14 @@ impl Transport for Recorder {
 
     fn delivered_parts(&mut self) -> &mut DeliveredParts {
         &mut self.parts
+    }
+
+    fn note_unreachable(&mut self, replica: String) {
+        self.unreachable.push(replica);
+    }
+
+    fn is_unreachable(&self, replica: &str) -> bool {
+        self.unreachable.iter().any(|known| known == replica)
     }
 }
 

@@ -138,3 +138,18 @@ fn the_default_link_of_an_alert_has_no_credentials() {
     let alert = message(&service("alertmanager", "targets: [a.test]"), template, &app);
     assert_eq!(alert.part["generatorURL"], "https://charts.test/all");
 }
+
+#[test]
+fn an_unreachable_replica_is_skipped_while_another_accepts_the_alerts() {
+    let alertmanager = service("alertmanager", "targets: [a.test, b.test]");
+    let mut recorder = Recorder { silent_url: "http://a.test/api/v2/alerts".to_owned(), ..Recorder::default() };
+    let end = with_incident(Message::plain("back"), IncidentAction::Resolve);
+    for requests in [2, 3] {
+        // The end is still owed to the other replica.
+        assert_eq!(recorder.send(&alertmanager, "", &end, None), SENT);
+        assert_eq!(recorder.requests.len(), requests);
+    }
+    recorder.silent_url = "http://b.test/api/v2/alerts".to_owned();
+    assert_eq!(recorder.send(&alertmanager, "", &end, None), SENT);
+    assert_eq!(recorder.requests.len(), 5);
+}
