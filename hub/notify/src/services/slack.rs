@@ -13,6 +13,14 @@ use super::{
 const TEXT_CHARS_MAX: usize = 40_000;
 /// The longest text that Slack accepts in an update.
 const UPDATE_CHARS_MAX: usize = 4_000;
+/// The maximum number of blocks in a message.
+const BLOCKS_MAX: usize = 50;
+/// The maximum number of fields in a section, and of elements in a context.
+const BLOCK_ITEMS_MAX: usize = 10;
+/// The longest texts of a header, of a section's field, and of other parts of a block.
+const HEADER_CHARS_MAX: usize = 150;
+const FIELD_CHARS_MAX: usize = 2_000;
+const BLOCK_CHARS_MAX: usize = 3_000;
 /// The name of the reply among the delivered parts.
 const REPLY: &str = "reply";
 
@@ -199,7 +207,10 @@ impl Slack {
             let attachments = attachments.as_array().into_iter().flatten().map(known_attachment_fields);
             form.push(("attachments", attachments.collect::<Value>().to_string()));
         }
-        form.extend(part.embedded_json("blocks").map(|blocks| ("blocks", blocks.to_string())));
+        form.extend(part.embedded_json("blocks").map(|mut blocks| {
+            shorten_blocks(&mut blocks);
+            ("blocks", blocks.to_string())
+        }));
         if self.disable_unfurl {
             form.extend(["unfurl_links", "unfurl_media"].map(|name| (name, "false".to_owned())));
         }
@@ -224,7 +235,35 @@ fn known_attachment_fields(attachment: &Value) -> Value {
         field.retain(|key, _| ["title", "value", "short"].contains(&key.as_str()));
         field.entry("short").or_insert(Value::Bool(false));
     }
+    known.get_mut("blocks").into_iter().for_each(shorten_blocks);
     Value::Object(known)
+}
+
+/// Cuts a list of blocks to Slack's limits. Slack would otherwise reject the whole message.
+fn shorten_blocks(blocks: &mut Value) {
+    let Some(blocks) = blocks.as_array_mut() else { return };
+    blocks.truncate(BLOCKS_MAX);
+    for block in blocks {
+        let (text_max, list, item_max) = match block.text("type") {
+            "header" => (HEADER_CHARS_MAX, "fields", FIELD_CHARS_MAX),
+            "section" => (BLOCK_CHARS_MAX, "fields", FIELD_CHARS_MAX),
+            "context" => (BLOCK_CHARS_MAX, "elements", BLOCK_CHARS_MAX),
+            _ => continue,
+        };
+        if let Some(text) = block.get_mut("text") {
+            shorten_text(text, text_max);
+        }
+        if let Some(items) = block.get_mut(list).and_then(Value::as_array_mut) {
+            items.truncate(BLOCK_ITEMS_MAX);
+            items.iter_mut().for_each(|item| shorten_text(item, item_max));
+        }
+    }
+}
+
+fn shorten_text(object: &mut Value, chars_max: usize) {
+    if let Some(Value::String(text)) = object.get_mut("text") {
+        *text = truncate(text, chars_max);
+    }
 }
 
 /// Slack reports most errors with HTTP 200 and `ok: false`.

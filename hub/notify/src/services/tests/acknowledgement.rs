@@ -78,3 +78,18 @@ fn a_failed_update_does_not_repeat_the_reply() {
     let methods: Vec<_> = recorder.requests.iter().filter_map(|request| request.url.rsplit('/').next()).collect();
     assert_eq!(methods, ["chat.postMessage", "chat.update", "chat.update"]);
 }
+
+#[test]
+fn the_blocks_of_slack_are_shortened_to_its_limits() {
+    let (slack, mut recorder) = (service("slack", "token: key"), Recorder::default());
+    let text = json!({"type": "plain_text", "text": "x".repeat(5_000)});
+    let mut blocks =
+        vec![json!({"type": "header", "text": text}), json!({"type": "section", "text": text, "fields": [text]})];
+    blocks.resize(60, json!({"type": "divider"}));
+    let template = json!({"message": "m", "slack": {"blocks": json!(blocks).to_string()}});
+    assert_eq!(recorder.send(&slack, "ops", &message(&slack, template, &json!({})), None), SENT);
+    let sent: Value = serde_json::from_str(recorder.form(0)["blocks"].as_str().unwrap()).unwrap();
+    let texts = [&sent[0]["text"], &sent[1]["text"], &sent[1]["fields"][0]];
+    assert_eq!(texts.map(|it| it["text"].as_str().unwrap().len()), [150, 3_000, 2_000]);
+    assert_eq!(sent.as_array().unwrap().len(), 50);
+}
