@@ -152,7 +152,7 @@ impl S3 {
         let failed = |error| self.error(Operation::Put, name, &error);
         let mut upload = client.put_multipart(&path).await.map_err(failed)?;
         let mut part = BytesMut::new();
-        let mut bytes = 0;
+        let mut bytes = 0_u64;
         let sent = async {
             while let Some(piece) = pieces.recv().await {
                 bytes += piece.len() as u64;
@@ -167,7 +167,10 @@ impl S3 {
                 return Err(S3Error::Aborted);
             }
             upload.put_part(part.split().freeze().into()).await.map_err(failed)?;
-            upload.complete().await.map_err(failed)
+            let Err(error) = upload.complete().await else { return Ok(()) };
+            // If a response was lost, the object exists, and the repeated request finds no upload.
+            let is_stored = Box::pin(client.head(&path)).await.is_ok_and(|object| object.size == bytes);
+            if is_stored { Ok(()) } else { Err(failed(error)) }
         }
         .await;
         if let Err(error) = sent {

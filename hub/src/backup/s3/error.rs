@@ -1,7 +1,7 @@
 //! Errors of S3 requests, classified so that each message has the right next step.
 
 use object_store::Error;
-use windlass_outgoing::{Failure, FailureKind};
+use windlass_outgoing::{Cause, Failure, FailureKind};
 
 use super::credentials::CredentialSource;
 
@@ -85,6 +85,8 @@ impl Operation {
 pub(super) struct RequestFailure {
     status: Option<u16>,
     is_throttled: bool,
+    /// Whether a successful response is not one of S3.
+    is_malformed: bool,
     /// The error code of S3, such as `AccessDenied`.
     code: String,
     /// One line that describes the failure. It omits the rest of an error response, which can quote a session token.
@@ -112,6 +114,7 @@ impl RequestFailure {
         Self {
             status: failure.status.map(|status| status.as_u16()),
             is_throttled: failure.kind == FailureKind::Throttled,
+            is_malformed: failure.cause == Cause::Malformed,
             code: failure.detail.split(':').next().unwrap_or_default().to_owned(),
             detail: failure.to_string(),
         }
@@ -127,7 +130,7 @@ impl RequestFailure {
             None => code.clone(),
         };
         let detail = detail.chars().filter(|char| !char.is_control()).take(DETAIL_CHARS_MAX).collect();
-        Self { status: None, is_throttled: code == "SlowDown", code, detail }
+        Self { status: None, is_throttled: code == "SlowDown", is_malformed: false, code, detail }
     }
 
     /// Returns the error for this failure of `operation` on the object `name`.
@@ -138,11 +141,14 @@ impl RequestFailure {
         source: &CredentialSource,
         (operation, name): (Operation, &str),
     ) -> S3Error {
-        let Self { status, is_throttled, code, detail } = self;
+        let Self { status, is_throttled, is_malformed, code, detail } = self;
         let (service, bucket, name) = (service.to_owned(), bucket.to_owned(), name.to_owned());
         let origin = source.description();
         match (status, code.as_str()) {
             _ if is_throttled => S3Error::Throttled { service, detail },
+            _ if is_malformed => {
+                S3Error::Rejected { service, advice: "check that backup.s3.endpoint is an S3 API", detail }
+            }
             (_, "NoSuchKey") => S3Error::NoObject { service, bucket, name },
             (Some(404), "NoSuchBucket" | "") => S3Error::NoBucket { service, bucket },
             (Some(401), _) | (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "ExpiredToken" | "InvalidToken") => {

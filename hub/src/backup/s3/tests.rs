@@ -140,6 +140,29 @@ async fn a_listing_follows_its_pages_after_a_failure() {
 }
 
 #[tokio::test]
+async fn a_web_page_is_not_an_empty_listing() {
+    let server = Server::start(|_, _| serve(200, &[], "<html><body><p>Sign in</p></body></html>")).await;
+    let s3 = S3::open(&server.settings()).unwrap();
+    assert!(matches!(Box::pin(s3.names()).await, Err(S3Error::Rejected { .. })));
+}
+
+#[tokio::test]
+async fn a_failed_completion_is_a_success_only_if_the_object_exists() {
+    fn respond(request: &Request, head_status: u16) -> Response {
+        match (request.method().as_str(), request.uri().query().unwrap_or_default().contains("uploadId")) {
+            ("HEAD", _) => serve(head_status, &[("content-length", "0")], ""),
+            ("POST", false) => serve(200, &[], "<R><UploadId>upload</UploadId></R>"),
+            ("PUT", _) => serve(200, &[("etag", "\"part\"")], ""),
+            _ => serve(404, &[], "<Error><Code>NoSuchUpload</Code></Error>"),
+        }
+    }
+    let stored = Server::start(|_, request| respond(&request, 200)).await;
+    assert_eq!(upload(&stored).await.unwrap(), 0);
+    let missing = Server::start(|_, request| respond(&request, 404)).await;
+    assert!(upload(&missing).await.unwrap_err().to_string().contains("NoSuchUpload"));
+}
+
+#[tokio::test]
 async fn a_signed_request_arrives_unchanged_and_a_download_has_no_size_limit() {
     let server = Server::start(|_, request| {
         if request.method() == http::Method::GET {

@@ -64,7 +64,7 @@ impl Transport {
         let request = self.request(&head, body)?;
         let (mut attempts, started) = (ATTEMPTS, Instant::now());
         loop {
-            let failure = match Box::pin(self.attempt(request.clone(), is_download)).await {
+            let failure = match Box::pin(self.attempt(request.clone(), is_download, is_listing)).await {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
@@ -92,19 +92,30 @@ impl Transport {
         Ok(request.body(body).time(TIME_LIMIT))
     }
 
-    async fn attempt(&self, request: Request, is_download: bool) -> Result<HttpResponse, Failure> {
+    async fn attempt(&self, request: Request, is_download: bool, is_listing: bool) -> Result<HttpResponse, Failure> {
         let received = self.client.send(request).await?.success()?;
         let (status, headers) = (received.status(), received.headers().clone());
         let body = if is_download {
             streamed(received)
         } else {
-            HttpResponseBody::from(Bytes::from(received.read(RESPONSE_BYTES_MAX).await?.body))
+            let content = received.read(RESPONSE_BYTES_MAX).await?.body;
+            if is_listing && is_other_document(&content) {
+                return Err(Failure::new(Cause::Malformed, "the response is not a listing; it may be a sign-in page"));
+            }
+            HttpResponseBody::from(Bytes::from(content))
         };
         let mut response = HttpResponse::new(body);
         *response.status_mut() = status;
         *response.headers_mut() = headers;
         Ok(response)
     }
+}
+
+/// Returns whether the response to a listing is another document, which the library would read as an empty list.
+/// Services differ in the rest of the root element's name.
+fn is_other_document(content: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(content);
+    !(text.is_empty() || text.contains("<List") || text.contains("ListBucketResult"))
 }
 
 fn streamed(response: Response) -> HttpResponseBody {
