@@ -9,7 +9,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use windlass_formats::json;
 
-use crate::{repository_url::RepositoryUrl, resource::SECRET_TYPE_LABEL};
+use crate::{repository_url::RepositoryUrl, resource::SECRET_TYPE_LABEL, secrets::MASK};
 
 /// The decoded `data` of a Secret.
 pub type SecretData = BTreeMap<String, String>;
@@ -97,9 +97,10 @@ impl std::fmt::Debug for RepositoryEntry {
 impl RepositoryEntry {
     #[must_use]
     pub fn decode(secret_type: SecretType, secret: &Value) -> Self {
-        let decode = |value: &Value| {
-            let bytes = STANDARD.decode(value.as_str().unwrap_or_default()).unwrap_or_default();
-            String::from_utf8_lossy(&bytes).into_owned()
+        let decode = |value: &Value| match value.as_str().unwrap_or_default() {
+            // The mask replaces the encoded value.
+            MASK => MASK.to_owned(),
+            encoded => String::from_utf8_lossy(&STANDARD.decode(encoded).unwrap_or_default()).into_owned(),
         };
         let data = secret.get("data").and_then(Value::as_object).into_iter().flatten();
         Self {

@@ -22,6 +22,13 @@ fn entry(name: &str, fields: &[(&str, &str)]) -> RepositoryEntry {
 }
 
 #[test]
+fn a_masked_field_is_shown_as_the_mask() {
+    let mut secret = Repository.new_secret("argocd", &data(&[("username", "robot")]), &[]);
+    crate::secrets::mask(&mut secret, &[]);
+    assert_eq!(RepositoryEntry::decode(Repository, &secret).to_argo()["username"], crate::secrets::MASK);
+}
+
+#[test]
 fn a_new_secret_has_the_name_that_argo_cd_uses_unless_it_is_taken() {
     let name = |secret: Value| secret["metadata"]["name"].as_str().unwrap().to_owned();
     // FNV-1a's own test vectors.
