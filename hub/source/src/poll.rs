@@ -232,7 +232,12 @@ impl Sources {
             Some(chart) => (chart.parse_revision(reference)?, &repository.url),
             None => (TargetRevision::parse(reference)?, &remote.label),
         };
-        Ok(Target { wanted, name: RepositoryUrl::new(url).identity(), remote: Arc::new(remote) })
+        let name = RepositoryUrl::new(url).identity();
+        let in_registry = remote.chart.as_ref().filter(|chart| chart.is_oci).map(|chart| {
+            let below = format!("{}/{}", remote.label, chart.name.trim_matches('/'));
+            vec![RepositoryUrl::new(&remote.label).identity(), RepositoryUrl::new(&below).identity()]
+        });
+        Ok(Target { wanted, name, registry_names: in_registry.unwrap_or_default(), remote: Arc::new(remote) })
     }
 }
 
@@ -243,6 +248,8 @@ struct Target {
     wanted: TargetRevision,
     /// The repository's normalized URL.
     name: String,
+    /// The normalized URLs at which a registry can have the chart or artifact: the URL itself, and `URL/CHART`.
+    registry_names: Vec<String>,
 }
 
 /// Identifies a poller: repository URL, chart name, credentials fingerprint and revision.
@@ -319,7 +326,8 @@ impl PollerSupervisor {
                 let mut woken = 0;
                 for poller in self.pollers.values() {
                     let hit = reference.as_deref().is_none_or(|reference| poller.target.wanted.affected_by(reference));
-                    if hit && crate::webhook::is_same_repository(&poller.target.name, &repository) {
+                    let mut names = std::iter::once(&poller.target.name).chain(&poller.target.registry_names);
+                    if hit && names.any(|name| crate::webhook::is_same_repository(name, &repository)) {
                         poller.wake.notify_one();
                         woken += 1;
                     }

@@ -218,6 +218,18 @@ async fn an_outage_does_not_select_the_chart_below_the_url() {
 }
 
 #[tokio::test]
+async fn a_push_to_a_registry_wakes_each_spelling_of_the_chart() {
+    let (mock, (_dir, sources)) = (Mock::start().await, start());
+    let bare = Repository { url: format!("{}/team", mock.address), ..mock.chart("team", "web") };
+    let mut states = Vec::new();
+    for repository in [bare, mock.chart("", "team/web"), mock.chart("team/web", "web"), mock.chart("team", "db")] {
+        states.push(sources.subscribe(&repository, "1.x").await);
+    }
+    assert_eq!(sources.refresh(&format!("oci://{}/team/web", mock.address), None).await, 3);
+    drop(states);
+}
+
+#[tokio::test]
 async fn each_cloud_identity_opens_its_registry_and_is_renewed_when_refused() {
     const KEY: &[(&str, &str)] =
         &[("AWS_ACCESS_KEY_ID", "ID"), ("AWS_SECRET_ACCESS_KEY", "key"), ("AWS_SESSION_TOKEN", "session")];

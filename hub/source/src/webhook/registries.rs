@@ -28,15 +28,12 @@ pub(super) fn parse_harbor(body: &[u8]) -> Result<Event, WebhookError> {
     }
 }
 
-/// Returns the event for `HOST/PATH/NAME:TAG` or `HOST/PATH/NAME@DIGEST`. An OCI source has the name in its URL. A Helm
-/// source has only the path, and usually no scheme.
+/// Returns the event for `HOST/PATH/NAME:TAG` or `HOST/PATH/NAME@DIGEST`.
 fn pushed(reference: &str) -> Result<Event, WebhookError> {
     let invalid = || WebhookError::Body("the artifact has no repository".to_owned());
     let (parent, name) = reference.rsplit_once('/').ok_or_else(invalid)?;
-    let (parent, name) = (parent.to_lowercase(), name.split([':', '@']).next().unwrap_or_default());
-    // Without a scheme, a port is read as the start of a path, so that spelling is a different repository.
-    let bare = parent.contains(':').then(|| parent.clone());
-    push_to([format!("oci://{parent}/{name}"), format!("oci://{parent}")].into_iter().chain(bare), String::new())
+    let name = name.split([':', '@']).next().unwrap_or_default();
+    push_to([format!("oci://{}/{name}", parent.to_lowercase())], String::new())
 }
 
 #[cfg(test)]
@@ -54,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn an_artifact_matches_its_oci_and_helm_sources() {
+    fn an_event_names_the_full_address_of_its_artifact() {
         let package =
             json!({"package": {"package_type": "CONTAINER", "name": "charts/web", "owner": {"login": "Acme"}}});
         let resources = json!([{"resource_url": "harbor.test:8443/charts/web:1.2.0"}]);
@@ -63,9 +60,7 @@ mod tests {
             (parse_package("package", package.to_string().as_bytes()), "ghcr.io/acme/charts"),
             (parse_harbor(artifact.to_string().as_bytes()), "harbor.test:8443/charts"),
         ] {
-            for source in [parent.to_owned(), format!("oci://{parent}/"), format!("oci://{parent}/web")] {
-                assert!(matches(&event, &source), "{source}");
-            }
+            assert!(matches(&event, &format!("oci://{parent}/web")), "{parent}");
             assert!(!matches(&event, &format!("oci://{parent}/other")));
         }
         assert_eq!(parse_package("package", br#"{"package": {"package_type": "npm"}}"#), Err(unknown("package")));
