@@ -244,7 +244,8 @@ impl Backend {
                 "Helm charts cannot be read from a local path; use an https://, http:// or oci:// URL".to_owned();
             return Err(SourceError::Url { repository: label.clone(), reason });
         };
-        let transfer = Transfer { label, config: self.config(), client: self.client().of(remote)? };
+        let (fingerprint, client) = (remote.fingerprint(), self.client().of(remote)?);
+        let transfer = Transfer { label, fingerprint, config: self.config(), client };
         let credentials = self.client().credentials(remote).await?;
         Ok(ChartClient { backend: self, remote, chart, credentials, base_url: place, transfer })
     }

@@ -12,6 +12,7 @@ use windlass_formats::json;
 use windlass_outgoing::Url;
 
 use super::{CACHED_VERSIONS_MAX, archive::ArchiveDigest};
+use crate::credentials::repository::Fingerprint;
 
 /// The maximum size of the layer descriptions of one cached manifest. A chart needs about 250 bytes.
 const CACHED_BYTES_MAX: usize = 4096;
@@ -50,16 +51,20 @@ impl Manifest {
     }
 }
 
-/// The layers of downloaded manifests, by repository and digest.
+/// The cache key of a manifest: repository URL, credentials fingerprint and digest. A digest is no secret, so it must
+/// not give other credentials access to a manifest.
+type ManifestKey = (String, Fingerprint, ArchiveDigest);
+
+/// The layers of downloaded manifests.
 #[derive(Debug, Default)]
-pub(super) struct ManifestCache(Mutex<BTreeMap<(String, ArchiveDigest), Vec<Layer>>>);
+pub(super) struct ManifestCache(Mutex<BTreeMap<ManifestKey, Vec<Layer>>>);
 
 impl ManifestCache {
-    pub(super) fn get(&self, repository: &Url, digest: ArchiveDigest) -> Option<Vec<Layer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&(repository.to_string(), digest)).cloned()
+    pub(super) fn get(&self, repository: &Url, access: Fingerprint, digest: ArchiveDigest) -> Option<Vec<Layer>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&(repository.to_string(), access, digest)).cloned()
     }
 
-    pub(super) fn insert(&self, repository: &Url, digest: ArchiveDigest, layers: &[Layer]) {
+    pub(super) fn insert(&self, repository: &Url, access: Fingerprint, digest: ArchiveDigest, layers: &[Layer]) {
         let bytes = layers.iter().map(|layer| size_of::<Layer>() + layer.media_type.len() + layer.digest.len());
         if bytes.sum::<usize>() > CACHED_BYTES_MAX {
             return;
@@ -68,6 +73,6 @@ impl ManifestCache {
         if all.len() >= CACHED_VERSIONS_MAX {
             all.pop_first();
         }
-        all.insert((repository.to_string(), digest), layers.to_vec());
+        all.insert((repository.to_string(), access, digest), layers.to_vec());
     }
 }

@@ -103,12 +103,15 @@ impl<'a> Registry<'a> {
             Err(failure) if failure.kind == FailureKind::Refused && failure.detail.is_empty() => None,
             Err(failure) => return Err(self.error(&failure)),
         };
-        if let Some(known) = current.and_then(|digest| Some((digest, self.manifests.get(&self.base_url, digest)?))) {
+        let access = self.transfer.fingerprint;
+        if let Some(known) =
+            current.and_then(|digest| Some((digest, self.manifests.get(&self.base_url, access, digest)?)))
+        {
             return Ok(Some(known));
         }
         let Some((digest, manifest)) = self.download_manifest(name).await? else { return Ok(None) };
         let layers = if manifest.is_index() { self.follow_index(name, &manifest).await? } else { manifest.layers };
-        self.manifests.insert(&self.base_url, digest, &layers);
+        self.manifests.insert(&self.base_url, access, digest, &layers);
         Ok(Some((digest, layers)))
     }
 

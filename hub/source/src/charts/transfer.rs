@@ -2,11 +2,14 @@
 
 use windlass_outgoing::{Cause, Client, Failure, FailureKind, Response, StatusCode, TimeLimit};
 
-use crate::{Credentials, SourceConfig, SourceError, network::http::failure_error};
+use crate::{
+    Credentials, SourceConfig, SourceError, credentials::repository::Fingerprint, network::http::failure_error,
+};
 
 /// The HTTP client and limits for downloads on behalf of one Helm repository.
 pub(super) struct Transfer<'a> {
     pub(super) label: &'a str,
+    pub(super) fingerprint: Fingerprint,
     pub(super) config: &'a SourceConfig,
     pub(super) client: Client,
 }

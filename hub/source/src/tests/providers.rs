@@ -180,6 +180,16 @@ async fn a_manifest_is_pulled_only_when_it_has_changed() {
 }
 
 #[tokio::test]
+async fn other_credentials_get_neither_a_cached_manifest_nor_its_layer() {
+    let (mock, (_dir, sources)) = (Mock::start().await, start());
+    for token in ["one", "other"] {
+        let repository = mock.chart("team/web", "").with_credentials(Credentials::Token(token.to_owned()));
+        sources.resolve(&repository, "1.0.0").await.unwrap();
+    }
+    assert_eq!((mock.count("GET /v2/team/web/manifests/"), mock.count("GET /v2/team/web/blobs/")), (2, 2));
+}
+
+#[tokio::test]
 async fn no_request_is_sent_before_the_time_in_retry_after() {
     let (mock, (_dir, sources)) = (Mock::start().await, start());
     let repository = mock.chart("team", "web");
