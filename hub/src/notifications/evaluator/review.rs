@@ -37,6 +37,7 @@ impl Evaluator {
         let is_finished = subjects.is_empty();
         for subject in subjects {
             let Some(openings) = self.possible_openings(inputs, &subject, &review, outbox.wall) else { break };
+            self.distrust(&subject, review.since, outbox);
             for opening in &openings {
                 self.suspect(inputs, &subject, opening, outbox);
             }
@@ -77,6 +78,17 @@ impl Evaluator {
             Subject::Freeze(_) => return Some(Vec::new()),
         };
         Some(self.settings.rules("").announce(&event, &metadata, now).notifications)
+    }
+
+    /// Marks the incidents that were open at `lost_at` as unacknowledged, because the lost history may have resolved
+    /// them. Each is sent again if its problem lasts, and the service merges it by its key.
+    fn distrust(&mut self, subject: &Subject, lost_at: Millis, outbox: &mut Outbox) {
+        for (to, record) in outbox.records().incidents_of(subject) {
+            if record.is_open && record.is_settled && record.is_confirmed && record.sent_at <= lost_at {
+                outbox.set_incident(subject, &to, Some(IncidentRecord { is_settled: false, messages: 0, ..record }));
+                self.due_incidents.insert(subject.clone());
+            }
+        }
     }
 
     /// Records the incident that `opening` would open, unless its destination has none or already has a record.

@@ -399,6 +399,23 @@ fn a_restore_resolves_the_incidents_of_the_lost_history() {
 }
 
 #[test]
+fn a_restore_opens_the_incidents_that_the_lost_history_has_resolved() {
+    let mut world = World::at_version(8);
+    world.set_problem(0, true);
+    world.run(true);
+    let backup = world.hub.state.clone();
+    world.set_problem(0, false);
+    world.work(2, 1);
+    assert_eq!(world.open()[0], [0, 0]);
+
+    (world.hub.state, world.hub.ring) = (backup, EventRing::default());
+    world.change_leader();
+    world.hub.apply(HoldCommand::Begin.into());
+    world.work(12, 100);
+    assert_eq!(world.open()[0], [1, 1]);
+}
+
+#[test]
 fn an_incident_follows_a_renamed_recipient_and_is_reported_after_a_removal() {
     for (recipients, is_removed) in [("platform: key", false), ("platform: other", true)] {
         let mut world = World::at_version(8);
