@@ -14,7 +14,11 @@ use windlass_hub_core::{
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::NamespacedName,
-    resource::{APPROVE_PRUNE_OPTION, ApplicationOperation, RetryStrategy, SKIP_RECONCILE_ANNOTATION, SyncOperation},
+    repository_url::RepositoryUrl,
+    resource::{
+        APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, RetryStrategy, SKIP_RECONCILE_ANNOTATION,
+        SyncOperation,
+    },
     status::{Condition, conditions},
     windows::{CHANGES_MAX, HORIZON, Moment},
 };
@@ -23,7 +27,7 @@ use windlass_protocol::message::BundleRef;
 pub use super::restored_release::restore_release;
 use super::{
     Applications, PreparedApplication, RenderableApplication, references::RefSnapshot, rerendering::restored_entry,
-    rollback_version, with_sources,
+    restored_release::parse_sources, rollback_version, with_sources,
 };
 use crate::windows;
 
@@ -191,7 +195,11 @@ impl RequestedSync {
             PreparedApplication::Render(render) => render,
             PreparedApplication::Blocked(change) => return Err(reasons(&change.conditions)),
         };
-        let earlier_version = rollback_version(state, &record.value(), asked);
+        let application = record.value();
+        if let Some(spec) = application.get("spec").filter(|_| restored_entry(&application, asked).is_some()) {
+            renew_signatures(&mut render.sources, &parse_sources(spec));
+        }
+        let earlier_version = rollback_version(state, &application, asked);
         render.state_version = earlier_version.unwrap_or(render.state_version);
         Ok(Self { render, sync, is_as_planned: other.is_none() && earlier_version.is_none() })
     }
@@ -233,6 +241,21 @@ impl RequestedSync {
             ));
         }
         Ok(status.assignment.and_then(|assignment| assignment.target.clone()))
+    }
+}
+
+/// Gives the sources of a history entry the query that the spec now has for the same repository. The query is a
+/// credential, so the recorded one may have expired.
+fn renew_signatures(restored: &mut [ApplicationSource], current: &[ApplicationSource]) {
+    for source in restored.iter_mut().filter(|source| current.iter().all(|own| own.repo_url != source.repo_url)) {
+        let recorded = RepositoryUrl::new(&source.repo_url);
+        let is_renewal = |own: &&ApplicationSource| {
+            let url = RepositoryUrl::new(&own.repo_url);
+            url.is_same_entry(recorded) && url.query() != recorded.query()
+        };
+        if let Some(own) = current.iter().find(is_renewal) {
+            source.repo_url.clone_from(&own.repo_url);
+        }
     }
 }
 
@@ -317,6 +340,16 @@ mod tests {
         assert!(after(60).commit(failed(Some(7), true, true), true).is_err());
         assert!(after(1).commit(failed(Some(7), false, false), true).is_err());
         assert!(after(1).commit(failed(None, true, true), true).is_err(), "the repository never existed");
+    }
+
+    #[test]
+    fn a_rollback_uses_the_current_signature_of_the_same_repository() {
+        let sources = |urls: [&str; 3]| -> [ApplicationSource; 3] {
+            urls.map(|url| serde_json::from_value(serde_json::json!({"repoURL": url})).unwrap())
+        };
+        let mut restored = sources(["https://h/a?sig=1", "https://h/b?sig=1", "https://h/c.git"]);
+        renew_signatures(&mut restored, &sources(["https://h/a?sig=2", "https://other/b?sig=2", "https://h/c"]));
+        assert_eq!(restored, sources(["https://h/a?sig=2", "https://h/b?sig=1", "https://h/c.git"]));
     }
 
     #[test]

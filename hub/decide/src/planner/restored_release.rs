@@ -141,7 +141,7 @@ impl Rollback<'_> {
 }
 
 /// Returns the sources of a spec or a history entry.
-fn parse_sources(holder: &Value) -> Vec<ApplicationSource> {
+pub(super) fn parse_sources(holder: &Value) -> Vec<ApplicationSource> {
     let spec = parse::<ApplicationSpec>("spec", &Sources::of(holder).to_value());
     spec.map(|spec| spec.value.all_sources().to_vec()).unwrap_or_default()
 }
