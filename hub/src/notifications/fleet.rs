@@ -216,16 +216,30 @@ fn backup(state: &State) -> Signal {
 pub(super) fn event_subject(state: &State, key: &ObjectKey, object: &Value) -> EventSubject {
     let owner = (key.kind == Kind::Rollout).then(|| owner_of(state, object)).flatten().map(ObjectRecord::value);
     let object = owner.as_ref().unwrap_or(object);
-    let project = project_of(object)
-        .and_then(|name| state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), name)));
+    let own_project = rendered_project(state, object);
+    let project =
+        own_project.and_then(|name| state.object(&ObjectKey::new(Kind::AppProject, state.control_namespace(), name)));
     let annotations = |object: &Value| strings(object, &["metadata", "annotations"]);
     let is_project = json::text(object, &["kind"]) == Kind::AppProject.info().name;
-    let name = if is_project { Some(json::text(object, &["metadata", "name"])) } else { project_of(object) };
+    let name = if is_project { Some(json::text(object, &["metadata", "name"])) } else { own_project };
     EventSubject {
         project: name.unwrap_or_default().to_owned(),
         labels: strings(object, &["metadata", "labels"]),
         annotations: std::iter::once(annotations(object)).chain(project.map(|it| annotations(&it.value()))).collect(),
     }
+}
+
+/// Returns the project of an object. If an ApplicationSet has a template for it, that is the project that all its
+/// Applications share.
+fn rendered_project<'a>(state: &'a State, object: &'a Value) -> Option<&'a str> {
+    let written = project_of(object)?;
+    if !written.contains("{{") {
+        return Some(written);
+    }
+    let [uid, namespace] = ["uid", "namespace"].map(|field| json::text(object, &["metadata", field]));
+    let mut projects = state.applications_owned_by(uid, namespace).map(|(_, record)| record.project());
+    let first = projects.next()?;
+    projects.all(|other| other == first).then_some(first)
 }
 
 fn project_of(object: &Value) -> Option<&str> {

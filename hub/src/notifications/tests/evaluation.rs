@@ -25,7 +25,7 @@ use windlass_notify::{AppDetails, CONFIG_MAP, CommitMetadata, FleetEvent, Lookup
 use crate::notifications::{
     NotificationCounters,
     evaluator::{Evaluator, Inputs, RecentChanges},
-    fleet::{Signal, backup_key, rollout},
+    fleet::{Signal, backup_key, event_subject, rollout},
     hubs::{HubIncidents, HubWatch},
     outbox::Outbox,
     sources::Sources,
@@ -442,4 +442,19 @@ fn applications_of_the_same_name_have_their_own_commit_status() {
     };
     let labels: Vec<Value> = records.queue(to).map(|(_, message)| label(&message.content)).collect();
     assert_eq!(labels, ["live/shop", "live/b/shop"]);
+}
+
+#[test]
+fn a_templated_project_is_the_one_that_all_applications_share() {
+    let (mut hub, key) = (Hub::at_version(8), ObjectKey::new(Kind::ApplicationSet, "argocd", "shop"));
+    hub.put(key.clone(), Part::Main, json!({"spec": {"template": {"spec": {"project": "{{project}}"}}}}));
+    let set = hub.state.object(&key).unwrap().value();
+    let owner =
+        json!({"apiVersion": set["apiVersion"], "kind": set["kind"], "name": "shop", "uid": set["metadata"]["uid"]});
+    assert_eq!(event_subject(&hub.state, &key, &set).project, "");
+    for (project, expected) in [("team", "team"), ("bank", "")] {
+        let object = json!({"metadata": {"ownerReferences": [owner]}, "spec": {"project": project}});
+        hub.put(ObjectKey::new(Kind::Application, "argocd", project), Part::Main, object);
+        assert_eq!(event_subject(&hub.state, &key, &set).project, expected);
+    }
 }
