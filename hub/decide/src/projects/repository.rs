@@ -53,13 +53,18 @@ fn is_equivalent(pattern: &str, url: &str) -> bool {
     if pattern.contains('?') || pattern.contains("*@") {
         return false;
     }
+    // One registry has several schemes, but a pattern such as `https://**` names a scheme and no repository.
+    let names_place =
+        pattern.split_once("://").map_or(pattern, |(_, rest)| rest).contains(|c: char| !matches!(c, '*' | '/'));
     let (pattern, url) = (RepositoryUrl::new(pattern), RepositoryUrl::new(url));
-    // One registry has several schemes, but a pattern for all HTTPS servers does not refer to registries.
-    let registry = pattern.chart_credential_scope().filter(|scope| !scope.host().contains(['*', '{', '[']));
-    [pattern.credential_scope().zip(url.credential_scope()), registry.zip(url.chart_credential_scope())]
-        .into_iter()
-        .flatten()
-        .any(|(pattern, url)| glob::matches(&pattern.canonical_url(), &url.canonical_url(), Dialect::Url))
+    let registry = pattern.chart_credential_scope().filter(|_| names_place);
+    let scopes = [pattern.credential_scope().zip(url.credential_scope()), registry.zip(url.chart_credential_scope())];
+    scopes.into_iter().flatten().any(|(pattern, url)| {
+        let pattern = pattern.canonical_url();
+        // A host that ends in `**` also covers the path.
+        let pattern = pattern.strip_suffix('/').filter(|host| host.ends_with("**")).unwrap_or(&pattern);
+        glob::matches(pattern, &url.canonical_url(), Dialect::Url)
+    })
 }
 
 #[cfg(test)]
@@ -111,6 +116,13 @@ mod tests {
             ("!https://*.test/org/*", "https://a.test:443/org/secret", false),
             ("!git@a.test:org/secret", "ssh://git@a.test:22/org/secret", false),
             ("!oci://a.test/org/secret", "a.test/org/secret", false),
+            ("!oci://*.test/org/secret", "a.test/org/secret", false),
+            ("!oci://*.test/org/*", "https://a.test/org/secret", false),
+            ("!oci://*/org/secret", "oci://a.test:443/org//secret/", false),
+            ("!*.test/org/**", "oci://ann@a.test/org/a/secret", false),
+            ("!oci://{a,b}.test**", "b.test/org/secret", false),
+            ("!oci://*.test/org/secret", "a.test/org/open", true),
+            ("!oci://**", "https://a.test/org/open", true),
             ("!https://a.test/org/secret", "https://ann@a.test/org/open", true),
             ("!https://a.test/org/secret", "https://a.test:8443/org/secret", true),
             ("!http://a.test/**", "https://a.test/org/open", true),
