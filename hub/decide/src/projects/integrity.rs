@@ -119,6 +119,13 @@ impl SourceRules {
         is_source_permitted(&self.source_repos, url)
     }
 
+    /// Returns whether a `!` pattern denies the URL.
+    #[must_use]
+    pub fn denies(&self, url: &str) -> bool {
+        let mut denials = self.source_repos.iter().filter(|pattern| pattern.starts_with('!'));
+        denials.any(|denial| !is_source_permitted(std::slice::from_ref(denial), url))
+    }
+
     /// Returns whether `sourceRepos` contains exactly this URL, including any credentials in it.
     #[must_use]
     pub fn lists_verbatim(&self, url: &str) -> bool {

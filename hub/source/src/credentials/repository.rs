@@ -373,6 +373,12 @@ impl Remote {
             }
             return Ok(remote);
         }
+        // The name continues the URL, so it must not lead out of the path that the credentials belong to.
+        let is_detour =
+            |name: &str| name.contains("..") || name.contains(|c: char| c.is_control() || "%\\".contains(c));
+        if chart.as_ref().is_some_and(|chart| is_detour(&chart.name)) {
+            return Err(refuse("the name of a chart in a registry must not contain \"..\", % or a backslash"));
+        }
         let scheme =
             if chart.as_ref().is_some_and(|chart| chart.is_plain) || scheme == "http" { "http" } else { "https" };
         let registry = Self::http(&format!("{scheme}://{rest}"), credentials, refuse)?;

@@ -190,6 +190,16 @@ async fn other_credentials_get_neither_a_cached_manifest_nor_its_layer() {
 }
 
 #[tokio::test]
+async fn a_chart_name_cannot_leave_its_repository() {
+    let (mock, (_dir, sources)) = (Mock::start().await, start());
+    for name in ["../team/web", "%2e%2e/team/web", ".\t./team/web"] {
+        let result = sources.resolve(&mock.chart("other", name), "1.0.0").await;
+        assert!(matches!(result, Err(SourceError::Url { .. })), "{name}");
+    }
+    assert_eq!(mock.count(""), 0);
+}
+
+#[tokio::test]
 async fn no_request_is_sent_before_the_time_in_retry_after() {
     let (mock, (_dir, sources)) = (Mock::start().await, start());
     let repository = mock.chart("team", "web");

@@ -105,3 +105,11 @@ fn only_the_secret_with_a_cloud_identity_sets_its_proxy_and_tls() {
         with_template(json!({"url": "oci://registry.test", "useGcpIdentity": "true", "insecureOCIForceHttp": "true"}));
     assert_eq!(options(all.at(&origin)), (String::new(), false, true));
 }
+
+#[test]
+fn a_chart_name_does_not_take_credentials_to_a_denied_repository() {
+    let all = registered(&[json!({"url": "oci://registry.test/team", "password": "p"})]);
+    let rules = SourceRules::of(&json!({"spec": {"sourceRepos": ["*", "!oci://registry.test/team/secret"]}}));
+    let has_login = |chart: &str| all.dependency("oci://registry.test/team", chart, &rules).credentials.is_some();
+    assert!(has_login("open") && !has_login("secret"));
+}
