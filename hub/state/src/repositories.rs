@@ -103,7 +103,10 @@ impl Repositories {
         // In a registry, the chart's name continues the URL, so it can lead to a repository that the project denies.
         let is_web = origin.url.starts_with("https://") || origin.url.starts_with("http://");
         let is_in_registry = repository.chart.as_ref().is_some_and(|chart| chart.is_oci || !is_web);
-        if is_in_registry && rules.denies(&format!("{}/{}", origin.url.trim(), origin.chart)) {
+        if is_in_registry
+            && !origin.chart.is_empty()
+            && rules.denies(&format!("{}/{}", origin.url.trim(), origin.chart))
+        {
             origin.scope.is_unlisted = true;
             return self.at(&origin);
         }

@@ -56,8 +56,9 @@ fn is_equivalent(pattern: &str, url: &str) -> bool {
     // One registry has several schemes, but a pattern such as `https://**` names a scheme and no repository.
     let names_place =
         pattern.split_once("://").map_or(pattern, |(_, rest)| rest).contains(|c: char| !matches!(c, '*' | '/'));
+    let is_ssh = pattern.contains('@') && !pattern.contains("://");
     let (pattern, url) = (RepositoryUrl::new(pattern), RepositoryUrl::new(url));
-    let registry = pattern.chart_credential_scope().filter(|_| names_place);
+    let registry = pattern.chart_credential_scope().filter(|_| names_place && !is_ssh);
     let scopes = [pattern.credential_scope().zip(url.credential_scope()), registry.zip(url.chart_credential_scope())];
     scopes.into_iter().flatten().any(|(pattern, url)| {
         let pattern = pattern.canonical_url();
@@ -122,6 +123,7 @@ mod tests {
             ("!*.test/org/**", "oci://ann@a.test/org/a/secret", false),
             ("!oci://{a,b}.test**", "b.test/org/secret", false),
             ("!oci://*.test/org/secret", "a.test/org/open", true),
+            ("!git@**", "https://a.test/org/open", true),
             ("!oci://**", "https://a.test/org/open", true),
             ("!https://a.test/org/secret", "https://ann@a.test/org/open", true),
             ("!https://a.test/org/secret", "https://a.test:8443/org/secret", true),
