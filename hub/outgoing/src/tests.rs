@@ -209,9 +209,11 @@ async fn a_message_contains_no_secret_of_the_request() {
 
 #[tokio::test]
 async fn a_pause_applies_to_one_server_and_account() {
-    let (server, client) = (Server::start(|_| serve(429, &[("retry-after", "900")], "")).await, tenant());
+    let server = Server::start(|_| serve(429, &[("retry-after", "900")], r#"{"message": "about shop"}"#)).await;
+    let client = tenant();
     for (account, cause, count) in [("a", Cause::Status, 1), ("a", Cause::Paused, 1), ("b", Cause::Status, 2)] {
         let failure = client.for_account(account).fetch(Request::get(server.url.clone()), 0).await.unwrap_err();
+        assert_eq!(failure.to_string().contains("about shop"), cause == Cause::Status, "{failure}");
         assert_eq!((failure.kind, failure.cause, server.requests().len()), (Throttled, cause, count));
     }
 }

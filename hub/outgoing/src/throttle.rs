@@ -21,8 +21,9 @@ const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Au
 
 /// The hash of the credentials that a rate limit applies to.
 pub(crate) type Account = [u8; 32];
-/// The end of a pause, and the failure that requests get until then.
-type Pause = (Instant, Failure);
+/// The end of a pause, and the reason that requests get until then. The reason omits the server's message, because that
+/// can be about another project's repository.
+type Pause = (Instant, String);
 
 /// The pauses that servers have requested, by origin and account.
 #[derive(Default)]
@@ -34,8 +35,8 @@ impl Pauses {
         let pauses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         match pauses.get(&(url.origin().ascii_serialization(), account)).filter(|(end, _)| *end > now) {
-            Some((end, failure)) => {
-                Err(Failure { cause: Cause::Paused, retry_after: Some(*end - now), ..failure.clone() })
+            Some((end, reason)) => {
+                Err(Failure { retry_after: Some(*end - now), ..Failure::new(Cause::Paused, reason) })
             }
             None => Ok(()),
         }
@@ -46,6 +47,7 @@ impl Pauses {
         let Some(pause) = failure.retry_after.filter(|_| failure.kind == FailureKind::Throttled) else { return };
         let end = system_time().plus(Millis::from_secs(pause.as_secs())).rfc3339();
         failure.reason = format!("{} and limits the rate of requests (Retry-After) until {end}", failure.reason);
+        let reason = format!("not sent, because the server has paused all requests (Retry-After) until {end}");
         let mut pauses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         pauses.retain(|_, (end, _)| *end > now);
@@ -54,7 +56,7 @@ impl Pauses {
         }
         let key = (url.origin().ascii_serialization(), account);
         if pauses.get(&key).is_none_or(|(end, _)| *end < now + pause) {
-            pauses.insert(key, (now + pause, failure.clone()));
+            pauses.insert(key, (now + pause, reason));
         }
     }
 }

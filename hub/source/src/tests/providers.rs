@@ -207,7 +207,8 @@ async fn no_request_is_sent_before_the_time_in_retry_after() {
     let error = sources.resolve(&repository, "1.x").await.unwrap_err();
     assert!(error.is_transient() && error.to_string().contains("Retry-After"), "{error}");
     *mock.is_limited.lock().unwrap() = false;
-    assert_eq!(sources.resolve(&repository, "1.0.0").await, Err(error));
+    let error = sources.resolve(&repository, "1.0.0").await.unwrap_err();
+    assert!(error.is_transient() && error.to_string().contains("not sent"), "{error}");
     assert_eq!(mock.count(""), 1);
     let other_account = repository.with_credentials(Credentials::Token("t".to_owned()));
     sources.resolve(&other_account, "1.x").await.unwrap();
