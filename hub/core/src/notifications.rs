@@ -151,6 +151,8 @@ pub struct IncidentRecord {
     pub is_confirmed: bool,
     /// Whether only some replicas of Alertmanager have acknowledged the end.
     pub is_partly_resolved: bool,
+    /// The identities of earlier alerts whose end a replica has missed, each with `state.now` when it was replaced.
+    pub earlier_alerts: BTreeMap<String, Millis>,
     /// Whether the alert may have been absent when the incident was recorded, so that it is only resolved.
     pub has_expired: bool,
     /// A hash of the address and the key of the destination, which finds a renamed service or recipient.

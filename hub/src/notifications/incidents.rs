@@ -8,7 +8,7 @@
 
 use windlass_formats::{backoff::Backoff, time::Millis};
 use windlass_hub_core::notifications::IncidentRecord;
-use windlass_notify::services::{IncidentAction, ServiceKind, StateChange};
+use windlass_notify::services::{INCIDENT_LIFE, IncidentAction, ServiceKind, StateChange};
 
 /// The interval at which each incident is compared with its problem, and repeated to Alertmanager.
 pub(super) const CHECK_PERIOD: Millis = Millis::from_secs(60);
@@ -18,6 +18,8 @@ const RESEND: Backoff<Millis> = Backoff::doubling(Millis::from_secs(60), Millis:
 const END_REPETITION_TIME: Millis = Millis::from_secs(300);
 /// The time after which the end of an incident is given up.
 const RESOLVE_TIME_MAX: Millis = Millis::from_secs(3 * 24 * 3_600);
+/// The maximum number of earlier alerts whose end is repeated for one incident.
+const EARLIER_ALERTS_MAX: usize = 8;
 
 /// The state of an incident's problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,12 +42,15 @@ pub(super) enum Step {
 }
 
 /// Returns the record with the intention that the incident is open, or that it is resolved.
-pub(super) fn intend(record: IncidentRecord, is_open: bool, now: Millis) -> IncidentRecord {
+pub(super) fn intend(mut record: IncidentRecord, is_open: bool, now: Millis) -> IncidentRecord {
     if record.is_open == is_open {
         return record;
     }
     // After an acknowledged end, the next alert gets a new identity.
     let is_new = is_open && (record.is_settled || record.is_partly_resolved);
+    if is_new && !record.is_settled {
+        replace_alert(&mut record, now);
+    }
     IncidentRecord {
         is_open,
         since: now,
@@ -58,6 +63,21 @@ pub(super) fn intend(record: IncidentRecord, is_open: bool, now: Millis) -> Inci
         is_reported: false,
         ..record
     }
+}
+
+/// Frees the identity for a new outage, although a replica has missed the end of its alert.
+fn replace_alert(record: &mut IncidentRecord, now: Millis) {
+    record.is_confirmed = false;
+    if let Some(identity) = record.identity.take()
+        && record.earlier_alerts.len() < EARLIER_ALERTS_MAX
+    {
+        record.earlier_alerts.insert(identity, now);
+    }
+}
+
+/// Forgets the earlier alerts that have ended by themselves.
+pub(super) fn expire_earlier_alerts(record: &mut IncidentRecord, now: Millis) {
+    record.earlier_alerts.retain(|_, replaced_at| now.since(*replaced_at) < INCIDENT_LIFE);
 }
 
 /// Returns the record after the message `number` was queued.
@@ -76,11 +96,11 @@ pub(super) fn acknowledged(
 ) -> IncidentRecord {
     match change {
         StateChange::Set(identity) => {
+            record.earlier_alerts.remove(identity);
             (record.identity, record.is_confirmed, record.has_expired) = (Some(identity.clone()), true, false);
         }
-        StateChange::Remove | StateChange::Keep if record.is_open => {
-            (record.identity, record.is_confirmed) = (None, false)
-        }
+        StateChange::Keep if record.is_open => replace_alert(&mut record, now),
+        StateChange::Remove if record.is_open => (record.identity, record.is_confirmed) = (None, false),
         StateChange::Remove => record.is_confirmed = false,
         StateChange::Keep => record.is_partly_resolved = true,
     }
@@ -112,7 +132,7 @@ pub(super) fn next_step(record: &IncidentRecord, circumstances: Circumstances) -
         (true, _) if may_send => Step::Send,
         (true, _) if may_repeat && record.is_confirmed => Step::Repeat,
         (false, true) if may_repeat && now.since(record.sent_at) < END_REPETITION_TIME => Step::Repeat,
-        (false, true) => Step::Forget,
+        (false, true) if record.earlier_alerts.is_empty() => Step::Forget,
         (false, false) if !is_queued && now.since(record.since) > RESOLVE_TIME_MAX => Step::Forget,
         (false, false) if may_send => Step::Send,
         _ => Step::Wait,
@@ -133,7 +153,13 @@ mod tests {
         let reopen = |record| queued(record, IncidentAction::Open, 2, now);
         assert_eq!(miss_end(ending.clone()).identity.as_deref(), Some("old"));
         assert_eq!(reopen(ending.clone()).identity.as_deref(), Some("old"));
-        assert_eq!(reopen(miss_end(ending.clone())).identity, None);
-        assert_eq!(miss_end(reopen(ending)).identity, None);
+        for mut record in [reopen(miss_end(ending.clone())), miss_end(reopen(ending))] {
+            assert!(record.identity.is_none() && record.earlier_alerts.contains_key("old"));
+            assert!(
+                acknowledged(record.clone(), 2, &StateChange::Set("old".to_owned()), now).earlier_alerts.is_empty()
+            );
+            expire_earlier_alerts(&mut record, INCIDENT_LIFE);
+            assert!(record.earlier_alerts.is_empty());
+        }
     }
 }

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use windlass_formats::time::Millis;
-use windlass_hub_core::notifications::{Destination, Notifications, Subject};
+use windlass_hub_core::notifications::{Destination, IncidentRecord, Notifications, Subject};
 
 use super::{outbox::Share, pacing::CONCURRENT_MAX};
 
-/// The maximum number of alerts in one request.
+/// The number of alerts at which a request is full.
 const ALERTS_MAX: usize = 200;
 
 /// An alert that is due for a repetition.
@@ -19,8 +19,21 @@ pub(super) struct DueAlert {
     pub(super) subject: Subject,
     pub(super) destination: Destination,
     pub(super) is_open: bool,
+    /// Whether this is the end of the incident's earlier alerts instead of its current one.
+    pub(super) is_earlier: bool,
     /// The notification, as JSON.
     pub(super) content: String,
+}
+
+impl DueAlert {
+    /// Returns the identities to repeat. The incident may have ended or started again since the alert became due.
+    fn identities(&self, record: &IncidentRecord) -> Vec<String> {
+        if self.is_earlier {
+            return record.earlier_alerts.keys().filter(|it| record.identity.as_ref() != Some(*it)).cloned().collect();
+        }
+        let is_current = record.is_open == self.is_open && record.is_confirmed == self.is_open;
+        record.identity.iter().filter(|_| is_current).cloned().collect()
+    }
 }
 
 /// One request with repeated alerts.
@@ -33,7 +46,7 @@ pub(super) struct Repetition {
 
 #[derive(Debug, Default)]
 struct Turn {
-    due: BTreeMap<Subject, DueAlert>,
+    due: BTreeMap<(Subject, bool), DueAlert>,
     /// The start of the request in progress.
     started_at: Option<Millis>,
     /// The time until which the destination belongs to its queued messages.
@@ -53,7 +66,8 @@ pub(super) struct Repetitions(BTreeMap<Destination, Turn>);
 impl Repetitions {
     pub(super) fn add(&mut self, alerts: Vec<DueAlert>) {
         for alert in alerts {
-            self.0.entry(alert.destination.clone()).or_default().due.insert(alert.subject.clone(), alert);
+            let key = (alert.subject.clone(), alert.is_earlier);
+            self.0.entry(alert.destination.clone()).or_default().due.insert(key, alert);
         }
     }
 
@@ -84,12 +98,12 @@ impl Repetitions {
             if *running >= CONCURRENT_MAX {
                 continue;
             }
-            // The incident may have ended or started again since the alert became due.
-            let current = std::iter::from_fn(|| turn.due.pop_first()).filter_map(|(subject, alert)| {
-                let record = records.incident(&subject, to).filter(|it| it.is_open == alert.is_open)?;
-                Some((alert.content, record.identity.clone().filter(|_| record.is_confirmed == alert.is_open)?))
-            });
-            let alerts: Vec<_> = current.take(ALERTS_MAX).collect();
+            let mut alerts = Vec::new();
+            while alerts.len() < ALERTS_MAX {
+                let Some((_, alert)) = turn.due.pop_first() else { break };
+                let Some(record) = records.incident(&alert.subject, to) else { continue };
+                alerts.extend(alert.identities(record).into_iter().map(|identity| (alert.content.clone(), identity)));
+            }
             if !alerts.is_empty() {
                 *running += 1;
                 turn.started_at = Some(now);

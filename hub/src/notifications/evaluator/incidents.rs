@@ -70,13 +70,38 @@ impl Evaluator {
             let records = outbox.records().incidents_of(&subject);
             let is_needed = records.iter().any(|(_, record)| record.is_open);
             let observation = if is_needed { self.observe(inputs, &subject, outbox) } else { Observation::UNKNOWN };
-            for (to, record) in records {
+            for (to, mut record) in records {
+                self.end_earlier_alerts((&subject, &to), &mut record, outbox);
                 self.check_incident(inputs, (&subject, &to), record, &observation, outbox);
             }
             if outbox.is_full() {
                 self.due_incidents.insert(subject);
             }
         }
+    }
+
+    /// Repeats the end of the alerts that a replica of Alertmanager may still fire, until they have expired.
+    fn end_earlier_alerts(
+        &mut self,
+        (subject, to): (&Subject, &Destination),
+        record: &mut IncidentRecord,
+        outbox: &mut Outbox,
+    ) {
+        if record.earlier_alerts.is_empty() {
+            return;
+        }
+        incidents::expire_earlier_alerts(record, outbox.now());
+        outbox.set_incident(subject, to, Some(record.clone()));
+        let written = windlass_notify::Destination { service: to.service.clone(), recipient: to.recipient.clone() };
+        let end =
+            Notification::resolving(to.tenant.clone(), written, subject.to_string(), record.key.clone(), outbox.wall);
+        self.due_alerts.push(DueAlert {
+            subject: subject.clone(),
+            destination: to.clone(),
+            is_open: false,
+            is_earlier: true,
+            content: serde_json::to_string(&end).unwrap_or_default(),
+        });
     }
 
     fn check_incident(
@@ -139,6 +164,7 @@ impl Evaluator {
                 subject: subject.clone(),
                 destination: to.clone(),
                 is_open: record.is_open,
+                is_earlier: false,
                 content: serde_json::to_string(&notification).unwrap_or_default(),
             }),
         }

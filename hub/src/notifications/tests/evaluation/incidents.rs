@@ -449,3 +449,21 @@ fn a_new_key_gets_the_open_incident_and_the_old_one_is_reported() {
     let failed = world.hub.state.notifications().deliveries().filter(|(_, it)| it.has_failed());
     assert_eq!(failed.map(|(_, it)| it.header.trigger.as_str()).collect::<Vec<_>>(), ["incident-moved"]);
 }
+
+#[test]
+fn the_end_of_an_earlier_alert_is_repeated_during_the_next_outage() {
+    let mut world = World::at_version(8);
+    world.set_problem(0, true);
+    world.run(true);
+    let earlier = json!({"incident": "argocd/a0", "project": "earlier"}).to_string();
+    let ((subject, to), record) = world.hub.state.notifications().incidents().next().unwrap();
+    let mut record = record.clone();
+    record.earlier_alerts.insert(earlier.clone(), Millis(0));
+    let writes = vec![NotificationWrite::incident(subject.clone(), to.clone(), Some(record))];
+    let serial = world.hub.state.notifications().progress().serial;
+    world.hub.apply(Command::Notifications { serial, writes });
+    world.services.alerts.insert(earlier);
+    world.change_leader();
+    world.work(1, 60);
+    assert_eq!(world.open()[0], [1, 1]);
+}
