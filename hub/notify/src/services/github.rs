@@ -13,6 +13,7 @@ use super::{
     message::truncate,
     settings::{SettingsReader, host_of},
 };
+use crate::labels::INSTALLATION;
 
 /// The longest description of a status that GitHub accepts.
 const DESCRIPTION_CHARS_MAX: usize = 140;
@@ -154,7 +155,10 @@ impl Github {
         if revision.is_empty() || revision == "<no value>" || revision.split('/').any(is_dot_segment) {
             return Err(Failure::permanent("cannot determine the commit; set github.revisionPath"));
         }
-        let description = truncate(&delivery.message.text, DESCRIPTION_CHARS_MAX);
+        // Installations that deploy one commit can share a label.
+        let installation = delivery.message.labels.get(INSTALLATION).filter(|_| delivery.message.use_defaults);
+        let prefix = installation.map(|name| format!("[{name}] ")).unwrap_or_default();
+        let description = truncate(&format!("{prefix}{}", delivery.message.text), DESCRIPTION_CHARS_MAX);
         let check_run = part.get("checkRun").map(|check_run| check_run_body(check_run, revision)).transpose()?;
         let mut api = Api::authenticate(&self.app, repository, transport).await?;
         if let Some(status) = part.get("status") {

@@ -147,3 +147,14 @@ fn a_retry_continues_the_deployment_that_it_has_created() {
     assert_eq!(recorder.send(&github(), "", &deployment, None), SENT);
     assert_eq!(recorder.calls(), [format!("POST {REPOSITORY}/deployments/5/statuses")]);
 }
+
+#[test]
+fn a_built_in_description_names_the_installation() {
+    for (use_defaults, expected) in [(true, "[live] up"), (false, "up")] {
+        let status = message(&github(), json!({"message": "up", "github": {"status": {"state": "success"}}}), &app());
+        let labels = [("installation".to_owned(), "live".to_owned())].into();
+        let mut recorder = Recorder::default();
+        assert_eq!(recorder.send(&github(), "", &Message { labels, use_defaults, ..status }, None), SENT);
+        assert_eq!(recorder.json(0)["description"], expected);
+    }
+}
