@@ -25,6 +25,8 @@ const OUTPUT_BYTES_MAX: usize = 65_535;
 const PAGE_ITEMS: usize = 30;
 /// The maximum number of pages that are searched for a tagged comment.
 const COMMENT_PAGES_MAX: usize = 20;
+/// The entry among the delivered parts for a request that may have created a deployment.
+const DEPLOYMENT_REQUESTED: &str = "deploymentRequested";
 
 pub(super) const SETTINGS: &[Field] = &[
     ("appID", Shape::Literal),
@@ -234,7 +236,11 @@ async fn find_or_create_deployment(
     revision: &str,
 ) -> Result<u64, Failure> {
     let environment = deployment.text("environment");
-    let mut filter = vec![("environment", environment), ("ref", revision)];
+    // An earlier attempt has used the reference, which can also have deployments of other commits.
+    let mut filter = match deployment.non_empty("reference").filter(|_| api.has_delivered(DEPLOYMENT_REQUESTED)) {
+        Some(reference) => vec![("environment", environment), ("ref", reference), ("sha", revision)],
+        None => vec![("environment", environment), ("ref", revision)],
+    };
     filter.retain(|(_, value)| !value.is_empty());
     let existing = api.list(&format!("deployments?{}", encode_query(&filter))).await?;
     let found = if let Some(found) = existing.into_iter().next() {
@@ -249,6 +255,7 @@ async fn find_or_create_deployment(
         if let Some(contexts) = deployment.get("requiredContexts") {
             windlass_formats::json::set(&mut body, &["required_contexts"], contexts.clone());
         }
+        api.note_attempt(DEPLOYMENT_REQUESTED);
         api.write("POST", "deployments", &body).await?
     };
     found.get("id").and_then(Value::as_u64).ok_or_else(|| {

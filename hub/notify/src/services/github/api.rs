@@ -34,6 +34,11 @@ impl<'a, T: Transport> Api<'a, T> {
         parts.iter().find_map(|it| it.strip_prefix(part)?.strip_prefix('#')?.parse().ok())
     }
 
+    /// Records that an object is about to be created, which can succeed without a response.
+    pub(super) fn note_attempt(&mut self, name: &str) {
+        self.transport.delivered_parts().insert(name.to_owned());
+    }
+
     pub(super) fn note_created(&mut self, part: &str, id: u64) {
         self.transport.delivered_parts().insert(format!("{part}#{id}"));
     }

@@ -158,3 +158,18 @@ fn a_built_in_description_names_the_installation() {
         assert_eq!(recorder.json(0)["description"], expected);
     }
 }
+
+#[test]
+fn a_retry_finds_the_deployment_whose_response_was_lost() {
+    let part = json!({"deployment": {"state": "success", "reference": "main"}});
+    let deployment = message(&github(), json!({"github": part}), &app());
+    let mut recorder = Recorder::replying(&[(200, json!([])), (504, json!({})), (200, json!([{"id": 5}]))]);
+    assert!(matches!(recorder.send(&github(), "", &deployment, None), Outcome::Retry { .. }));
+    recorder.requests.clear();
+    assert_eq!(recorder.send(&github(), "", &deployment, None), SENT);
+    let expected = [
+        format!("GET {REPOSITORY}/deployments?ref=main&sha=c0ffee"),
+        format!("POST {REPOSITORY}/deployments/5/statuses"),
+    ];
+    assert_eq!(recorder.calls(), expected);
+}
