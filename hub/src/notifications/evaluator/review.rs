@@ -128,6 +128,7 @@ fn next_subjects(state: &State, review: &IncidentReview) -> Vec<Subject> {
         let later = all.filter(|key| after.is_none_or(|it| matches!(it, Subject::Object(last) if last < *key)));
         subjects.extend(later.take(REVIEW_BATCH).cloned().map(Subject::Object));
     }
+    subjects.extend(state.freezes().map(|(id, _)| Subject::Freeze(id.clone())));
     for node in review.hubs.keys().copied() {
         subjects.insert(Subject::Hub(node));
         for reason in ProblemReason::ALL.into_iter().filter(|reason| *reason != ProblemReason::Unreachable) {

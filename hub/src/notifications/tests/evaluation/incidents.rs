@@ -132,7 +132,7 @@ impl World {
             data["context"] = json!(format!("installation: {name}"));
         }
         if is_subscribed {
-            let triggers = ["on-health-degraded", "on-health-recovered", "on-backup-failed"];
+            let triggers = ["on-health-degraded", "on-health-recovered", "on-backup-failed", "on-freeze-started"];
             let subscription = json!({"recipients": ["alertmanager", "pagerdutyv2:ops"], "triggers": triggers});
             data["subscriptions"] = json!(json!([subscription]).to_string());
         }
@@ -413,6 +413,27 @@ fn a_restore_opens_the_incidents_that_the_lost_history_has_resolved() {
     world.hub.apply(HoldCommand::Begin.into());
     world.work(12, 100);
     assert_eq!(world.open()[0], [1, 1]);
+}
+
+#[test]
+fn a_restore_opens_the_incident_of_a_restored_freeze_again() {
+    use windlass_hub_core::freeze::{Freeze, FreezeCommand};
+
+    let mut world = World::at_version(8);
+    let freeze = Freeze { reason: "sale".to_owned(), ..Freeze::default() };
+    world.hub.apply(FreezeCommand::begin("f1".to_owned(), freeze).into());
+    let (request, proposed_at) = (RequestId([9; 16]), WALL.plus(Millis::from_secs(5)));
+    let (subject, command) = ("hub".to_owned(), Command::Tick { elapsed: Millis::from_secs(5) });
+    let tick = Envelope { request, subject, source: String::new(), proposed_at, preconditions: Vec::new(), command };
+    world.hub.state.apply(&tick).result.unwrap();
+    world.run(true);
+    assert_eq!(world.services.pages.len(), 1);
+
+    world.services.pages.clear();
+    world.change_leader();
+    world.hub.apply(HoldCommand::Begin.into());
+    world.work(12, 100);
+    assert_eq!(world.services.pages.len(), 1);
 }
 
 #[test]
