@@ -227,6 +227,11 @@ async fn the_address_rules_apply_to_names_redirects_and_proxies() {
     let client = Client::new(Purpose::Tenant(Addresses::within(Vec::new())));
     let proxy = Connection { proxy: Some((blocked.url.clone(), String::new())), ..Connection::default() };
     assert_eq!(client.check_settings(proxy).unwrap_err().cause, Cause::Settings);
+    // Neither a proxy's name nor a host that bypasses the proxy evades the rules.
+    for bypassed in ["", "localhost"] {
+        let proxy = Connection { proxy: Some((named.clone(), bypassed.to_owned())), ..Connection::default() };
+        assert!(client.with_connection(proxy).send(Request::get(named.clone())).await.is_err());
+    }
     for url in [blocked.url.clone(), named] {
         assert_eq!(client.send(Request::get(url)).await.unwrap_err().cause, Cause::Address);
     }
