@@ -120,7 +120,8 @@ pub(crate) fn is_same_repository(first: &str, second: &str) -> bool {
         let host = host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(host, _)| host);
         (["ssh.", "altssh."].iter().find_map(|prefix| host.strip_prefix(prefix)).unwrap_or(host), path)
     }
-    parts(first) == parts(second)
+    let (first, second) = (parts(first), parts(second));
+    first == second || hosted::azure_repository(first).is_some_and(|it| hosted::azure_repository(second) == Some(it))
 }
 
 fn unknown(event: &str) -> WebhookError {
@@ -314,6 +315,25 @@ mod tests {
             assert_eq!(hint.reference, "refs/heads/main");
             let names: Vec<String> = hint.urls.iter().map(|url| RepositoryUrl::new(url).identity()).collect();
             assert_eq!(names, vec!["github.com/codertocat/hello-world"; 3]);
+        }
+    }
+
+    #[test]
+    fn a_push_matches_every_url_of_an_azure_repository() {
+        let is_same = |one: &str, other: &str| {
+            is_same_repository(&RepositoryUrl::new(one).identity(), &RepositoryUrl::new(other).identity())
+        };
+        let urls = [
+            "https://acme@dev.azure.com/acme/shop/_git/shop",
+            "https://dev.azure.com/acme/_git/shop",
+            "https://acme.visualstudio.com/shop/_git/shop",
+            "https://acme.visualstudio.com/DefaultCollection/shop/_git/shop",
+            "git@ssh.dev.azure.com:v3/acme/shop/shop",
+            "acme@vs-ssh.visualstudio.com:v3/acme/shop/shop",
+        ];
+        for one in urls {
+            assert!(urls.iter().all(|other| is_same(one, other)), "{one}");
+            assert!(!is_same(one, "https://dev.azure.com/acme/ops/_git/shop"), "{one}");
         }
     }
 

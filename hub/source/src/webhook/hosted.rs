@@ -35,32 +35,29 @@ pub(super) fn parse_azure(body: &[u8]) -> Result<Event, WebhookError> {
     let body: Value = read(body)?;
     let repository = json::at(&body, &["resource", "repository"]).unwrap_or(&Value::Null);
     match json::text(&body, &["eventType"]) {
-        "git.push" => {
-            let url = json::text(repository, &["remoteUrl"]);
-            push_to([url.to_owned()].into_iter().chain(azure_spellings(url).into_iter().flatten()), String::new())
-        }
+        "git.push" => push_to([json::text(repository, &["remoteUrl"]).to_owned()], String::new()),
         event if event.starts_with("git.pullrequest.") => pull_request(full_name(repository, "name", "name"), None),
         other => Err(unknown(other)),
     }
 }
 
-/// Returns the other URLs of an Azure DevOps repository. An organization has an old and a new host, each with a host for
-/// SSH, and events contain only one web URL.
-fn azure_spellings(url: &str) -> Option<[String; 3]> {
-    let (host, path) = url.split_once("://")?.1.split_once('/')?;
-    let host = host.rsplit('@').next()?;
-    let (organization, path, other) = if let Some(organization) = host.strip_suffix(".visualstudio.com") {
-        let path = path.strip_prefix("DefaultCollection/").unwrap_or(path);
-        (organization, path, format!("https://dev.azure.com/{organization}/{path}"))
-    } else {
-        let (organization, path) = path.split_once('/').filter(|_| host == "dev.azure.com")?;
-        (organization, path, format!("https://{organization}.visualstudio.com/{path}"))
+/// Returns the organization, project and name of an Azure DevOps repository, given a lower-case host without `ssh.` and
+/// a path. An organization has an old and a new host, each with a host for SSH, and events contain only one web URL.
+pub(super) fn azure_repository<'a>((host, path): (&'a str, &'a str)) -> Option<[&'a str; 3]> {
+    let segments: Vec<&str> = path.split('/').collect();
+    let (organization, rest) = match (host, segments.as_slice()) {
+        ("dev.azure.com" | "vs-ssh.visualstudio.com", &["v3", organization, project, name]) => {
+            return Some([organization, project, name]);
+        }
+        ("dev.azure.com", [organization, rest @ ..]) => (*organization, rest),
+        (_, ["defaultcollection", rest @ ..] | rest) => (host.strip_suffix(".visualstudio.com")?, rest),
     };
-    // The URL omits a project that is named like its repository.
-    let path =
-        path.strip_prefix("_git/").map_or_else(|| path.replacen("/_git/", "/", 1), |name| format!("{name}/{name}"));
-    let ssh = |host: &str| format!("git@{host}:v3/{organization}/{path}");
-    Some([ssh("ssh.dev.azure.com"), ssh("vs-ssh.visualstudio.com"), other])
+    match *rest {
+        [project, "_git", name] => Some([organization, project, name]),
+        // The URL omits a project that is named like its repository.
+        ["_git", name] => Some([organization, name, name]),
+        _ => None,
+    }
 }
 
 /// Returns `project/repository` from the given fields of a repository and of its project.

@@ -177,15 +177,8 @@ mod tests {
         let resource = json!({"repository": {"name": "shop", "project": {"name": "ops"}, "remoteUrl": url}});
         let azure =
             |event: &str| deliver(AZURE_PASSWORD, "shared", "", &json!({"eventType": event, "resource": resource}));
-        let [ssh, old_ssh] = ["git@ssh.dev.azure.com:v3/acme/ops/shop", "git@vs-ssh.visualstudio.com:v3/acme/ops/shop"];
-        assert_eq!(azure("git.push"), push(&[url, ssh, old_ssh, "https://acme.visualstudio.com/ops/_git/shop"]));
+        assert_eq!(azure("git.push"), push(&[url]));
         assert_eq!(azure("git.pullrequest.updated"), pull("ops/shop"));
-        let old = "https://acme.visualstudio.com/DefaultCollection/ops/_git/shop";
-        let body = json!({"eventType": "git.push", "resource": {"repository": {"remoteUrl": old}}});
-        assert_eq!(
-            deliver(AZURE_PASSWORD, "shared", "", &body),
-            push(&[old, ssh, old_ssh, "https://dev.azure.com/acme/ops/_git/shop"])
-        );
     }
 
     #[test]
