@@ -99,9 +99,12 @@ impl Failure {
         self
     }
 
-    /// Returns the failure that decides about a retry: a temporary one if there is any.
+    /// Returns the failure that decides about a retry: the temporary one with the shortest pause, if any.
     pub(super) fn most_hopeful(failures: impl IntoIterator<Item = Self>) -> Option<Self> {
-        failures.into_iter().min_by_key(|failure| matches!(failure, Self::Permanent { .. }))
+        failures.into_iter().min_by_key(|failure| match failure {
+            Self::Temporary { retry_after, .. } => (false, *retry_after),
+            Self::Permanent { .. } => (true, None),
+        })
     }
 }
 

@@ -153,3 +153,13 @@ fn an_unreachable_replica_is_skipped_while_another_accepts_the_alerts() {
     assert_eq!(recorder.send(&alertmanager, "", &end, None), SENT);
     assert_eq!(recorder.requests.len(), 5);
 }
+
+#[test]
+fn the_pause_of_one_replica_does_not_delay_the_retry_of_another() {
+    let alertmanager = service("alertmanager", "targets: [a.test, b.test]");
+    let paused =
+        Response { status: 503, retry_after: Some(std::time::Duration::from_secs(3_000)), ..Response::default() };
+    let mut recorder = Recorder { responses: [paused, response(503, &json!({}))].into(), ..Recorder::default() };
+    let outcome = recorder.send(&alertmanager, "", &Message::plain("m"), None);
+    assert!(matches!(outcome, Outcome::Retry { retry_after: None, .. }), "{outcome:?}");
+}
