@@ -224,6 +224,7 @@ impl Notifier {
     fn start_attempts(&self, state: &Arc<State>, evaluator: &Evaluator, attempts: &mut Attempts, start: Instant) {
         let settings = evaluator.settings();
         let now = millis(start.elapsed());
+        attempts.pacer.follow_settings(|to| settings.of(to)?.service(&to.service).cloned());
         self.repeat_alerts(state, evaluator, attempts, now);
         let audience = |to: &Destination| (!attempts.repetitions.reserves(to, now)).then(|| settings.audience(to));
         for attempt in attempts.pacer.start(state.notifications(), now, audience) {

@@ -4,10 +4,14 @@
 //! This module does no I/O, and its time is the leader's monotonic clock. None of its state is replicated, so a new
 //! leader retries every destination at once.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use windlass_formats::{backoff::Backoff, fair::FairShare, time::Millis};
 use windlass_hub_core::notifications::{Destination, Notifications, Subject};
+use windlass_notify::services::Service;
 
 use super::outbox::{Attempt, AttemptResult, Share, set_aside_messages};
 
@@ -68,6 +72,8 @@ struct DestinationPace {
     rested_at: Millis,
     /// The end of the pause that the service has requested.
     resumes_at: Millis,
+    /// The settings with which the pause was requested.
+    service: Option<Arc<Service>>,
 }
 
 /// The times of one service's newest requests to GitHub, oldest first.
@@ -110,6 +116,19 @@ impl Pacer {
     pub(super) fn is_idle(&self, destination: &Destination, now: Millis) -> bool {
         let pace = self.destinations.get(destination);
         pace.is_none_or(|pace| pace.resumes_at <= now && pace.lanes.values().all(|lane| !lane.is_busy))
+    }
+
+    /// Ends the pause of each destination whose service has new settings, because they can name another server.
+    pub(super) fn follow_settings(&mut self, service: impl Fn(&Destination) -> Option<Arc<Service>>) {
+        for (to, pace) in &mut self.destinations {
+            // An attempt in progress can still return a pause for the earlier settings.
+            let is_busy = pace.service.is_some() && pace.lanes.values().any(|lane| lane.is_busy);
+            let Some(current) = service(to).filter(|_| !is_busy) else { continue };
+            if pace.service.as_ref().is_some_and(|known| *known != current) {
+                pace.resumes_at = Millis(0);
+            }
+            pace.service = Some(current);
+        }
     }
 
     /// Returns the attempts to start now. Their lanes are busy until [`Self::release`]. `audience` returns `None` for a

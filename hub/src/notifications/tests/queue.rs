@@ -1,6 +1,9 @@
 //! Tests of the queue and its schedule, with generated orders of events, failures and leader changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use proptest::prelude::*;
 use windlass_formats::time::Millis;
@@ -10,7 +13,7 @@ use windlass_hub_core::{
     notifications::{Destination, MessageHeader, Notifications, Subject},
 };
 use windlass_model::resource::Kind;
-use windlass_notify::services::{Incident, IncidentAction, StateChange};
+use windlass_notify::services::{Incident, IncidentAction, Service, StateChange};
 use windlass_protocol::codec;
 
 use crate::notifications::{outbox::*, pacing::*};
@@ -412,5 +415,20 @@ fn the_messages_of_an_application_stay_in_order_across_projects() {
         assert_eq!(attempts.iter().flat_map(|it| model.contents(it)).collect::<Vec<_>>(), [expected]);
         model.finish(&attempts[0], &result);
         model.now = model.now.plus(Millis::from_secs(1));
+    }
+}
+
+#[test]
+fn new_settings_of_a_service_end_its_pause() {
+    let mut model = Model::default();
+    model.event(&to("hook", "")).unwrap();
+    let attempt = model.start().pop().unwrap();
+    let retry_after = Some(Millis::from_secs(3_000));
+    model.finish(&attempt, &AttemptResult::Unavailable { reason: "status 503".to_owned(), retry_after });
+    model.now = Millis::from_secs(1);
+    for (url, attempts) in [("https://old.test", 0), ("https://old.test", 0), ("https://new.test", 1)] {
+        let service = Arc::new(Service::parse("webhook", "hook", &serde_json::json!({"url": url})).unwrap().value);
+        model.pacer.follow_settings(|_| Some(Arc::clone(&service)));
+        assert_eq!(model.start().len(), attempts);
     }
 }
