@@ -174,6 +174,8 @@ impl Transport for Attempt<'_> {
 
     async fn github_token(&mut self, app: &GithubApp) -> Result<String, Failure> {
         let installation = installation(app);
+        // GitHub's limits apply to the installation, whichever service and recipient use it.
+        self.client = self.client.for_account(installation.account());
         Box::pin(self.sender.tokens.get(&self.client, &installation)).await.map_err(|error| http::failure(&error))
     }
 

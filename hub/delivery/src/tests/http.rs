@@ -176,3 +176,19 @@ async fn the_secondary_rate_limit_of_github_is_a_pause() {
     let outcome = Sender::new(Addresses::default()).send(&delivery(&github, "", &message), &Certificates::new()).await;
     assert!(matches!(outcome, Outcome::Retry { retry_after: Some(wait), .. } if wait.as_secs() == 60), "{outcome:?}");
 }
+
+#[tokio::test]
+async fn a_pause_of_github_applies_to_all_recipients_of_the_installation() {
+    let mock = Mock::start(&json!([{"path": "/statuses/", "status": 429, "headers": {"Retry-After": "600"}}])).await;
+    let key = openssl(Path::new("."), "genrsa 2048");
+    let settings = json!({"appID": 1, "installationID": 2, "privateKey": key, "enterpriseBaseURL": mock.url("/")});
+    let part = json!({"repoURLPath": "https://git.test/a/b", "revisionPath": "c0ffee", "status": {"state": "success"}});
+    let message = Message { part: part.as_object().unwrap().clone(), ..Message::default() };
+    let (sender, github) = (Sender::new(Addresses::default()), service("github", &settings));
+    for recipient in ["shop", "blog"] {
+        let outcome = sender.send(&delivery(&github, recipient, &message), &Certificates::new()).await;
+        assert!(matches!(outcome, Outcome::Retry { retry_after: Some(_), .. }), "{outcome:?}");
+    }
+    // One request for the token, and one for the first status.
+    assert_eq!(mock.requests().len(), 2);
+}
