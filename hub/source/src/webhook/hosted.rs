@@ -50,7 +50,7 @@ pub(super) fn azure_repository<'a>((host, path): (&'a str, &'a str)) -> Option<[
             return Some([organization, project, name]);
         }
         ("dev.azure.com", [organization, rest @ ..]) => (*organization, rest),
-        (_, ["defaultcollection", rest @ ..] | rest) => (host.strip_suffix(".visualstudio.com")?, rest),
+        (_, all) => (host.strip_suffix(".visualstudio.com")?, all.strip_prefix(&["defaultcollection"]).unwrap_or(all)),
     };
     match *rest {
         [project, "_git", name] => Some([organization, project, name]),
