@@ -191,7 +191,7 @@ async fn push_content(registry: &mut Registry, layout: &Layout, image: &PlannedI
     for (blob, source) in &image.transfers {
         match source {
             BlobSource::Layout => registry.upload(&image.repository, blob, layout).await?,
-            BlobSource::Repository(source) => registry.mount(&image.repository, blob, source).await?,
+            BlobSource::Repository(source) => registry.mount(&image.repository, blob, source, layout).await?,
         }
     }
     for manifest in &image.manifests {

@@ -41,10 +41,10 @@ pub enum ImageError {
     #[error("the connection to the registry {registry} failed: {reason}")]
     Connection { registry: String, reason: String },
     #[error(
-        "the registry {registry} denied access to {repository}. Check the name, and log in with `docker login \
-         {registry}` or set DOCKER_CONFIG to a directory with a config.json"
+        "the registry {registry} denied access to {repository} ({reason}). Check the name. If the credentials are \
+         missing or wrong, log in with `docker login {registry}` or set DOCKER_CONFIG to a directory with a config.json"
     )]
-    Denied { registry: String, repository: String },
+    Denied { registry: String, repository: String, reason: String },
     #[error("the registry {registry} responded with status {status}: {message}")]
     Status { registry: String, status: u16, message: String },
     #[error(

@@ -198,7 +198,8 @@ impl Registry {
         let (registry, Failure { kind, cause, status, retry_after, reason, detail }) = (self.host.clone(), failure);
         let hint = match (cause, status, retry_after) {
             _ if kind == FailureKind::Refused => {
-                return ImageError::Denied { registry, repository: repository.to_owned() };
+                let reason = if detail.is_empty() { reason } else { detail };
+                return ImageError::Denied { registry, repository: repository.to_owned(), reason };
             }
             (_, Some(StatusCode::TOO_MANY_REQUESTS), Some(pause)) => {
                 return ImageError::Limited { registry, seconds: pause.as_secs() };

@@ -28,6 +28,8 @@ struct Mock {
     registry: String,
     store: String,
     uploaded: Mutex<Vec<u8>>,
+    /// The statuses with which the next uploads fail.
+    upload_failures: Mutex<Vec<StatusCode>>,
 }
 
 async fn respond(State(mock): State<Arc<Mock>>, request: Request) -> Response {
@@ -54,6 +56,9 @@ async fn respond(State(mock): State<Arc<Mock>>, request: Request) -> Response {
         (["v2", _, "manifests", _], Some("Bearer opened")) => json!({"manifests": []}).to_string().into_response(),
         (["upload"], Some("Bearer opened")) => {
             let body = to_bytes(request.into_body(), CONTENT.len()).await.unwrap();
+            if let Some(status) = mock.upload_failures.lock().unwrap().pop() {
+                return (status, r#"{"errors": [{"code": "DENIED", "message": "over quota"}]}"#).into_response();
+            }
             *mock.uploaded.lock().unwrap() = body.to_vec();
             StatusCode::CREATED.into_response()
         }
@@ -85,7 +90,7 @@ async fn start() -> (Arc<Mock>, Registry, TempDir) {
     let own = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let [registry, store] = [&own, &other].map(|listener| listener.local_addr().unwrap().to_string());
-    let mock = Arc::new(Mock { registry, store, uploaded: Mutex::default() });
+    let mock = Arc::new(Mock { registry, store, uploaded: Mutex::default(), upload_failures: Mutex::default() });
     for listener in [own, other] {
         let router = Router::new().fallback(respond).with_state(Arc::clone(&mock));
         tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
@@ -129,10 +134,23 @@ async fn content_that_does_not_match_its_digest_is_refused() {
 #[tokio::test]
 async fn a_declined_or_refused_mount_is_replaced_by_a_copy() {
     for repository in ["web", "strict"] {
-        let (mock, mut registry, _directory) = start().await;
-        registry.mount(repository, &layer(), "intact").await.unwrap();
+        let (mock, mut registry, directory) = start().await;
+        *mock.upload_failures.lock().unwrap() = vec![StatusCode::UNAUTHORIZED, StatusCode::SERVICE_UNAVAILABLE];
+        registry.mount(repository, &layer(), "intact", &Layout::new(directory.path().to_owned())).await.unwrap();
         assert_eq!(*mock.uploaded.lock().unwrap(), CONTENT);
     }
+}
+
+#[tokio::test]
+async fn a_refused_mount_prefers_the_layout_and_a_refused_upload_keeps_its_reason() {
+    let (mock, mut registry, directory) = start().await;
+    let layout = Layout::new(directory.path().to_owned());
+    registry.download("intact", &layer(), &layout).await.unwrap();
+    registry.mount("strict", &layer(), "wrong", &layout).await.unwrap();
+    assert_eq!(*mock.uploaded.lock().unwrap(), CONTENT);
+    *mock.upload_failures.lock().unwrap() = vec![StatusCode::UNAUTHORIZED; 2];
+    let error = registry.upload("web", &layer(), &layout).await.unwrap_err().to_string();
+    assert!(error.contains("DENIED: over quota"), "{error}");
 }
 
 #[test]

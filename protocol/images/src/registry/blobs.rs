@@ -6,7 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{Stream, stream};
+use futures::{
+    Stream,
+    stream::{self, BoxStream},
+};
 use tokio::task::spawn_blocking;
 use windlass_outgoing::{Failure, Method, Request, Response, StatusCode, Url, header};
 
@@ -21,6 +24,14 @@ use crate::{
 /// The time after which an upload without progress fails. It includes the time for which the registry verifies and
 /// moves a large layer after the last byte.
 const UPLOAD_STALL_TIME_MAX: Duration = Duration::from_secs(300);
+
+/// The place from which an upload reads its blob.
+#[derive(Clone, Copy)]
+enum BlobOrigin<'a> {
+    Layout(&'a Layout),
+    /// Another repository of the same registry.
+    Repository(&'a str),
+}
 
 impl Registry {
     pub(crate) async fn has_blob(&mut self, repository: &str, digest: &Digest) -> Result<bool, ImageError> {
@@ -80,24 +91,28 @@ impl Registry {
         }
     }
 
-    /// Makes a blob of the repository `source` available in `repository`.
-    pub(crate) async fn mount(&mut self, repository: &str, blob: &Descriptor, source: &str) -> Result<(), ImageError> {
+    /// Makes a blob of the repository `source` available in `repository`. If the registry does not mount it, uploads
+    /// it from the layout, or else from `source`.
+    pub(crate) async fn mount(
+        &mut self,
+        repository: &str,
+        blob: &Descriptor,
+        source: &str,
+        layout: &Layout,
+    ) -> Result<(), ImageError> {
         let digest = &blob.digest;
         let request =
             self.api.request(Method::POST, repository, &format!("blobs/uploads/?mount={digest}&from={source}"));
         // Mounting is optional. A registry that declines has started an ordinary upload, or has refused the request.
         let location = match self.api.fetch(repository, request).await {
             Ok(response) if response.status() == StatusCode::CREATED => return Ok(()),
-            Ok(response) => self.upload_location(&response, digest)?,
+            Ok(response) => Some(self.upload_location(&response, digest)?),
             Err(failure) if failure.is_transient() => return Err(self.error(repository, failure)),
-            Err(_) => self.start_upload(repository, digest).await?,
+            Err(_) => None,
         };
-        let content = self.fetch(source, self.blob_request(Method::GET, source, digest)).await?;
-        let chunks = stream::try_unfold(content, |mut content| async move {
-            let chunk = content.chunk().await.map_err(io::Error::other)?;
-            Ok::<_, io::Error>(chunk.map(|chunk| (chunk, content)))
-        });
-        self.put_blob(repository, location, blob.size, chunks).await.map_err(|failure| self.error(repository, failure))
+        let is_in_layout = layout.verify(blob).unwrap_or(false);
+        let origin = if is_in_layout { BlobOrigin::Layout(layout) } else { BlobOrigin::Repository(source) };
+        Box::pin(self.send_blob(repository, blob, origin, location)).await
     }
 
     /// Sends a blob of the layout. The registry checks it against its digest.
@@ -107,20 +122,47 @@ impl Registry {
         blob: &Descriptor,
         layout: &Layout,
     ) -> Result<(), ImageError> {
-        let mut attempts = ATTEMPTS;
+        Box::pin(self.send_blob(repository, blob, BlobOrigin::Layout(layout), None)).await
+    }
+
+    /// Uploads a blob, and starts again after a transient failure. `started` is an upload that the registry has opened.
+    async fn send_blob(
+        &mut self,
+        repository: &str,
+        blob: &Descriptor,
+        origin: BlobOrigin<'_>,
+        mut started: Option<Url>,
+    ) -> Result<(), ImageError> {
+        let (mut attempts, mut may_renew) = (ATTEMPTS, true);
         loop {
-            let location = self.start_upload(repository, &blob.digest).await?;
-            let chunks = stream::try_unfold(layout.reader(&blob.digest).take(blob.size), |mut reader| async move {
-                let read = move || -> io::Result<_> {
-                    let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-                    let count = reader.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
-                    Ok((count > 0).then(|| (Bytes::from(chunk), reader)))
-                };
-                spawn_blocking(read).await.unwrap_or_else(|error| Err(io::Error::other(error)))
-            });
+            let location = match started.take() {
+                Some(location) => location,
+                None => self.start_upload(repository, &blob.digest).await?,
+            };
+            let chunks = self.open_blob(blob, origin).await?;
             let Err(failure) = self.put_blob(repository, location, blob.size, chunks).await else { return Ok(()) };
-            if !attempts.wait_after(&failure).await {
+            // The token may have expired during the upload. Starting the next upload then renews it.
+            let is_renewed = failure.status == Some(StatusCode::UNAUTHORIZED) && std::mem::take(&mut may_renew);
+            if !is_renewed && !attempts.wait_after(&failure).await {
                 return Err(self.error(repository, failure));
+            }
+        }
+    }
+
+    async fn open_blob(
+        &mut self,
+        blob: &Descriptor,
+        origin: BlobOrigin<'_>,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, ImageError> {
+        match origin {
+            BlobOrigin::Layout(layout) => Ok(read_chunks(layout, blob)),
+            BlobOrigin::Repository(source) => {
+                let content = self.fetch(source, self.blob_request(Method::GET, source, &blob.digest)).await?;
+                let chunks = stream::try_unfold(content, |mut content| async move {
+                    let chunk = content.chunk().await.map_err(io::Error::other)?;
+                    Ok::<_, io::Error>(chunk.map(|chunk| (chunk, content)))
+                });
+                Ok(Box::pin(chunks))
             }
         }
     }
@@ -149,4 +191,16 @@ impl Registry {
         let request = self.api.authorize(repository, request.header(header::CONTENT_LENGTH, size.to_string()));
         Box::pin(self.client.upload(request, chunks, UPLOAD_STALL_TIME_MAX)).await?.success().map(drop)
     }
+}
+
+fn read_chunks(layout: &Layout, blob: &Descriptor) -> BoxStream<'static, io::Result<Bytes>> {
+    let chunks = stream::try_unfold(layout.reader(&blob.digest).take(blob.size), |mut reader| async move {
+        let read = move || -> io::Result<_> {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            let count = reader.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
+            Ok((count > 0).then(|| (Bytes::from(chunk), reader)))
+        };
+        spawn_blocking(read).await.unwrap_or_else(|error| Err(io::Error::other(error)))
+    });
+    Box::pin(chunks)
 }
