@@ -89,8 +89,8 @@ struct Attempts {
     /// The attempts whose results are not stored yet.
     finished: Vec<(Attempt, AttemptResult, AttemptEffects)>,
     repetitions: Repetitions,
-    /// The repetitions in progress. Each returns the reason of its failure.
-    repetition_tasks: JoinSet<Option<String>>,
+    /// The repetitions in progress. Each returns the reason of its failure, and a requested pause.
+    repetition_tasks: JoinSet<Option<(String, Option<Duration>)>>,
     repeated: BTreeMap<task::Id, Destination>,
 }
 
@@ -240,10 +240,11 @@ impl Notifier {
     /// Ends the repetitions that have finished, and starts those that are due.
     fn repeat_alerts(&self, state: &Arc<State>, evaluator: &Evaluator, attempts: &mut Attempts, now: Millis) {
         while let Some(joined) = attempts.repetition_tasks.try_join_next_with_id() {
-            let (id, failure) = joined.unwrap_or_else(|error| (error.id(), Some(error.to_string())));
+            let (id, failure) = joined.unwrap_or_else(|error| (error.id(), Some((error.to_string(), None))));
             let Some(to) = attempts.repeated.remove(&id) else { continue };
             attempts.repetitions.finish(&to, now);
-            if let Some(reason) = failure {
+            if let Some((reason, pause)) = failure {
+                attempts.pacer.pause(&to, now.plus(millis(pause.unwrap_or_default())));
                 self.counters.count_delivery(REPETITION, &to.service, false);
                 tracing::warn!(recipient = %to, reason, "failed to repeat alerts");
             }

@@ -68,13 +68,13 @@ impl Courier {
         conclude(&prepared, outcome, parts)
     }
 
-    /// Repeats alerts, and returns the reason of a failure.
+    /// Repeats alerts, and returns the reason of a failure with the pause that the service has requested.
     pub(super) async fn repeat(
         self,
         state: Arc<State>,
         settings: Option<Arc<Settings>>,
         repetition: Repetition,
-    ) -> Option<String> {
+    ) -> Option<(String, Option<Duration>)> {
         let (certificates, now, repository) = (certificates(&state), time_of_day(&state), self.repository);
         drop(state);
         let settings = settings?;
@@ -82,7 +82,8 @@ impl Courier {
         let rendering = tokio::task::spawn_blocking(move || render_alerts(&settings, repetition, now, &repository));
         match Box::pin(self.sender.repeat(&service, &rendering.await.ok()?, &certificates)).await {
             Outcome::Sent { .. } => None,
-            Outcome::Retry { reason, .. } | Outcome::Failed { reason } => Some(reason),
+            Outcome::Retry { reason, retry_after } => Some((reason, retry_after)),
+            Outcome::Failed { reason } => Some((reason, None)),
         }
     }
 

@@ -118,6 +118,12 @@ impl Pacer {
         pace.is_none_or(|pace| pace.resumes_at <= now && pace.lanes.values().all(|lane| !lane.is_busy))
     }
 
+    /// Sends nothing to a destination before `until`.
+    pub(super) fn pause(&mut self, destination: &Destination, until: Millis) {
+        let pace = self.destinations.entry(destination.clone()).or_default();
+        pace.resumes_at = pace.resumes_at.max(until);
+    }
+
     /// Ends the pause of each destination whose service has new settings, because they can name another server.
     pub(super) fn follow_settings(&mut self, service: impl Fn(&Destination) -> Option<Arc<Service>>) {
         for (to, pace) in &mut self.destinations {
@@ -147,7 +153,7 @@ impl Pacer {
             for (project, _) in &busy {
                 running.entry(Share::of(to)).or_insert_with(slots).take(project, 1);
             }
-            !busy.is_empty() || pace.rested_at > now || records.queue(to).next().is_some()
+            !busy.is_empty() || pace.rested_at.max(pace.resumes_at) > now || records.queue(to).next().is_some()
         });
         self.github.retain(|_, used| used.0.back().is_some_and(|at| now.since(*at) <= GITHUB_HOUR));
         // The lane that has waited longest goes first, so neither a flood nor a failing recipient takes the turns of others.

@@ -432,3 +432,15 @@ fn new_settings_of_a_service_end_its_pause() {
         assert_eq!(model.start().len(), attempts);
     }
 }
+
+#[test]
+fn the_pause_after_a_repetition_applies_to_later_messages() {
+    let (mut model, alerts, end) = (Model::default(), to("alertmanager", ""), Millis::from_secs(600));
+    model.pacer.pause(&alerts, end);
+    assert_eq!(model.start(), []);
+    assert!(!model.pacer.is_idle(&alerts, model.now));
+    model.event(&alerts).unwrap();
+    assert_eq!(model.start(), []);
+    model.now = end;
+    assert_eq!(model.start().len(), 1);
+}
