@@ -68,8 +68,21 @@ fn cells(item: &Value) -> [String; 7] {
         text("status"),
         text("trigger"),
         joined(&[kind, &joined(&[namespace, name], "/"), &others], " "),
-        joined(&[&text("service"), &text("recipient")], ":"),
+        joined(&[&text("settingsNamespace"), &joined(&[&text("service"), &text("recipient")], ":")], "/"),
         count("attempts").to_string(),
         text("error"),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::cells;
+
+    #[test]
+    fn the_service_of_a_tenant_has_its_namespace() {
+        for (namespace, expected) in [(None, "ops:all"), (Some("team"), "team/ops:all")] {
+            let item = serde_json::json!({"service": "ops", "recipient": "all", "settingsNamespace": namespace});
+            assert_eq!(cells(&item)[4], expected);
+        }
+    }
 }
