@@ -455,7 +455,7 @@ fn the_clusters_part_of_a_parent_is_compared_at_once_and_written_only_by_a_real_
             let operation = json!({"initiatedBy": {"username": "admin"}, "info": [{"name": "round", "value": round}], "sync": {"dryRun": is_dry}});
             setting.edit(&path, |it| json::set(it, &["operation"], operation.clone())).await?;
             let has_ended = |it: &Value| {
-                is(it, "/status/operationState/operation/info/0/value", round)?;
+                is(it, "/status/operationState/operation/info/1/value", round)?;
                 is(it, "/status/operationState/phase", "Succeeded")
             };
             setting.until("platform", has_ended).await?;

@@ -47,7 +47,7 @@ async fn sync(setting: &Fixture, round: &str, sync: Value) -> Result<()> {
     let operation =
         json!({"initiatedBy": {"username": "admin"}, "info": [{"name": "round", "value": round}], "sync": sync});
     setting.edit(&format!("{APPLICATIONS}/platform"), |it| json::set(it, &["operation"], operation.clone())).await?;
-    setting.until("platform", |it| is(it, "/status/operationState/operation/info/0/value", round)).await.map(drop)
+    setting.until("platform", |it| is(it, "/status/operationState/operation/info/1/value", round)).await.map(drop)
 }
 
 async fn until_hook(setting: &Fixture, exists: bool) -> Result<()> {
