@@ -1,6 +1,6 @@
 //! Converts the requests of notification services, and their responses and failures, for the hub's HTTP client.
 
-use windlass_notify::services::{Failure, HttpOptions, Request, Response, Service};
+use windlass_notify::services::{Failure, HttpOptions, Request, Response};
 use windlass_outgoing::{
     self as outgoing, Cause, Client, Connection, FailureKind, Method, Redirects, TimeLimit, Trust,
 };
@@ -22,22 +22,20 @@ pub(crate) fn for_service(client: &Client, options: HttpOptions, certificates: &
     })
 }
 
-pub(crate) async fn send(client: &Client, target: &Service, request: Request) -> Result<Response, Failure> {
-    let has_secret_body = target.has_secret_in(&request.body);
+pub(crate) async fn send(client: &Client, request: Request) -> Result<Response, Failure> {
     let method = Method::from_bytes(request.method.as_bytes());
     let method = method.map_err(|_| Failure::permanent("the HTTP method is invalid"))?;
     let sent = outgoing::Request::parse(method, &request.url).map_err(|error| failure(&error))?;
     let first = sent.url().clone();
     let service = format!("the request to {} failed", first.host_str().unwrap_or_default());
+    // A body can contain a credential, in any encoding.
+    let sent = if request.body.is_empty() { sent } else { sent.redirects(Redirects::SameServer) };
     // Any configured header can be a credential.
     let mut sent = request.headers.iter().fold(sent.body(request.body), |sent, (name, value)| {
         if name.eq_ignore_ascii_case("content-type") { sent.header(name, value) } else { sent.secret(name, value) }
     });
     if let Some(time) = request.timeout {
         sent = sent.time(TimeLimit::Total(time));
-    }
-    if has_secret_body {
-        sent = sent.redirects(Redirects::SameOrigin);
     }
     let failed = |error: outgoing::Failure| failure(&error.of_service(&service));
     let response = client.send(sent).await.map_err(failed)?;
@@ -47,11 +45,6 @@ pub(crate) async fn send(client: &Client, target: &Service, request: Request) ->
     // A long body is cut instead of rejected, because the status shows whether the message has arrived.
     let reply = response.read_start(RESPONSE_BYTES_MAX).await.map_err(failed)?;
     let response = Response { status: reply.status.as_u16(), is_throttled, retry_after, body: reply.body };
-    if has_secret_body && matches!(response.status, 301..=303 | 307 | 308) {
-        return Err(Failure::permanent(format!(
-            "{service}: a redirect would pass the secret in its body to another server; configure the final URL"
-        )));
-    }
     // A webhook may respond with a page of its own, but a page at another address is usually a sign-in form.
     if is_redirected && response.is_web_page() {
         return Err(Failure::permanent(format!(

@@ -112,7 +112,6 @@ fn timed_out() -> Outcome {
 /// The I/O of one attempt and its immediate retries.
 struct Attempt<'a> {
     sender: &'a Sender,
-    service: &'a Service,
     client: Client,
     certificates: &'a Certificates,
     parts: &'a mut DeliveredParts,
@@ -122,12 +121,12 @@ struct Attempt<'a> {
 impl<'a> Attempt<'a> {
     fn new(
         sender: &'a Sender,
-        service: &'a Service,
+        service: &Service,
         certificates: &'a Certificates,
         parts: &'a mut DeliveredParts,
     ) -> Self {
         let client = http::for_service(&sender.client, service.http_options(), certificates);
-        Self { sender, service, client, certificates, parts, last_status: None }
+        Self { sender, client, certificates, parts, last_status: None }
     }
 
     async fn deliver(mut self, delivery: &Delivery<'_>, policy: Option<RetryPolicy>) -> Outcome {
@@ -159,7 +158,7 @@ fn is_retried_immediately(kind: ServiceKind, status: Option<u16>) -> bool {
 
 impl Transport for Attempt<'_> {
     async fn request(&mut self, request: Request) -> Result<Response, Failure> {
-        let response = Box::pin(http::send(&self.client, self.service, request)).await;
+        let response = Box::pin(http::send(&self.client, request)).await;
         self.last_status = response.as_ref().ok().map(|response| response.status);
         response
     }

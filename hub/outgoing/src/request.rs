@@ -22,6 +22,8 @@ const REQUEST_TIME_MAX: Duration = Duration::from_secs(20);
 pub enum Redirects {
     Never,
     SameOrigin,
+    /// Like `SameOrigin`, but also from HTTP to HTTPS on the same host. Any other redirect fails and names its target.
+    SameServer,
     /// Redirects to any server. Only the request's own server receives its secret headers.
     Anywhere,
     /// Like `Anywhere`, but every redirect repeats the method and the body, as in Git LFS.
@@ -201,6 +203,13 @@ impl Request {
         let has_default_ports = target.port().is_none() && self.url.port().is_none();
         let is_upgrade = target.scheme() == "https" && target.host() == self.url.host() && has_default_ports;
         if !is_same_origin && !is_upgrade {
+            if self.redirects == Redirects::SameServer {
+                // The path and the query can contain a credential.
+                return Err(refuse(&format!(
+                    "a redirect would pass the body to another server; if you trust it, configure the final URL at {}",
+                    target.origin().ascii_serialization()
+                )));
+            }
             let public = self.headers.iter().filter(|(_, value)| !value.is_sensitive());
             self.headers = public.map(|(name, value)| (name.clone(), value.clone())).collect();
         }

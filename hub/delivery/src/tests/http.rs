@@ -21,6 +21,15 @@ fn redirect(status: u16, location: &str) -> Value {
     json!([{"path": "/first", "status": status, "headers": {"Location": location}}])
 }
 
+/// Sends a request with a credential and without a body, which may follow a redirect to another server.
+async fn get(addresses: Addresses, url: String) -> Result<u16, String> {
+    let headers = vec![("x-key".to_owned(), "hunter2".to_owned())];
+    let request = Request { method: "GET".into(), url, headers, body: String::new(), timeout: None };
+    let sender = Sender::new(addresses);
+    let response = Box::pin(crate::http::send(&sender.client, request)).await;
+    response.map(|it| it.status).map_err(|failure| format!("{failure:?}"))
+}
+
 #[tokio::test]
 async fn blocked_addresses_get_no_request_by_number_name_or_redirect() {
     let mock = Mock::start(&Value::Null).await;
@@ -29,7 +38,7 @@ async fn blocked_addresses_get_no_request_by_number_name_or_redirect() {
     }
     let allowed = Mock::start_on("127.0.0.2", &redirect(307, &mock.url("/"))).await;
     let only_first = Addresses::within(vec!["127.0.0.2/32".parse().unwrap()]);
-    assert_fails(&send(only_first, &webhook(&allowed.url("/first"))).await, "outgoing.private_networks");
+    assert!(get(only_first, allowed.url("/first")).await.unwrap_err().contains("outgoing.private_networks"));
     assert_eq!((allowed.requests().len(), mock.requests().len()), (1, 0));
 }
 
@@ -42,8 +51,11 @@ async fn credentials_follow_a_redirect_only_within_their_server() {
 
     let other = Mock::start(&Value::Null).await;
     let first = Mock::start(&redirect(307, &other.url("/second"))).await;
-    assert_eq!(send(Addresses::default(), &webhook(&first.url("/first"))).await, SENT);
-    assert_eq!(other.requests(), [json!({"method": "POST", "path": "/second", "headers": {}, "text": "text"})]);
+    let advice = format!("final URL at {}", other.url("/").trim_end_matches('/'));
+    assert_fails(&send(Addresses::default(), &webhook(&first.url("/first"))).await, &advice);
+    assert_eq!(other.requests().len(), 0);
+    get(Addresses::default(), first.url("/first")).await.unwrap();
+    assert_eq!(other.requests()[0]["headers"], json!({}));
 
     let endless = Mock::start(&redirect(307, "/first")).await;
     assert_fails(&send(Addresses::default(), &webhook(&endless.url("/first"))).await, "more than 5");
@@ -125,7 +137,7 @@ async fn a_long_response_is_cut() {
     let request =
         Request { method: "GET".into(), url: mock.url("/"), headers: Vec::new(), body: String::new(), timeout: None };
     let sender = Sender::new(Addresses::default());
-    let response = crate::http::send(&sender.client, &webhook(&mock.url("/")), request).await.unwrap();
+    let response = crate::http::send(&sender.client, request).await.unwrap();
     assert!((RESPONSE_BYTES_MAX..2 * RESPONSE_BYTES_MAX).contains(&(response.body.len() as u64)));
 }
 

@@ -208,12 +208,6 @@ impl Service {
         matches!(&self.settings, Settings::Github(github) if !github.ignores_rate_limits)
     }
 
-    /// Returns whether `text` contains one of the service's credentials, or another value of the Secret.
-    #[must_use]
-    pub fn has_secret_in(&self, text: &str) -> bool {
-        self.secrets.iter().any(|secret| text.contains(secret.as_str())) || self.secret_values.redact(text) != text
-    }
-
     pub(super) fn sends_html(&self) -> bool {
         matches!(&self.settings, Settings::Email(email) if email.is_html)
     }
