@@ -90,11 +90,6 @@ app-sync-status-unknown:
     {{- with .context.argocdUrl}}
     {{trimSuffix "/" .}}/applications/{{$.app.metadata.namespace}}/{{$.app.metadata.name}}
     {{- end}}
-  github:
-    status:
-      state: error
-      label: *label
-      targetURL: *link
 
 app-deployed:
   message: |-

@@ -9,28 +9,32 @@ use crate::{
     keys::{KeyLedger, KeyScope},
     services::ServiceKind,
     subscriptions::Destination,
-    trigger::Condition,
 };
 
 /// The triggers whose status is red, the highest rank first.
-const PROBLEMS: [&str; 3] = ["on-sync-status-unknown", "on-sync-failed", HEALTH_DEGRADED];
-/// The other triggers that set a status.
+const PROBLEMS: [&str; 2] = ["on-sync-failed", HEALTH_DEGRADED];
+/// The trigger that sets no status. An Application does not record which commit has failed to render.
+const SYNC_UNKNOWN: &str = "on-sync-status-unknown";
+/// The triggers whose status is pending or green.
 const PROGRESS: [&str; 4] = ["on-sync-running", "on-sync-succeeded", "on-deployed", HEALTH_RECOVERED];
 
 /// Returns the position of a route that sets the built-in commit status. Routes must be evaluated in this order.
 pub(super) fn rank(route: &Route<'_>) -> Option<usize> {
     let position = PROBLEMS.into_iter().chain(PROGRESS).position(|name| name == route.name)?;
-    let has_built_in_templates = |condition: &Condition| {
-        route.settings.find_templates(&condition.send).is_ok_and(|found| found.iter().all(|it| it.is_built_in))
-    };
     let sets_status = route.trigger.is_built_in
         && route.subscribers.keys().any(|destination| is_github(route, destination))
-        && route.trigger.conditions.iter().all(has_built_in_templates);
+        && has_built_in_templates(route);
     sets_status.then_some(position)
 }
 
+fn has_built_in_templates(route: &Route<'_>) -> bool {
+    route.trigger.conditions.iter().all(|condition| {
+        route.settings.find_templates(&condition.send).is_ok_and(|found| found.iter().all(|it| it.is_built_in))
+    })
+}
+
 /// Returns whether a route must wait for the end of a problem of `revision`, which is empty if it is unknown. If so, its
-/// keys are removed, so that it sends again.
+/// keys are removed, so that it sends again. A route of [`SYNC_UNKNOWN`] with built-in templates never sends.
 pub(super) fn postpone(
     route: &Route<'_>,
     all: &[Route<'_>],
@@ -40,6 +44,9 @@ pub(super) fn postpone(
 ) -> bool {
     if !is_github(route, destination) {
         return false;
+    }
+    if route.name == SYNC_UNKNOWN {
+        return has_built_in_templates(route);
     }
     let Some(own) = rank(route) else { return false };
     let tenant = route.settings.tenant();

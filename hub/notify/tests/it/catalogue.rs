@@ -164,15 +164,15 @@ fn a_commit_is_red_for_exactly_as_long_as_a_problem_lasts() {
     for trigger in triggers {
         timeline = timeline.subscribe(&format!("{trigger}.github"), "");
     }
-    let [succeeded, degraded, unknown] = triggers;
+    let [succeeded, degraded, _] = triggers;
     for (sync, health, expected) in [
         ("Synced", "Degraded", Some(degraded)),
         ("Synced", "Progressing", None),
-        ("Unknown", "Degraded", Some(unknown)),
-        ("Synced", "Degraded", Some(degraded)),
+        ("Unknown", "Degraded", None),
+        ("Synced", "Degraded", None),
         ("Synced", "Healthy", Some(succeeded)),
-        ("Unknown", "Healthy", Some(unknown)),
-        ("Synced", "Healthy", Some(succeeded)),
+        ("Unknown", "Healthy", None),
+        ("Synced", "Healthy", None),
     ] {
         let mut state = application("Succeeded", "c1", health);
         state["status"]["sync"]["status"] = sync.into();
