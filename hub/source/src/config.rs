@@ -28,7 +28,8 @@ pub struct SourceConfig {
     /// The delay after the first failed poll. It doubles with each failure, up to `poll_period`. Rejected credentials
     /// are only retried after a full `poll_period`, because servers lock accounts after a few failed attempts.
     pub retry_delay: Duration,
-    /// The maximum number of concurrent list and fetch operations. More than a few only compete for disk and memory.
+    /// The maximum number of concurrent list and fetch operations of one project. A quarter as many again are reserved
+    /// for other projects. More than a few only compete for disk and memory.
     pub max_concurrent: usize,
     /// The timeout of one list or fetch operation.
     pub operation_timeout: Duration,

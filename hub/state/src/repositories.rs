@@ -99,7 +99,7 @@ impl Repositories {
     #[must_use]
     pub fn for_project(&self, origin: Origin, rules: &SourceRules) -> Repository {
         let mut origin = Origin { scope: self.scope(&origin.url, rules), ..origin };
-        let repository = self.at(&origin);
+        let mut repository = self.at(&origin);
         // In a registry, the chart's name continues the URL, so it can lead to a repository that the project denies.
         let is_web = origin.url.starts_with("https://") || origin.url.starts_with("http://");
         let is_in_registry = repository.chart.as_ref().is_some_and(|chart| chart.is_oci || !is_web);
@@ -108,8 +108,9 @@ impl Repositories {
             && rules.denies(&format!("{}/{}", origin.url.trim(), origin.chart))
         {
             origin.scope.is_unlisted = true;
-            return self.at(&origin);
+            repository = self.at(&origin);
         }
+        repository.project.clone_from(&rules.project);
         repository
     }
 
@@ -162,7 +163,9 @@ impl Repositories {
             requested.fields.keys().any(|field| !matches!(field.as_str(), "project" | "type" | "enableOCI"));
         let is_unlisted = !project.is_empty() && (chooses_way || !SourceRules::named(state, &project).may_read(url));
         let scope = Scope { project, is_unlisted };
-        self.within(url, &scope).described(url, requested).within(scope)
+        let mut repository = self.within(url, &scope).described(url, requested);
+        repository.project.clone_from(&scope.project);
+        repository.within(scope)
     }
 
     fn described(&self, url: &str, requested: &RepositoryFields) -> Repository {

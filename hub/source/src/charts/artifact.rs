@@ -57,7 +57,7 @@ impl Chart {
 impl ChartClient<'_> {
     /// Resolves the revision of an OCI artifact and downloads its layer if it is not cached.
     pub(super) async fn find_artifact(&self, wanted: &TargetRevision) -> Result<ResolvedRevision, SourceError> {
-        let _permits = self.backend.permits(self.remote).await?;
+        let _permits = self.backend.permits(self.remote).await;
         let (began, mut registry) = (Instant::now(), self.registry(self.base_url.clone()));
         let versions =
             if matches!(wanted, TargetRevision::Range { .. }) { registry.versions().await? } else { Vec::new() };

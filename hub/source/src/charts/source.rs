@@ -52,7 +52,7 @@ impl ChartClient<'_> {
     }
 
     pub(super) async fn check_registry(&self) -> Result<(), SourceError> {
-        let _permits = self.backend.permits(self.remote).await?;
+        let _permits = self.backend.permits(self.remote).await;
         self.registry(self.base_url.clone()).check().await
     }
 
@@ -60,7 +60,7 @@ impl ChartClient<'_> {
         &self,
         wanted: &TargetRevision,
     ) -> Result<(String, ArchiveDigest, Instant), SourceError> {
-        let _permits = self.backend.permits(self.remote).await?;
+        let _permits = self.backend.permits(self.remote).await;
         let charts = self.backend.charts();
         let key = version_key(self.remote, self.chart, "");
         let is_below = self.chart.is_below_url || self.base_url.path().trim_matches('/').is_empty();
@@ -158,7 +158,7 @@ impl ChartClient<'_> {
 
     /// Downloads the archive of a chart version from the URL in the index.
     async fn fetch(&self, release: &ChartVersion) -> Result<ArchiveDigest, SourceError> {
-        let _permits = self.backend.permits(self.remote).await?;
+        let _permits = self.backend.permits(self.remote).await;
         let mut place = self.base_url.clone();
         // The trailing slash makes a relative URL resolve against the repository, not against its parent directory.
         place.set_path(&format!("{}/", place.path().trim_end_matches('/')));
@@ -274,7 +274,7 @@ impl ChartClient<'_> {
     /// Downloads `index.yaml` unless the server reports that it is unchanged. Returns the time at which the request
     /// started.
     async fn read_index(&self, index: &mut Option<CachedIndex>) -> Result<Instant, SourceError> {
-        let _permits = self.backend.permits(self.remote).await?;
+        let _permits = self.backend.permits(self.remote).await;
         let began = Instant::now();
         let mut url = self.base_url.clone();
         url.set_path(&format!("{}/index.yaml", url.path().trim_end_matches('/')));

@@ -93,7 +93,7 @@ impl Origin {
 }
 
 /// A Git repository or Helm chart that an Application refers to, with its credentials and connection settings.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Repository {
     /// An `https://`, `http://`, SSH or `file://` URL, or an absolute path. For a chart, this is the URL of its Helm
     /// repository. A `user:password@` part is used as [`Credentials::Basic`] unless `credentials` is set.
@@ -105,8 +105,21 @@ pub struct Repository {
     pub access: Access,
     /// The URL under which the repository is registered, if the hub must connect to it instead of to `url`.
     pub registered_url: Option<String>,
+    /// The project whose share of the hub's slots an operation uses. Equality ignores it, so that projects share a
+    /// poller, which uses the share of its first subscriber.
+    pub project: String,
     pub(crate) scope: Scope,
 }
+
+impl PartialEq for Repository {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { url, chart, credentials, access, registered_url, scope, .. } = self;
+        (url, chart, credentials, access, registered_url, scope)
+            == (&other.url, &other.chart, &other.credentials, &other.access, &other.registered_url, &other.scope)
+    }
+}
+
+impl Eq for Repository {}
 
 impl Repository {
     /// Returns a repository without credentials.
@@ -117,6 +130,7 @@ impl Repository {
             credentials: None,
             access: Access::default(),
             registered_url: None,
+            project: String::new(),
             scope: Scope::default(),
         }
     }
@@ -227,6 +241,8 @@ pub(crate) struct Remote {
     /// The URL without a password or a query. It is shown in messages and determines the mirror's directory name.
     pub(crate) label: String,
     pub(crate) chart: Option<Chart>,
+    /// The project whose share of the hub's slots an operation uses.
+    pub(crate) project: String,
     /// Whether `credentials` is only the user name in the URL. That name may be a token, or mean nothing to the server.
     is_bare_user: bool,
 }
@@ -266,7 +282,11 @@ impl Remote {
     }
 
     fn parse(repository: &Repository) -> Result<Self, SourceError> {
-        let mut remote = Self { access: repository.access.clone(), ..Self::locate(repository)? };
+        let mut remote = Self {
+            access: repository.access.clone(),
+            project: repository.project.clone(),
+            ..Self::locate(repository)?
+        };
         if let Some(chart) = remote.chart.as_ref().filter(|chart| chart.tls != TlsOptions::default()) {
             remote.access.tls = chart.tls.clone();
         }
@@ -326,6 +346,7 @@ impl Remote {
             access: Access::default(),
             label: url.to_owned(),
             chart: None,
+            project: String::new(),
             is_bare_user: false,
         })
     }
@@ -340,6 +361,7 @@ impl Remote {
             access: Access::default(),
             label: redact(url),
             chart: None,
+            project: String::new(),
             is_bare_user: false,
         })
     }
@@ -414,6 +436,7 @@ impl Remote {
             access: Access::default(),
             label,
             chart: None,
+            project: String::new(),
         })
     }
 

@@ -93,8 +93,8 @@ impl Backend {
     }
 
     /// Waits until the per-server and hub-wide concurrency limits allow one more operation.
-    pub(crate) async fn permits(&self, remote: &Remote) -> Result<Permit, SourceError> {
-        self.permits.acquire(remote.location.host(), &remote.label).await.map_err(|_| SourceError::Closed)
+    pub(crate) async fn permits(&self, remote: &Remote) -> Permit {
+        self.permits.acquire(&remote.project, remote.location.host(), &remote.label).await
     }
 
     /// Returns the token that is cancelled when the last `Sources` handle is dropped.
@@ -214,7 +214,7 @@ impl Backend {
         let closed = |_| SourceError::Closed;
         // Lock the mirror first, so that a caller that waits for it does not use up a permit.
         let exclusive = Arc::clone(&mirror.exclusive).acquire_owned().await.map_err(closed)?;
-        let mut permits = self.permits(remote).await?;
+        let mut permits = self.permits(remote).await;
         let guard = Guard::new(&remote.label, &self.config, self.shutdown.clone());
         let job = Job {
             config: Arc::clone(&self.config),

@@ -76,7 +76,7 @@ impl Sources {
 }
 
 async fn run(backend: Arc<Backend>, remote: Remote) -> Result<(), SourceError> {
-    let permits = backend.permits(&remote).await?;
+    let permits = backend.permits(&remote).await;
     let config = SourceConfig { operation_timeout: CHECK_TIME, stall_window: CHECK_TIME, ..backend.config().clone() };
     let guard = Guard::new(&remote.label, &config, backend.shutdown().clone());
     let label = remote.label.clone();

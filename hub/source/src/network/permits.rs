@@ -1,5 +1,5 @@
 //! Limits concurrent remote operations. One server can use half of the slots, and all repositories whose last operation
-//! hung can together use a quarter.
+//! hung can together use a fifth. One project cannot use all slots of the hub or of a server.
 
 use std::{
     collections::BTreeMap,
@@ -7,20 +7,18 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    sync::{AcquireError, OwnedSemaphorePermit, Semaphore},
-    time::Instant,
-};
+use tokio::time::Instant;
+use windlass_formats::fair::{FairPermit, FairPool};
 
 /// How long a repository stays marked as hanging if no further operation runs on it.
 const HANGING_TTL: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 pub(crate) struct Permits {
-    all: Arc<Semaphore>,
-    hosts: Mutex<BTreeMap<String, Arc<Semaphore>>>,
+    all: FairPool,
+    hosts: Mutex<BTreeMap<String, FairPool>>,
     share_of_host: usize,
-    for_hanging: Arc<Semaphore>,
+    for_hanging: FairPool,
     /// The repositories whose last operation hung, each with the time at which that operation ended.
     hanging: Mutex<BTreeMap<String, Instant>>,
     stall_window: Duration,
@@ -32,31 +30,37 @@ pub(crate) struct Permit {
     of: Arc<Permits>,
     repository: String,
     since: Instant,
-    _places: (Option<OwnedSemaphorePermit>, OwnedSemaphorePermit, OwnedSemaphorePermit),
+    _places: (Option<FairPermit>, FairPermit, FairPermit),
+}
+
+/// Returns a pool in which one project can use `places` slots. A quarter as many again remain for other projects,
+/// because a slot cannot be taken back from a slow operation.
+fn with_reserve(places: usize) -> FairPool {
+    FairPool::limited(places.saturating_add(places.div_ceil(4)), places)
 }
 
 impl Permits {
     pub(crate) fn new(places: usize, stall_window: Duration) -> Arc<Self> {
         Arc::new(Self {
-            all: Arc::new(Semaphore::new(places.max(1))),
+            all: with_reserve(places.max(1)),
             hosts: Mutex::default(),
             share_of_host: (places / 2).max(1),
-            for_hanging: Arc::new(Semaphore::new((places / 4).max(1))),
+            for_hanging: FairPool::new((places / 4).max(1)),
             hanging: Mutex::default(),
             stall_window,
         })
     }
 
-    pub(crate) async fn acquire(self: &Arc<Self>, host: &str, repository: &str) -> Result<Permit, AcquireError> {
+    pub(crate) async fn acquire(self: &Arc<Self>, project: &str, host: &str, repository: &str) -> Permit {
         let hung = self.hanging().contains_key(repository);
-        let apart = if hung { Some(Arc::clone(&self.for_hanging).acquire_owned().await?) } else { None };
-        let places = (apart, self.host(host).acquire_owned().await?, Arc::clone(&self.all).acquire_owned().await?);
-        Ok(Permit { of: Arc::clone(self), repository: repository.to_owned(), since: Instant::now(), _places: places })
+        let apart = if hung { Some(self.for_hanging.acquire(project).await) } else { None };
+        let places = (apart, self.host(host).acquire(project).await, self.all.acquire(project).await);
+        Permit { of: Arc::clone(self), repository: repository.to_owned(), since: Instant::now(), _places: places }
     }
 
-    fn host(&self, name: &str) -> Arc<Semaphore> {
+    fn host(&self, name: &str) -> FairPool {
         let mut hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
-        Arc::clone(hosts.entry(name.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(self.share_of_host))))
+        hosts.entry(name.to_owned()).or_insert_with(|| with_reserve(self.share_of_host)).clone()
     }
 
     fn hanging(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
@@ -85,15 +89,30 @@ impl Drop for Permit {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
+
+    #[tokio::test]
+    async fn one_project_leaves_slots_of_the_hub_and_of_each_server() {
+        let permits = Permits::new(8, Duration::from_secs(60));
+        let hosts = ["a", "b", "shared"].into_iter().flat_map(|host| [host; 6]);
+        let mut requests: Vec<_> = hosts.map(|host| Box::pin(permits.acquire("slow", host, host))).collect();
+        let running: Vec<_> = requests.iter_mut().filter_map(|request| request.as_mut().now_or_never()).collect();
+        assert_eq!(running.len(), 8);
+        for host in ["a", "shared", "healthy"] {
+            assert!(permits.acquire("other", host, "shop").now_or_never().is_some(), "{host}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn hanging_repositories_do_not_use_all_slots_of_their_server() {
         let window = Duration::from_secs(60);
         let permits = Permits::new(8, window);
-        let ask = async |name| tokio::time::timeout(Duration::from_secs(1), permits.acquire("git", name)).await.ok();
+        let ask =
+            async |name| tokio::time::timeout(Duration::from_secs(1), permits.acquire("", "git", name)).await.ok();
         let first = [ask("a").await, ask("b").await, ask("c").await];
-        let mut large = ask("large").await.unwrap().unwrap();
+        let mut large = ask("large").await.unwrap();
         tokio::time::advance(window).await;
         large.succeeded();
         drop((first, large));

@@ -22,7 +22,7 @@ impl Backend {
         let RepositoryLocation::Http(origin) = &remote.location else { return Ok(None) };
         let mut origin = origin.clone();
         origin.set_query(query);
-        let _permits = self.permits(&remote).await?;
+        let _permits = self.permits(&remote).await;
         let (client, config) = (self.client().of(&remote)?, self.config());
         let error = |failure: Failure| {
             let repository = remote.label.clone();

@@ -113,3 +113,12 @@ fn a_chart_name_does_not_take_credentials_to_a_denied_repository() {
     let has_login = |chart: &str| all.dependency("oci://registry.test/team", chart, &rules).credentials.is_some();
     assert!(has_login("open") && !has_login("secret"));
 }
+
+#[test]
+fn a_repository_names_the_project_that_fetches_it_and_is_still_shared() {
+    let (all, url) = (registered(&[]), "https://git.test/shop");
+    let other = SourceRules::of(&json!({"metadata": {"name": "other"}, "spec": {"sourceRepos": ["*"]}}));
+    let (first, second) = (all.repository(url, &project("*")), all.repository(url, &other));
+    assert_eq!((first.project.as_str(), second.project.as_str()), ("team", "other"));
+    assert_eq!((first.origin(), &first), (second.origin(), &second));
+}
