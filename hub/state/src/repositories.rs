@@ -163,7 +163,18 @@ impl Repositories {
             requested.fields.keys().any(|field| !matches!(field.as_str(), "project" | "type" | "enableOCI"));
         let is_unlisted = !project.is_empty() && (chooses_way || !SourceRules::named(state, &project).may_read(url));
         let scope = Scope { project, is_unlisted };
-        let mut repository = self.within(url, &scope).described(url, requested);
+        let known = self.within(url, &scope);
+        let mut repository = known.described(url, requested);
+        // Nor do a tenant's options apply to the stored credentials of its project.
+        let has_stored = known.exact.iter().chain(known.templates.iter()).any(|entry| entry.has_credentials());
+        if has_stored && !scope.project.is_empty() && !requested.has_credentials {
+            let is_oci = repository.chart.as_ref().map(|chart| chart.is_oci);
+            let origin = Origin { url: url.to_owned(), ..Origin::default() };
+            repository = if is_oci.is_some() { known.chart(&origin) } else { known.git(url) };
+            if let Some(chart) = &mut repository.chart {
+                chart.is_oci |= is_oci == Some(true);
+            }
+        }
         repository.project.clone_from(&scope.project);
         repository.within(scope)
     }

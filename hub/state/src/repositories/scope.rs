@@ -6,7 +6,7 @@ use std::sync::Arc;
 use windlass_decide::{planner::Applications, projects::SourceRules};
 use windlass_hub_core::State;
 use windlass_model::repository_url::{CredentialScope, RepositoryUrl};
-use windlass_source::{Access, Chart, Scope};
+use windlass_source::{Access, Chart, Scope, TlsOptions};
 
 use super::{Repositories, RepositorySecret};
 
@@ -46,7 +46,10 @@ impl Repositories {
                 *entry = Arc::new(RepositorySecret { access, charts, ..RepositorySecret::clone(entry) });
             }
         }
-        let ([own_exact, own_templates], [exact, templates]) = (own, common);
+        let ([mut own_exact, own_templates], [exact, templates]) = (own, common);
+        for entry in own_exact.iter_mut().filter(|entry| entry.inherits_from(&own_templates)) {
+            *entry = Arc::new(entry.with_options_of(&own_templates));
+        }
         Self {
             exact: [own_exact, exact].concat().into(),
             templates: [own_templates, templates].concat().into(),
@@ -69,6 +72,37 @@ impl Repositories {
 }
 
 impl RepositorySecret {
+    /// Returns whether the repository uses credentials from one of `templates`.
+    fn inherits_from(&self, templates: &[Arc<Self>]) -> bool {
+        if !self.has_credentials() {
+            return templates.iter().any(|template| template.has_credentials());
+        }
+        // A client certificate or an SSH key does not replace a template's password.
+        let Access { installation, service_account, identity, .. } = &self.access;
+        let has_token = installation.is_some() || service_account.is_some() || identity.is_some();
+        let has_login = has_token || self.credentials.is_some() || self.reach.is_ssh();
+        !has_login && templates.iter().any(|template| template.credentials.is_some())
+    }
+
+    /// Returns a copy that leaves the proxy and TLS options to `templates`. Its own options could reveal their
+    /// credentials to its author.
+    fn with_options_of(&self, templates: &[Arc<Self>]) -> Self {
+        let mut copy = self.clone();
+        let login = templates.iter().find(|template| template.has_credentials());
+        let given = login.map(|template| template.access.clone()).unwrap_or_default();
+        let chart = templates.iter().find_map(|template| template.charts.clone()).unwrap_or_default();
+        copy.access.proxy = given.proxy;
+        copy.access.no_proxy = given.no_proxy;
+        let TlsOptions { certificate, is_unverified } = given.tls;
+        copy.access.tls.is_unverified = is_unverified;
+        copy.charts = self.charts.as_ref().map(|own| {
+            let certificate = own.tls.certificate.clone().or(certificate);
+            let tls = TlsOptions { certificate, is_unverified };
+            Chart { is_oci: own.is_oci, tls, ..chart }
+        });
+        copy
+    }
+
     /// Returns the URL for a project that can see this Secret. It has no user, password or query unless the project may
     /// use the Secret's credentials.
     pub(super) fn url_for(&self, rules: &SourceRules) -> String {

@@ -122,3 +122,27 @@ fn a_repository_names_the_project_that_fetches_it_and_is_still_shared() {
     assert_eq!((first.project.as_str(), second.project.as_str()), ("team", "other"));
     assert_eq!((first.origin(), &first), (second.origin(), &second));
 }
+
+#[test]
+fn a_tenants_options_do_not_apply_to_an_inherited_password() {
+    let url = "oci://registry.test/charts/a";
+    let found = |owner: &str, template_owner: &str| {
+        let own = json!({
+            "url": url, "project": owner, "proxy": "http://user.test", "insecure": "true", "insecureOCIForceHttp": "true",
+        });
+        let template = json!({"url": "oci://registry.test", "project": template_owner, "password": "p"});
+        let all = Repositories { templates: registered(&[template]).exact, ..registered(std::slice::from_ref(&own)) };
+        let fields = own.as_object().unwrap().iter();
+        let fields = fields.map(|(key, value)| (key.clone(), value.as_str().unwrap().to_owned())).collect();
+        let requested = RepositoryFields { fields, has_credentials: false };
+        [all.repository(url, &project("*")), all.with_overrides(url, &requested, &State::default())].map(|found| {
+            let (access, chart) = (found.access, found.chart.unwrap());
+            let is_exposed =
+                !access.proxy.is_empty() || access.tls.is_unverified || chart.tls.is_unverified || chart.is_plain;
+            (found.credentials.is_some(), is_exposed)
+        })
+    };
+    assert_eq!(found("team", "team"), [(true, false); 2]);
+    assert_eq!(found("team", ""), [(true, false), (false, true)]);
+    assert_eq!(found("", ""), [(true, true); 2]);
+}
