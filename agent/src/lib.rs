@@ -53,6 +53,7 @@ mod hold;
 mod identity;
 mod journal;
 mod journal_recorder;
+mod kit_keys;
 pub mod limits;
 mod liveness;
 mod metrics;

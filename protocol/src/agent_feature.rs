@@ -8,15 +8,12 @@ use crate::{
     checks::COMPLETE_RESULTS_CAPABILITY,
     clock::TIME_CAPABILITY,
     dependencies::DEPENDENCIES_CAPABILITY,
-    message::{DISMISSAL_CAPABILITY, Hello},
+    message::{DISMISSAL_CAPABILITY, Hello, WAVE_OPERATIONS_CAPABILITY},
     session,
 };
 
 /// The key in `status.facts` of a Cluster that lists the features that its agent lacks. The hub sets it, not the agent.
 pub const MISSING_FEATURES_FACT: &str = "missingFeatures";
-
-/// The capability of an agent that obeys [`windlass_model::resource::FROM_WAVE_OPTION`].
-pub const WAVE_OPERATIONS_CAPABILITY: &str = "wave-operations";
 
 /// A feature that agents of an earlier Windlass version lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -33,7 +33,7 @@ pub const CAPABILITIES: &[&str] = &[
     crate::dependencies::DEPENDENCIES_CAPABILITY,
     windlass_model::sops::CAPABILITY,
     crate::rules::USER_ROLLBACK_CAPABILITY,
-    crate::agent_feature::WAVE_OPERATIONS_CAPABILITY,
+    crate::message::WAVE_OPERATIONS_CAPABILITY,
 ];
 
 /// Returns the hello message of this build, with its protocol versions and capabilities.

@@ -17,6 +17,7 @@ mod dismissal;
 mod download;
 pub mod history;
 mod receipt;
+pub(crate) mod site_action;
 
 use std::collections::BTreeMap;
 
@@ -109,7 +110,7 @@ pub enum AgentControl {
     /// One part of the response to [`HubControl::ListReleases`].
     Releases(history::RunningReport),
     /// One part of the response to [`HubControl::ListSiteActions`].
-    SiteActions(Vec<crate::site_status::SiteAction>),
+    SiteActions(Vec<site_action::SiteAction>),
 }
 
 /// A message from hub to agent on the control stream.
@@ -340,6 +341,9 @@ pub struct Operation {
 /// The capability of agents that accept an assignment together with its tombstone. An agent that lost its disk needs
 /// both to finish the deletion; an older agent would redeploy the Application instead.
 pub const ENDED_CAPABILITY: &str = "ended";
+
+/// The capability of an agent that obeys [`windlass_model::resource::FROM_WAVE_OPTION`].
+pub const WAVE_OPERATIONS_CAPABILITY: &str = "wave-operations";
 
 /// An explicit instruction to delete an Application from a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

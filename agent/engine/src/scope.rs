@@ -3,7 +3,7 @@
 //! handle them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::Arc,
 };
@@ -118,7 +118,7 @@ pub(crate) fn resolve_packed_bundle(
 ) -> ResolvedBundle {
     let mut placed = ResolvedBundle { complete: true, permitted: place.permitted.clone(), ..ResolvedBundle::default() };
     placed.defines = manifests.iter().filter_map(Packed::defined_kind).cloned().collect();
-    let positions: HashMap<usize, usize> = manifests.iter().map(Packed::address).zip(0..).collect();
+    let positions: BTreeMap<usize, usize> = manifests.iter().map(Packed::address).zip(0..).collect();
     let position_of = |item: &ResolvedManifest| positions.get(&item.source.as_ref()?.address()).copied();
     let mut new: Vec<Option<&Packed>> = manifests.iter().map(Some).collect();
     // The CRDs of a bundle decide the scope of its other manifests.

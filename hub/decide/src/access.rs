@@ -45,7 +45,7 @@ pub use self::{
     objects::{Authorizer, Verb, qualified},
     plans::PlanAccess,
     policy::Policy,
-    revoked::{matches_setting, replacement},
+    revoked::{matches_setting, replacement, trusted_projects},
     rights::Rights,
     set_limits::SetLimits,
 };

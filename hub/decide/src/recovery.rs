@@ -14,7 +14,7 @@ use serde::Serialize;
 use windlass_hub_core::ObjectKey;
 
 pub use self::{
-    credentials::{RestoredCredentials, trusted_projects},
+    credentials::RestoredCredentials,
     effect::ResumeEffect,
     owners::would_prune,
     reviewer::{Manifests, Reviewer},

@@ -2,10 +2,7 @@
 
 use windlass_formats::json;
 
-use crate::{StringMap, notification::Notification, services::Severity};
-
-/// The label, and the key of `context`, with the name of the installation.
-pub(crate) const INSTALLATION: &str = "installation";
+use crate::{INSTALLATION, StringMap, notification::Notification, services::Severity};
 
 /// The labels, each with a place of its value among a notification's variables. The last place with a value is used.
 const LABELS: [(&str, &[&str]); 9] = [

@@ -59,3 +59,6 @@ pub use self::{
 
 /// Labels, annotations or the data of a ConfigMap.
 pub type StringMap = std::collections::BTreeMap<String, String>;
+
+/// The label, and the key of `context`, with the name of the installation.
+const INSTALLATION: &str = "installation";

@@ -14,8 +14,7 @@ use windlass_formats::suggest;
 pub(crate) use self::secrets::SecretValues;
 pub use self::secrets::Secrets;
 use crate::{
-    StringMap, catalogue, fields,
-    labels::INSTALLATION,
+    INSTALLATION, StringMap, catalogue, fields,
     problem::{Problem, ProblemKind},
     services::{Service, Template},
     subscriptions::{self, GlobalSubscription},

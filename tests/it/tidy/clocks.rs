@@ -16,9 +16,9 @@ const OWN_CLOCK: [&str; 15] = [
     "hub/src/command/recovery",
     // Clients of other servers, which also verify those servers' certificates by the machine's clock.
     "hub/delivery/src",
+    "hub/outgoing/src",
     "hub/source/src/providers",
     "hub/source/src/credentials",
-    "hub/source/src/charts/throttle",
     "hub/source/src/git/signatures",
     // Caches that compare the modification times of files.
     "hub/source/src/charts/store",

@@ -6,7 +6,7 @@ use windlass_protocol::{
 };
 
 use super::Session;
-use crate::{checkpoint::Checkpoint, site::import::kit};
+use crate::{checkpoint::Checkpoint, kit_keys};
 
 impl Session<'_> {
     /// Sends the actions of the site's users that the hub has not audited.
@@ -24,7 +24,7 @@ impl Session<'_> {
         if self.machine.download_progress().is_some() {
             return Ok(());
         }
-        match kit::retire_unused_keys(&self.uplink.identity_storage, &self.uplink.checkpoint).await {
+        match kit_keys::retire_unused_keys(&self.uplink.identity_storage, &self.uplink.checkpoint).await {
             Ok(false) => Ok(()),
             Ok(true) => {
                 tracing::info!("deleted the kit's age key");

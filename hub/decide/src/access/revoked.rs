@@ -10,7 +10,8 @@ use windlass_formats::{
 use windlass_hub_core::{
     app_of_apps::{
         HUB_DATA_PREFIX, HUB_OBJECTS, HUB_SETTINGS, KEPT_SETTINGS, ROUTING_SETTING, SKIP_ARGO_CD_SETTING,
-        TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, WAIT_SETTING, is_revoked, is_trusted, patterns, trusted_in,
+        TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, WAIT_SETTING, annotation_patterns, is_revoked, is_trusted, patterns,
+        trusted_in,
     },
     state::{ObjectKey, State},
 };
@@ -26,6 +27,17 @@ pub fn matches_setting(pattern: &str) -> bool {
     HUB_SETTINGS.iter().any(|name| glob::matches(pattern, name, Dialect::Text))
         || start.starts_with(HUB_DATA_PREFIX)
         || (start != pattern && HUB_DATA_PREFIX.starts_with(start))
+}
+
+/// Returns the projects with access that `windlass proj untrust` removes.
+#[must_use]
+pub fn trusted_projects(state: &State) -> Vec<String> {
+    let has_access = |project: &&str| {
+        let granted = [HUB_OBJECTS, KEPT_SETTINGS].map(|annotation| annotation_patterns(state, project, annotation));
+        granted.iter().flatten().any(|pattern| matches_setting(pattern))
+    };
+    let projects = state.objects(Kind::AppProject, Some(state.control_namespace()));
+    projects.map(|(key, _)| key.name.name.as_str()).filter(has_access).map(|name| format!("project {name}")).collect()
 }
 
 /// Returns a revoked project to which a manifest would give trust, or access to a setting. `live` is null for a new object.

@@ -3,13 +3,6 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use windlass_hub_core::{
-    State,
-    app_of_apps::{HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns},
-};
-use windlass_model::resource::Kind;
-
-use crate::access::matches_setting;
 
 /// The maximum number of names of one kind that are printed.
 const NAMED_MAX: usize = 100;
@@ -30,17 +23,6 @@ pub struct RestoredCredentials {
     pub clusters: Vec<String>,
     /// The projects whose parents may change the hub's settings.
     pub trusted_projects: Vec<String>,
-}
-
-/// Returns the projects with access that `windlass proj untrust` removes.
-#[must_use]
-pub fn trusted_projects(state: &State) -> Vec<String> {
-    let has_access = |project: &&str| {
-        let granted = [HUB_OBJECTS, KEPT_SETTINGS].map(|annotation| annotation_patterns(state, project, annotation));
-        granted.iter().flatten().any(|pattern| matches_setting(pattern))
-    };
-    let projects = state.objects(Kind::AppProject, Some(state.control_namespace()));
-    projects.map(|(key, _)| key.name.name.as_str()).filter(has_access).map(|name| format!("project {name}")).collect()
 }
 
 impl fmt::Display for RestoredCredentials {

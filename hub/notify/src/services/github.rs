@@ -13,7 +13,7 @@ use super::{
     message::truncate,
     settings::{SettingsReader, host_of},
 };
-use crate::labels::INSTALLATION;
+use crate::INSTALLATION;
 
 /// The longest description of a status that GitHub accepts.
 const DESCRIPTION_CHARS_MAX: usize = 140;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::{alertmanager, fields::Fields as _, github, kind::ServiceKind};
-use crate::{StringMap, labels::INSTALLATION};
+use crate::{INSTALLATION, StringMap};
 
 /// The longest key that is used as it is. PagerDuty accepts at most 255 characters, and longer keys are hashed.
 const KEY_BYTES_MAX: usize = 200;
