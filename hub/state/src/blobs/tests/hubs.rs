@@ -191,20 +191,22 @@ async fn installing_a_snapshot_fetches_its_manifests() {
     let away = (1..=3).find(|node| *node != leader.replica.raft().identity().node).unwrap();
     group.stop_hub(away).await;
     let mut digests = Vec::new();
+    let mut indexes = Vec::new();
     while leader.replica.raft().status().borrow().purged.is_none() {
         assert!(digests.len() < 1_000, "compaction by bytes never happened");
         digests.push(group.deploy(&format!("app-{}", digests.len())).await);
+        indexes.push(soon(leader.replica.raft().read_index()).await.unwrap());
     }
     group.start_hub(away).await;
     let hub = Arc::clone(&group.hubs[&away]);
     let mut status = hub.replica.raft().status();
     let installed = status.wait_for(|status| status.snapshot.is_some());
-    soon(installed).await.unwrap();
-    // The snapshot's manifests must be on disk as soon as it is installed, without a repair.
-    let state = hub.replica.state();
-    let referenced = ReferencedBlobs::of(&state);
-    assert!(!referenced.bundles.is_empty());
-    for digest in &referenced.bundles {
+    let snapshot = soon(installed).await.unwrap().snapshot.unwrap();
+    // The snapshot's manifests must be on disk as soon as it is installed, without a repair. The hub's state may
+    // already include later entries, so it cannot tell which manifests those are.
+    let in_snapshot = indexes.partition_point(|index| *index <= snapshot);
+    assert!(in_snapshot > 0);
+    for digest in &digests[..in_snapshot] {
         assert!(hub.bundles.manifests_here(digest).unwrap().is_ok(), "{digest}");
     }
     // Later log entries reference more blobs. A repair fetches them, and the leader can query the result.
