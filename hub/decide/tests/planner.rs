@@ -382,6 +382,24 @@ fn a_cluster_keeps_its_group_keys_when_its_secret_changes() {
 }
 
 #[test]
+fn a_secret_gives_its_cluster_no_group_keys() {
+    let mut hub = Hub::new();
+    let key = ObjectKey::new(Kind::Secret, "argocd", "one");
+    let metadata = json!({
+        "name": "one", "labels": {"argocd.argoproj.io/secret-type": "cluster"},
+        "annotations": {"key-group.windlass.io/prod": "wrapped", "team": "shop"},
+    });
+    let mut secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata});
+    hub.create(Kind::Secret, "argocd", &secret);
+    secret["stringData"] = json!({"name": "east", "server": "https://east"});
+    let (record, read) = (hub.state.object(&key).unwrap(), ClusterSecret::read(&secret).unwrap());
+    let writes = cluster_secrets::plan(&hub.state, &key, record, &read, "east".to_owned());
+    hub.apply(Command::Write { writes });
+    let cluster = hub.value(&ObjectKey::new(Kind::Cluster, "", "east"));
+    assert_eq!(cluster["metadata"]["annotations"], json!({"team": "shop"}));
+}
+
+#[test]
 fn a_cluster_follows_its_secret_or_the_write_gets_a_warning() {
     let mut hub = Hub::new();
     let [secret, second] = ["one", "two"].map(|name| ObjectKey::new(Kind::Secret, "argocd", name));

@@ -11,6 +11,7 @@ use windlass_model::{
 
 use super::{Transaction, key_group_witnesses::members};
 use crate::{
+    command::Rejection,
     feature::Feature,
     key_groups::{HOLDER_PREFIX, ROTATION_DUE, UNCONFIRMED_ENTRY, holder_entry},
     state::{ObjectKey, State},
@@ -38,7 +39,53 @@ fn bound_group<'a>(state: &State, key: &'a ObjectKey) -> Option<&'a str> {
     key.name.name.strip_prefix(GROUP_RECORD_PREFIX).filter(|_| is_bound)
 }
 
+/// Returns whether a user has removed the Cluster with this UID from a group, and has not added it again.
+fn has_left(state: &State, cluster: &str, group: &str) -> bool {
+    state.cluster_history(cluster).is_some_and(|history| history.left_groups.contains(group))
+}
+
+/// Returns whether an entry of a group's ConfigMap was made for the Cluster with this UID, and in this epoch.
+fn is_current_entry(state: &State, cluster: &str, entry: &str) -> bool {
+    if entry.is_empty() {
+        return state.cluster_history(cluster).is_none_or(|history| !history.was_held);
+    }
+    entry.split(' ').nth(1).is_some_and(|cluster_key| entry == holder_entry(cluster, cluster_key, state.meta.epoch))
+}
+
 impl Transaction {
+    /// Rejects a write that gives keys to a removed Cluster, or newer keys to one that its group does not confirm.
+    ///
+    /// An earlier CLI rotates for every Cluster that has the annotation. Its first addition of a Cluster passes.
+    pub(super) fn check_group_keys(&self, key: &ObjectKey, old: &Value, new: &Value) -> Result<(), Rejection> {
+        if key.kind != Kind::Cluster || !self.state.has(Feature::BoundKeyGroups) {
+            return Ok(());
+        }
+        let (name, uid) = (key.name.name.as_str(), json::text(old, &["metadata", "uid"]));
+        let known = GroupMembership::of_cluster(old);
+        for (group, membership) in GroupMembership::of_cluster(new) {
+            let before = known.get(&group);
+            if membership.wrapped.is_empty() || before == Some(&membership) {
+                continue;
+            }
+            let list = self.state.control_key(Kind::ConfigMap, format!("{GROUP_RECORD_PREFIX}{group}"));
+            let list = self.state.object(&list);
+            let entry = list.and_then(|list| list.data_text(&format!("{HOLDER_PREFIX}{name}")));
+            if entry.is_some_and(|entry| is_current_entry(&self.state, uid, &entry)) {
+                continue;
+            }
+            let is_newer = before.is_some_and(|before| membership.generation > before.generation)
+                || list.is_some_and(|list| membership.generation > key_count(&list.value()));
+            if is_newer || has_left(&self.state, uid, &group) {
+                return Err(Rejection::Forbidden(format!(
+                    "cluster {name} may not get keys of key group {group}, because it was removed or is unconfirmed: run \
+                     `windlass key-group remove {group} {name}`, or `windlass key-group add {group} {name}` with a CLI of \
+                     the hub's Windlass version"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Completes the empty entry of each current member, and drops that of each removed one.
     pub(super) fn bind_key_groups(&mut self, previous: u32) {
         if Feature::BoundKeyGroups.is_in(previous) || !self.state.has(Feature::BoundKeyGroups) {
@@ -104,6 +151,15 @@ impl Transaction {
                 set_entry(new, name, entry);
             }
         }
+        // An earlier CLI also writes an empty entry for a removed member that has the annotation again.
+        let is_removed = |name: &&str| {
+            let cluster = self.state.object(&ObjectKey::new(Kind::Cluster, "", *name));
+            entry_of(new, name) == Some("") && cluster.is_some_and(|it| has_left(&self.state, &it.uid, group))
+        };
+        let fields: Vec<String> = members(new).filter(is_removed).map(|it| format!("{HOLDER_PREFIX}{it}")).collect();
+        for field in fields {
+            json::remove(new, &["data", field.as_str()]);
+        }
         self.note_group_removal(key, old, new);
         self.note_group_additions(key, old, new);
     }
@@ -115,7 +171,7 @@ impl Transaction {
             let entry = entry_of(new, name);
             let is_added = entry != entry_of(old, name) && entry != Some(UNCONFIRMED_ENTRY);
             let Some(cluster) = self.state.object(&ObjectKey::new(Kind::Cluster, "", name)).cloned() else { continue };
-            if is_added && self.state.cluster_history(&cluster.uid).is_some_and(|it| it.left_groups.contains(group)) {
+            if is_added && has_left(&self.state, &cluster.uid, group) {
                 self.edit_history(&cluster.uid, |history| history.left_groups.retain(|left| left.as_str() != group));
             }
         }

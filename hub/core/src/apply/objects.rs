@@ -90,6 +90,7 @@ impl Transaction {
                 self.check_own_replace(key, &old, &new)?;
                 self.check_rollout(key, &old, &new)?;
                 self.legacy_check_replace(key, &old, &new)?;
+                self.check_group_keys(key, &old, &new)?;
                 self.note_group_write(key, &old, &mut new);
                 let project = |value| json::text(value, &["spec", "project"]);
                 if key.kind == Kind::Cluster && self.state.has(Feature::MovedClusters) && project(&old) != project(&new)

@@ -13,6 +13,7 @@ use windlass_model::{
     resource::{
         CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision, Kind, SETTINGS_CONFIG_MAP,
     },
+    sops::GroupMembership,
 };
 
 use super::{
@@ -200,6 +201,12 @@ impl Authorizer<'_> {
                 all.push(
                     Permission::administrators().because(format!("the write changes the annotation {annotation}")),
                 );
+            }
+        }
+        if key.kind == Kind::Cluster {
+            let known = GroupMembership::of_cluster(old);
+            if GroupMembership::of_cluster(new).iter().any(|(group, keys)| known.get(group) != Some(keys)) {
+                all.push(Permission::administrators().because("the write sets the keys of a key group"));
             }
         }
         let is_control = key.name.namespace == self.state.control_namespace();

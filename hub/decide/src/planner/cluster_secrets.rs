@@ -250,8 +250,10 @@ fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {
     let alias = if object_name(secret) == name { secret.name.clone() } else { json::text(&value, &ALIAS).to_owned() };
     // The CLI writes the keys of key groups to the Cluster, not to its Secret.
     let group_keys = annotations_where(&value, true);
+    let own =
+        secret.annotations.iter().filter(|(key, _)| !key.starts_with(windlass_model::sops::GROUP_ANNOTATION_PREFIX));
     let mut annotations: BTreeMap<&str, &str> =
-        secret.annotations.iter().chain(&group_keys).map(|(key, value)| (key.as_str(), value.as_str())).collect();
+        own.chain(&group_keys).map(|(key, value)| (key.as_str(), value.as_str())).collect();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
     annotations.remove(CLUSTER_MADE_ANNOTATION);
     annotations.remove(PARENT_ANNOTATION);

@@ -196,3 +196,50 @@ fn only_an_addition_ends_a_removal() {
         }
     }
 }
+
+/// Writes a copy of this many keys to `west`, as every CLI does, and returns whether the hub has accepted it.
+fn try_give_keys(hub: &mut Hub, generation: usize) -> bool {
+    let wrapped = "keys".to_owned();
+    let membership = GroupMembership { cluster_key: "key".to_owned(), generation, wrapped, proof: String::new() };
+    let cluster = annotated(group_member(None), "key-group.windlass.io/prod", &json!(membership).to_string());
+    let (key, body) = (ObjectKey::new(Kind::Cluster, "", "west"), cluster.to_string());
+    hub.apply(Command::Write { writes: vec![Write::Replace { key, part: Part::Main, body, sealed: None }] }).is_ok()
+}
+
+#[test]
+fn an_earlier_cli_gives_keys_only_to_listed_members_and_new_ones() {
+    let mut hub = upgraded_with_member(2);
+    assert!(try_give_keys(&mut hub, 3), "a rotation");
+    store_group(&mut hub, &json!({"generation": "3", "rotationDue": "true"}));
+    store_member(&mut hub, None);
+    assert!(!try_give_keys(&mut hub, 3), "the earlier CLI adds a removed member");
+    store_member(&mut hub, Some(3));
+    assert!(!try_give_keys(&mut hub, 4), "it rotates for a removed member");
+    store_group(&mut hub, &json!({"generation": "3", "holder.west": ""}));
+    assert_eq!(group_counts(&hub), [0, 0, 1], "it lists a removed member");
+    store_group(&mut hub, &json!({"generation": "3", "holder.west": "west key 1"}));
+    assert!(try_give_keys(&mut hub, 3), "the current CLI lists the member first");
+
+    let mut hub = upgraded_with_member(1);
+    assert!(!try_give_keys(&mut hub, 2), "it restores for a cluster that a rotation has left out");
+    store_member(&mut hub, None);
+    assert!(!try_give_keys(&mut hub, 3), "the annotation was taken off during a rotation");
+    assert!(try_give_keys(&mut hub, 2), "a first addition");
+    store_group(&mut hub, &json!({"generation": "2", "holder.west": ""}));
+    assert!(try_give_keys(&mut hub, 3), "a rotation after that");
+}
+
+#[test]
+fn only_an_administrator_sets_the_keys_of_a_group() {
+    let (hub, key) = (upgraded_with_member(2), ObjectKey::new(Kind::Cluster, "", "west"));
+    let user = Hub::user_rights(["clusters, *, *".to_owned()]);
+    let labelled = annotated(group_member(Some(2)), "team", "shop");
+    for (old, new, is_allowed) in [
+        (group_member(None), group_member(Some(2)), false),
+        (group_member(Some(2)), group_member(Some(1)), false),
+        (group_member(Some(2)), group_member(None), true),
+        (group_member(Some(2)), labelled, true),
+    ] {
+        assert_eq!(user.authorize_change(&hub.state, &key, Some(&old), Some(&new)).is_ok(), is_allowed, "{new}");
+    }
+}
