@@ -138,8 +138,12 @@ fn rotate_key(world: &mut World, plant: &mut Plant, random: &mut Random) -> Resu
     if random.chance(70) {
         plant.catch_up(world)?;
     }
-    if random.chance(50) { change_key_group(world, &["rotate", PLANT]) } else { replace_project_key(world) }
-        .map(|()| true)
+    if random.chance(50) {
+        change_key_group(world, &["rotate", PLANT, "--confirm-members", PLANT])
+    } else {
+        replace_project_key(world)
+    }
+    .map(|()| true)
 }
 
 /// Starts a rotation of the root certificate, or finishes it if the connected agents allow that.

@@ -43,7 +43,8 @@ impl ApiServer {
             hubs.iter().filter(|hub| hub.get("kind").and_then(Value::as_str) == Some(kind)).collect()
         };
         let age = status.quorum_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
-        let answer = json!({
+        let (now, uptime) = (self.context.replica.time_of_day().0, self.context.fitness.uptime().0);
+        let mut answer = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "HubStatus", "metadata": {},
             "status": {
                 "clusterId": meta.cluster_id, "trustDomain": meta.trust_domain, "version": env!("CARGO_PKG_VERSION"),
@@ -58,6 +59,9 @@ impl ApiServer {
                 "keyId": self.context.sealer.key_id().map(|key| key.to_string()).ok(),
             },
         });
+        for (field, value) in [("timeMilliseconds", now), ("uptimeMilliseconds", uptime)] {
+            windlass_formats::json::set(&mut answer, &["status", field], json!(value));
+        }
         Ok(response::json(StatusCode::OK, &answer))
     }
 

@@ -8,6 +8,7 @@ mod delivery;
 mod entitlement;
 mod key_file;
 pub(super) mod kits;
+mod verification;
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +20,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_encryption::{Keyring, Recipient, encrypt_armored};
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
     feature::Feature,
     key_groups::{HOLDER_PREFIX, ROTATION_DUE},
@@ -39,6 +40,7 @@ use self::{
     audience::Audience,
     entitlement::{HubEpoch, generation, holder, holder_key, is_unconfirmed, roster},
     key_file::GroupKeys,
+    verification::{HubRun, MemberConfirmation},
 };
 use super::{
     cluster::recipients::{ClusterSelection, print_rule, recipient_of},
@@ -90,6 +92,8 @@ pub(crate) enum KeyGroupCommand {
         /// Only print the clusters that would get the new key
         #[arg(long)]
         dry_run: bool,
+        #[command(flatten)]
+        confirmation: MemberConfirmation,
     },
     /// Print the keys of a group, encrypted to an age recipient
     Backup {
@@ -142,6 +146,8 @@ pub(crate) struct Restore {
     /// File with the private age key that decrypts the backup
     #[arg(long, value_name = "FILE", requires = "from")]
     identity: Option<PathBuf>,
+    #[command(flatten)]
+    confirmation: MemberConfirmation,
 }
 
 /// The origin of the newest key that a command publishes.
@@ -172,7 +178,7 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
         Revocations::of_user().check_kits(client).await?;
     }
     match command {
-        KeyGroupCommand::Create(options) => create(client, &options, output).await,
+        KeyGroupCommand::Create(options) => Box::pin(create(client, &options, output)).await,
         KeyGroupCommand::List => list(client, output).await,
         KeyGroupCommand::Recipients(group) => {
             let recipient: Recipient = json::text(&group.get(client).await?, &["data", RECIPIENT]).parse()?;
@@ -182,13 +188,15 @@ pub(crate) async fn run(client: &Client, command: KeyGroupCommand, output: &mut 
             add_members(client, &group, &selected(client, &clusters).await?, output).await
         }
         KeyGroupCommand::Remove { group, clusters, key_file } => {
-            remove(client, group, &clusters, key_file, output).await
+            Box::pin(remove(client, group, &clusters, key_file, output)).await
         }
-        KeyGroupCommand::Rotate { group, dry_run } => rotate(client, &group, dry_run, output).await,
+        KeyGroupCommand::Rotate { group, dry_run, confirmation } => {
+            Box::pin(rotate(client, &group, (dry_run, &confirmation), output)).await
+        }
         KeyGroupCommand::Backup { group, to } => {
             output.raw(&encrypt_armored(&to, group.keys(client).await?.text().as_bytes()).context("invalid --to")?)
         }
-        KeyGroupCommand::Restore(options) => restore(client, &options, output).await,
+        KeyGroupCommand::Restore(options) => Box::pin(restore(client, &options, output)).await,
         KeyGroupCommand::Delete(group) => {
             let (name, count) = (&group.name, group.members(client).await?.len());
             ensure!(count == 0, "key group {name} has {count} members; run `windlass key-group remove {name}` first");
@@ -216,12 +224,25 @@ async fn add_members(client: &Client, group: &GroupWithKeys, members: &[Value], 
     for recipient in (1..=keys.generation()).map(|generation| keys.recipient(generation)) {
         members.iter().try_for_each(|cluster| revocations.readmit(&recipient, manifest::name(cluster)))?;
     }
-    group.group.add(client, &keys, members, output).await?;
-    group.group.record_holders(client, members).await
+    members.iter().try_for_each(|cluster| recipient_of(cluster).map(drop))?;
+    let (group, now) = (&group.group, HubRun::fetch(client).await?.now());
+    // The hub refuses keys for a removed cluster until the group lists it again.
+    group.record_holders(client, members).await?;
+    group.add(client, &keys, members, output).await?;
+    if verification::include_all_members(&group.get(client).await?, members) {
+        group.record_verification(client, now).await?;
+    }
+    Ok(())
 }
 
-async fn rotate(client: &Client, options: &GroupWithKeys, is_dry_run: bool, output: &mut Output) -> Result<()> {
+async fn rotate(
+    client: &Client,
+    options: &GroupWithKeys,
+    (is_dry_run, confirmation): (bool, &MemberConfirmation),
+    output: &mut Output,
+) -> Result<()> {
     let (group, name) = (&options.group, &options.group.name);
+    let (now, is_verified) = Box::pin(group.verify(client, confirmation)).await?;
     let mut keys = options.keys(client).await?;
     let audience = Box::pin(Audience::of(client, group, &keys)).await?;
     let unconfirmed = &audience.unconfirmed;
@@ -234,11 +255,17 @@ async fn rotate(client: &Client, options: &GroupWithKeys, is_dry_run: bool, outp
     );
     output.print_message(audience.describe());
     if is_dry_run {
+        if !is_verified {
+            output.print_message(format!("warning: {}", verification::unverified_message(name)));
+        }
         return Ok(());
+    }
+    if !is_verified {
+        confirmation.require(name, &audience.holders(), output)?;
     }
     keys.rotate(roster(&audience.holders()))?;
     keys.save(&options.key_file)?;
-    group.distribute(client, (&keys, KeyOrigin::Generated), audience, output).await?;
+    group.distribute(client, (&keys, KeyOrigin::Generated), (audience, Some(now)), output).await?;
     output.print_message(format!(
         "Back up the key file. Put the output of `windlass key-group recipients {name}` into .sops.yaml, then run `sops \
          updatekeys` and `sops rotate --in-place` on each file."
@@ -336,12 +363,13 @@ impl GroupName {
         Ok(client.patch_without_response(&self.path(client).await?, &json!({"data": data})).await?)
     }
 
-    /// Gives the newest key to the members that are entitled to it, and then publishes it.
+    /// Gives the newest key to the members that are entitled to it, and then publishes it with the time at which they
+    /// were verified.
     async fn distribute(
         &self,
         client: &Client,
         (keys, origin): (&GroupKeys, KeyOrigin),
-        audience: Audience,
+        (audience, verified_at): (Audience, Option<Millis>),
         output: &mut Output,
     ) -> Result<()> {
         let holders = audience.holders();
@@ -352,6 +380,9 @@ impl GroupName {
         let unfinished = || format!("some members lack the newest key; run `windlass key-group restore {name}`");
         self.add(client, keys, &outdated, output).await.with_context(unfinished)?;
         self.publish(client, (keys, origin), (holders.as_slice(), kept), record).await.with_context(unfinished)?;
+        if let Some(time) = verified_at {
+            self.record_verification(client, time).await?;
+        }
         ensure!(
             skipped.is_empty(),
             "these clusters were skipped, because they were removed, have missed a rotation, have a new age key or only a \
@@ -392,7 +423,7 @@ async fn create(client: &Client, Members { group, clusters }: &Members, output: 
     ensure!(group.find(client).await?.is_none(), "key group {} already exists", group.name);
     let members = if clusters.is_empty() { Vec::new() } else { clusters.fetch(client).await? };
     members.iter().try_for_each(|cluster| recipient_of(cluster).map(drop))?;
-    let keys = GroupKeys::generate(roster(&members));
+    let (keys, now) = (GroupKeys::generate(roster(&members)), HubRun::fetch(client).await?.now());
     keys.create(key_file)?;
     let retry = || format!("the key file was written; run `windlass key-group restore {}` to register it", group.name);
     group
@@ -401,7 +432,8 @@ async fn create(client: &Client, Members { group, clusters }: &Members, output: 
         .with_context(retry)?;
     output.line(format!("key group '{}' created", group.name))?;
     output.print_message(format!("Back up {}: the hub has no readable copy of the key.", key_file.display()));
-    group.add(client, &keys, &members, output).await
+    group.add(client, &keys, &members, output).await?;
+    group.record_verification(client, now).await
 }
 
 async fn remove(
@@ -426,6 +458,7 @@ async fn remove(
             GroupWithKeys { group: GroupName { name: name.clone() }, key_file: key_file.clone() }.keys(client).await?;
         keys.removed.extend(members.iter().map(|cluster| manifest::name(cluster).to_owned()));
         keys.save(&key_file)?;
+        output.print_message(format!("{} records the removal; replace its other copies.", key_file.display()));
     } else if let Err(error) = recorded {
         output
             .print_message(format!("warning: only the hub records this removal, so rotate the key at once: {error:#}"));
@@ -438,6 +471,9 @@ async fn remove(
     for (cluster, delay) in members.iter().map(|it| (manifest::name(it), delivery::delay_note(it))) {
         group.annotate(client, cluster, None).await?;
         output.line(format!("cluster '{cluster}' removed from group '{name}'{delay}"))?;
+    }
+    if record.is_some() && !Box::pin(group.await_witness(client)).await.unwrap_or_default() {
+        output.print_message(verification::no_witness_message(name));
     }
     output.print_message(format!(
         "A removed cluster may have kept the keys and the decrypted values. Run `windlass key-group rotate {name}`, then change \
@@ -452,7 +488,8 @@ fn expose(record: &Value, removed: &[&str]) -> Result<()> {
 }
 
 async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Result<()> {
-    let Restore { group, from, identity } = options;
+    let Restore { group, from, identity, confirmation } = options;
+    let (now, mut is_verified) = Box::pin(group.group.verify(client, confirmation)).await?;
     let mut keys = match from.as_ref().zip(identity.as_ref()) {
         None => GroupKeys::read(&group.key_file)?,
         Some((backup, identity)) => {
@@ -470,22 +507,28 @@ async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Res
             "The hub has no record of this group. Rotate its key if a cluster has left since the last rotation.",
         );
     }
+    let audience = Box::pin(Audience::of(client, &group.group, &keys)).await?;
+    let sends_keys = audience.entitled.iter().any(|(_, membership)| membership.generation < keys.generation());
+    if !is_verified && (sends_keys || confirmation.is_given()) {
+        confirmation.require(&group.group.name, &audience.holders(), output)?;
+        // A skipped member could become entitled later, and the user has not confirmed it.
+        is_verified = audience.skipped.is_empty();
+    }
     if from.is_some() {
         keys.create(&group.key_file).context("--from restores a lost key file; omit it to use the existing one")?;
     }
-    let audience = Box::pin(Audience::of(client, &group.group, &keys)).await?;
     output.print_message(audience.describe());
-    group.group.distribute(client, (&keys, KeyOrigin::KeyFile), audience, output).await?;
+    group.group.distribute(client, (&keys, KeyOrigin::KeyFile), (audience, is_verified.then_some(now)), output).await?;
     output.line(format!("key group '{}' restored", group.group.name))
 }
 
 async fn list(client: &Client, output: &mut Output) -> Result<()> {
     let query = Query { selector: Some(GROUP_LABEL.to_owned()) };
-    let records = client.list(Kind::ConfigMap, Some(client.control_namespace().await?), &query).await?;
-    let clusters = client.list(Kind::Cluster, None, &Query { selector: None }).await?;
-    let memberships: Vec<_> = clusters.iter().map(|cluster| (cluster, GroupMembership::of_cluster(cluster))).collect();
     // Reading the groups does not imply the permission to read the hub's status.
-    let epoch = epoch(client).await.ok();
+    let (hub, epoch) = (HubRun::fetch(client).await.ok(), epoch(client).await.ok());
+    let clusters = client.list(Kind::Cluster, None, &Query { selector: None }).await?;
+    let records = client.list(Kind::ConfigMap, Some(client.control_namespace().await?), &query).await?;
+    let memberships: Vec<_> = clusters.iter().map(|cluster| (cluster, GroupMembership::of_cluster(cluster))).collect();
     let is_unconfirmed = |record: &Value, cluster: &Value| epoch.is_some_and(|it| is_unconfirmed(record, cluster, it));
     let mut table = Table::new(&["NAME", "KEYS", "STATUS", "MEMBERS"]);
     for record in &records {
@@ -514,9 +557,14 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
             "RotationDue"
         } else if clusters.iter().any(|cluster| is_unconfirmed(record, cluster)) {
             "Unconfirmed"
-        } else {
+        } else if hub.as_ref().is_some_and(|hub| hub.verifies(record, &clusters)) {
             "Ready"
+        } else {
+            "Unverified"
         };
+        if data.is_some_and(|data| data.contains_key(ROTATION_DUE)) && !verification::has_witness(record, &clusters) {
+            output.print_message(verification::no_witness_message(name));
+        }
         table.row([name, &generation(record).to_string(), status, &members.collect::<Vec<_>>().join(", ")]);
     }
     output.table(&table)

@@ -1,6 +1,6 @@
 //! Decides which clusters may receive a group's newest key without `key-group add`.
 //!
-//! A Cluster's annotation is never enough: a tenant can edit it, and a former member knows the key of its proof. The cluster
+//! A Cluster's annotation is never enough: an earlier hub let tenants edit it, and a former member knows the key of its proof. The cluster
 //! must also be in the group's ConfigMap, which only administrators can change. If that is older than the key file, it
 //! must be in the key file too.
 //!
