@@ -224,6 +224,7 @@ impl Planner {
                 },
                 () = self.watches.changed() => gather = SETTLE,
                 () = self.providers.changed() => {}
+                () = self.sources.slot_waits_changed() => {}
                 () = self.renderer.plugin_job_finished() => {}
                 // No change was signalled for a whole period. Check all objects in case one was missed.
                 () = tokio::time::sleep_until(due) => changed = ChangedObjects::All,

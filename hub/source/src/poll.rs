@@ -211,6 +211,21 @@ impl Sources {
         Ok(resolved.commit)
     }
 
+    /// Returns the keys of the repositories on which an operation of their project has been waiting long for a slot.
+    pub fn awaiting_slot<'a, K>(&self, repositories: impl Iterator<Item = (K, &'a Repository)>) -> Vec<K> {
+        let waiting: BTreeSet<(String, String)> = self.backend.slots().waiting().iter().cloned().collect();
+        if waiting.is_empty() {
+            return Vec::new();
+        }
+        let is_waiting = |it: &Repository| it.parse().is_ok_and(|it| waiting.contains(&(it.project, it.label)));
+        repositories.filter_map(|(key, repository)| is_waiting(repository).then_some(key)).collect()
+    }
+
+    /// Waits until the result of [`Self::awaiting_slot`] may have changed. Only one task is woken.
+    pub async fn slot_waits_changed(&self) {
+        self.backend.slots().waiting_changed().await;
+    }
+
     /// Returns the free disk space in bytes that was too small for a recent fetch.
     #[must_use]
     pub fn lacked_disk(&self) -> Option<u64> {

@@ -84,6 +84,8 @@ pub enum Throttling {
     Generating,
     #[error("The change removes resources that may have moved to an Application that is still being rendered")]
     Receiver,
+    #[error("The fetch from the repository waits for a free slot, so new revisions are noticed late")]
+    Fetching,
 }
 
 /// Returns the changes that set or remove the condition `Throttled` of some Applications, and change nothing else.

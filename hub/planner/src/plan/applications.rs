@@ -232,7 +232,10 @@ impl Planner {
         let resolved = ResolvedSources::of(&states);
         let places = named.iter().zip(states).map(|(source, state)| self.tracker.source(source.key(), state)).collect();
         let (commits, errors) = match resolved {
-            ResolvedSources::Pending => return Job::known(PlanOutcome::pending(name.clone(), record)),
+            ResolvedSources::Pending => {
+                self.background.unpolled.insert(name.clone(), named.iter().map(|it| it.key()).collect());
+                return Job::known(PlanOutcome::pending(name.clone(), record));
+            }
             ResolvedSources::Failed { errors, found } => {
                 return Job::known(PlanOutcome::unrendered(record, render.finish(Err(errors)), found, places));
             }

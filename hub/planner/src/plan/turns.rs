@@ -63,6 +63,8 @@ pub(super) struct Background {
     pub(super) slow: BTreeSet<String>,
     /// The Applications that have got the condition `Throttled` for the work of their project or ApplicationSet.
     pub(super) reported: BTreeSet<NamespacedName>,
+    /// The references of each Application that this pass has left waiting for a poll.
+    pub(super) unpolled: BTreeMap<NamespacedName, Vec<RefKey>>,
     /// The generation of each unfinished Application whose restricting edits have been applied.
     restricted: BTreeMap<NamespacedName, u64>,
     /// By the digest of their inputs, each with the time at which a pass last asked for it.
@@ -146,6 +148,7 @@ impl Background {
         self.slow.clear();
         self.unfinished_sets.clear();
         self.pinned.clear();
+        self.unpolled.clear();
         lock(&self.other_revisions).retain(|_, (_, wanted_at)| wanted_at.elapsed() < UNWANTED_AFTER);
         (self.turns, self.waited) = Default::default();
     }
@@ -282,10 +285,25 @@ impl Planner {
         self.propose_without_targets(turns::report_applications(&self.replica.state(), names, reason)).await;
     }
 
-    /// Gives the condition `Throttled` to the Applications that wait for slow work, and removes it from the others.
+    /// Returns the Applications with a source that has been waiting long for a fetch slot.
+    fn awaiting_slot(&self, state: &State) -> BTreeSet<NamespacedName> {
+        let references = self.watches.awaiting_slot();
+        let applications = state.objects(Kind::Application, None).take_while(|_| !references.is_empty());
+        let waiting = applications.filter(|(key, record)| {
+            let mut planned = self.tracker.planned_sources(&key.name, record).into_iter().flatten();
+            let mut unpolled = self.background.unpolled.get(&key.name).into_iter().flatten();
+            let waits = planned.any(|(it, _)| references.contains(&it)) || unpolled.any(|it| references.contains(&it));
+            waits && !self.background.backlog.is_held(&key.name) && !self.tracker.is_paused(&key.name)
+        });
+        waiting.map(|(key, _)| key.name.clone()).collect()
+    }
+
+    /// Gives the condition `Throttled` to the Applications that wait for slow work or for a fetch slot, and removes it
+    /// from the others.
     pub(super) async fn report_backlog(&mut self) {
         let (state, background) = (self.replica.state(), &self.background);
-        if background.slow.is_empty() && background.reported.is_empty() {
+        let fetching = self.awaiting_slot(&state);
+        if background.slow.is_empty() && background.reported.is_empty() && fetching.is_empty() {
             return;
         }
         let is_due = |name: &&NamespacedName| {
@@ -297,13 +315,16 @@ impl Planner {
                 && !self.tracker.is_paused(name)
                 && state.object(&ObjectKey::application(name)).is_some_and(is_slow)
         };
-        let due: BTreeSet<NamespacedName> = background.backlog.applications().filter(is_due).cloned().collect();
-        let added: Vec<_> = due.difference(&background.reported).take(REPORTED_PER_PASS).cloned().collect();
+        let mut due: BTreeSet<NamespacedName> = background.backlog.applications().filter(is_due).cloned().collect();
+        due.extend(fetching.iter().cloned());
+        let added = due.difference(&background.reported).take(REPORTED_PER_PASS).cloned();
+        let (fetches, renders): (Vec<_>, Vec<_>) = added.partition(|name| fetching.contains(name));
         let mut ended: Vec<_> = self.background.reported.extract_if(.., |name| !due.contains(name)).collect();
         ended.retain(|name| !self.background.backlog.is_held(name));
         self.report_throttling(&ended, None).await;
-        self.report_throttling(&added, Some(Throttling::Rendering)).await;
-        self.background.reported.extend(added);
+        self.report_throttling(&renders, Some(Throttling::Rendering)).await;
+        self.report_throttling(&fetches, Some(Throttling::Fetching)).await;
+        self.background.reported.extend(renders.into_iter().chain(fetches));
     }
 
     /// Applies the edits that permit less to the Applications that this pass has left unfinished.

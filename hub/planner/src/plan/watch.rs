@@ -103,6 +103,12 @@ impl Watches {
         self.used.clone()
     }
 
+    /// Returns the references whose repository has been waiting long for a fetch slot.
+    pub(super) fn awaiting_slot(&self) -> BTreeSet<&RefKey> {
+        let repositories = self.refs.iter().map(|(key, watched)| (key, &watched.repository));
+        self.sources.awaiting_slot(repositories).into_iter().collect()
+    }
+
     /// Returns the signal that starts another pass.
     pub(super) fn signal(&self) -> Arc<Notify> {
         Arc::clone(&self.changed)

@@ -97,6 +97,10 @@ impl Backend {
         self.permits.acquire(&remote.project, remote.location.host(), &remote.label).await
     }
 
+    pub(crate) fn slots(&self) -> &Permits {
+        &self.permits
+    }
+
     /// Returns the token that is cancelled when the last `Sources` handle is dropped.
     pub(crate) fn shutdown(&self) -> &CancellationToken {
         &self.shutdown

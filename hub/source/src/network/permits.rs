@@ -7,11 +7,16 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::Instant;
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout},
+};
 use windlass_formats::fair::{FairPermit, FairPool};
 
 /// How long a repository stays marked as hanging if no further operation runs on it.
 const HANGING_TTL: Duration = Duration::from_secs(3600);
+/// The time after which a wait for a slot is reported. Each report costs writes, and short waits are routine.
+const REPORTED_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Permits {
@@ -22,6 +27,33 @@ pub(crate) struct Permits {
     /// The repositories whose last operation hung, each with the time at which that operation ended.
     hanging: Mutex<BTreeMap<String, Instant>>,
     stall_window: Duration,
+    /// The project and the repository of each operation that has been waiting for long.
+    waiting: Mutex<Vec<(String, String)>>,
+    waiting_changed: Notify,
+}
+
+/// An entry of [`Permits::waiting`]. Dropping it removes the entry.
+struct LongWait<'a> {
+    of: &'a Permits,
+    entry: (String, String),
+}
+
+impl<'a> LongWait<'a> {
+    fn begin(of: &'a Permits, entry: (String, String)) -> Self {
+        of.waiting().push(entry.clone());
+        of.waiting_changed.notify_one();
+        Self { of, entry }
+    }
+}
+
+impl Drop for LongWait<'_> {
+    fn drop(&mut self) {
+        let mut waiting = self.of.waiting();
+        if let Some(index) = waiting.iter().position(|entry| *entry == self.entry) {
+            waiting.swap_remove(index);
+        }
+        self.of.waiting_changed.notify_one();
+    }
 }
 
 /// Permission to run one remote operation. Dropping it frees the slot and records whether the operation hung.
@@ -48,14 +80,34 @@ impl Permits {
             for_hanging: FairPool::new((places / 4).max(1)),
             hanging: Mutex::default(),
             stall_window,
+            waiting: Mutex::default(),
+            waiting_changed: Notify::new(),
         })
     }
 
     pub(crate) async fn acquire(self: &Arc<Self>, project: &str, host: &str, repository: &str) -> Permit {
         let hung = self.hanging().contains_key(repository);
-        let apart = if hung { Some(self.for_hanging.acquire(project).await) } else { None };
-        let places = (apart, self.host(host).acquire(project).await, self.all.acquire(project).await);
+        let mut request = Box::pin(async {
+            let apart = if hung { Some(self.for_hanging.acquire(project).await) } else { None };
+            (apart, self.host(host).acquire(project).await, self.all.acquire(project).await)
+        });
+        let places = if let Ok(places) = timeout(REPORTED_AFTER, &mut request).await {
+            places
+        } else {
+            let _wait = LongWait::begin(self, (project.to_owned(), repository.to_owned()));
+            request.await
+        };
         Permit { of: Arc::clone(self), repository: repository.to_owned(), since: Instant::now(), _places: places }
+    }
+
+    /// Returns the project and the repository of each operation that has been waiting for long.
+    pub(crate) fn waiting(&self) -> MutexGuard<'_, Vec<(String, String)>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until [`Self::waiting`] has changed. Only one task is woken.
+    pub(crate) async fn waiting_changed(&self) {
+        self.waiting_changed.notified().await;
     }
 
     fn host(&self, name: &str) -> FairPool {
@@ -103,6 +155,21 @@ mod tests {
         for host in ["a", "shared", "healthy"] {
             assert!(permits.acquire("other", host, "shop").now_or_never().is_some(), "{host}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_wait_is_reported_until_it_ends() {
+        let permits = Permits::new(1, Duration::from_secs(60));
+        let first = permits.acquire("shop", "git", "first").await;
+        let mut second = Box::pin(permits.acquire("shop", "git", "second"));
+        assert!(timeout(REPORTED_AFTER / 2, &mut second).await.is_err() && permits.waiting().is_empty());
+        assert!(timeout(REPORTED_AFTER, &mut second).await.is_err());
+        assert_eq!(*permits.waiting(), [("shop".to_owned(), "second".to_owned())]);
+        permits.waiting_changed().await;
+        drop(first);
+        drop(second.await);
+        permits.waiting_changed().await;
+        assert!(permits.waiting().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
