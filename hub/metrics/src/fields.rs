@@ -1,6 +1,12 @@
 //! Parses the JSON fields that metrics need, and caches them with the object.
 
-use std::{fmt, sync::OnceLock};
+use std::{
+    fmt,
+    sync::{
+        OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use serde::{
     Deserialize, Deserializer as _,
@@ -27,6 +33,8 @@ pub(crate) struct ApplicationFields {
     /// Parsed on first use, because most Applications never need it.
     reconciled_at: OnceLock<Millis>,
     conditions: OnceLock<Vec<String>>,
+    /// The resource version at which the Application had no computed condition, or 0.
+    unconditional_revision: AtomicU64,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -108,6 +116,15 @@ impl ApplicationFields {
             let Times { metadata, status } = parse(record);
             Millis::parse_rfc3339(&status.reconciled_at).unwrap_or_else(|| metadata.time())
         })
+    }
+
+    /// Returns whether the Application was found to have no computed condition at its current resource version.
+    pub(crate) fn is_unconditional(&self, record: &ObjectRecord) -> bool {
+        record.revision.0 > 0 && self.unconditional_revision.load(Ordering::Relaxed) == record.revision.0
+    }
+
+    pub(crate) fn mark_unconditional(&self, record: &ObjectRecord) {
+        self.unconditional_revision.store(record.revision.0, Ordering::Relaxed);
     }
 
     /// Returns the types of the stored conditions.

@@ -2,10 +2,16 @@
 
 mod fleet;
 
-use std::{sync::Arc, time::Instant};
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use serde_json::json;
+use windlass_decide::status::ComputedConditions as _;
+use windlass_hub_core::{
+    Command,
+    command::{ReachabilityChange, SessionChange},
+};
 use windlass_model::{
+    ids::{Incarnation, NamespacedName},
     resource::{Kind, SKIP_RECONCILE_ANNOTATION},
     status::OperationPhase,
 };
@@ -142,4 +148,43 @@ fn conditions_are_counted_by_type() {
     assert_eq!(held(&fleet), 0);
     fleet.apply(windlass_hub_core::holds::HoldCommand::Begin.into());
     assert_eq!(held(&fleet), 2);
+}
+
+/// Asserts that the counted conditions are those of a full evaluation. Returns their number, and the number of
+/// Applications that were evaluated.
+fn check_conditions(state: &State) -> (usize, usize) {
+    let compute = |name: &NamespacedName, uid: &str| state.status_inputs(name, uid).condition_types(fleet::SCRAPE_TIME);
+    let mut evaluated = 0;
+    let counts = waiting::count_conditions(state, |name, uid| {
+        evaluated += 1;
+        compute(name, uid)
+    });
+    let mut expected = 0;
+    for (key, record) in state.objects(Kind::Application, None) {
+        let stored = ApplicationFields::of(record).unwrap().conditions(record).iter().cloned();
+        expected += compute(&key.name, &record.uid).into_iter().chain(stored).collect::<BTreeSet<_>>().len();
+    }
+    assert_eq!(usize::try_from(counts.values().sum::<u64>()).unwrap(), expected);
+    (expected, evaluated)
+}
+
+#[test]
+fn a_scrape_computes_only_the_conditions_that_may_have_changed() {
+    let mut fleet = Fleet::new(10);
+    fleet.deploy("shop");
+    let tick = || Command::Tick { elapsed: Millis(0) };
+    fleet.apply(tick());
+    assert_eq!([check_conditions(&fleet.state), check_conditions(&fleet.state)], [(0, 10), (0, 0)]);
+
+    let ended = SessionChange::Disconnected { cluster: "c3".to_owned(), incarnation: Incarnation(1) };
+    fleet.apply(Command::Batch { hub: 1, sessions: vec![ended], receipts: Vec::new() });
+    let changes = vec![ReachabilityChange::Begins { cluster: "c3".to_owned(), since: Millis(0) }];
+    fleet.apply(Command::Silence { changes });
+    assert_eq!(check_conditions(&fleet.state), (1, 1));
+
+    // The conditions are current before and after the tick that raises the resource versions.
+    fleet.commit("shop", "v2");
+    assert!(check_conditions(&fleet.state).0 > 1);
+    fleet.apply(tick());
+    assert!(check_conditions(&fleet.state).0 > 1);
 }

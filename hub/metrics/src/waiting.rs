@@ -9,21 +9,43 @@ use windlass_decide::{rollouts::RolloutView, status::ComputedConditions as _};
 use windlass_formats::time::Millis;
 use windlass_hub_core::State;
 use windlass_metrics::Exposition;
-use windlass_model::resource::Kind;
+use windlass_model::{ids::NamespacedName, resource::Kind};
 
 use crate::fields::ApplicationFields;
 
-/// Writes the number of Applications with each type of condition.
-pub(crate) fn write_conditions(out: &mut Exposition<'_>, state: &State, now: Millis) -> fmt::Result {
+/// Returns the number of Applications by project and type of condition. `compute` returns the computed conditions of one.
+///
+/// A change of those raises the resource version. An Application without any is therefore skipped until that has happened
+/// or is due.
+pub(crate) fn count_conditions(
+    state: &State,
+    mut compute: impl FnMut(&NamespacedName, &str) -> Vec<String>,
+) -> BTreeMap<(&str, String), u64> {
     let mut counts: BTreeMap<(&str, String), u64> = BTreeMap::new();
+    let unannounced = state.unannounced_applications();
     for (key, record) in state.objects(Kind::Application, None) {
         let Some(fields) = ApplicationFields::of(record) else { continue };
-        let computed = state.status_inputs(&key.name, &record.uid).condition_types(now).into_iter();
-        let kinds: BTreeSet<String> = computed.chain(fields.conditions(record).iter().cloned()).collect();
+        let is_announced = unannounced.as_ref().is_some_and(|names| !names.contains(&key.name));
+        // A restore holds all Applications at once, and the state of a deletion depends on the time.
+        let is_settled = is_announced && !record.deleting && !state.is_withheld(&key.name);
+        let mut kinds: BTreeSet<String> = BTreeSet::new();
+        if !(is_settled && fields.is_unconditional(record)) {
+            kinds.extend(compute(&key.name, &record.uid));
+            if is_settled && kinds.is_empty() {
+                fields.mark_unconditional(record);
+            }
+        }
+        kinds.extend(fields.conditions(record).iter().cloned());
         for kind in kinds {
             *counts.entry((&*fields.project, kind)).or_default() += 1;
         }
     }
+    counts
+}
+
+/// Writes the number of Applications with each type of condition.
+pub(crate) fn write_conditions(out: &mut Exposition<'_>, state: &State, now: Millis) -> fmt::Result {
+    let counts = count_conditions(state, |name, uid| state.status_inputs(name, uid).condition_types(now));
     let mut samples = out.gauges("windlass_application_conditions", "The number of Applications with a condition.")?;
     for ((project, kind), count) in counts {
         samples.add(&[("project", project), ("type", kind.as_str())], count)?;

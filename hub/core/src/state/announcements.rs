@@ -14,7 +14,7 @@ use windlass_protocol::agent_feature::AgentFeature;
 use windlass_rollout::{MemberState, Outcome, Rollout, Scope, ScopeId, Stage, Track};
 
 use super::{ObjectKey, ObjectRecord, State};
-use crate::{app_of_apps, dependencies::Dependant};
+use crate::{app_of_apps, dependencies::Dependant, feature::Feature};
 
 /// The agent features whose absence an Application's conditions report.
 const REPORTED_FEATURES: [AgentFeature; 5] = [
@@ -68,6 +68,18 @@ impl ObjectRecord {
 }
 
 impl State {
+    /// Returns the Applications whose computed status may have changed since their resource version was last raised.
+    /// Returns `None` if that applies to any Application.
+    #[must_use]
+    pub fn unannounced_applications(&self) -> Option<BTreeSet<NamespacedName>> {
+        if !self.has(Feature::WatchedComputedStatuses) || !self.freezes.unannounced.is_empty() {
+            return None;
+        }
+        let sets = BTreeMap::new();
+        let members = self.unannounced.keys().flat_map(|group| self.members_of_group(group, &sets));
+        Some(members.filter(|key| key.kind == Kind::Application).map(|key| key.name).collect())
+    }
+
     /// Returns the members of a group. An object may be listed more than once, and need not exist. `sets` has the
     /// ApplicationSets by UID.
     pub(crate) fn members_of_group(&self, group: &StatusGroup, sets: &BTreeMap<&str, &ObjectKey>) -> Vec<ObjectKey> {
