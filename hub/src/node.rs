@@ -13,7 +13,7 @@ use windlass_hub_planner::{
     change_plan::ChangePlanner,
     previews::Previews,
     providers::{CurrentState, Providers},
-    rendering::{EnvironmentBuilder, RenderCacheFile, Renderer},
+    rendering::{EnvironmentBuilder, RenderCacheCopier, RenderCacheFile, Renderer},
 };
 use windlass_hub_state::{
     blobs::{BundleLimits, Bundles, Hubs},
@@ -319,6 +319,7 @@ impl Components {
             joins: JoinHandler { sealer: Arc::clone(&self.sealer) },
             registry: Arc::clone(&self.gateway.registry),
             bundles: self.bundles.clone(),
+            renders: RenderCacheCopier::new(self.backend.renderer.clone()),
             polls: self.backend.polls(),
             fitness: self.backend.fitness.clone(),
             api_addresses: self.backend.api_addresses.clone(),
@@ -345,6 +346,8 @@ impl Components {
         tasks.spawn(self.gateway.run(sockets.agents, shutdown.clone()));
         tasks.spawn(self.planner.rollout_loop().run(shutdown.clone()));
         tasks.spawn(self.planner.repair_renderer(self.bundles.clone()).run(shutdown.clone()));
+        let copier = RenderCacheCopier::new(self.backend.renderer.clone());
+        tasks.spawn(copier.follow(self.replica.clone(), shutdown.clone()));
         let renders = RenderCacheFile::new(self.backend.renderer.clone(), config.data.join("git/render-cache"));
         tasks.spawn(renders.keep_during(Box::pin(self.planner.run(shutdown.clone()))));
         tasks.spawn(windlass_hub_planner::resolve_dependencies(self.replica.clone(), shutdown.clone()));

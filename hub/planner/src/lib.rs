@@ -22,6 +22,7 @@
 //! - **Renderings** are cached by the values and the Git object IDs that they read, and Applications that agree on both
 //!   share one (`rendering/cache.rs`). If 50 or more Applications track one reference, the planner compares a new commit with the previous one, and evaluates only the Applications
 //!   that read a changed file.
+//! - **Followers copy** that cache in the background (`rendering/cache_copy.rs`), so that a new leader starts with it.
 //! - **A review** renders a slice of the Applications again in the background, and proposes nothing. If a remote
 //!   resource, a cluster's APIs or the time has changed a result, one pass plans all Applications that read such inputs.
 //! - **A commit that does not affect an Application** causes no message to its agent. At the end of a pass,

@@ -10,6 +10,7 @@
 
 mod build_environment;
 mod cache;
+mod cache_copy;
 mod cache_file;
 mod fetching;
 mod inputs;
@@ -47,6 +48,7 @@ pub(crate) use self::plugin_jobs::Purpose;
 pub(crate) use self::unreviewed::{Captured, PlanRenderer, is_within_project};
 pub use self::{
     build_environment::EnvironmentBuilder,
+    cache_copy::RenderCacheCopier,
     cache_file::RenderCacheFile,
     sources::{OpenedSource, SourceRef, revision},
 };

@@ -5,7 +5,10 @@ use std::{net::SocketAddr, sync::Arc};
 use bytes::Bytes;
 use futures::{future::BoxFuture, stream::BoxStream};
 use tokio::io::AsyncRead;
-use windlass_hub_planner::polls::{Polls, WebhookNotDelivered};
+use windlass_hub_planner::{
+    polls::{Polls, WebhookNotDelivered},
+    rendering::RenderCacheCopier,
+};
 use windlass_hub_state::{
     blobs::Bundles,
     fitness::Fitness,
@@ -29,6 +32,7 @@ pub struct GroupService {
     /// The agent sessions on this hub, whose count is included in status responses.
     pub registry: Arc<Registry>,
     pub bundles: Bundles,
+    pub renders: RenderCacheCopier,
     /// The pollers to trigger when another hub forwards a webhook.
     pub polls: Polls,
     pub fitness: Fitness,
@@ -85,6 +89,7 @@ impl PeerService for GroupService {
                     let ask = decode_request(&request)?;
                     Ok(encode(&self.handle_request(ask).await)?.into())
                 }
+                CallKind::Bulk if RenderCacheCopier::is_request(&request) => self.renders.serve_peer(request).await,
                 CallKind::Bulk => self.bundles.serve_peer(from, request).await,
             }
         })

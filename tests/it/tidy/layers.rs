@@ -81,6 +81,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "windlass-hub-planner",
         &[
+            "windlass-compression",
             "windlass-sops",
             "windlass-encryption",
             "windlass-engine",

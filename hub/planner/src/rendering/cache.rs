@@ -121,6 +121,15 @@ impl RenderCache {
         lock(&self.results).entries().collect()
     }
 
+    pub(super) fn count(&self) -> usize {
+        lock(&self.results).count()
+    }
+
+    /// Returns the results as [`Memo::inserted_after`] does.
+    pub(super) fn results_after(&self, after: u64, count: usize) -> Vec<(u64, Digest, Arc<CachedRender>)> {
+        lock(&self.results).inserted_after(after, count)
+    }
+
     pub(super) fn insert_at(&self, digest: Digest, result: Arc<CachedRender>) {
         let (common, reads, bytes) = (result.common, result.environment_reads, result.bytes());
         lock(&self.results).insert(digest, result, bytes);

@@ -4,7 +4,11 @@
 //! render limits. Any other build therefore renders everything itself. A loaded result is validated against Git and the
 //! stored blobs before each use, like every other. Results from decrypted Helm values are never written.
 
-use std::{fs, io, path::PathBuf, sync::Arc};
+use std::{
+    fs, io,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+};
 
 use serde::{Deserialize, Serialize};
 use windlass_decide::planner::RenderedSources;
@@ -18,7 +22,7 @@ use windlass_store::disk;
 use super::{ReadPaths, Renderer, cache::CachedRender};
 
 /// The number of results from which the cache is saved. Fewer are rendered again in about a second.
-const RESULTS_MIN: usize = 100;
+pub(super) const RESULTS_MIN: usize = 100;
 /// The maximum size of the saved results, so that writing them fits into a shutdown. Further results are left out.
 const FILE_BYTES_MAX: usize = 64 << 20;
 
@@ -111,23 +115,13 @@ impl RenderCacheFile {
         }
     }
 
-    fn context(&self, build: ReadBuild) -> io::Result<Vec<u8>> {
-        Ok(format!("render cache {} {:?}", build()?, self.renderer.limits).into_bytes())
-    }
-
     pub(super) fn load(&self, build: ReadBuild) -> io::Result<()> {
         let sealed = match fs::read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             other => other?,
         };
         fs::remove_file(&self.path)?;
-        let opened = self.renderer.surroundings.sealer.open(&self.context(build)?, &sealed);
-        let lines = opened.map_err(|_| io::Error::other("it was written by another build or with other settings"))?;
-        for saved in serde_json::Deserializer::from_slice(&lines).into_iter::<SavedRender>() {
-            let (digest, result) = saved?.into_result();
-            self.renderer.cache.insert_at(digest, Arc::new(result));
-        }
-        Ok(())
+        insert_lines(&self.renderer, &open(&self.renderer, build, &sealed)?)
     }
 
     pub(super) fn save(&self, build: ReadBuild) -> io::Result<()> {
@@ -135,15 +129,14 @@ impl RenderCacheFile {
         if results.len() < RESULTS_MIN {
             return Ok(());
         }
-        for (digest, result) in results.iter().filter(|(_, result)| !result.has_keys) {
-            let line = serde_json::to_vec(&SavedRender::of(*digest, result))?;
+        for (digest, result) in &results {
+            let Some(line) = encode_line(*digest, result)? else { continue };
             if lines.len() + line.len() >= FILE_BYTES_MAX {
                 break;
             }
             lines.extend(line);
-            lines.push(b'\n');
         }
-        let sealed = self.renderer.surroundings.sealer.seal(&self.context(build)?, &lines).map_err(io::Error::other)?;
+        let sealed = seal(&self.renderer, build, &lines)?;
         // The last free space is reserved for the Raft log and snapshots.
         let free = disk::available_bytes(self.path.parent().unwrap_or(&self.path)).map_err(io::Error::other)?;
         if usize::try_from(free).is_ok_and(|free| free < sealed.len()) {
@@ -153,12 +146,50 @@ impl RenderCacheFile {
     }
 }
 
+/// Returns a result as one line, or `None` if it must not leave this process.
+pub(super) fn encode_line(digest: Digest, result: &CachedRender) -> io::Result<Option<Vec<u8>>> {
+    if result.has_keys {
+        return Ok(None);
+    }
+    let mut line = serde_json::to_vec(&SavedRender::of(digest, result))?;
+    line.push(b'\n');
+    Ok(Some(line))
+}
+
+/// Adds the results of [`encode_line`] to the cache.
+pub(super) fn insert_lines(renderer: &Renderer, lines: &[u8]) -> io::Result<()> {
+    for saved in serde_json::Deserializer::from_slice(lines).into_iter::<SavedRender>() {
+        let (digest, result) = saved?.into_result();
+        renderer.cache.insert_at(digest, Arc::new(result));
+    }
+    Ok(())
+}
+
+/// Encrypts results so that only the same build with the same render limits can read them.
+pub(super) fn seal(renderer: &Renderer, build: ReadBuild, content: &[u8]) -> io::Result<Vec<u8>> {
+    renderer.surroundings.sealer.seal(&context(renderer, build)?, content).map_err(io::Error::other)
+}
+
+/// Decrypts the output of [`seal`].
+pub(super) fn open(renderer: &Renderer, build: ReadBuild, sealed: &[u8]) -> io::Result<Vec<u8>> {
+    let opened = renderer.surroundings.sealer.open(&context(renderer, build)?, sealed);
+    opened.map_err(|_| io::Error::other("it was written by another build or with other settings"))
+}
+
+fn context(renderer: &Renderer, build: ReadBuild) -> io::Result<Vec<u8>> {
+    Ok(format!("render cache {} {:?}", build()?, renderer.limits).into_bytes())
+}
+
 /// A function that identifies the running build.
-type ReadBuild = fn() -> io::Result<Digest>;
+pub(super) type ReadBuild = fn() -> io::Result<Digest>;
 
 /// Returns the digest of the running executable, even if an upgrade has already replaced its file.
-fn executable_digest() -> io::Result<Digest> {
+pub(super) fn executable_digest() -> io::Result<Digest> {
+    static KNOWN: OnceLock<Digest> = OnceLock::new();
+    if let Some(known) = KNOWN.get() {
+        return Ok(*known);
+    }
     let mut hasher = blake3::Hasher::new();
     hasher.update_reader(fs::File::open("/proc/self/exe")?)?;
-    Ok(Digest(*hasher.finalize().as_bytes()))
+    Ok(*KNOWN.get_or_init(|| Digest(*hasher.finalize().as_bytes())))
 }

@@ -13,31 +13,61 @@ const BYTES_MAX: usize = 512 << 20;
 /// A size-limited cache keyed by digest. It evicts in key order, which is effectively random.
 #[derive(Debug)]
 pub(super) struct Memo<T> {
-    entries: BTreeMap<Digest, (Arc<T>, usize)>,
+    entries: BTreeMap<Digest, MemoEntry<T>>,
     bytes: usize,
+    /// The number of the latest insertion. The first one has the number 1.
+    latest: u64,
+}
+
+#[derive(Debug)]
+struct MemoEntry<T> {
+    value: Arc<T>,
+    bytes: usize,
+    /// The number of the insertion that stored the value.
+    number: u64,
 }
 
 impl<T> Memo<T> {
     pub(super) const fn new() -> Self {
-        Self { entries: BTreeMap::new(), bytes: 0 }
+        Self { entries: BTreeMap::new(), bytes: 0, latest: 0 }
     }
 
     pub(super) fn get(&self, key: &Digest) -> Option<Arc<T>> {
-        self.entries.get(key).map(|(value, _)| Arc::clone(value))
+        self.entries.get(key).map(|entry| Arc::clone(&entry.value))
     }
 
     pub(super) fn entries(&self) -> impl Iterator<Item = (Digest, Arc<T>)> {
-        self.entries.iter().map(|(key, (value, _))| (*key, Arc::clone(value)))
+        self.entries.iter().map(|(key, entry)| (*key, Arc::clone(&entry.value)))
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Returns the first `count` entries that were stored after the insertion `after`, in order and with their numbers.
+    pub(super) fn inserted_after(&self, after: u64, count: usize) -> Vec<(u64, Digest, Arc<T>)> {
+        if after >= self.latest {
+            return Vec::new();
+        }
+        let mut newer: Vec<_> = self.entries.iter().filter(|(_, entry)| entry.number > after).collect();
+        if newer.len() > count {
+            newer.select_nth_unstable_by_key(count, |(_, entry)| entry.number);
+            newer.truncate(count);
+        }
+        newer.sort_unstable_by_key(|(_, entry)| entry.number);
+        newer.into_iter().map(|(key, entry)| (entry.number, *key, Arc::clone(&entry.value))).collect()
     }
 
     /// Stores a value that takes `bytes` of memory.
     pub(super) fn insert(&mut self, key: Digest, value: impl Into<Arc<T>>, bytes: usize) {
-        let replaced = self.entries.insert(key, (value.into(), bytes)).map_or(0, |(_, bytes)| bytes);
+        self.latest = self.latest.saturating_add(1);
+        let entry = MemoEntry { value: value.into(), bytes, number: self.latest };
+        let replaced = self.entries.insert(key, entry).map_or(0, |entry| entry.bytes);
         self.bytes = self.bytes.saturating_sub(replaced).saturating_add(bytes);
         while (self.entries.len() > ENTRIES_MAX || self.bytes > BYTES_MAX)
-            && let Some((_, (_, evicted))) = self.entries.pop_first()
+            && let Some((_, evicted)) = self.entries.pop_first()
         {
-            self.bytes = self.bytes.saturating_sub(evicted);
+            self.bytes = self.bytes.saturating_sub(evicted.bytes);
         }
     }
 }
@@ -51,8 +81,18 @@ mod tests {
         let mut memo: Memo<usize> = Memo::new();
         for number in 0..200_usize {
             memo.insert(Digest::of(&(number % 50).to_le_bytes()), number, BYTES_MAX / (number % 17 + 2));
-            assert_eq!(memo.bytes, memo.entries.values().map(|(_, bytes)| bytes).sum::<usize>());
+            assert_eq!(memo.bytes, memo.entries.values().map(|entry| entry.bytes).sum::<usize>());
             assert!(memo.bytes <= BYTES_MAX && !memo.entries.is_empty());
         }
+    }
+
+    #[test]
+    fn entries_are_listed_in_the_order_of_their_last_insertion() {
+        let mut memo: Memo<u8> = Memo::new();
+        for value in [1_u8, 2, 3, 4, 2] {
+            memo.insert(Digest::of(&[value]), value, 1);
+        }
+        let listed = |after, count| memo.inserted_after(after, count).iter().map(|it| *it.2).collect::<Vec<u8>>();
+        assert_eq!([listed(0, 3), listed(4, 3), listed(5, 3)], [vec![1, 3, 4], vec![2], vec![]]);
     }
 }

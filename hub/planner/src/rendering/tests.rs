@@ -18,7 +18,7 @@ use windlass_render::{BuildEnvironment, ClusterCapabilities, MemoryTree, Randomn
 use windlass_source::{CommitId, SourceConfig, Sources};
 use windlass_store::blobs::{BlobOptions, BlobStore};
 
-use super::*;
+use super::{cache_copy::CacheCursor, *};
 use crate::providers::CurrentState;
 
 const URL: &str = "https://git.example/shop.git";
@@ -262,4 +262,78 @@ fn a_restart_of_the_same_build_renders_only_what_has_changed() {
     assert_eq!(restart(|| Ok(Digest::of(b"old")), "second"), 100);
     assert_eq!(restart(|| Ok(Digest::of(b"new")), "first"), 100);
     assert!(!path.exists());
+}
+
+/// Returns the copier of a hub that has this blob store and this cache.
+fn copier(hub: &Hub, cache: &Arc<RenderCache>) -> RenderCacheCopier {
+    let mut copier = RenderCacheCopier::new(Renderer { cache: Arc::clone(cache), ..hub.renderer.clone() });
+    copier.build = || Ok(Digest::of(b"same"));
+    copier
+}
+
+/// Copies all new results, and returns the number of pages.
+fn copy(from: &RenderCacheCopier, to: &RenderCacheCopier, cursor: &mut CacheCursor) -> std::io::Result<usize> {
+    let mut pages = 0;
+    while let Some(next) = to.insert_page(&from.encode_page(&cursor.request()?)?)? {
+        *cursor = next;
+        pages += 1;
+    }
+    Ok(pages)
+}
+
+#[test]
+fn a_new_leader_renders_only_what_has_changed_since_its_copy() {
+    let (mut hub, source) = (Hub::new(), json!({"repoURL": URL, "path": "chart"}));
+    let fleet: Vec<_> = (0..100).map(|it| hub.application(&format!("web-{it}"), "shop", &source)).collect();
+    let (original, copied) = (Arc::clone(&hub.renderer.cache), Arc::new(RenderCache::new()));
+    let (leader, follower, mut cursor) = (copier(&hub, &original), copier(&hub, &copied), CacheCursor::default());
+    // Every render inserts one result.
+    let mut lead = |cache: &Arc<RenderCache>, value: &str| {
+        hub.renderer.cache = Arc::clone(cache);
+        let latest = cache.results_after(0, 1_000).last().map_or(0, |it| it.0);
+        hub.count_renders(&fleet, files(".Release.Name", value));
+        cache.results_after(latest, 1_000).len()
+    };
+    assert_eq!(lead(&original, "first"), 100);
+    assert_eq!(copy(&leader, &follower, &mut cursor).unwrap(), 1);
+    assert_eq!(copy(&leader, &follower, &mut cursor).unwrap(), 0);
+    assert_eq!(lead(&copied, "first"), 0);
+
+    assert_eq!(lead(&original, "second"), 100);
+    assert_eq!(lead(&copied, "second"), 100, "an outdated copy must not be used");
+
+    assert_eq!(lead(&original, "third"), 100);
+    assert_eq!(copy(&leader, &follower, &mut cursor).unwrap(), 1);
+    assert_eq!(lead(&copied, "third"), 0);
+}
+
+#[test]
+fn a_copy_has_all_pages_but_no_result_of_keys_or_of_another_build() {
+    let (mut hub, source) = (Hub::new(), json!({"repoURL": URL, "path": "plain"}));
+    let application = hub.application("web", "shop", &source);
+    hub.count_renders(&[application], files("", "first"));
+    let (original, copied) = (Arc::new(RenderCache::new()), Arc::new(RenderCache::new()));
+    let (_, known) = hub.renderer.cache.results().remove(0);
+    for number in 0..1_200_u32 {
+        let result = cache::CachedRender {
+            inputs: Arc::clone(&known.inputs),
+            read: Arc::clone(&known.read),
+            has_keys: number >= 1_100,
+            observed: known.observed.clone(),
+            unreadable: Arc::clone(&known.unreadable),
+            ..*known
+        };
+        original.insert_at(Digest::of(&number.to_le_bytes()), Arc::new(result));
+    }
+    let (leader, mut follower, mut cursor) = (copier(&hub, &original), copier(&hub, &copied), CacheCursor::default());
+    assert!(RenderCacheCopier::is_request(&cursor.request().unwrap()));
+    follower.build = || Ok(Digest::of(b"other"));
+    assert!(copy(&leader, &follower, &mut cursor).is_err());
+    assert_eq!(copied.count(), 0);
+
+    follower.build = leader.build;
+    assert_eq!(copy(&leader, &follower, &mut cursor).unwrap(), 3);
+    assert_eq!(copied.count(), 1_100);
+    // A restarted leader numbers its results again.
+    assert_eq!(copy(&copier(&hub, &original), &follower, &mut cursor).unwrap(), 3);
 }
