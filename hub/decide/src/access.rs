@@ -28,6 +28,7 @@ mod plans;
 mod policy;
 mod revoked;
 mod rights;
+mod routes;
 mod set_limits;
 pub mod sets;
 #[cfg(test)]

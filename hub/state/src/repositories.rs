@@ -226,9 +226,25 @@ impl Repositories {
             exact.or_else(|| self.templates.iter().find(|entry| entry.charts.is_some() && entry.reach.contains(wanted)))
         });
         let mut chart = known.and_then(|entry| entry.charts.clone()).unwrap_or_default();
+        // A Secret with a login of its own chooses the protection of that login only.
+        if let Some(known) = known.filter(|known| known.credentials.is_some() || known.has_token())
+            && let Some(used) = wanted.as_ref().and_then(|wanted| self.login_secret(wanted))
+            && !Arc::ptr_eq(known, used)
+        {
+            chart.is_plain = false;
+            chart.tls.is_unverified = false;
+        }
         chart.name.clone_from(name);
         chart.passes_credentials |= passes_credentials;
         self.with_credentials(Repository::new(url).with_chart(chart), wanted)
+    }
+
+    /// Returns the Secret whose password or token is sent to the repository `wanted`.
+    fn login_secret(&self, wanted: &CredentialScope) -> Option<&Arc<RepositorySecret>> {
+        let exact = self.exact.iter().filter(|entry| entry.reach.is(wanted));
+        let mut all = exact.chain(self.templates.iter().filter(|entry| entry.reach.contains(wanted)));
+        let first = all.clone().find(|entry| entry.has_credentials());
+        first.filter(|entry| entry.has_token()).or_else(|| all.find(|entry| entry.credentials.is_some()))
     }
 
     fn with_credentials(&self, mut repository: Repository, wanted: Option<CredentialScope>) -> Repository {
@@ -262,6 +278,11 @@ impl Repositories {
 }
 
 impl RepositorySecret {
+    /// Returns whether the Secret has a key or an identity that is exchanged for a token.
+    fn has_token(&self) -> bool {
+        self.access.installation.is_some() || self.access.service_account.is_some() || self.access.identity.is_some()
+    }
+
     fn has_credentials(&self) -> bool {
         let Access { tls, ssh_key, installation, service_account, identity, .. } = &self.access;
         self.credentials.is_some()

@@ -239,6 +239,7 @@ impl Authorizer<'_> {
             .all(|(field, _)| matches!(field.as_str(), "url" | "project" | "type"));
         let as_registered = (is_plain && self.is_registered_for(project, url)).then(|| to("get"));
         Permission::Any([to("create"), to("update")].into_iter().chain(as_registered).collect())
+            .and(self.on_tested_route(spec))
     }
 
     /// Returns the permission to read a Secret's values. In the control namespace this is `update`, because a user who

@@ -10,6 +10,7 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     application, application_status, manifest,
+    repository_settings::certificates::TLS_CERTS_CONFIG_MAP,
     resource::{
         CLUSTER_ALIAS_ANNOTATION, CLUSTER_MADE_ANNOTATION, DECISION_ANNOTATION, Decision, Kind, SETTINGS_CONFIG_MAP,
     },
@@ -223,7 +224,8 @@ impl Authorizer<'_> {
                 });
                 Permission::All(each.chain(old.is_null().then(|| on_claim(&key.name.name))).collect())
             }
-            Kind::Secret if is_control => self.on_secret_effects(key, old, new),
+            Kind::Secret if is_control => self.on_secret_effects(key, old, new).and(self.on_route(key, old, new)),
+            Kind::ConfigMap if is_control && key.name.name == TLS_CERTS_CONFIG_MAP => self.on_authorities(old, new),
             Kind::ConfigMap if is_control && key.name.name == SETTINGS_CONFIG_MAP => on_trust(old, new),
             _ => Permission::NONE,
         });

@@ -2,6 +2,7 @@
 
 mod authors;
 mod delegates;
+mod routes;
 
 use std::sync::Arc;
 

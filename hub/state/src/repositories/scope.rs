@@ -78,9 +78,7 @@ impl RepositorySecret {
             return templates.iter().any(|template| template.has_credentials());
         }
         // A client certificate or an SSH key does not replace a template's password.
-        let Access { installation, service_account, identity, .. } = &self.access;
-        let has_token = installation.is_some() || service_account.is_some() || identity.is_some();
-        let has_login = has_token || self.credentials.is_some() || self.reach.is_ssh();
+        let has_login = self.has_token() || self.credentials.is_some() || self.reach.is_ssh();
         !has_login && templates.iter().any(|template| template.credentials.is_some())
     }
 

@@ -146,3 +146,17 @@ fn a_tenants_options_do_not_apply_to_an_inherited_password() {
     assert_eq!(found("team", ""), [(true, false), (false, true)]);
     assert_eq!(found("", ""), [(true, true); 2]);
 }
+
+#[test]
+fn a_template_with_its_own_password_does_not_expose_that_of_another_secret() {
+    let wide = json!({
+        "url": "https://git.test", "type": "helm", "password": "own", "insecure": "true",
+        "insecureOCIForceHttp": "true",
+    });
+    let templates = registered(&[json!({"url": "https://git.test/acme", "password": "p"}), wide]).exact;
+    let all = Repositories { templates, ..registered(&[]) };
+    for (url, is_exposed) in [("https://git.test/acme/charts", false), ("https://git.test/other/charts", true)] {
+        let chart = all.dependency(url, "shop", &project("*")).chart.unwrap();
+        assert_eq!([chart.is_plain, chart.tls.is_unverified], [is_exposed; 2], "{url}");
+    }
+}

@@ -1,0 +1,171 @@
+//! The permission to choose the route of credentials that a global repository inherits.
+//!
+//! Such credentials belong to another Secret, which can be created later. A route that could reveal them therefore
+//! needs the permission to read the credentials of every repository. A tunnel with verified TLS reveals nothing.
+
+use serde_json::Value;
+use windlass_formats::json;
+use windlass_hub_core::{ObjectKey, ObjectRecord};
+use windlass_model::{
+    repository_settings::certificates::TLS_CERTS_CONFIG_MAP,
+    repository_url::{CredentialScope, RepositoryUrl},
+    resource::{Kind, SECRET_TYPE_LABEL},
+};
+
+use super::{
+    grants::ProjectGrant,
+    need::{Permission, Resource},
+    objects::Authorizer,
+};
+
+/// The fields with which a repository inherits no credentials.
+const LOGIN_FIELDS: [&str; 5] =
+    ["azureServicePrincipalClientSecret", "bearerToken", "gcpServiceAccountKey", "githubAppPrivateKey", "password"];
+/// The flags that turn TLS or its verification off.
+const INSECURE_FIELDS: [&str; 3] = ["insecure", "insecureIgnoreHostKey", "insecureOCIForceHttp"];
+/// The URLs at which a key is exchanged for a token.
+const TOKEN_URL_FIELDS: [&str; 2] = ["azureActiveDirectoryEndpoint", "githubAppEnterpriseBaseUrl"];
+
+const ROUTE_ADVICE: &str = "the proxy or the TLS options could reveal credentials that the repository inherits: give \
+     it its own credentials or a project, remove those options, or ask an administrator";
+const AUTHORITY_ADVICE: &str = "a repository on this host sends inherited credentials through its own proxy, which the \
+     certificate could reveal: ask an administrator to add it";
+
+/// The connection settings of a global repository or credential template.
+#[derive(PartialEq)]
+struct RepositoryRoute {
+    /// The URL as that of a Git repository and as that of a Helm repository.
+    scopes: Vec<CredentialScope>,
+    proxy: String,
+    no_proxy: String,
+    insecure: [bool; 3],
+    has_plain_token_url: bool,
+    has_login: bool,
+}
+
+impl RepositoryRoute {
+    /// Reads the values of a Secret, or the spec of a connection test. Returns `None` if they name a project, whose
+    /// options never apply to inherited credentials.
+    fn read(fields: &Value) -> Option<Self> {
+        let text = |key: &str| match fields.get(key) {
+            // The hub reads a value that is not UTF-8 as empty.
+            Some(Value::String(text)) if !text.contains(char::REPLACEMENT_CHARACTER) => text.trim().to_owned(),
+            Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
+            _ => String::new(),
+        };
+        let is_set = |key: &str| !matches!(text(key).as_str(), "" | "0" | "f" | "F" | "false" | "False" | "FALSE");
+        let url = text("url");
+        let [git, chart] =
+            [RepositoryUrl::new(&url).credential_scope(), RepositoryUrl::new(&url).chart_credential_scope()];
+        let is_chart = matches!(text("type").as_str(), "helm" | "oci") || is_set("enableOCI");
+        let has_key =
+            !is_chart && git.as_ref().is_some_and(CredentialScope::is_ssh) && !text("sshPrivateKey").is_empty();
+        text("project").is_empty().then(|| Self {
+            scopes: git.into_iter().chain(chart).collect(),
+            proxy: text("proxy"),
+            no_proxy: text("noProxy"),
+            insecure: INSECURE_FIELDS.map(is_set),
+            has_plain_token_url: TOKEN_URL_FIELDS.into_iter().any(|key| text(key).to_lowercase().starts_with("http:")),
+            has_login: has_key || LOGIN_FIELDS.into_iter().any(|key| !text(key).is_empty()),
+        })
+    }
+
+    fn of_secret(secret: &Value) -> Option<Self> {
+        let kind = json::text(secret, &["metadata", "labels", SECRET_TYPE_LABEL]);
+        Self::read(secret.get("stringData").filter(|_| is_repository(kind))?)
+    }
+
+    /// Returns whether the settings of both can apply to the same repository.
+    fn overlaps(&self, other: &Self) -> bool {
+        self.scopes.iter().any(|own| other.scopes.iter().any(|theirs| own.contains(theirs) || theirs.contains(own)))
+    }
+
+    fn is_on_host(&self, host: &str) -> bool {
+        self.scopes.iter().any(|scope| scope.host().eq_ignore_ascii_case(host))
+    }
+}
+
+impl Authorizer<'_> {
+    /// Returns the extra permission for a Secret of the control namespace. A stored route needs none, so the Secret's
+    /// other fields can still be changed.
+    pub(super) fn on_route(&self, key: &ObjectKey, old: &Value, new: &Value) -> Permission {
+        let route = RepositoryRoute::of_secret(new).filter(|route| !route.has_login);
+        let is_template =
+            |secret: &Value| json::text(secret, &["metadata", "labels", SECRET_TYPE_LABEL]) == "repo-creds";
+        let is_stored = route == RepositoryRoute::of_secret(old) && is_template(old) == is_template(new);
+        if !is_stored && route.is_some_and(|route| self.is_revealing(&route, Some(key))) {
+            on_all_credentials(ROUTE_ADVICE)
+        } else {
+            Permission::NONE
+        }
+    }
+
+    /// Returns the extra permission for a connection test that uses stored credentials. It concerns only the Secrets
+    /// that exist.
+    pub(super) fn on_tested_route(&self, spec: &Value) -> Permission {
+        let route = RepositoryRoute::read(spec).filter(|_| !spec.get("credentials").is_some_and(Value::is_object));
+        let Some(route) = route.filter(|route| self.is_revealing(route, None)) else { return Permission::NONE };
+        let used = self.repository_secrets().filter(|(_, record)| {
+            RepositoryRoute::of_secret(&(self.unseal)(record)).is_some_and(|stored| stored.overlaps(&route))
+        });
+        let each = used.map(|(key, record)| self.on_values(key, record));
+        on_all_credentials(ROUTE_ADVICE).or(Permission::All(each.collect()))
+    }
+
+    /// Returns the extra permission for a change of the trusted CAs, with which a proxy could open its tunnel.
+    pub(super) fn on_authorities(&self, old: &Value, new: &Value) -> Permission {
+        let entries = new.get("data").and_then(Value::as_object).into_iter().flatten();
+        let changed = entries.filter(|(host, pem)| json::at(old, &["data", host.as_str()]) != Some(*pem));
+        let hosts: Vec<&str> = changed.map(|(host, _)| host.as_str()).collect();
+        let is_revealing = self
+            .repository_secrets()
+            .filter_map(|(_, record)| RepositoryRoute::of_secret(&(self.unseal)(record)))
+            .filter(|route| !route.has_login && !route.proxy.is_empty())
+            .any(|route| hosts.iter().any(|host| route.is_on_host(host)));
+        if is_revealing { on_all_credentials(AUTHORITY_ADVICE) } else { Permission::NONE }
+    }
+
+    /// Returns whether a proxy or the network could read the credentials on `route`, which the Secret `own` sets.
+    fn is_revealing(&self, route: &RepositoryRoute, own: Option<&ObjectKey>) -> bool {
+        let is_insecure = route.insecure.contains(&true);
+        if is_insecure || route.proxy.is_empty() {
+            return is_insecure;
+        }
+        let weakens_tunnel = |record: &ObjectRecord| {
+            let secret = (self.unseal)(record);
+            let is_weak = |other: &RepositoryRoute| other.has_plain_token_url || other.insecure.contains(&true);
+            // A Secret that cannot be decrypted here may have any option.
+            secret.get("stringData").is_none()
+                || RepositoryRoute::of_secret(&secret).is_some_and(|other| is_weak(&other) && other.overlaps(route))
+        };
+        route.scopes.iter().any(|scope| scope.canonical_url().starts_with("http://"))
+            || self.has_own_authority(route)
+            || self.repository_secrets().any(|(key, record)| Some(key) != own && weakens_tunnel(record))
+    }
+
+    /// Returns whether the hub trusts an added CA for the host of `route`. The proxy's owner may have its key.
+    fn has_own_authority(&self, route: &RepositoryRoute) -> bool {
+        let key = self.state.control_key(Kind::ConfigMap, TLS_CERTS_CONFIG_MAP);
+        let Some(record) = self.state.object(&key) else { return false };
+        let authorities = record.value();
+        let hosts = authorities.get("data").and_then(Value::as_object);
+        hosts.is_some_and(|hosts| hosts.keys().any(|host| route.is_on_host(host)))
+    }
+
+    fn repository_secrets(&self) -> impl Iterator<Item = (&ObjectKey, &ObjectRecord)> {
+        self.state
+            .objects(Kind::Secret, Some(self.state.control_namespace()))
+            .filter(|(_, record)| record.labels.get(SECRET_TYPE_LABEL).is_some_and(|kind| is_repository(kind)))
+            .map(|(key, record)| (key, &**record))
+    }
+}
+
+fn is_repository(secret_type: &str) -> bool {
+    matches!(secret_type, "repository" | "repo-creds")
+}
+
+/// Returns the permission to read the credentials of every repository, including future ones.
+fn on_all_credentials(advice: &str) -> Permission {
+    let by_grant = Permission::Granted(ProjectGrant::HubObject("*".to_owned()));
+    Permission::Everywhere(Resource::Repositories, "update").or(by_grant).because(advice)
+}
