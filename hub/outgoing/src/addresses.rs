@@ -5,12 +5,15 @@
 //! networks are allowed as configured.
 
 use std::{
+    collections::BTreeMap,
     io,
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use futures::future::BoxFuture;
 use ipnet::IpNet;
 use reqwest::{
     Url,
@@ -19,12 +22,40 @@ use reqwest::{
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
+    time::{Instant, timeout},
 };
 use windlass_formats::percent;
 use windlass_transport::outgoing;
 
 /// The maximum size of a proxy's response to `CONNECT`, which is a status line and a few headers.
 const PROXY_RESPONSE_BYTES_MAX: usize = 16 << 10;
+/// The time allowed for resolving a name that a proxy resolves again. Behind a proxy, DNS queries may get no response.
+const PROXIED_LOOKUP_TIME_MAX: Duration = Duration::from_secs(3);
+/// The time for which a name is not resolved again after that limit was reached.
+const SLOW_NAME_TIME: Duration = Duration::from_secs(60);
+/// The maximum number of such names.
+const SLOW_NAMES_MAX: usize = 1024;
+/// The names of metadata services, which a proxy in a cloud resolves even if the hub cannot.
+const METADATA_NAMES: [&str; 9] = [
+    "api.metadata.cloud.ibm.com",
+    "instance-data",
+    "instance-data.ec2.internal",
+    "metadata",
+    "metadata.goog",
+    "metadata.google.internal",
+    "metadata.packet.net",
+    "metadata.platformequinix.com",
+    "metadata.tencentyun.com",
+];
+/// The metadata addresses of Alibaba Cloud, Azure and Google Cloud that are not link-local.
+const METADATA_ADDRESSES: [IpAddr; 3] = [
+    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
+    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
+];
+
+/// A function that returns the addresses of a host name, with a port.
+type Resolver = fn(String, u16) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
 
 /// The IP addresses that the hub may connect to. As a DNS resolver, it uses the system's resolver and drops blocked
 /// addresses.
@@ -32,6 +63,10 @@ const PROXY_RESPONSE_BYTES_MAX: usize = 16 << 10;
 pub struct Addresses {
     /// The allowed private networks. `None` allows all of them.
     private: Option<Arc<[IpNet]>>,
+    /// A replacement for the system's resolver.
+    resolver: Option<Resolver>,
+    /// The names whose lookup has timed out, with the time of that.
+    slow_names: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl Resolve for Addresses {
@@ -45,7 +80,12 @@ impl Addresses {
     /// Returns a filter that allows private addresses only within the given networks.
     #[must_use]
     pub fn within(private: Vec<IpNet>) -> Self {
-        Self { private: Some(private.into()) }
+        Self { private: Some(private.into()), ..Self::default() }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_resolver(self, resolver: Resolver) -> Self {
+        Self { resolver: Some(resolver), ..self }
     }
 
     /// Checks a URL whose host is an IP address. Such a host bypasses the DNS resolver and its filter.
@@ -60,6 +100,50 @@ impl Addresses {
         }
     }
 
+    /// Checks the host of a URL that is requested through a proxy. The proxy may choose any address of a name, so all
+    /// must be allowed. A name that the hub cannot resolve passes, because often only the proxy has external DNS.
+    ///
+    /// The proxy still gets the name. Its access rules, its own DNS and the server's virtual hosts depend on that.
+    pub(crate) async fn check_proxied(&self, url: &Url) -> Result<(), String> {
+        let Some(host) = url.domain() else { return self.check_host(url) };
+        let name = host.trim_end_matches('.');
+        if METADATA_NAMES.contains(&name) || (name.starts_with("instance-data.") && name.ends_with(".internal")) {
+            return Err(format!("requests to {name} are not allowed: it is a cloud metadata service"));
+        }
+        let is_local = name == "localhost" || name.ends_with(".localhost");
+        let found = if is_local { vec![IpAddr::V4(Ipv4Addr::LOCALHOST)] } else { self.resolve_briefly(host).await };
+        let reason = found.into_iter().find_map(|address| self.refusal(address));
+        reason.map_or(Ok(()), |reason| Err(format!("{name}: {reason}")))
+    }
+
+    /// Returns the addresses of `host`, or none if it cannot be resolved in time.
+    async fn resolve_briefly(&self, host: &str) -> Vec<IpAddr> {
+        let is_slow = self.slow_names().get(host).is_some_and(|since| since.elapsed() < SLOW_NAME_TIME);
+        if is_slow {
+            return Vec::new();
+        }
+        if let Ok(found) = timeout(PROXIED_LOOKUP_TIME_MAX, self.resolve_all(host, 0)).await {
+            return found.unwrap_or_default().iter().map(SocketAddr::ip).collect();
+        }
+        let mut slow_names = self.slow_names();
+        slow_names.retain(|_, since| since.elapsed() < SLOW_NAME_TIME);
+        if slow_names.len() < SLOW_NAMES_MAX {
+            slow_names.insert(host.to_owned(), Instant::now());
+        }
+        Vec::new()
+    }
+
+    fn slow_names(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
+        self.slow_names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn resolve_all(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        match self.resolver {
+            Some(resolver) => resolver(host.to_owned(), port).await,
+            None => Ok(tokio::net::lookup_host((host, port)).await?.collect()),
+        }
+    }
+
     /// Opens a TCP connection to an allowed address of `host`, for protocols other than HTTP.
     ///
     /// # Errors
@@ -70,7 +154,7 @@ impl Addresses {
         Ok(stream)
     }
 
-    /// Opens a TCP connection to `host` through an HTTP proxy, using `CONNECT`. The proxy resolves the host name.
+    /// Opens a TCP connection to `host` through an HTTP proxy, using `CONNECT`.
     ///
     /// # Errors
     /// Fails if an address is not allowed, or if the proxy cannot be reached or refuses the tunnel.
@@ -78,7 +162,10 @@ impl Addresses {
         if proxy.scheme() != "http" {
             return Err(io::Error::other("the proxy for an SSH repository must be an http:// URL"));
         }
-        self.check_host(&Url::parse(&format!("http://{host}")).map_err(io::Error::other)?).map_err(io::Error::other)?;
+        let server = Url::parse(&format!("http://{host}")).map_err(io::Error::other)?;
+        Box::pin(self.check_proxied(&server)).await.map_err(io::Error::other)?;
+        // The proxy gets the spelling that was checked.
+        let host = server.host_str().unwrap_or_default();
         let mut stream = self.connect(proxy.host_str().unwrap_or_default(), proxy.port().unwrap_or(80)).await?;
         let login = proxy.password().map(|password| percent::decode(&format!("{}:{password}", proxy.username())));
         let login =
@@ -103,7 +190,7 @@ impl Addresses {
     /// # Errors
     /// Fails if the name cannot be resolved. The kind is `PermissionDenied` if all of its addresses are blocked.
     pub async fn lookup(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
-        let found = tokio::net::lookup_host((host, port)).await?;
+        let found = self.resolve_all(host, port).await?.into_iter();
         let (usable, refused): (Vec<_>, Vec<_>) = found.partition(|address| self.refusal(address.ip()).is_none());
         match refused.first().and_then(|address| self.refusal(address.ip())) {
             Some(reason) if usable.is_empty() => {
@@ -115,7 +202,10 @@ impl Addresses {
 
     /// Returns the reason why `address` is blocked, or `None` if it is allowed.
     fn refusal(&self, address: IpAddr) -> Option<String> {
-        let address = address.to_canonical();
+        let address = embedded_address(address.to_canonical());
+        if METADATA_ADDRESSES.contains(&address) {
+            return Some(format!("requests to {address} are not allowed: it is a cloud metadata address"));
+        }
         if let Some(refusal) = outgoing::refusal(address) {
             return Some(refusal);
         }
@@ -127,6 +217,17 @@ impl Addresses {
              outgoing.private_networks"
             )
         })
+    }
+}
+
+/// Returns the IPv4 address that a NAT64 gateway translates `address` to, or else `address` itself.
+fn embedded_address(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V6(address) if address.segments().starts_with(&[0x64, 0xff9b, 0, 0, 0, 0]) => {
+            let [.., first, second, third, fourth] = address.octets();
+            IpAddr::V4(Ipv4Addr::new(first, second, third, fourth))
+        }
+        _ => address,
     }
 }
 

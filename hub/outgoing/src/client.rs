@@ -135,6 +135,11 @@ impl Client {
             self.shared.pauses.check(url, account)?;
         }
         let connection = self.connections.as_ref().map(|connections| connections(url)).unwrap_or_default();
+        if let Purpose::Tenant(addresses) = &self.shared.purpose
+            && connection.is_proxied(url, |name| std::env::var(name).ok())
+        {
+            Box::pin(addresses.check_proxied(url)).await.map_err(|reason| Failure::new(Cause::Address, reason))?;
+        }
         let mut builder = self.pool(connection)?.request(method.clone(), url.clone());
         if body.as_bytes().is_none_or(|bytes| !bytes.is_empty()) {
             builder = builder.body(body);

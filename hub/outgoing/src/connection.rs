@@ -3,7 +3,10 @@
 use std::{fmt, net::SocketAddr, sync::Arc, time::Duration};
 
 use reqwest::{Identity, NoProxy, Proxy, Url, redirect::Policy};
-use windlass_transport::servers::{self, ExtraRoots};
+use windlass_transport::{
+    proxy::is_exempt,
+    servers::{self, ExtraRoots},
+};
 
 use crate::{Addresses, Cause, Failure, failure::describe};
 
@@ -74,6 +77,17 @@ impl Connection {
     #[must_use]
     pub fn trusting(trust: Trust) -> Self {
         Self { trust, ..Self::default() }
+    }
+
+    /// Returns whether a tenant's request to `url` uses a proxy. `variable` reads the environment.
+    pub(crate) fn is_proxied(&self, url: &Url, variable: impl Fn(&str) -> Option<String>) -> bool {
+        let host = url.host_str().unwrap_or_default();
+        if let Some((_, bypassed)) = &self.proxy {
+            return !is_exempt(host, bypassed);
+        }
+        let read = |name: &str| variable(name).or_else(|| variable(&name.to_lowercase())).unwrap_or_default();
+        let of_scheme = if url.scheme() == "https" { "HTTPS_PROXY" } else { "HTTP_PROXY" };
+        [of_scheme, "ALL_PROXY"].into_iter().any(|name| !read(name).is_empty()) && !is_exempt(host, &read("NO_PROXY"))
     }
 
     pub(crate) fn open_pool(&self, purpose: &Purpose) -> Result<reqwest::Client, Failure> {

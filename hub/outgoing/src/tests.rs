@@ -291,3 +291,73 @@ async fn a_github_app_may_be_installed_for_a_user() {
     .await;
     assert_eq!(github_token(&server.url, InstallationId::OfOwner("ada")).await.unwrap(), "t");
 }
+
+/// Returns rules that allow only one private address, and that resolve names without DNS.
+fn with_records() -> Addresses {
+    Addresses::within(vec!["127.0.0.1/32".parse().unwrap()]).with_resolver(|host, port| {
+        let records = match host.as_str() {
+            "public.test" => "192.0.2.1",
+            "private.test" => "10.0.0.1",
+            "mixed.test" => "192.0.2.1 10.0.0.1",
+            "link-local.test" => "fe80::1",
+            "slow.test" => return Box::pin(std::future::pending()),
+            _ => return Box::pin(ready(Err(io::Error::other("unknown name")))),
+        };
+        let found = records.split(' ').map(|address| std::net::SocketAddr::new(address.parse().unwrap(), port));
+        Box::pin(ready(Ok(found.collect::<Vec<_>>())))
+    })
+}
+
+#[tokio::test]
+async fn the_address_rules_apply_to_names_behind_a_proxy() {
+    // This proxy responds itself, and forwards nothing.
+    let proxy = Server::start(|request| {
+        if request.contains("/moved") {
+            serve(302, &[("location", "http://private.test/")], "")
+        } else {
+            serve(200, &[], "")
+        }
+    })
+    .await;
+    let connection = Connection { proxy: Some((proxy.url.clone(), String::new())), ..Connection::default() };
+    let client = Client::new(Purpose::Tenant(with_records())).with_connection(connection);
+    for host in ["private.test", "mixed.test", "link-local.test"] {
+        let request = Request::get(format!("http://{host}/").parse().unwrap());
+        assert_eq!(client.send(request).await.unwrap_err().cause, Cause::Address, "{host}");
+        let refusal = with_records().tunnel(&proxy.url, host, 22).await.unwrap_err();
+        assert!(refusal.to_string().contains("not allowed"), "{refusal}");
+    }
+    assert!(proxy.requests().is_empty());
+    for host in ["public.test", "unknown.test"] {
+        client.fetch(Request::get(format!("http://{host}/").parse().unwrap()), 0).await.unwrap();
+    }
+    let moved = Request::get("http://public.test/moved".parse().unwrap());
+    assert_eq!(client.send(moved).await.unwrap_err().cause, Cause::Address);
+    assert_eq!(proxy.requests().len(), 3);
+}
+
+/// These checks send nothing.
+#[tokio::test(start_paused = true)]
+async fn metadata_services_are_refused_in_every_spelling_and_slow_names_pass() {
+    let addresses = with_records();
+    let names = ["Metadata.Google.Internal.", "metadata", "instance-data.eu-west-1.compute.internal"];
+    let numbers = ["0xa9fea9fe", "0251.0376.43518", "169.254.169.254.", "[64:ff9b::a9fe:a9fe]", "168.63.129.16"];
+    for host in names.into_iter().chain(numbers) {
+        let refusal = addresses.check_proxied(&format!("http://{host}/").parse().unwrap()).await.unwrap_err();
+        assert!(refusal.contains("metadata"), "{refusal}");
+    }
+    addresses.check_proxied(&"http://slow.test/".parse().unwrap()).await.unwrap();
+}
+
+#[test]
+fn the_proxy_of_the_environment_applies_by_scheme_and_host() {
+    let variable = |name: &str| match name {
+        "https_proxy" => Some("http://proxy.test".to_owned()),
+        "NO_PROXY" => Some(".corp.test".to_owned()),
+        _ => None,
+    };
+    for (url, is_proxied) in [("https://git.test", true), ("http://git.test", false), ("https://git.corp.test", false)]
+    {
+        assert_eq!(Connection::default().is_proxied(&url.parse().unwrap(), variable), is_proxied, "{url}");
+    }
+}
