@@ -166,6 +166,14 @@ spec:
           annotations:
             summary: 'ApplicationSet {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.name }} cannot generate its Applications.'
             runbook: deploy/docs/how-to/runbooks.md#windlassapplicationseterror
+        - alert: WindlassRolloutOrderWarning
+          expr: max by (job, namespace, exported_namespace, name) (windlass_appset_order_warning) > 0
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: 'ApplicationSet {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.name }} does not wait for an earlier step of its policy.'
+            runbook: deploy/docs/how-to/runbooks.md#windlassrolloutorderwarning
         - alert: WindlassGitFetchFailing
           expr: sum by (job, repo) (increase(argocd_git_fetch_fail_total{job=~".*windlass-hub"}[15m])) > 0
           for: 20m

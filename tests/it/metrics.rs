@@ -123,6 +123,7 @@ fn check_all_metrics(all: &Scrape) -> Result<()> {
         "windlass_rollout_stuck_rollbacks",
         "windlass_application_deleting",
         "windlass_application_conditions",
+        "windlass_appset_order_warning",
         "windlass_cluster_problem",
         "argocd_notifications_deliveries_total",
         "argocd_notifications_trigger_eval_total",

@@ -1,7 +1,10 @@
 //! Finds the steps of a RolloutPolicy that select none of a scope's Applications, and the ApplicationSets that skip a
 //! step which another one fills. The status, `windlass plan` and `windlass lint` all use it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use serde_json::Value;
 use windlass_formats::json;
@@ -90,13 +93,34 @@ impl SetPolicy {
 /// Returns a warning if an ApplicationSet skips a step in which another one deploys from the same repository.
 #[must_use]
 pub fn unordered_set_warning(state: &State, key: &ObjectKey, set: &ObjectRecord) -> Option<String> {
-    let own = SetPolicy::of(state, key, set)?;
+    warning_among(state, (key, set, &SetPolicy::of(state, key, set)?), set_policies(state))
+}
+
+/// Returns the ApplicationSets that have an [`unordered_set_warning`]. It reads the policy of each one only once.
+#[must_use]
+pub fn unordered_sets(state: &State) -> Vec<&NamespacedName> {
+    let all: Vec<_> = set_policies(state).collect();
+    let warned =
+        all.iter().filter(|(key, set, own)| warning_among(state, (*key, *set, &**own), all.iter().cloned()).is_some());
+    warned.map(|&(key, ..)| &key.name).collect()
+}
+
+/// Returns the ApplicationSets that follow a policy and are not being deleted.
+fn set_policies(state: &State) -> impl Iterator<Item = (&ObjectKey, &ObjectRecord, Rc<SetPolicy>)> {
+    let sets = state.objects(Kind::ApplicationSet, None).filter(|(_, set)| !set.deleting);
+    sets.filter_map(move |(key, set)| Some((key, &**set, Rc::new(SetPolicy::of(state, key, set)?))))
+}
+
+fn warning_among<'a>(
+    state: &State,
+    (key, set, own): (&ObjectKey, &ObjectRecord, &SetPolicy),
+    all: impl Iterator<Item = (&'a ObjectKey, &'a ObjectRecord, Rc<SetPolicy>)>,
+) -> Option<String> {
     let record = state.object(&ObjectKey { kind: Kind::RolloutPolicy, name: own.name.clone() })?;
     let policy = Policy::read(record.value().get("spec").unwrap_or(&Value::Null)).ok()?;
     let coverage = coverage_of(state, &policy, key, set);
     coverage.skipped_steps().next()?;
-    let others = state.objects(Kind::ApplicationSet, None).filter(|(other, record)| *other != key && !record.deleting);
-    let others = others.filter_map(|(key, set)| Some((key, set, SetPolicy::of(state, key, set)?)));
+    let others = all.filter(|(other, ..)| *other != key);
     let unordered = others.filter(|(.., other)| {
         let is_ordered = own.is_of_project && own.project == other.project;
         other.name == own.name && !other.repositories.is_disjoint(&own.repositories) && !is_ordered

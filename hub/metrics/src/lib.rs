@@ -78,7 +78,7 @@ pub fn write_fleet(
     rollouts::write(out, state, settings.aggregates_only)?;
     freezes::write(out, state)?;
     waiting::write(out, state)?;
-    waiting::write_conditions(out, state, now)?;
+    waiting::write_conditions(out, state, content, now)?;
     let hubs = state.hubs().filter(|(_, hub)| !hub.removed).count();
     Ok(StateUsage {
         largest_object_bytes: state.all_objects().map(|(_, record)| record.body.size()).max().unwrap_or(0),

@@ -2,7 +2,11 @@
 
 mod fleet;
 
-use std::{collections::BTreeSet, sync::Arc, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Instant,
+};
 
 use serde_json::json;
 use windlass_decide::status::ComputedConditions as _;
@@ -11,7 +15,7 @@ use windlass_hub_core::{
     command::{ReachabilityChange, SessionChange},
 };
 use windlass_model::{
-    ids::{Incarnation, NamespacedName},
+    ids::{Digest, Incarnation, NamespacedName},
     resource::{Kind, SKIP_RECONCILE_ANNOTATION},
     status::OperationPhase,
 };
@@ -155,7 +159,7 @@ fn conditions_are_counted_by_type() {
 fn check_conditions(state: &State) -> (usize, usize) {
     let compute = |name: &NamespacedName, uid: &str| state.status_inputs(name, uid).condition_types(fleet::SCRAPE_TIME);
     let mut evaluated = 0;
-    let counts = waiting::count_conditions(state, |name, uid| {
+    let counts = waiting::count_conditions(state, &windlass_decide::quotas::Unmeasured, |name, uid| {
         evaluated += 1;
         compute(name, uid)
     });
@@ -187,4 +191,39 @@ fn a_scrape_computes_only_the_conditions_that_may_have_changed() {
     assert!(check_conditions(&fleet.state).0 > 1);
     fleet.apply(tick());
     assert!(check_conditions(&fleet.state).0 > 1);
+}
+
+/// An exporter of conditions, whose agents report a shared resource for the ApplicationSet `shop`.
+struct SharedResources(State);
+
+impl windlass_decide::quotas::StoredContent for SharedResources {
+    fn bundle_bytes(&self, _: &Digest) -> usize {
+        0
+    }
+
+    fn secret_project(&self, _: &windlass_hub_core::ObjectRecord) -> String {
+        String::new()
+    }
+
+    fn reported_conditions(&self, details: &BTreeSet<Digest>) -> BTreeMap<Digest, Vec<&'static str>> {
+        details.get(&Digest::of(b"shop")).map(|detail| (*detail, vec!["SharedResourceWarning"])).into_iter().collect()
+    }
+}
+
+impl windlass_metrics::Exporter for SharedResources {
+    type Memory = SyncHistory;
+
+    fn write(&self, out: &mut Exposition<'_>, _: &mut SyncHistory) -> fmt::Result {
+        waiting::write_conditions(out, &self.0, self, fleet::SCRAPE_TIME)
+    }
+}
+
+#[test]
+fn the_conditions_that_agents_report_are_counted() {
+    let (mut fleet, mut text) = (Fleet::new(2), String::new());
+    fleet.deploy("shop");
+    fleet.deploy("cart");
+    let exporter = Arc::new(SharedResources(fleet.state));
+    windlass_metrics::encode(&exporter, Some((Instant::now(), SyncHistory::default())), &mut text).unwrap();
+    assert_eq!(sum(&text, "windlass_application_conditions", r#"type="SharedResourceWarning""#), 2);
 }

@@ -5,11 +5,16 @@ use std::{
     fmt,
 };
 
-use windlass_decide::{rollouts::RolloutView, status::ComputedConditions as _};
+use windlass_decide::{
+    quotas::StoredContent, rollouts::RolloutView, status::ComputedConditions as _, step_coverage::unordered_sets,
+};
 use windlass_formats::time::Millis;
 use windlass_hub_core::State;
 use windlass_metrics::Exposition;
-use windlass_model::{ids::NamespacedName, resource::Kind};
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    resource::Kind,
+};
 
 use crate::fields::ApplicationFields;
 
@@ -17,10 +22,15 @@ use crate::fields::ApplicationFields;
 ///
 /// A change of those raises the resource version. An Application without any is therefore skipped until that has happened
 /// or is due.
-pub(crate) fn count_conditions(
-    state: &State,
+pub(crate) fn count_conditions<'a>(
+    state: &'a State,
+    content: &dyn StoredContent,
     mut compute: impl FnMut(&NamespacedName, &str) -> Vec<String>,
-) -> BTreeMap<(&str, String), u64> {
+) -> BTreeMap<(&'a str, String), u64> {
+    let applications = state.objects(Kind::Application, None);
+    let details: BTreeSet<Digest> =
+        applications.filter_map(|(key, record)| detail_of(state, &key.name, &record.uid)).collect();
+    let reported = content.reported_conditions(&details);
     let mut counts: BTreeMap<(&str, String), u64> = BTreeMap::new();
     let unannounced = state.unannounced_applications();
     for (key, record) in state.objects(Kind::Application, None) {
@@ -36,6 +46,10 @@ pub(crate) fn count_conditions(
             }
         }
         kinds.extend(fields.conditions(record).iter().cloned());
+        if !reported.is_empty() {
+            let of_agent = detail_of(state, &key.name, &record.uid).and_then(|detail| reported.get(&detail));
+            kinds.extend(of_agent.into_iter().flatten().map(|kind| (*kind).to_owned()));
+        }
         for kind in kinds {
             *counts.entry((&*fields.project, kind)).or_default() += 1;
         }
@@ -44,8 +58,13 @@ pub(crate) fn count_conditions(
 }
 
 /// Writes the number of Applications with each type of condition.
-pub(crate) fn write_conditions(out: &mut Exposition<'_>, state: &State, now: Millis) -> fmt::Result {
-    let counts = count_conditions(state, |name, uid| state.status_inputs(name, uid).condition_types(now));
+pub(crate) fn write_conditions(
+    out: &mut Exposition<'_>,
+    state: &State,
+    content: &dyn StoredContent,
+    now: Millis,
+) -> fmt::Result {
+    let counts = count_conditions(state, content, |name, uid| state.status_inputs(name, uid).condition_types(now));
     let mut samples = out.gauges("windlass_application_conditions", "The number of Applications with a condition.")?;
     for ((project, kind), count) in counts {
         samples.add(&[("project", project), ("type", kind.as_str())], count)?;
@@ -53,7 +72,18 @@ pub(crate) fn write_conditions(out: &mut Exposition<'_>, state: &State, now: Mil
     Ok(())
 }
 
+/// Returns the digest of the agent's detailed status report on an Application.
+fn detail_of(state: &State, application: &NamespacedName, uid: &str) -> Option<Digest> {
+    let assignment = state.assignment(application).filter(|assignment| assignment.uid == uid)?;
+    assignment.receipt.as_ref()?.detail.filter(|_| !state.has_details_of_replaced_agent(application))
+}
+
 pub(crate) fn write(out: &mut Exposition<'_>, state: &State) -> fmt::Result {
+    let help = "An ApplicationSet with the condition RolloutOrderWarning.";
+    let mut samples = out.gauges("windlass_appset_order_warning", help)?;
+    for set in unordered_sets(state) {
+        samples.add(&[("namespace", set.namespace.as_str()), ("name", set.name.as_str())], true)?;
+    }
     let help = "The number of Applications whose rollback has missed its deadline.";
     let mut samples = out.gauges("windlass_rollout_stuck_rollbacks", help)?;
     for (key, _) in state.objects(Kind::Rollout, None) {

@@ -139,6 +139,8 @@ struct SharedBundleState {
     repair_needed: Notify,
     /// The total size of the manifests of the bundles that a quota has counted.
     sizes: Mutex<BTreeMap<Digest, usize>>,
+    /// The types of the conditions in each detailed status report of the last scrape.
+    reported_conditions: Mutex<BTreeMap<Digest, Vec<&'static str>>>,
 }
 
 /// Size limits for a bundle, the rendered manifests of one Application.
@@ -205,6 +207,7 @@ impl Bundles {
             unfetched: Mutex::default(),
             repair_needed: Notify::new(),
             sizes: Mutex::default(),
+            reported_conditions: Mutex::default(),
         };
         Self { blobs, sealer, indexes: Arc::default(), limits, shared: Arc::new(shared) }
     }

@@ -112,9 +112,10 @@ tests:
       - {series: 'windlass_hub_info{version="1"}', values: 1x70}
       - {series: 'windlass_application_conditions{project="shop", type="Frozen"}', values: 1x70}
       - {series: 'windlass_application_conditions{project="shop", type="RollbackIncomplete"}', values: _x10 1x61}
+      - {series: 'windlass_application_conditions{project="shop", type="SharedResourceWarning"}', values: _x10 1x61}
     promql_expr_test:
       - {expr: *firing, eval_time: 69m, exp_samples: []}
-      - {expr: *firing, eval_time: 70m, exp_samples: [{labels: '{alertname="WindlassApplicationCondition"}', value: 1}]}
+      - {expr: *firing, eval_time: 70m, exp_samples: [{labels: '{alertname="WindlassApplicationCondition"}', value: 2}]}
   - name: WindlassClusterProblem
     interval: 1m
     input_series:
@@ -157,6 +158,14 @@ tests:
     promql_expr_test:
       - {expr: *firing, eval_time: 24m, exp_samples: []}
       - {expr: *firing, eval_time: 25m, exp_samples: [{labels: '{alertname="WindlassApplicationSetError"}', value: 1}]}
+  - name: WindlassRolloutOrderWarning
+    interval: 1m
+    input_series:
+      - {series: 'windlass_hub_info{version="1"}', values: 1x70}
+      - {series: 'windlass_appset_order_warning{name="live"}', values: _x10 1x61}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 69m, exp_samples: []}
+      - {expr: *firing, eval_time: 70m, exp_samples: [{labels: '{alertname="WindlassRolloutOrderWarning"}', value: 1}]}
   - name: WindlassGitFetchFailing
     interval: 1m
     input_series:

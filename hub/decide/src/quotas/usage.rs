@@ -1,6 +1,9 @@
 //! Decides which project each stored object counts against, and with how many bytes.
 
-use std::{cell::OnceCell, collections::BTreeMap};
+use std::{
+    cell::OnceCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use serde_json::Value;
 use windlass_formats::json;
@@ -15,13 +18,18 @@ pub(super) const COUNTED_KINDS: [Kind; 6] =
 /// The bytes that a Secret, ConfigMap or RolloutPolicy counts in addition to its content. They limit the empty ones.
 const OBJECT_OVERHEAD: usize = 256;
 
-/// The data that quotas count and that cannot be read from the replicated state.
+/// The data that quotas and metrics count and that cannot be read from the replicated state.
 pub trait StoredContent: Send + Sync {
     /// Returns the total size of a bundle's manifests, or zero if this hub lacks the bundle.
     fn bundle_bytes(&self, bundle: &Digest) -> usize;
 
     /// Returns the encrypted field `project` of a Secret, or an empty string.
     fn secret_project(&self, secret: &ObjectRecord) -> String;
+
+    /// Returns the types of the conditions in agents' detailed status reports, for each report that has any.
+    fn reported_conditions(&self, _details: &BTreeSet<Digest>) -> BTreeMap<Digest, Vec<&'static str>> {
+        BTreeMap::new()
+    }
 }
 
 /// The content of a hub that has no manifests and no keys.

@@ -222,7 +222,7 @@ impl Fleet {
                     finished_at,
                     retries: 0,
                 }),
-                detail: None,
+                detail: Some(Digest::of(set.as_bytes())),
                 observed_at: Millis(0),
             };
             let (cluster, receipts) = (cluster.clone(), vec![Receipt::V1(receipt)]);

@@ -106,3 +106,20 @@ fn a_delta_base_requires_its_content_and_not_only_its_digest() {
     assert_eq!(bundles.delta_base(&DeltaBase::new(digest, b"a guess")), None);
     assert_eq!(bundles.delta_base(&DeltaBase::new(digest, &content)), Some(content));
 }
+
+#[tokio::test]
+async fn only_known_types_of_conditions_are_read_from_status_reports() {
+    let folder = tempfile::tempdir().unwrap();
+    let hub = bundles(folder.path());
+    let conditions = ["SharedResourceWarning", "Invented"].map(|kind| json!({"type": kind, "message": "m"}));
+    let [shared, plain] =
+        [json!({"conditions": conditions}), json!({"conditions": []})].map(|detail| detail.to_string().into_bytes());
+    let digests = [Digest::of(&shared), Digest::of(&plain), Digest::of(b"missing")];
+    let _shared = hub.put_detail_alone(digests[0], shared).await.unwrap();
+    let _plain = hub.put_detail_alone(digests[1], plain).await.unwrap();
+    // The second call uses the remembered types.
+    for _ in 0..2 {
+        let found = windlass_decide::quotas::StoredContent::reported_conditions(&hub, &digests.into());
+        assert_eq!(found, BTreeMap::from([(digests[0], vec!["SharedResourceWarning"])]));
+    }
+}

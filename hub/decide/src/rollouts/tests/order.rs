@@ -402,6 +402,9 @@ fn a_set_that_skips_the_step_of_another_has_a_warning_unless_their_project_order
     assert_eq!(warnings(&project.site), [None, None]);
     project.site.follow(Kind::AppProject, "shop", None);
     let [test, live] = warnings(&project.site);
+    let names: Vec<_> =
+        crate::step_coverage::unordered_sets(project.site.state()).into_iter().map(|set| set.name.clone()).collect();
+    assert_eq!(names, ["live"]);
     assert!(test.is_none() && live.unwrap().contains("step staging of ApplicationSet argocd/test"));
 }
 
