@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `[ONCEPER:][NAMESPACE:]TRIGGER:[INDEX].HASH:SERVICE:RECIPIENT` | Argo CD's key, for a trigger of the ConfigMap |
 //! | `REVISION:builtin/[NAMESPACE]/TRIGGER:SERVICE:RECIPIENT` | a built-in trigger; only the current revision is kept |
-//! | `unpaired:REVISION:builtin/...` | the same, for an outage that has opened no incident |
+//! | `ranked:REVISION:builtin/...` | the same, for a commit status that follows the ranks in `rules/commit_status.rs` |
 //! | `imported:HASH` | the annotation that was imported; its value is zero once the takeover has finished |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +23,8 @@ const IMPORTED_KEY_BYTES_MAX: usize = 4096;
 /// The maximum duration of a takeover.
 const TAKEOVER_TIME_MAX: Millis = Millis::from_secs(600);
 const IMPORT_PREFIX: &str = "imported:";
+/// The start of the key of a built-in commit status. A status whose key lacks it is sent once more.
+pub(crate) const RANKED: &str = "ranked:";
 
 /// The notifications that were sent for one Application, each with its time in seconds since the Unix epoch.
 pub type Keys = BTreeMap<String, u64>;

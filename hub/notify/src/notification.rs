@@ -8,7 +8,7 @@ use windlass_formats::{json, time::Millis};
 
 use crate::{
     catalogue,
-    keys::NOTIFIED_ANNOTATION,
+    keys::{Keys, NOTIFIED_ANNOTATION, RANKED},
     services::{Incident, IncidentAction},
     subscriptions::Destination,
 };
@@ -104,6 +104,14 @@ impl Notification {
             key: String::new(),
             created: now,
         }
+    }
+
+    /// Returns the entry of `previous` under which this commit status was already sent, if the notification only
+    /// repeats it. If the caller keeps that entry in place of [`Self::key`], a later evaluation repeats the status.
+    #[must_use]
+    pub fn repeated_status(&self, previous: &Keys) -> Option<(String, u64)> {
+        let (key, time) = previous.get_key_value(self.key.strip_prefix(RANKED)?)?;
+        Some((key.clone(), *time))
     }
 
     /// Returns one digest for notifications that have the same tenant and destination, or `None` if there are none.

@@ -101,6 +101,9 @@ impl Settings {
                 .map_err(|error| renderer.explain(&error))?;
         }
         message.use_defaults = found.iter().any(|template| template.is_built_in);
+        message.shares_status = message.use_defaults
+            && service.kind() == ServiceKind::Github
+            && self.context.get("statusPrefix").is_none_or(String::is_empty);
         Ok(prepared(message))
     }
 

@@ -7,15 +7,20 @@ mod fleet;
 mod health;
 mod routes;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde_json::Value;
 use windlass_formats::time::Millis;
 
 pub use self::{conditions::ConditionResult, health::HealthIncidents};
 use crate::{
-    StringMap, keys::Keys, notification::Notification, problem::Problem, repository::Repository, settings::Settings,
-    subscriptions::is_subscription,
+    StringMap,
+    keys::Keys,
+    notification::Notification,
+    problem::Problem,
+    repository::Repository,
+    settings::Settings,
+    subscriptions::{Destination, is_subscription},
 };
 
 /// The settings that apply to one object. Both are evaluated separately, with the same annotations.
@@ -66,6 +71,9 @@ pub struct Evaluation {
     /// The keys for the next evaluation. They must be stored together with the notifications.
     pub keys: Keys,
     pub notifications: Vec<Notification>,
+    /// The destinations, with their tenants, that need an open incident for an outage whose trigger does not send
+    /// again. The earlier message may have opened none.
+    pub unsent_outages: BTreeSet<(Option<String>, Destination)>,
     /// The name of each evaluated trigger, and whether one of its conditions was true.
     pub triggers: Vec<(String, bool)>,
     /// The problems of the Application's subscriptions, errors first.

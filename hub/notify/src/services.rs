@@ -35,7 +35,9 @@ pub use self::{
     alertmanager::INCIDENT_LIFE,
     email::{Mail, MailSecurity, MailServer},
     escape::Rendered,
-    exchange::{DeliveredParts, Delivery, Failure, Outcome, Request, Response, StateChange, Transport},
+    exchange::{
+        DeliveredParts, Delivery, Failure, Outcome, Request, Response, StateChange, Transport, take_extra_writes,
+    },
     fields::{Checked, InvalidField},
     github::GithubApp,
     kind::{ServiceKind, UnsupportedService},

@@ -10,7 +10,7 @@ use windlass_hub_state::{clock::time_of_day, replica::millis};
 use windlass_model::{repository_settings::certificates::TLS_CERTS_CONFIG_MAP, resource::Kind};
 use windlass_notify::{
     Notification, PrepareError, Prepared, Repository, Settings,
-    services::{DeliveredParts, IncidentAction, Message, Outcome, ServiceKind},
+    services::{DeliveredParts, IncidentAction, Message, Outcome, ServiceKind, take_extra_writes},
 };
 
 use super::{
@@ -159,10 +159,10 @@ pub(super) fn stored_state(records: &Notifications, attempt: &Attempt, prepared:
 pub(super) fn conclude(
     prepared: &Prepared,
     outcome: Outcome,
-    parts: DeliveredParts,
+    mut parts: DeliveredParts,
 ) -> (AttemptResult, AttemptEffects) {
     let (message, kind) = (&prepared.message, prepared.service.kind());
-    let github_writes = message.github_writes();
+    let github_writes = message.github_writes() + take_extra_writes(&mut parts);
     let result = match outcome {
         Outcome::Sent { state } => {
             let thread = message.state_key(kind, &prepared.recipient).map(|key| (key, state));

@@ -45,6 +45,8 @@ pub(super) const MESSAGE_AGE_MAX: Millis = Millis::from_secs(3_600);
 const GITHUB_AGE_MAX: Millis = Millis::from_secs(24 * 3_600);
 /// The number of successful deliveries that are kept, and separately the number of failed ones.
 pub(super) const DELIVERIES_MAX: usize = 500;
+/// The name in place of a trigger, under which a service is listed that may have incidents of a lost history.
+pub(super) const INCIDENTS_LOST: &str = "incidents-lost";
 /// The maximum number of remembered Slack threads.
 const THREADS_MAX: usize = 10_000;
 /// The maximum number of conditions about one Application's subscriptions, and separately about its failed deliveries.
@@ -449,9 +451,16 @@ impl Outbox {
 
     fn trim_deliveries(&mut self) {
         let records = self.records.clone();
-        for has_failed in [false, true] {
-            let same = records.deliveries().rev().filter(|(_, record)| record.has_failed() == has_failed);
-            same.skip(DELIVERIES_MAX).for_each(|(number, _)| self.write(NotificationWrite::Delivery(number, None)));
+        let mut counts: BTreeMap<(bool, Option<bool>), usize> = BTreeMap::new();
+        for (number, record) in records.deliveries().rev() {
+            // Reports of lost incidents are displaced only by later ones, and the central ones not by those of tenants.
+            let is_report = record.header.trigger == INCIDENTS_LOST && record.header.attempts == 0;
+            let class = (record.has_failed(), is_report.then_some(record.destination.tenant.is_some()));
+            let count = counts.entry(class).or_default();
+            *count += 1;
+            if *count > DELIVERIES_MAX {
+                self.write(NotificationWrite::Delivery(number, None));
+            }
         }
     }
 

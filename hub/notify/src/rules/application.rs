@@ -11,7 +11,7 @@ use super::{
 use crate::{
     StringMap, catalogue,
     incident::IncidentSubject,
-    keys::{self, KeyLedger, KeyScope, Keys},
+    keys::{self, KeyLedger, KeyScope, Keys, RANKED},
     notification::{self, Notification},
     services::{Incident, IncidentAction},
     settings::{Settings, TemplateSetting, sort_problems},
@@ -21,26 +21,6 @@ use crate::{
 
 /// A longer `oncePer` value or revision is stored as its hash.
 const ONCE_PER_BYTES_MAX: usize = 256;
-/// The start of the key of an outage whose message has opened no incident, because its recovery had no subscription.
-const UNPAIRED: &str = "unpaired:";
-
-/// The effect of a message about an outage at a service that has incidents.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Pairing {
-    OpensIncident,
-    Unpaired,
-}
-
-impl Pairing {
-    /// Returns `None` for other triggers and services.
-    fn of(application: &Value, route: &Route<'_>, all: &[Route<'_>], destination: &Destination) -> Option<Self> {
-        let service = route.settings.service(&destination.service)?;
-        if route.name != catalogue::HEALTH_DEGRADED || !service.kind().tracks_incidents() {
-            return None;
-        }
-        Some(health_incident(application, route, all, destination).map_or(Self::Unpaired, |_| Self::OpensIncident))
-    }
-}
 
 impl Rules<'_> {
     /// Returns the notifications that the current state of an Application causes, and its new keys.
@@ -116,8 +96,12 @@ fn evaluate_route(
         let mut snapshot = None;
         for (destination, subscriber) in &route.subscribers {
             let scope = KeyScope { tenant: settings.tenant(), trigger: &route.name, destination };
-            let pairing = Pairing::of(input.application, route, all_routes, destination);
-            let due = observation.update(scope, pairing, ledger);
+            let due = observation.update(scope, commit_status::is_ranked(route, destination), ledger);
+            let can_send = input.mode == Mode::Send && subscriber.is_reachable && templates.is_some();
+            if is_true && due.is_none() && can_send && opens_incident(input.application, route, all_routes, destination)
+            {
+                evaluation.unsent_outages.insert((settings.tenant().map(str::to_owned), destination.clone()));
+            }
             let is_postponed =
                 commit_status::postpone(route, all_routes, destination, &observation.stored_identity, ledger);
             let Some(key) = due.filter(|_| !is_postponed) else { continue };
@@ -191,10 +175,10 @@ impl<'a> Observation<'a> {
     }
 
     /// Removes the outdated keys of one destination, and returns the key of the notification that is due, if any.
-    fn update(&self, scope: KeyScope<'_>, pairing: Option<Pairing>, ledger: &mut KeyLedger) -> Option<String> {
+    fn update(&self, scope: KeyScope<'_>, is_ranked: bool, ledger: &mut KeyLedger) -> Option<String> {
         match &self.condition.repetition {
             Repetition::AfterFalse | Repetition::OncePer(_) => self.update_configured(scope, ledger),
-            Repetition::Never | Repetition::PerRevision { .. } => self.update_built_in(scope, pairing, ledger),
+            Repetition::Never | Repetition::PerRevision { .. } => self.update_built_in(scope, is_ranked, ledger),
             Repetition::Recovery { .. } => {
                 let [open, resolved] = ["open", "resolved"].map(|state| format!("{state}{}", scope.built_in_suffix()));
                 if self.is_reset {
@@ -221,22 +205,24 @@ impl<'a> Observation<'a> {
         (!ledger.keep(&key)).then_some(key)
     }
 
-    fn update_built_in(&self, scope: KeyScope<'_>, pairing: Option<Pairing>, ledger: &mut KeyLedger) -> Option<String> {
+    fn update_built_in(&self, scope: KeyScope<'_>, is_ranked: bool, ledger: &mut KeyLedger) -> Option<String> {
         let suffix = scope.built_in_suffix();
         let plain = format!("{}{suffix}", self.stored_identity);
-        let key = format!("{}{plain}", if pairing == Some(Pairing::Unpaired) { UNPAIRED } else { "" });
+        let key = format!("{}{plain}", if is_ranked { RANKED } else { "" });
         if (self.is_true || !self.identity.is_empty()) && self.adopt_argo_keys(scope, ledger) {
             ledger.insert(key.clone());
         }
         // Without an operation, the revision is unknown. During one, the health is still that of the earlier revision.
         let is_running =
             matches!(json::text(self.application, &["status", "operationState", "phase"]), "Running" | "Terminating");
-        let keeps_revision = self.identity.is_empty() || (is_running && scope.trigger == catalogue::HEALTH_DEGRADED);
+        let is_of_earlier_revision = is_running && scope.trigger == catalogue::HEALTH_DEGRADED;
+        let keeps_revision = self.identity.is_empty() || is_of_earlier_revision;
         let mut is_sent = false;
         for stored in ledger.find(|stored| stored.ends_with(&suffix)) {
-            let unpaired = stored.strip_prefix(UNPAIRED);
-            let lacks_incident = unpaired.is_some() && pairing == Some(Pairing::OpensIncident);
-            let is_current = (unpaired.unwrap_or(&stored) == plain || keeps_revision) && !lacks_incident;
+            let ranked = stored.strip_prefix(RANKED);
+            // A status that was sent without regard to the ranks may be hidden by a wrong one.
+            let is_outdated = is_ranked && ranked.is_none() && self.is_true && !is_of_earlier_revision;
+            let is_current = (ranked.unwrap_or(&stored) == plain || keeps_revision) && !is_outdated;
             if self.is_reset || !is_current {
                 ledger.reset(&stored);
             }
@@ -264,6 +250,13 @@ impl<'a> Observation<'a> {
         }
         is_covered
     }
+}
+
+/// Returns whether the messages of a route open an incident at the service of a destination.
+fn opens_incident(application: &Value, route: &Route<'_>, all: &[Route<'_>], destination: &Destination) -> bool {
+    route.name == catalogue::HEALTH_DEGRADED
+        && route.settings.service(&destination.service).is_some_and(|service| service.kind().tracks_incidents())
+        && health_incident(application, route, all, destination).is_some()
 }
 
 /// Returns the incident of a built-in health trigger, if the destination receives both the outage and the recovery.

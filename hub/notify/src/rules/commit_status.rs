@@ -6,7 +6,7 @@
 use super::routes::Route;
 use crate::{
     catalogue::{HEALTH_DEGRADED, HEALTH_RECOVERED},
-    keys::{KeyLedger, KeyScope},
+    keys::{KeyLedger, KeyScope, RANKED},
     services::ServiceKind,
     subscriptions::Destination,
 };
@@ -25,6 +25,11 @@ pub(super) fn rank(route: &Route<'_>) -> Option<usize> {
         && route.subscribers.keys().any(|destination| is_github(route, destination))
         && has_built_in_templates(route);
     sets_status.then_some(position)
+}
+
+/// Returns whether a route sets the built-in commit status at a destination.
+pub(super) fn is_ranked(route: &Route<'_>, destination: &Destination) -> bool {
+    is_github(route, destination) && rank(route).is_some()
 }
 
 fn has_built_in_templates(route: &Route<'_>) -> bool {
@@ -58,7 +63,7 @@ pub(super) fn postpone(
         other.settings.tenant() == tenant
             && other.subscribers.contains_key(destination)
             && rank(other).is_some_and(|position| position < own.min(PROBLEMS.len()))
-            && keys_of(&other.name).iter().any(|key| key.starts_with(revision))
+            && keys_of(&other.name).iter().any(|key| key.trim_start_matches(RANKED).starts_with(revision))
     });
     // The keys of the recovery also record that there was an outage.
     if is_outranked && route.name != HEALTH_RECOVERED {

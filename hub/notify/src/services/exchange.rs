@@ -114,6 +114,17 @@ pub(super) type Sent = Result<StateChange, Failure>;
 /// The parts of a message that the service has acknowledged, such as one recipient of a mail. A retry skips them.
 pub type DeliveredParts = BTreeSet<String>;
 
+/// The start of each entry among the delivered parts that stands for an additional write to GitHub.
+pub(super) const EXTRA_WRITE: &str = "extra write ";
+
+/// Removes the record of the writes that an attempt has needed beyond [`Message::github_writes`], and returns their
+/// number.
+pub fn take_extra_writes(parts: &mut DeliveredParts) -> usize {
+    let before = parts.len();
+    parts.retain(|part| !part.starts_with(EXTRA_WRITE));
+    before - parts.len()
+}
+
 /// The I/O that a delivery needs.
 pub trait Transport: Send {
     /// Sends an HTTP request and follows its redirects. A response with any status is a success.

@@ -1,11 +1,12 @@
 //! GitHub: commit statuses, deployments, pull request comments, check runs and repository dispatches, as a GitHub App.
 
 mod api;
+mod shared_status;
 
 use serde_json::{Map, Value, json};
 use windlass_formats::{json::at, percent, time::Millis};
 
-use self::api::Api;
+use self::{api::Api, shared_status::SharedStatus};
 use super::{
     escape::Format,
     exchange::{Delivery, Failure, Sent, StateChange, Transport, encode_query},
@@ -163,7 +164,12 @@ impl Github {
         let description = truncate(&format!("{prefix}{}", delivery.message.text), DESCRIPTION_CHARS_MAX);
         let check_run = part.get("checkRun").map(|check_run| check_run_body(check_run, revision)).transpose()?;
         let mut api = Api::authenticate(&self.app, repository, transport).await?;
-        if let Some(status) = part.get("status") {
+        let status = part.get("status").filter(|_| !api.has_delivered("status"));
+        if let Some((status, installation)) = status.zip(installation).filter(|_| delivery.message.shares_status) {
+            let shared = SharedStatus { status, revision, installation, text: &delivery.message.text };
+            Box::pin(shared.send(&mut api)).await?;
+            api.note_delivered("status");
+        } else if let Some(status) = status {
             let body = json!({
                 "state": status.text("state"),
                 "description": description,

@@ -29,6 +29,9 @@ pub struct Message {
     pub severity: Severity,
     /// Whether the fields that a service requires are derived from `text` if they are missing.
     pub use_defaults: bool,
+    /// Whether other installations may set a commit status with the same label.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub shares_status: bool,
     /// The fields that were left out because they did not render to valid JSON or YAML.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,

@@ -199,13 +199,27 @@ fn a_revision_is_degraded_only_after_its_sync() {
 }
 
 #[test]
-fn a_subscription_to_the_recovery_opens_the_incident_of_a_lasting_outage() {
-    let degraded = application("Succeeded", "c1", "Degraded");
-    let mut timeline = Timeline::new(settings(&[("service.alertmanager", "targets: [am.test]")]))
-        .subscribe("on-health-degraded.alertmanager", "");
-    assert_eq!(timeline.evaluate(degraded.clone()).notifications[0].incident, None);
-    let mut timeline = timeline.subscribe("on-health-recovered.alertmanager", "");
-    assert!(timeline.evaluate(degraded.clone()).notifications[0].incident.is_some());
-    timeline.annotations.retain(|name, _| !name.contains("recovered"));
-    assert_eq!(timeline.triggers(degraded), NOTHING);
+fn the_current_commit_status_is_sent_once_more_after_an_upgrade() {
+    let triggers = ["on-sync-succeeded", "on-health-degraded"];
+    for (health, expected) in [("Healthy", "on-sync-succeeded github"), ("Degraded", "on-health-degraded github")] {
+        let mut timeline = Timeline::new(settings(&[GITHUB, SLACK]));
+        for trigger in triggers {
+            timeline =
+                timeline.subscribe(&format!("{trigger}.github"), "").subscribe(&format!("{trigger}.slack"), "ops");
+            for destination in ["github:", "slack:ops"] {
+                timeline.keys.insert(format!("c1:builtin//{trigger}:{destination}"), 1);
+            }
+        }
+        assert_eq!(timeline.deliveries(application("Succeeded", "c1", health)), [expected]);
+    }
+}
+
+#[test]
+fn a_label_is_shared_unless_it_has_a_prefix() {
+    for (data, is_shared) in [(&[GITHUB][..], true), (&[GITHUB, ("context", "statusPrefix: live")][..], false)] {
+        let mut timeline = Timeline::new(settings(data)).subscribe("on-deployed.github", "");
+        let sent = timeline.evaluate(healthy()).notifications.remove(0);
+        let message = timeline.central.prepare(&sent, NOW, Arc::new(NoRepository)).unwrap().message;
+        assert_eq!(message.shares_status, is_shared);
+    }
 }

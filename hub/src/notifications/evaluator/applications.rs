@@ -11,8 +11,9 @@ use windlass_hub_core::{
 };
 use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
 use windlass_notify::{
-    ApplicationInput, CONFIG_MAP, Mode, NOTIFIED_ANNOTATION, Notification, Problem, ProblemKind, StringMap, TenantTurn,
-    services::ServiceKind,
+    ApplicationInput, CONFIG_MAP, Evaluation, Keys, Mode, NOTIFIED_ANNOTATION, Notification, Problem, ProblemKind,
+    StringMap, TenantTurn,
+    services::{Message, ServiceKind},
 };
 
 use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX, destination, incidents::Observation};
@@ -24,6 +25,9 @@ use crate::notifications::{
 const OPERATION: [&str; 2] = ["status", "operationState"];
 /// The variable that makes the built-in templates add the namespace to the label of a commit status.
 const NAME_TAKEN: &str = "isNameTaken";
+/// The length of a queue from which repeated commit statuses wait for the next sweep, so that they do not delay new ones
+/// for hours. GitHub accepts this many between two sweeps.
+const REPEATED_STATUSES_MAX: usize = 80;
 
 /// One state of an Application.
 #[derive(Clone, Copy)]
@@ -163,13 +167,9 @@ impl Evaluator {
         let about = About { subject: &subject, uid: &record.uid, project: record.project() };
         for notification in &mut evaluation.notifications {
             self.complete(inputs, key, record, notification);
-            if !self.enqueue(about, notification, outbox) {
-                match stored.keys.get(&notification.key) {
-                    Some(time) => evaluation.keys.insert(notification.key.clone(), *time),
-                    None => evaluation.keys.remove(&notification.key),
-                };
-            }
         }
+        self.enqueue_all(about, &mut evaluation, &stored.keys, outbox);
+        self.open_missing_incidents(inputs, key, record, &evaluation, outbox);
         evaluation.triggers.iter().for_each(|(trigger, is_true)| self.counters.count_evaluation(trigger, *is_true));
         if evaluation.is_incomplete {
             self.deferred.insert(subject.clone());
@@ -189,6 +189,57 @@ impl Evaluator {
         }
         stored.keys = evaluation.keys;
         outbox.set_subject(&subject, stored);
+    }
+
+    /// Queues the notifications of an evaluation. The keys of those that must wait return to their `previous` state.
+    fn enqueue_all(&mut self, about: About<'_>, evaluation: &mut Evaluation, previous: &Keys, outbox: &mut Outbox) {
+        for notification in &evaluation.notifications {
+            let is_busy =
+                || outbox.records().queue(&destination(notification)).nth(REPEATED_STATUSES_MAX - 1).is_some();
+            if let Some((earlier, time)) = notification.repeated_status(previous).filter(|_| is_busy()) {
+                evaluation.keys.remove(&notification.key);
+                evaluation.keys.insert(earlier, time);
+            } else if !self.enqueue(about, notification, outbox) {
+                match previous.get(&notification.key) {
+                    Some(time) => evaluation.keys.insert(notification.key.clone(), *time),
+                    None => evaluation.keys.remove(&notification.key),
+                };
+            }
+        }
+    }
+
+    /// Opens the incidents of a lasting outage that no trigger will open, because its message was already sent.
+    fn open_missing_incidents(
+        &mut self,
+        inputs: &Inputs,
+        key: &ObjectKey,
+        record: &ObjectRecord,
+        evaluation: &Evaluation,
+        outbox: &mut Outbox,
+    ) {
+        if !self.records_incidents || inputs.state.object(key).is_none_or(|current| current.uid != record.uid) {
+            return;
+        }
+        let subject = Subject::Object(key.clone());
+        let outages = evaluation.unsent_outages.iter().cloned();
+        let missing: Vec<Destination> = outages
+            .map(|(tenant, to)| Destination { tenant, service: to.service, recipient: to.recipient })
+            .filter(|to| outbox.records().incident(&subject, to).is_none_or(|incident| !incident.is_open))
+            .collect();
+        if missing.is_empty() {
+            return;
+        }
+        let Some(observation) = self.observe_application(inputs, key, record, None, outbox.wall) else { return };
+        let about = About { subject: &subject, uid: &record.uid, project: record.project() };
+        for to in &missing {
+            let Some(Some(opening)) = observation.subscribers.get(to) else { continue };
+            // An earlier state version has stored its incidents as threads.
+            let message = Message { incident: opening.incident.clone(), ..Message::default() };
+            let thread = self.settings.kind(to).and_then(|kind| message.state_key(kind, &to.recipient));
+            if thread.is_some_and(|thread| outbox.records().thread(to, &thread).is_none()) {
+                self.enqueue(about, opening, outbox);
+            }
+        }
     }
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Each possible incident is recorded as open, so it is resolved as soon as its problem is known to be absent. The
 //! services ignore the end of an unknown incident. Chat, mail and webhooks have no incidents, and get nothing.
+//!
+//! The keys of lost objects are unknown, and the credentials of a service cannot list them. Each service that keeps its
+//! incidents for ever therefore gets a failed delivery, which tells users where to look.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,18 +12,23 @@ use windlass_decide::fitness::ProblemReason;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     State,
-    notifications::{IncidentRecord, IncidentReview, Subject},
+    notifications::{Destination, IncidentRecord, IncidentReview, MessageHeader, Subject},
 };
 use windlass_model::resource::Kind;
-use windlass_notify::{EventSubject, FleetEvent, Notification, Repository};
+use windlass_notify::{CONFIG_MAP, EventSubject, FleetEvent, Notification, Repository, services::ServiceKind};
 
 use super::{Evaluator, Inputs, destination};
-use crate::notifications::{fleet, outbox::Outbox};
+use crate::notifications::{
+    fleet,
+    outbox::{INCIDENTS_LOST, Outbox},
+};
 
 /// The time that agents get to replace the restored statuses, and that Git gets to bring back newer Applications.
 const REVIEW_DELAY: Millis = Millis::from_secs(300);
 /// The number of subjects in one pass, and of waiting alerts at which the review pauses for the real ones.
 const REVIEW_BATCH: usize = 20;
+/// The maximum number of services of one namespace whose lost incidents are reported.
+const REPORTED_SERVICES_MAX: usize = 50;
 
 impl Evaluator {
     pub(super) fn review_incidents(&mut self, inputs: &Inputs, outbox: &mut Outbox) {
@@ -44,9 +52,41 @@ impl Evaluator {
             if outbox.is_full() {
                 break;
             }
+            self.report_lost_incidents(&inputs.state, &subject, outbox);
             review.after = Some(subject);
         }
         outbox.set_review((!is_finished).then_some(review));
+    }
+
+    /// Lists a failed delivery for each service that can keep a lost incident, if the subject is their ConfigMap.
+    fn report_lost_incidents(&self, state: &State, subject: &Subject, outbox: &mut Outbox) {
+        let Subject::Object(key) = subject else { return };
+        let Some(record) = state.object(key).filter(|_| key.kind == Kind::ConfigMap) else { return };
+        let tenant = (key.name.namespace != state.control_namespace()).then(|| key.name.namespace.clone());
+        let scope = Destination { tenant, ..Destination::default() };
+        let Some(settings) = self.settings.of(&scope) else { return };
+        let services = settings.service_names().map(|name| Destination { service: name.to_owned(), ..scope.clone() });
+        let lasting = services
+            .filter(|to| matches!(self.settings.kind(to), Some(ServiceKind::PagerDuty | ServiceKind::Opsgenie)));
+        let installation = settings.installation();
+        for to in lasting.take(REPORTED_SERVICES_MAX) {
+            let error = format!(
+                "the hubs were restored or reverted, and cannot resolve the incidents of lost objects and \
+                 subscriptions. In {to}, check the open incidents whose key starts with \"{installation}/\" or comes \
+                 from your template, and close those whose problem has ended"
+            );
+            tracing::warn!(recipient = %to, %error, "incidents from a lost history may still be open");
+            let header = MessageHeader {
+                subject: subject.clone(),
+                uid: record.uid.clone(),
+                project: String::new(),
+                trigger: INCIDENTS_LOST.to_owned(),
+                created_at: outbox.wall,
+                attempts: 0,
+                error,
+            };
+            outbox.report_unresolved(&to, header, false);
+        }
     }
 
     /// Returns the notifications that a problem of the subject would cause, or `None` if it must wait for its turn.
@@ -60,6 +100,7 @@ impl Evaluator {
         let (state, mut metadata) = (&inputs.state, EventSubject::default());
         let hub_name = |node: u64| fleet::describe_hub(node, review.hubs.get(&node).map(String::as_str));
         let event = match subject {
+            Subject::Object(key) if key.kind == Kind::ConfigMap => return Some(Vec::new()),
             Subject::Object(key) => {
                 let record = state.object(key)?;
                 if key.kind == Kind::Application {
@@ -119,12 +160,13 @@ impl Evaluator {
     }
 }
 
-/// Returns the next subjects that can have an incident, in order.
+/// Returns the next subjects that can have an incident, and the ConfigMaps of their services, in order.
 fn next_subjects(state: &State, review: &IncidentReview) -> Vec<Subject> {
     let after = review.after.as_ref();
     let mut subjects = BTreeSet::from([Subject::Backup]);
-    for kind in [Kind::Application, Kind::Cluster] {
+    for kind in [Kind::Application, Kind::Cluster, Kind::ConfigMap] {
         let all = state.objects(kind, None).map(|(key, _)| key);
+        let all = all.filter(|key| kind != Kind::ConfigMap || key.name.name == CONFIG_MAP);
         let later = all.filter(|key| after.is_none_or(|it| matches!(it, Subject::Object(last) if last < *key)));
         subjects.extend(later.take(REVIEW_BATCH).cloned().map(Subject::Object));
     }

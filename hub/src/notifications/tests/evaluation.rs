@@ -13,7 +13,7 @@ use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Command, Effect, Envelope, ObjectKey, ObjectRecord, State,
     command::{HubAnnouncement, Part, Write},
-    notifications::NOTIFICATION_WARNING,
+    notifications::{NOTIFICATION_WARNING, NotificationWrite},
 };
 use windlass_hub_state::{events::EventRing, sealing::Sealer};
 use windlass_model::{
@@ -457,4 +457,37 @@ fn a_templated_project_is_the_one_that_all_applications_share() {
         hub.put(ObjectKey::new(Kind::Application, "argocd", project), Part::Main, object);
         assert_eq!(event_subject(&hub.state, &key, &set).project, expected);
     }
+}
+
+#[test]
+fn commit_statuses_are_repeated_once_after_an_upgrade_and_leave_room_for_new_ones() {
+    let mut hub = Hub::at_version(8);
+    let data = json!({
+        "service.github": "{appID: 1, installationID: 2, privateKey: first}",
+        "subscriptions": "[{recipients: [github], triggers: [on-health-degraded]}]",
+        "trigger.details": "[{when: 'app.status.conditions != nil', send: [app-created]}]",
+    });
+    hub.configure("argocd", json!({"data": data}));
+    hub.queued();
+    for number in 0..100 {
+        let object = json!({"metadata": {"labels": {"health": "Degraded"}}});
+        hub.put_application(("argocd", &format!("a{number}")), Part::Main, object);
+    }
+    let mut counts = Vec::new();
+    for is_upgrade in [true, false, false, false] {
+        counts.push(hub.queued().len());
+        // The messages are delivered. At the upgrade, the keys have the form of the previous Windlass version.
+        let (records, mut writes) = (hub.state.notifications().clone(), Vec::new());
+        for (to, _) in records.destinations() {
+            writes.extend(records.queue(to).map(|(number, _)| NotificationWrite::Message(to.clone(), number, None)));
+        }
+        for (subject, record) in records.subjects().filter(|_| is_upgrade) {
+            let mut old = record.clone();
+            old.keys = record.keys.iter().map(|(key, time)| (key.replace("ranked:", ""), *time)).collect();
+            writes.push(NotificationWrite::Subject(subject.clone(), Some(old)));
+        }
+        hub.apply(Command::Notifications { serial: records.progress().serial, writes });
+        hub.now = hub.now.plus(Millis::from_secs(700));
+    }
+    assert_eq!(counts, [100, 80, 20, 0]);
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::GithubApp;
-use crate::services::exchange::{Failure, Request, Transport};
+use crate::services::exchange::{EXTRA_WRITE, Failure, Request, Transport};
 
 /// An authenticated client for one repository.
 pub(super) struct Api<'a, T> {
@@ -39,6 +39,17 @@ impl<'a, T: Transport> Api<'a, T> {
         self.transport.delivered_parts().insert(name.to_owned());
     }
 
+    /// Records requests that count as one more write than the message usually needs.
+    pub(super) fn note_extra_write(&mut self) {
+        let parts = self.transport.delivered_parts();
+        let entry = format!("{EXTRA_WRITE}{}", parts.len());
+        parts.insert(entry);
+    }
+
+    pub(super) fn note_delivered(&mut self, part: &str) {
+        self.transport.delivered_parts().insert(part.to_owned());
+    }
+
     pub(super) fn note_created(&mut self, part: &str, id: u64) {
         self.transport.delivered_parts().insert(format!("{part}#{id}"));
     }
@@ -47,7 +58,7 @@ impl<'a, T: Transport> Api<'a, T> {
     pub(super) async fn deliver(&mut self, part: &str, method: &str, path: &str, body: &Value) -> Result<(), Failure> {
         if !self.has_delivered(part) {
             self.write(method, path, body).await?;
-            self.transport.delivered_parts().insert(part.to_owned());
+            self.note_delivered(part);
         }
         Ok(())
     }

@@ -173,3 +173,66 @@ fn a_retry_finds_the_deployment_whose_response_was_lost() {
     ];
     assert_eq!(recorder.calls(), expected);
 }
+
+/// Returns a status of the installation `test` under the shared label `cd`.
+fn shared_status(state: &str) -> Message {
+    let template = json!({"message": "up", "github": {"status": {"state": state, "label": "cd"}}});
+    let labels = [("installation".to_owned(), "test".to_owned())].into();
+    Message { labels, use_defaults: true, shares_status: true, ..message(&github(), template, &app()) }
+}
+
+fn listed(state: &str, description: &str) -> Value {
+    json!({"context": "cd", "state": state, "description": description})
+}
+
+/// Sends a shared status, and returns the state and the description of each write. `lists` are the responses to the
+/// reads, which alternate with the writes.
+fn send_shared(state: &str, lists: &[Value]) -> Vec<String> {
+    let responses: Vec<(u16, Value)> = lists.iter().flat_map(|list| [(200, list.clone()), (201, json!({}))]).collect();
+    let mut recorder = Recorder::replying(&responses);
+    assert_eq!(recorder.send(&github(), "", &shared_status(state), None), SENT);
+    let writes = recorder.requests.iter().filter(|request| request.method == "POST");
+    let describe = |request: &Request| {
+        let body: Value = serde_json::from_str(&request.body).unwrap();
+        format!("{} {}", body["state"].as_str().unwrap(), body["description"].as_str().unwrap())
+    };
+    writes.map(describe).collect()
+}
+
+#[test]
+fn a_shared_label_has_the_worst_state_of_all_installations() {
+    let (green, red) = ("success [test] up", "failure [test] (success here, failure in live) up");
+    let failed = listed("failure", "[live] down");
+    let recovered = listed("failure", "[live] (success here, failure in test) up");
+    for (newest_first, expected) in [
+        (json!([]), green),
+        (json!([failed]), red),
+        (json!([listed("success", "from an earlier version"), failed]), red),
+        (json!([listed("pending", "[live] syncing")]), "pending [test] (success here, pending in live) up"),
+        (json!([recovered, listed("failure", "[test] down"), failed]), green),
+        (json!([listed("error", "from an earlier version")]), green),
+        (json!([{"context": "other", "state": "failure", "description": "[live] down"}]), green),
+    ] {
+        assert_eq!(send_shared("success", &[newest_first.clone(), newest_first]), [expected]);
+    }
+    assert_eq!(send_shared("failure", &[]), ["failure [test] up"]);
+}
+
+#[test]
+fn a_failure_that_arrives_between_the_read_and_the_write_is_shown_again() {
+    let raced = json!([listed("success", "[test] up"), listed("failure", "[live] down")]);
+    let expected = ["success [test] up", "failure [test] (success here, failure in live) up"];
+    assert_eq!(send_shared("success", &[json!([]), raced.clone(), raced]), expected);
+}
+
+#[test]
+fn a_failure_is_found_on_a_late_page_and_the_pages_count_against_the_limits() {
+    let mut responses = vec![(200, json!(vec![json!({"context": "other"}); 100])); 6];
+    responses.extend([(200, json!([listed("failure", "[live] down")])), (502, json!({}))]);
+    let mut recorder = Recorder::replying(&responses);
+    assert!(matches!(recorder.send(&github(), "", &shared_status("success"), None), Outcome::Retry { .. }));
+    assert_eq!(recorder.calls()[6], format!("GET {REPOSITORY}/commits/c0ffee/statuses?per_page=100&page=7"));
+    assert_eq!(recorder.json(7)["state"], "failure");
+    assert_eq!(take_extra_writes(&mut recorder.parts), 1);
+    assert!(recorder.parts.is_empty());
+}

@@ -18,7 +18,7 @@ use windlass_notify::{
 use super::*;
 use crate::notifications::{
     courier::{conclude, render_alerts, stored_state, unstored_identity},
-    outbox::AttemptResult,
+    outbox::{AttemptResult, DELIVERIES_MAX, INCIDENTS_LOST},
     pacing::Pacer,
     repetitions::Repetitions,
 };
@@ -487,4 +487,63 @@ fn the_end_of_an_earlier_alert_is_repeated_during_the_next_outage() {
     world.change_leader();
     world.work(1, 60);
     assert_eq!(world.open()[0], [1, 1]);
+}
+
+#[test]
+fn a_restore_names_the_services_that_may_have_incidents_of_lost_objects() {
+    let mut world = World::at_version(8);
+    let backup = world.hub.state.clone();
+    world.set_problem(0, true);
+    world.work(2, 1);
+
+    (world.hub.state, world.hub.ring) = (backup, EventRing::default());
+    world.change_leader();
+    world.hub.apply(HoldCommand::Begin.into());
+    world.work(12, 100);
+    let reports = |world: &World| {
+        let all = world.hub.state.notifications().deliveries().map(|(_, it)| it.clone());
+        all.filter(|it| it.header.trigger == INCIDENTS_LOST).collect::<Vec<_>>()
+    };
+    let listed = reports(&world);
+    let [report] = listed.as_slice() else { panic!("{listed:?}") };
+    assert_eq!(report.destination.service, "pagerdutyv2");
+    assert!(report.header.error.contains("\"t-1/\""), "{report:?}");
+    assert!(world.services.pages.iter().any(|key| key.starts_with("\"t-1/")));
+
+    let mut outbox = Outbox::new(world.hub.state.notifications(), world.hub.now, WALL);
+    let mut other = report.header.clone();
+    other.trigger = "other".to_owned();
+    (0..DELIVERIES_MAX).for_each(|_| outbox.report_unresolved(&report.destination, other.clone(), false));
+    world.hub.apply(outbox.into_command().unwrap());
+    assert_eq!(reports(&world), listed);
+}
+
+#[test]
+fn a_subscription_to_the_recovery_opens_the_incident_of_a_lasting_outage() {
+    let redefined = "[{when: \"app.status.health.status == 'Degraded'\", send: [app-health-degraded]}]";
+    for (version, name) in [(7, "trigger.other"), (8, "trigger.other"), (8, "trigger.on-health-degraded")] {
+        let mut world = World::at_version(version);
+        let subscribe = |world: &mut World, triggers: &str| {
+            let mut data = json!({
+                "service.pagerdutyv2": "{apiURL: 'https://pages.test', serviceKeys: {ops: key}}",
+                "trigger.details": "[{when: 'app.status.conditions != nil', send: [app-created]}]",
+                "subscriptions": format!("[{{recipients: ['pagerdutyv2:ops'], triggers: [{triggers}]}}]"),
+            });
+            data[name] = json!(redefined);
+            world.hub.configure("argocd", json!({"data": data}));
+        };
+        subscribe(&mut world, "on-health-degraded");
+        world.set_problem(0, true);
+        world.work(2, 1);
+        assert_eq!((world.services.pages.len(), world.open()[0]), (1, [0, 0]));
+        if version == 7 {
+            world.hub.apply(Command::RaiseVersion { version: 8 });
+        }
+        subscribe(&mut world, "on-health-degraded, on-health-recovered");
+        world.work(3, 700);
+        assert_eq!((world.open()[0], world.hub.state.notifications().deliveries().count()), ([0, 1], 2));
+        world.set_problem(0, false);
+        world.work(2, 60);
+        assert_eq!(world.open()[0], [0, 0]);
+    }
 }
