@@ -12,6 +12,7 @@ mod route;
 mod routing;
 mod settings;
 mod trust;
+mod wave;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -38,6 +39,7 @@ pub use self::{
         SKIP_ARGO_CD_SETTING, WAIT_SETTING, imported_settings,
     },
     trust::{TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, is_revoked, is_trusted, trusted_in},
+    wave::{REPEATED_AFTER_OPTION, WaveState},
 };
 use crate::{
     applications::{has_automated_sync, parameters},
@@ -96,30 +98,6 @@ pub struct PartRelease {
     pub operation: Option<windlass_protocol::message::Operation>,
     /// The parent's last operation that the sync has seen. A later termination rejects the wave.
     pub seen: windlass_model::ids::OperationId,
-}
-
-impl AssignmentRecord {
-    /// Returns the operation that the agent of a part has not finished. A request from before the Application became a parent
-    /// does not count.
-    #[must_use]
-    pub fn part_request(&self) -> Option<&windlass_protocol::message::Operation> {
-        let is_wave = self.policy.sync_options.iter().any(|it| it == windlass_model::resource::RESYNC_OPTION);
-        self.operation.as_ref().filter(|asked| is_wave && !asked.terminate)
-    }
-
-    /// Returns whether the agent of a part has applied its current wave.
-    #[must_use]
-    pub fn is_part_applied(&self) -> bool {
-        let released = self.released.as_ref().map(|bundle| bundle.digest);
-        self.part_request().is_none()
-            && self.receipt.as_ref().is_some_and(|it| it.ordinal == self.ordinal && it.applied == released)
-    }
-
-    /// Returns whether a user has terminated the sync of a part's current wave.
-    #[must_use]
-    pub fn is_part_terminated(&self) -> bool {
-        self.operation.as_ref().is_some_and(|asked| asked.terminate) && !self.is_part_applied()
-    }
 }
 
 /// Whether the hub, the agent or both apply the manifests of an Application whose destination is `in-cluster`.

@@ -4,9 +4,10 @@
 //! synthetic object of kind `Part`. Applying a `Part` sends the agent all of its resources up to that wave, and the
 //! `Part` becomes healthy when the agent reports them healthy. The hub's and the agent's waves therefore wait for each
 //! other, while the agent only sees a series of growing bundles. `request` passes an operation on, `follow` keeps the
-//! agent's target and policy current, and `status` joins the two reports.
+//! agent's target and policy current, `status` joins the two reports, and `phase` decides when the operation ends.
 
 mod follow;
+mod phase;
 mod request;
 mod status;
 
@@ -24,22 +25,22 @@ use windlass_engine::{
 use windlass_formats::{json as fields, time::Millis};
 use windlass_hub_core::{
     Command, ObjectKey, State,
-    app_of_apps::{PartRelease, PartUpdate, Shares},
+    app_of_apps::{PartRelease, PartUpdate, Shares, WaveState},
     cluster_modes::observe::ObservedCluster,
     feature::Feature,
     state::AssignmentRecord,
 };
 use windlass_hub_state::blobs::{BundleError, Bundles};
 use windlass_model::{
-    ids::{Digest, Incarnation},
+    ids::{Digest, Incarnation, Ordinal},
     manifest::ResourceKey,
     permitted::KindPattern,
     resource::{BY_STEP_OPTION, Kind, RESYNC_OPTION},
-    status::{HealthStatus, OperationPhase, ResourceStatus, SyncStatus},
+    status::{HealthStatus, ResourceStatus, SyncStatus},
 };
 use windlass_protocol::{
     agent_feature::AgentFeature,
-    message::{Assignment, AssignmentPolicy, Automated, BundleRef, Operation, OperationReport, RetryPolicy},
+    message::{Assignment, AssignmentPolicy, Automated, BundleRef, Operation, RetryPolicy},
 };
 use windlass_store::blobs::BlobLease;
 
@@ -69,6 +70,10 @@ pub(super) struct AgentWaves {
     unassignable: Option<Digest>,
     /// The last requested operation, which the assignment drops when it ends.
     asked: Option<Operation>,
+    /// The ordinal and the `parameters` of the last wave that was seen applied, so that later drift does not reopen its sync.
+    confirmed: Option<(Ordinal, u64)>,
+    /// Whether the wave's state depends on a per-resource status that could not be read.
+    pub(super) lacks_detail: bool,
 }
 
 /// One sync wave of the agent: the synthetic `Part` object and the bundle of all resources up to that wave.
@@ -104,13 +109,6 @@ pub(super) fn permit(mut assignment: Assignment) -> Assignment {
 fn is_sync_hook(manifest: &Value) -> bool {
     let is_synced = |phase: &Phase| matches!(phase, Phase::PreSync | Phase::Sync | Phase::PostSync);
     matches!(hook::role(manifest), Role::Hook(phases) if phases.iter().any(is_synced))
-}
-
-/// Returns the agent's report on the sync of its current wave.
-fn wave_report(part: &AssignmentRecord) -> Option<&OperationReport> {
-    let report = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal)?.operation.as_ref()?;
-    let is_current = part.part_request().is_none_or(|asked| report.id == Some(asked.id));
-    (is_current && report.bundle == part.released.as_ref()?.digest).then_some(report)
 }
 
 /// Returns the error for a sync of selected resources of which the agent applies one. A `Part` cannot be divided.
@@ -259,11 +257,20 @@ impl AgentWaves {
             let mut object =
                 prepare::prepare(&stage.manifest, &ResourceKey::of(&stage.manifest), &assignment.tracking_name);
             fields::set(&mut object, &["metadata", "uid"], json!(format!("{}/{index}", assignment.uid)));
-            let condition = if index == current { condition(part) } else { json!({"type": "Ready", "status": "True"}) };
+            let ready = json!({"type": "Ready", "status": "True"});
+            let condition = if index == current { condition(part, self.wave_state(part)) } else { ready };
             fields::set(&mut object, &["status"], json!({"conditions": [condition]}));
             Arc::new(object)
         };
         stages.iter().take(current + 1).enumerate().map(object).collect()
+    }
+
+    pub(super) const fn has_waves(&self) -> bool {
+        !self.bundles.is_empty()
+    }
+
+    fn wave_state<'a>(&self, part: &'a AssignmentRecord) -> WaveState<'a> {
+        part.wave_state(self.confirmed == Some((part.ordinal, part.policy.parameters)))
     }
 
     /// Finds the wave whose bundle digest is `bundle`. Returns the digest of the full bundle, the wave, and whether it
@@ -345,6 +352,9 @@ impl AgentWaves {
         if let Err(error) = port.bundles.replicate([&stage.lease]).await {
             return failed(FailureReason::Unavailable, error.to_string());
         }
+        if has_unseen_termination(&port.replica.state(), assignment) {
+            return failed(FailureReason::Conflict, format!("the sync of {application} was terminated"));
+        }
         let command = release(&state, machine, (whole, stage, is_last), cluster, (incarnation, now));
         if let Err(error) = port.propose(command).await {
             return Outcome::Failed(error);
@@ -356,6 +366,12 @@ impl AgentWaves {
             Outcome::Applied,
         )
     }
+}
+
+/// Returns whether a parent has a termination that its reconciler lacks. Before state version 8, no command checks this.
+fn has_unseen_termination(state: &State, seen: &Assignment) -> bool {
+    let asked = state.assignment(&seen.application).and_then(|record| record.operation.as_ref());
+    asked.is_some_and(|asked| asked.terminate && seen.operation.as_ref().is_none_or(|it| it.id < asked.id))
 }
 
 /// Returns whether the agent of the Cluster with the UID `cluster` can apply a wave as an operation.
@@ -391,7 +407,10 @@ fn release(
             self_heal: own.self_heal && is_last,
             allow_empty: true,
         });
+    } else if !is_observed {
+        policy.sync_options.extend(state.on_agent(&application).and_then(|part| part.repetition_option(stage.bundle)));
     }
+    policy.sync_options.push(FOLLOWS_OPTION.to_owned());
     let uid = assignment.uid.clone();
     if state.has(Feature::ParentSettings) {
         let seen = assignment.operation.as_ref().map(|it| it.id).unwrap_or_default();
@@ -424,7 +443,6 @@ fn policy(
     let approved = assignment.policy.prune_approval.as_deref() == Some(&*whole.to_string());
     let mut sync_options = assignment.policy.sync_options.clone();
     sync_options.extend(resyncs.then(|| RESYNC_OPTION.to_owned()));
-    sync_options.push(FOLLOWS_OPTION.to_owned());
     AssignmentPolicy {
         sync_options,
         automated: Some(Automated {
@@ -444,25 +462,23 @@ fn policy(
 }
 
 /// Returns the `Ready` or `Stalled` condition of the current `Part`, based on the agent's last status report.
-fn condition(part: &AssignmentRecord) -> Value {
+fn condition(part: &AssignmentRecord, wave: WaveState<'_>) -> Value {
     let Some(receipt) = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal) else {
         return json!({"type": "Ready", "status": "False", "message": "waiting for the agent of the Cluster named in-cluster"});
     };
-    let (operation, is_applied) = (wave_report(part), part.is_part_applied());
-    let failed = operation.filter(|it| matches!(it.phase, OperationPhase::Failed | OperationPhase::Error));
-    if let Some(failed) = failed.filter(|_| !is_applied) {
+    if let WaveState::Failed(failed) = wave {
         return json!({"type": "Stalled", "status": "True", "message": failed.message});
     }
-    // A terminated sync leaves the agent with a demand that it may not start.
-    let is_demanded = part.is_part_terminated() || part.policy.sync_options.iter().any(|it| it == RESYNC_OPTION);
-    let is_withdrawn = is_demanded && part.policy.automated.is_none() && part.part_request().is_none();
-    if is_withdrawn && !is_applied && operation.is_none_or(|it| it.phase.is_final()) {
+    // The agent may be left with a demand that it may not start.
+    let is_demanded = part.repeated_after().is_some() || part.policy.sync_options.iter().any(|it| it == RESYNC_OPTION);
+    let is_withdrawn = is_demanded && wave != WaveState::Applied && !part.may_deploy_wave(wave);
+    if is_withdrawn || wave == WaveState::Terminated {
         let message =
             "the sync ended before the agent of the Cluster named in-cluster applied its resources: sync again";
         return json!({"type": "Stalled", "status": "True", "message": message});
     }
     let (kind, status) = match receipt.health {
-        _ if !is_applied => ("Ready", "False"),
+        _ if wave != WaveState::Applied => ("Ready", "False"),
         HealthStatus::Healthy => ("Ready", "True"),
         HealthStatus::Degraded => ("Stalled", "True"),
         _ => ("Ready", "False"),

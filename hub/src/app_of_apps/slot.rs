@@ -171,6 +171,10 @@ impl ParentSync {
         if change.key.kind == Kind::Cluster && !change.is_status_only() {
             self.dirty |= self.parts.note_cluster_change();
         }
+        if change.key.kind == Kind::Cluster && change.change == ChangeType::Deleted && self.parts.has_waves() {
+            // The sync may be waiting for the Cluster's agent.
+            self.refresh();
+        }
         let key = port::resource_key(&change.key);
         let records = std::iter::once(&change.object).chain(&change.previous);
         let mut labels = records.filter_map(|record| record.labels.get(OWNER_LABEL));
@@ -266,6 +270,7 @@ impl ParentSync {
 
     fn is_polling(&self) -> bool {
         self.parts.is_behind
+            || self.parts.lacks_detail
             || !self.failed.is_empty()
             || !self.unready.is_empty()
             || !self.reconciler.postponed_prunes().is_empty()
@@ -286,6 +291,9 @@ impl ParentSync {
     pub(super) async fn drive(&mut self, port: &HubApiAdapter, clock: Clock, incarnation: Incarnation) {
         let awaited = AwaitedChildren::of(&port.replica.state());
         if std::mem::replace(&mut self.awaited, awaited) != awaited {
+            self.reconciler.handle_refresh();
+        }
+        if self.parts.confirm(port, self.reconciler.assignment()).await {
             self.reconciler.handle_refresh();
         }
         self.report_at = Some(Millis(0));

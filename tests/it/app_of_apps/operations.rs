@@ -80,6 +80,30 @@ fn terminating_a_manual_sync_stops_the_agents_wave() -> Result<()> {
 }
 
 #[test]
+fn a_termination_waits_for_a_disconnected_agent_until_its_cluster_is_removed() -> Result<()> {
+    scenario(async {
+        let setting = start("Sync", json!({})).await?;
+        sync(&setting, "first", json!({})).await?;
+        until_hook(&setting, true).await?;
+        let is_reported = |it: &Value| it.pointer("/status/operationState/syncResult").map(|_| ()).context("a result");
+        setting.until("platform", is_reported).await?;
+        let Fixture { group, site, repository: _repository } = setting;
+        site.stop().await?;
+        group.request_until_accepted(Method::DELETE, "/api/v1/applications/platform/operation", None).await?;
+        let (application, cluster) =
+            (format!("{APPLICATIONS}/platform"), "/apis/windlass.io/v1alpha1/clusters/in-cluster");
+        let waits = |it: &Value| {
+            let message = text(it, "/status/operationState/message");
+            ensure!(message.contains("to confirm the termination"), "{message}");
+            is(it, PHASE, "Terminating")
+        };
+        group.wait_for_object(WAIT_DEADLINE, &application, waits).await?;
+        group.request_until_accepted(Method::DELETE, cluster, None).await?;
+        group.wait_for_object(WAIT_DEADLINE, &application, |it| is(it, PHASE, "Failed")).await.map(drop)
+    })
+}
+
+#[test]
 fn a_sync_finishes_if_automated_sync_is_turned_off_during_a_wave() -> Result<()> {
     scenario(async {
         let setting = start("PreSync", json!({"automated": {}})).await?;

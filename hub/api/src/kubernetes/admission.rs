@@ -13,10 +13,12 @@ use windlass_formats::{json, suggest};
 use windlass_hub_core::{ObjectKey, State, feature::Feature, gating::Policy, state::schedule_error};
 use windlass_hub_state::{calendar, clock::time_of_day, sealing::Sealer};
 use windlass_model::{
+    application_status::ApplicationStatus,
     ids::StateRevision,
     manifest,
     resource::{FieldError, Kind, SECRET_TYPE_LABEL},
     schema::prune::suggest_field,
+    status::OperationPhase,
     views::ClusterRef,
     windows::{Moment, is_open, read},
 };
@@ -116,6 +118,7 @@ pub(crate) fn check(
     errors.extend(immutable_changes(key, value, old));
     errors.extend(unsupported_air_gap(state, key, value).or_else(|| connected_kit(state, key, value)));
     errors.extend(unsupported_observe_mode(state, key, value));
+    errors.extend(unsupported_termination(state, key, value, old));
     errors.extend(invalid_bandwidth(key, value, old));
     errors.extend(invalid_connection_schedule(state, key, value, old));
     if !errors.is_empty() {
@@ -205,6 +208,17 @@ fn unsupported_observe_mode(state: &State, key: &ObjectKey, value: &Value) -> Op
     let is_observed = key.kind == Kind::Cluster && ClusterMode::of_cluster(value) == ClusterMode::Observe;
     let message = "Forbidden: observe mode needs state version 7; upgrade all hubs first";
     (is_observed && !state.has(Feature::ObserveMode)).then(|| FieldError::new("spec.mode", message))
+}
+
+/// Returns an error for the termination of a parent's sync that cannot reach the agent while an older hub is a member.
+fn unsupported_termination(state: &State, key: &ObjectKey, new: &Value, old: Option<&Value>) -> Option<FieldError> {
+    let is_terminating =
+        |value: &Value| ApplicationStatus::of(value).operation_state().phase() == Some(OperationPhase::Terminating);
+    let is_requested = key.kind == Kind::Application && is_terminating(new) && !old.is_some_and(is_terminating);
+    let message = "Forbidden: the agent of the Cluster named in-cluster has a sync wave that cannot be stopped before state \
+                   version 8; wait for the wave, or upgrade all hubs first";
+    (is_requested && state.has_unstoppable_wave(&key.name))
+        .then(|| FieldError::new("status.operationState.phase", message))
 }
 
 /// Returns an error for an air-gapped Cluster while an older hub is a member, because the setting would have no effect.

@@ -5,8 +5,14 @@
 
 use windlass_decide::planner::Applications;
 use windlass_engine::{Failure, FailureReason, Reconciler, resume::StopReason};
-use windlass_hub_core::{Command, ObjectKey, app_of_apps::PartUpdate, feature::Feature, state::AssignmentRecord};
-use windlass_model::{ids::Incarnation, resource::RESYNC_OPTION, status::OperationPhase};
+use windlass_formats::time::Millis;
+use windlass_hub_core::{
+    Command, ObjectKey,
+    app_of_apps::{PartUpdate, REPEATED_AFTER_OPTION, WaveState},
+    feature::Feature,
+    state::AssignmentRecord,
+};
+use windlass_model::{ids::Incarnation, resource::RESYNC_OPTION};
 use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef};
 
 use super::{AgentWaves, FOLLOWS_OPTION};
@@ -38,7 +44,8 @@ impl AgentWaves {
         let part = record.and_then(|record| record.part.as_ref());
         let given = part.and_then(|part| part.released.as_ref());
         // During a sync, the agent's status describes the wave that it applies.
-        let whole = parent.target.as_ref().filter(|_| given.is_none() || !machine.is_operating());
+        let is_syncing = machine.is_operating() || part.is_some_and(|part| self.needs_comparison(part));
+        let whole = parent.target.as_ref().filter(|_| given.is_none() || !is_syncing);
         let share = whole.and_then(|whole| Some((whole, self.last_wave(&whole.digest)?)));
         let target = share.map(|(whole, wave)| BundleRef { digest: wave.bundle, revision: whole.revision.clone() });
         let target = target.or_else(|| part?.target.clone()).filter(|_| state.has(Feature::ParentSettings));
@@ -49,7 +56,8 @@ impl AgentWaves {
                 let last = parent.released.as_ref().and_then(|whole| self.last_wave(&whole.digest));
                 let follows = self.is_edited || has_caught_up(&parent.policy, &part.policy);
                 let may_widen = follows && last.is_some_and(|wave| wave.bundle == given.digest);
-                let mut policy = followed(&parent.policy, &part.policy, progress(machine, part), may_widen);
+                let progress = progress(machine, part, self.wave_state(part));
+                let mut policy = followed(&parent.policy, &part.policy, progress, may_widen);
                 policy.sync_options.extend(follows.then(|| FOLLOWS_OPTION.to_owned()));
                 policy
             }
@@ -81,6 +89,13 @@ impl AgentWaves {
         Ok(())
     }
 
+    /// Returns whether the agent's comparison with a repeated bundle may be the only evidence that it is applied.
+    fn needs_comparison(&self, part: &AssignmentRecord) -> bool {
+        let wave = self.wave_state(part);
+        let is_open = matches!(wave, WaveState::Waiting | WaveState::Idle) && part.may_deploy_wave(wave);
+        is_open && part.repeated_after().is_some()
+    }
+
     /// Lets the next update look for the Cluster `in-cluster` again. Returns whether an update has waited for it.
     pub(in crate::app_of_apps) const fn note_cluster_change(&mut self) -> bool {
         self.unassignable.take().is_some()
@@ -93,12 +108,11 @@ fn has_caught_up(parent: &AssignmentPolicy, part: &AssignmentPolicy) -> bool {
     settings(parent) == settings(part) || part.sync_options.iter().any(|option| option == FOLLOWS_OPTION)
 }
 
-fn progress(machine: &Reconciler, part: &AssignmentRecord) -> Progress {
-    if part.is_part_applied() {
-        return Progress::Applied;
-    }
-    if part.is_part_terminated() {
-        return Progress::Terminated;
+fn progress(machine: &Reconciler, part: &AssignmentRecord, wave: WaveState<'_>) -> Progress {
+    match wave {
+        WaveState::Applied => return Progress::Applied,
+        WaveState::Stopping | WaveState::Terminated => return Progress::Terminated,
+        WaveState::Waiting | WaveState::Idle | WaveState::Running(_) | WaveState::Failed(_) => {}
     }
     if part.part_request().is_some() {
         return Progress::Unapplied;
@@ -107,14 +121,11 @@ fn progress(machine: &Reconciler, part: &AssignmentRecord) -> Progress {
     if machine.is_operating() {
         return if super::running_request(machine).is_some() { Progress::Requested } else { Progress::Awaited };
     }
-    let receipt = part.receipt.as_ref().filter(|receipt| receipt.ordinal == part.ordinal);
-    let theirs = receipt.and_then(|receipt| receipt.operation.as_ref());
     let own = machine.status().operation.filter(|it| it.id.is_some() && it.message != StopReason::Terminated.as_str());
     // A failure from before the request belongs to an earlier sync.
-    let has_failed = |since| {
-        theirs.is_some_and(|it| {
-            matches!(it.phase, OperationPhase::Failed | OperationPhase::Error) && it.finished_at >= Some(since)
-        })
+    let has_failed = |since: Millis| {
+        let WaveState::Failed(theirs) = wave else { return false };
+        part.repeated_after().is_some() || theirs.finished_at >= Some(since)
     };
     if own.is_some_and(|own| !has_failed(own.started_at)) { Progress::Requested } else { Progress::Unapplied }
 }
@@ -140,7 +151,9 @@ fn followed(
         Progress::Applied | Progress::Unapplied => parent.automated.and(had).map(limited),
     };
     // An agent that loses its checkpoint must not run the hooks of a finished sync again.
-    let is_of_sync = |option: &&String| progress != Progress::Applied && option.as_str() == RESYNC_OPTION;
+    let is_of_sync = |option: &&String| {
+        progress != Progress::Applied && (option.as_str() == RESYNC_OPTION || option.starts_with(REPEATED_AFTER_OPTION))
+    };
     let sync_options = parent.sync_options.iter().chain(part.sync_options.iter().filter(is_of_sync)).cloned().collect();
     let (retry, parameters, prune_approval) = (part.retry, part.parameters, part.prune_approval.clone());
     AssignmentPolicy { automated, sync_options, retry, parameters, prune_approval, ..parent.clone() }

@@ -1,52 +1,49 @@
 //! Joins the status of a parent's objects on the hub with the agent's report on its part.
 
-use windlass_engine::{Reconciler, StatusView, health, resume::StopReason};
-use windlass_hub_core::state::AssignmentRecord;
-use windlass_model::status::{HealthStatus, OperationPhase, SyncStatus};
-use windlass_protocol::message::{AssignmentReceipt, Detail};
+use windlass_engine::{Reconciler, StatusView, health};
+use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
+use windlass_model::status::{HealthStatus, OperationPhase, SyncStatus, conditions};
+use windlass_protocol::message::{Assignment, AssignmentReceipt, Detail, OperationReport};
 
-use super::{AgentWaves, GROUP, KIND, is_part, selection_error, wave_report};
+use super::{
+    AgentWaves, GROUP, KIND, is_part,
+    phase::{self, AgentLink, OperationHistory},
+    selection_error,
+};
 use crate::app_of_apps::port::HubApiAdapter;
 
-/// Changes `view` so that the operation is not reported as succeeded until the agent has applied its last wave.
-fn wait_for(view: &mut StatusView, part: &AssignmentRecord) {
-    let has_sent = view.sync_result.iter().any(|line| line.group == GROUP && line.kind == KIND);
-    view.applied.take_if(|_| !part.is_part_applied());
-    if part.released.is_none() || part.is_part_applied() {
-        return;
-    }
-    // A success that has not applied the part belongs to an earlier sync of the same bundle.
-    let theirs = wave_report(part).filter(|it| it.phase != OperationPhase::Succeeded);
-    let is_stopping = part.is_part_terminated() && theirs.is_some_and(|it| !it.phase.is_final());
-    let waits = |phase: OperationPhase| phase == OperationPhase::Succeeded || (is_stopping && phase.is_final());
-    let Some(operation) = view.operation.as_mut().filter(|it| waits(it.phase)) else { return };
-    match theirs {
-        Some(theirs) => {
-            operation.phase = theirs.phase;
-            operation.message.clone_from(&theirs.message);
-            operation.finished_at = theirs.finished_at;
+/// Changes the operation in `view` so that it does not end before the agent's wave.
+fn merge_operation(view: &mut StatusView, state: &State, part: Option<(&AssignmentRecord, WaveState<'_>)>) {
+    let mut lines = view.sync_result.iter().filter(|line| line.group == GROUP && line.kind == KIND);
+    let has_sent = lines.any(|line| !matches!(line.status.as_str(), "" | "SyncFailed"));
+    let Some(operation) = view.operation.as_mut() else { return };
+    let identify = |it: &OperationReport| (it.id, it.started_at, it.bundle);
+    let shown = state.assignment(&view.application).and_then(|record| record.receipt.as_ref()?.operation.as_ref());
+    let history = OperationHistory { has_sent, shown: shown.filter(|it| identify(it) == identify(operation)) };
+    match part.filter(|(part, _)| part.released.is_some()) {
+        Some((part, wave)) => phase::follow_wave(operation, (part, wave, AgentLink::of(state, part)), history),
+        None => {
+            phase::follow_removal(operation, history);
+            view.applied.take_if(|_| has_sent && operation.phase == OperationPhase::Failed);
         }
-        None if part.is_part_terminated() => {
-            operation.phase = OperationPhase::Failed;
-            StopReason::Terminated.as_str().clone_into(&mut operation.message);
-        }
-        None if part.policy.automated.is_some() || part.part_request().is_some() => {
-            operation.phase = OperationPhase::Running;
-            "waiting for the agent of the Cluster named in-cluster".clone_into(&mut operation.message);
-            operation.finished_at = None;
-        }
-        None if has_sent => {
-            operation.phase = OperationPhase::Failed;
-            "the agent of the Cluster named in-cluster has not applied its resources, and automated sync is off: sync again"
-                .clone_into(&mut operation.message);
-        }
-        None => {}
     }
 }
 
+/// Returns whether an agent that is OutOfSync has nothing to apply, and no sync that is blocked.
+fn has_nothing_to_apply(detail: &Detail) -> bool {
+    detail.resources.iter().all(|line| line.status != SyncStatus::OutOfSync || line.requires_pruning || line.hook)
+        && detail.conditions.iter().all(|condition| condition.kind != conditions::SYNC_PENDING)
+}
+
+async fn read_detail(port: &HubApiAdapter, receipt: Option<&AssignmentReceipt>) -> Option<Detail> {
+    let (bundles, digest) = (port.bundles.clone(), receipt?.detail?);
+    let detail = tokio::task::spawn_blocking(move || bundles.detail(&digest)).await.ok()??;
+    serde_json::from_value(detail).ok()
+}
+
 /// Changes `view` so that it claims no more than the agent's last status report.
-fn merge_report(view: &mut StatusView, part: &AssignmentRecord) {
-    wait_for(view, part);
+fn merge_report(view: &mut StatusView, part: &AssignmentRecord, wave: WaveState<'_>) {
+    view.applied.take_if(|_| wave != WaveState::Applied);
     if view.sync == SyncStatus::Synced {
         // The agent's last report may still describe an earlier bundle.
         view.sync = windlass_hub_core::status::sync_status(part);
@@ -65,6 +62,24 @@ fn merge_comparison(view: &mut StatusView, receipt: &AssignmentReceipt) {
 }
 
 impl AgentWaves {
+    /// Records that the agent has applied its wave, if its reports show that. Returns whether only its per-resource status does.
+    pub(in crate::app_of_apps) async fn confirm(&mut self, port: &HubApiAdapter, parent: &Assignment) -> bool {
+        self.lacks_detail = false;
+        let state = port.replica.state();
+        let record = state.parent(&parent.application).filter(|record| record.uid == parent.uid);
+        let Some(part) = record.and_then(|record| record.part.as_ref()) else { return false };
+        let (wave, mut is_settled) = (self.wave_state(part), false);
+        if wave == WaveState::Idle {
+            let detail = read_detail(port, part.receipt.as_ref()).await;
+            self.lacks_detail = detail.is_none();
+            is_settled = detail.as_ref().is_some_and(has_nothing_to_apply);
+        }
+        if is_settled || wave == WaveState::Applied {
+            self.confirmed = Some((part.ordinal, part.policy.parameters));
+        }
+        is_settled
+    }
+
     /// Replaces the synthetic `Part` objects in `view` with the resources and status that the agent reported.
     pub(in crate::app_of_apps) async fn merge(
         &mut self,
@@ -74,10 +89,12 @@ impl AgentWaves {
     ) {
         let (is_dry, state) = (self.explain_request(view, machine), port.replica.state());
         let record = state.parent(&view.application).filter(|record| record.uid == view.uid);
-        let Some(part) = record.and_then(|record| record.part.as_ref()) else { return };
-        let dry_run = view.operation.clone().filter(|_| is_dry);
-        merge_report(view, part);
-        view.operation = dry_run.or_else(|| view.operation.take());
+        let part = record.and_then(|record| record.part.as_ref()).map(|part| (part, self.wave_state(part)));
+        if !is_dry {
+            merge_operation(view, &state, part);
+        }
+        let Some((part, wave)) = part else { return };
+        merge_report(view, part, wave);
         view.resources.retain(|line| !is_part(&line.key()));
         view.sync_result.retain(|line| line.group != GROUP || line.kind != KIND);
         let Some(receipt) = part.receipt.clone() else { return };
@@ -87,10 +104,7 @@ impl AgentWaves {
         if is_idle && share.is_some() && receipt.target == share {
             merge_comparison(view, &receipt);
         }
-        let bundles = port.bundles.clone();
-        let reading = tokio::task::spawn_blocking(move || bundles.detail(&receipt.detail?));
-        let Some(detail) = reading.await.ok().flatten() else { return };
-        let Ok(detail) = serde_json::from_value::<Detail>(detail) else { return };
+        let Some(detail) = read_detail(port, Some(&receipt)).await else { return };
         view.resources.extend(detail.resources);
         // Of an object on the hub and in the cluster, a copy that is not in sync is shown.
         view.resources.sort_by_key(|line| (line.key(), line.status == SyncStatus::Synced));
@@ -125,8 +139,7 @@ impl AgentWaves {
 #[cfg(test)]
 mod tests {
     use windlass_formats::time::Millis;
-    use windlass_model::ids::{Digest, Generation, NamespacedName, OperationId, Ordinal};
-    use windlass_protocol::message::{AssignmentPolicy, BundleRef};
+    use windlass_model::ids::{Digest, NamespacedName};
 
     use super::*;
 
@@ -134,23 +147,7 @@ mod tests {
     #[test]
     fn a_parent_is_synced_only_if_the_agent_is_synced_to_its_current_bundle() {
         let (old, new) = (Digest::of(b"with the claim"), Digest::of(b"without it"));
-        let bundle = Some(BundleRef { digest: new, revision: "r2".to_owned() });
-        let part = AssignmentRecord {
-            uid: "u".to_owned(),
-            cluster: "c".to_owned(),
-            tracking_name: "root".to_owned(),
-            namespace: String::new(),
-            target: bundle.clone(),
-            released: bundle,
-            last_good: None,
-            ordinal: Ordinal(2),
-            policy: AssignmentPolicy::default(),
-            operation: None,
-            last_operation: OperationId(0),
-            changed_at: Generation::ZERO,
-            receipt: None,
-            rollout: None,
-        };
+        let part = phase::tests::part(new);
         let blank = StatusView::unattended(&part.assignment(&NamespacedName::new("argocd", "root")), "");
         for (report, expected) in [
             (None, SyncStatus::OutOfSync),
@@ -163,7 +160,7 @@ mod tests {
                 agent.receipt(Millis(0), None).assignment().cloned()
             });
             let mut view = StatusView { sync: SyncStatus::Synced, ..blank.clone() };
-            merge_report(&mut view, &AssignmentRecord { receipt, ..part.clone() });
+            merge_report(&mut view, &AssignmentRecord { receipt, ..part.clone() }, WaveState::Waiting);
             assert_eq!(view.sync, expected, "{report:?}");
         }
     }

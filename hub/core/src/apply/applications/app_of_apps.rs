@@ -11,7 +11,7 @@ use windlass_model::{
 use windlass_protocol::message::{AssignmentPolicy, AssignmentReceipt, BundleRef, Cascade, Operation, Tombstone};
 
 use crate::{
-    app_of_apps::{self, ParentRecord, PartRelease, PartUpdate},
+    app_of_apps::{self, ParentRecord, PartRelease, PartUpdate, WaveState},
     apply::Transaction,
     command::{Rejection, TargetChange},
     effect::Effect,
@@ -98,7 +98,7 @@ impl Transaction {
             return;
         }
         let part = self.state.parent(application).filter(|record| record.uid == uid).and_then(|it| it.part.as_ref());
-        if part.is_some_and(|part| part.released.is_some() && !part.is_part_applied()) {
+        if part.is_some_and(|part| part.released.is_some() && part.wave_state(false) != WaveState::Applied) {
             self.operate_part(application, operation);
         }
     }
@@ -109,8 +109,12 @@ impl Transaction {
         let Some(mut part) = record.part.clone() else { return };
         part.last_operation = part.last_operation.next().max(operation.id);
         part.operation = Some(Operation { id: part.last_operation, ..operation.clone() });
-        // An agent that has not started the wave would start it automatically.
-        part.policy.automated.take_if(|_| operation.terminate);
+        if operation.terminate {
+            // An agent that has not started the wave would start it automatically.
+            part.policy.automated = None;
+            // An idle agent does not report a termination, but it does report a new ordinal.
+            part.ordinal = part.ordinal.next();
+        }
         part.changed_at = self.next_generation(&part.cluster);
         self.put_parent(application, ParentRecord { part: Some(part), ..(*record).clone() });
     }
@@ -248,7 +252,7 @@ impl Transaction {
         if self.state.has(Feature::ParentSettings) {
             // Clear the request, or an agent that lost its local state would run it again.
             let is_over = part.has_ended();
-            let is_applied = part.is_part_applied();
+            let is_applied = part.wave_state(false) == WaveState::Applied;
             part.operation.take_if(|asked| is_over || (asked.terminate && is_applied));
         }
         self.put_parent(application, ParentRecord { part: Some(part), ..(*record).clone() });

@@ -22,7 +22,10 @@ fn lead(hub: &mut Hub, incarnation: u64, seq: u64, receipts: Vec<Receipt>) -> Re
 }
 
 fn assigned() -> Hub {
-    let mut hub = Hub::new();
+    assigned_in(Hub::new())
+}
+
+fn assigned_in(mut hub: Hub) -> Hub {
     hub.application("all", "u", &[RESOURCES_FINALIZER]);
     let change = TargetChange { cluster: Some(app_of_apps::CLUSTER.to_owned()), ..change("all", "u", "whole", true) };
     let owner = ObjectKey::new(Kind::Application, "argocd", "all");
@@ -117,6 +120,32 @@ fn a_termination_reaches_the_agent_and_no_update_undoes_it() {
     assert!(matches!(hub.apply(update(Some(wave))), Err(Rejection::Precondition(_))));
     hub.apply(update(None)).unwrap();
     assert_eq!(sent(&hub), (3, false, true, None));
+}
+
+#[test]
+fn a_termination_needs_state_version_8_and_a_later_report_of_the_agent() {
+    let (mut hub, name) = (assigned_in(Hub::at_version(7)), NamespacedName::new("argocd", "all"));
+    let policy = Box::new(AssignmentPolicy { automated: Some(Automated::default()), ..AssignmentPolicy::default() });
+    let (application, uid, cluster) = (name.clone(), "u".to_owned(), CLUSTER.to_owned());
+    assert!(!hub.state.has_unstoppable_wave(&name));
+    let incarnation = Incarnation(1);
+    hub.apply(Command::AssignPart { application, uid, incarnation, cluster, bundle: bundle("wave"), policy }).unwrap();
+    assert!(hub.state.has_unstoppable_wave(&name));
+    hub.apply(Command::RaiseVersion { version: windlass_hub_core::STATE_VERSION }).unwrap();
+    assert!(!hub.state.has_unstoppable_wave(&name));
+
+    hub.receipt(1, "all", "earlier", HealthStatus::Healthy).unwrap();
+    let part = |hub: &Hub| hub.state.on_agent(&name).unwrap().clone();
+    let before = AssignmentReceipt { ordinal: part(&hub).ordinal, ..part(&hub).receipt.unwrap() };
+    let operation = crate::planner::termination();
+    hub.apply(Command::Operate { application: name.clone(), uid: "u".to_owned(), operation }).unwrap();
+    let after = AssignmentReceipt { ordinal: part(&hub).ordinal, ..before.clone() };
+    for (seq, receipt, expected) in
+        [(2, before, app_of_apps::WaveState::Stopping), (3, after, app_of_apps::WaveState::Terminated)]
+    {
+        hub.receipts(seq, Receipt::V1(receipt)).unwrap();
+        assert_eq!(part(&hub).wave_state(false), expected);
+    }
 }
 
 #[test]

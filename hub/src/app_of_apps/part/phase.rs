@@ -1,0 +1,113 @@
+//! Derives the phase of a parent's operation from the state of its agent's wave.
+//!
+//! Invariant: the operation has succeeded only if the agent has applied the wave, and a terminated one has ended only if the
+//! agent can no longer deploy it.
+
+use windlass_engine::resume::StopReason;
+use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
+use windlass_model::status::OperationPhase;
+use windlass_protocol::message::OperationReport;
+
+const WAITS: &str = "waiting for the agent of the Cluster named in-cluster";
+const NOT_APPLIED: &str =
+    "the agent of the Cluster named in-cluster has not applied its resources, and automated sync is off: sync again";
+const REMOVED: &str = "the Cluster named in-cluster was removed before its agent reported the result of the sync";
+
+/// The way in which an agent can learn of a termination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AgentLink {
+    Connected,
+    Disconnected,
+    AirGapped,
+    /// No agent has joined, so none can have the wave.
+    NeverJoined,
+}
+
+impl AgentLink {
+    pub(super) fn of(state: &State, part: &AssignmentRecord) -> Self {
+        match state.cluster(&part.cluster) {
+            Some(cluster) if cluster.session.is_some() => Self::Connected,
+            _ if state.is_air_gapped(&part.cluster) => Self::AirGapped,
+            Some(cluster) if cluster.key.is_none() && part.receipt.is_none() => Self::NeverJoined,
+            _ => Self::Disconnected,
+        }
+    }
+
+    const fn explanation(self) -> &'static str {
+        match self {
+            Self::Disconnected => ": it is not connected. If the cluster no longer exists, remove the Cluster",
+            Self::AirGapped => ": it is air-gapped, so it needs an export and then a report",
+            Self::Connected | Self::NeverJoined => "",
+        }
+    }
+}
+
+/// The history of the operation that the hub's engine reports.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OperationHistory<'a> {
+    /// Whether the operation has sent a wave to the agent.
+    pub(super) has_sent: bool,
+    /// The last committed report on the same operation.
+    pub(super) shown: Option<&'a OperationReport>,
+}
+
+fn set(operation: &mut OperationReport, phase: OperationPhase, message: &str) {
+    operation.phase = phase;
+    message.clone_into(&mut operation.message);
+    operation.finished_at.take_if(|_| !phase.is_final());
+}
+
+/// Corrects the hub's `operation`, which covers only the objects on the hub, with the state of the agent's wave.
+pub(super) fn follow_wave(
+    operation: &mut OperationReport,
+    (part, wave, link): (&AssignmentRecord, WaveState<'_>, AgentLink),
+    history: OperationHistory<'_>,
+) {
+    if !operation.phase.is_final() {
+        return;
+    }
+    let terminated = StopReason::Terminated.as_str();
+    if wave == WaveState::Stopping && link != AgentLink::NeverJoined {
+        let message = format!("{WAITS} to confirm the termination{}", link.explanation());
+        return set(operation, OperationPhase::Terminating, &message);
+    }
+    if operation.phase != OperationPhase::Succeeded {
+        // Before state version 8, a termination that races with the release of a wave does not reach the agent.
+        let is_ending = operation.message == terminated && history.shown.is_none_or(|it| !it.phase.is_final());
+        if is_ending && wave != WaveState::Stopping && part.may_deploy_wave(wave) {
+            let message = format!("{WAITS} to finish its sync wave, which cannot be stopped during a hub upgrade");
+            set(operation, OperationPhase::Terminating, &message);
+        }
+        return;
+    }
+    match wave {
+        WaveState::Applied => {}
+        WaveState::Running(theirs) | WaveState::Failed(theirs) => {
+            operation.finished_at = theirs.finished_at;
+            set(operation, theirs.phase, &theirs.message);
+        }
+        WaveState::Stopping | WaveState::Terminated => {
+            let stopped_at = part.receipt.as_ref().and_then(|it| it.operation.as_ref()?.finished_at);
+            operation.finished_at = operation.finished_at.max(stopped_at);
+            set(operation, OperationPhase::Failed, terminated);
+        }
+        WaveState::Waiting | WaveState::Idle if part.may_deploy_wave(wave) => {
+            set(operation, OperationPhase::Running, WAITS);
+        }
+        WaveState::Waiting | WaveState::Idle if history.has_sent => set(operation, OperationPhase::Failed, NOT_APPLIED),
+        WaveState::Waiting | WaveState::Idle => {}
+    }
+}
+
+/// Corrects the hub's `operation` when no agent has a wave. If it has sent one, the Cluster has been removed since.
+pub(super) fn follow_removal(operation: &mut OperationReport, history: OperationHistory<'_>) {
+    let Some(shown) = history.shown.filter(|_| history.has_sent && operation.phase.is_final()) else { return };
+    if shown.phase.is_final() {
+        operation.clone_from(shown);
+    } else if operation.phase == OperationPhase::Succeeded || shown.phase == OperationPhase::Terminating {
+        set(operation, OperationPhase::Failed, REMOVED);
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;
