@@ -465,6 +465,7 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
         let (conditions, policy, images) = (vec![invalid(message)], AssignmentPolicy::default(), Vec::new());
         change = TargetChange { cluster: None, target: None, conditions, policy, images, ..change };
     }
+    keep_failed_verification(state, record, &mut change);
     encode_comparison_errors(state, &mut change.conditions);
     if state.is_tracked(&change.application) {
         windlass_hub_core::rollouts::keep_placement(state, &mut change);
@@ -481,6 +482,28 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
     let target = state.assignment(&change.application).and_then(|assignment| assignment.target.as_ref());
     let (generation, replaces) = (record.generation, target.map(|bundle| bundle.digest));
     differs_from_state(state, &change).then_some(PlannedChange { generation, replaces, change })
+}
+
+/// Carries a stored failure of the signature verification over to a change that keeps the old target.
+///
+/// That condition is all that stops the agent from applying a released bundle whose key has been removed. Another failure,
+/// such as an unreachable repository, verifies nothing and must not lift it.
+fn keep_failed_verification(state: &State, record: &ObjectRecord, change: &mut TargetChange) {
+    let reason = ComparisonReason::UnverifiedSignature;
+    if change.target.is_some() || change.conditions.iter().any(|condition| condition.kind == reason.code()) {
+        return;
+    }
+    let stored = state.object(&ObjectKey::application(&change.application));
+    let Some(stored) = stored.filter(|it| it.uid == change.uid && it.status_flags().has_comparison_error) else {
+        return;
+    };
+    let status = stored.brief_status();
+    let failure = ApplicationStatus::of(&status).conditions().find(|it| it.comparison_reason() == Some(reason));
+    let Some(failure) = failure else { return };
+    // A change without a cluster may have a missing or invalid project, which waives no signature.
+    if change.cluster.is_none() || SourceRules::named(state, record.project()).requires_signatures() {
+        change.conditions.push(Condition::new(reason.code(), failure.message()));
+    }
 }
 
 /// Gives each comparison error the type that the state version expects: the code of its reason, or `ComparisonError`.

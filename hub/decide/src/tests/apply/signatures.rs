@@ -10,7 +10,7 @@ use windlass_model::{
     windows::Moment,
 };
 
-use super::{CLUSTER, Hub};
+use super::{CLUSTER, Hub, bundle};
 use crate::{
     planner::{self, Applications, PreparedApplication, RenderableApplication},
     rollouts::tests::app,
@@ -24,10 +24,18 @@ const WITH_REASONS: u32 = 8;
 /// The message that a hub of state version 7 has stored for a commit without a signature.
 const UNSIGNED: &str = "repository https://git/shop cannot be verified: commit 1 is not signed";
 
-/// Returns a hub whose Application `shop` has a released bundle.
+/// Returns a hub whose Application `shop` has a released bundle, in a project that requires no signatures.
 fn hub(version: u32) -> Hub {
+    hub_with_keys(version, &[])
+}
+
+fn hub_with_keys(version: u32, keys: &[Value]) -> Hub {
     let mut hub = Hub::at_version(version);
-    let spec = json!({"project": "default", "destination": {"name": "east"}, "source": {"repoURL": "https://git/shop", "path": "."}});
+    let spec = json!({"sourceRepos": ["*"], "destinations": [{"name": "*", "server": "*", "namespace": "*"}], "signatureKeys": keys});
+    let body =
+        json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject", "metadata": {"name": "team"}, "spec": spec});
+    hub.create(Kind::AppProject, "argocd", "team", "team", body).unwrap();
+    let spec = json!({"project": "team", "destination": {"name": "east"}, "source": {"repoURL": "https://git/shop", "path": "."}});
     let body = json!({"apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": "shop"}, "spec": spec});
     hub.create(Kind::Application, "argocd", "shop", "shop", body).unwrap();
     hub.target("shop", "shop", "v1", true).unwrap();
@@ -51,6 +59,10 @@ fn unverified(hub: &Hub, message: &str) -> TargetChange {
 
 fn failed(hub: &Hub, message: &str) -> TargetChange {
     render(hub).finish(Err(vec![message.to_owned()]))
+}
+
+fn refused(hub: &Hub, message: &str) -> TargetChange {
+    render(hub).refuse(message.to_owned())
 }
 
 fn to_propose(hub: &Hub, change: TargetChange) -> Option<TargetChange> {
@@ -93,8 +105,32 @@ fn a_failed_verification_blocks_the_agent_at_every_state_version() {
         assert!(!is_blocked(&hub));
         plan(&mut hub, unverified, UNSIGNED);
         assert!(is_blocked(&hub) && updates_agent(&hub), "version {version}");
+        // The project no longer requires signatures, so any other result lifts the block.
         plan(&mut hub, failed, "app path does not exist");
         assert!(!is_blocked(&hub) && updates_agent(&hub), "version {version}");
+    }
+}
+
+#[test]
+fn only_a_verified_revision_lifts_the_block_while_signatures_are_required() {
+    for version in STATE_VERSION_MIN..=WITH_REASONS {
+        let mut hub = hub_with_keys(version, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
+        plan(&mut hub, failed, "connection refused");
+        assert!(!is_blocked(&hub), "version {version}");
+        plan(&mut hub, unverified, UNSIGNED);
+        for message in ["connection refused", "app path does not exist"] {
+            plan(&mut hub, failed, message);
+            assert!(is_blocked(&hub), "version {version}: {message}");
+            let conditions = hub.object("shop").unwrap()["status"]["conditions"].take();
+            let messages: Vec<_> = conditions.as_array().unwrap().iter().map(|it| it["message"].clone()).collect();
+            assert_eq!(messages, [message, UNSIGNED]);
+        }
+        plan(&mut hub, refused, "the project has no room");
+        assert!(is_blocked(&hub), "version {version}");
+        let verified = TargetChange { target: Some(bundle("v2")), ..render(&hub).finish(Err(Vec::new())) };
+        let proposed = to_propose(&hub, verified).unwrap();
+        store(&mut hub, proposed);
+        assert!(!is_blocked(&hub), "version {version}");
     }
 }
 
