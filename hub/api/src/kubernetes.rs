@@ -13,6 +13,7 @@ pub(crate) mod detail;
 pub(crate) mod discovery;
 pub(crate) mod encoded_events;
 pub(crate) mod inventory;
+pub(crate) mod key_groups;
 pub(crate) mod list_stream;
 pub(crate) mod multiplex;
 pub(crate) mod notification_settings;

@@ -9,6 +9,7 @@ mod deletes;
 mod fixture;
 mod grpc;
 mod hub_problems;
+mod key_groups;
 mod links;
 mod live;
 mod objects;

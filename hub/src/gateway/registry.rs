@@ -110,7 +110,7 @@ impl Registry {
     }
 
     /// Returns whether this hub has an admitted session for the cluster.
-    pub(super) fn is_connected(&self, cluster: &str) -> bool {
+    pub(crate) fn is_connected(&self, cluster: &str) -> bool {
         self.lock().get(cluster).is_some_and(|entries| entries.iter().any(|entry| entry.incarnation().is_some()))
     }
 

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_tests::{ControlPlane, GitRepo, scenario};
+use windlass_tests::{ControlPlane, GitRepo, WAIT_DEADLINE, Workdir, scenario, wait_until};
 
 use super::{ALICE, MARKER, Sops, secret};
 use crate::{
@@ -317,6 +317,25 @@ fn values_are_decrypted_only_in_the_cluster_and_only_for_their_project() -> Resu
         Box::pin(installation.reveals_no_plaintext()).await?;
         Box::pin(installation.decrypts_helm_values_at_the_hub()).await?;
         Box::pin(installation.heals_without_a_hub()).await
+    })
+}
+
+#[test]
+fn a_removal_from_a_key_group_succeeds_only_with_a_witness() -> Result<()> {
+    scenario(async {
+        let (mut fleet, folder) = (Box::pin(Fleet::start(["east", "west"])).await?, Workdir::new("keys")?);
+        for name in ["east", "west"] {
+            let has_key = |cluster: &Value| cluster.pointer("/status/recipient").map(drop).context("no recipient");
+            fleet.hub.look.until("clusters", "", name, has_key).await?;
+        }
+        let (key_file, remove) = (folder.join("group.agekey"), ["key-group", "remove", "pair", "west"]);
+        windlass(&fleet.hub, &["key-group", "create", "pair", "east", "west", "--key-file", text(&key_file)?]).await?;
+        fleet.sites.first_mut().context("a site")?.agent.kill()?;
+        ensure!(fleet.hub.windlass(&remove).await?.0 == 1, "only the removed member knows of its removal");
+        let listed = windlass(&fleet.hub, &["key-group", "list"]).await?;
+        ensure!(listed.contains("RotationDue") && !listed.contains("west"), "{listed}");
+        fleet.sites.first_mut().context("a site")?.agent.restart()?;
+        wait_until(WAIT_DEADLINE, "a witness", async || windlass(&fleet.hub, &remove).await.map(Some)).await.map(drop)
     })
 }
 

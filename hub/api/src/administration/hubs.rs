@@ -43,7 +43,6 @@ impl ApiServer {
             hubs.iter().filter(|hub| hub.get("kind").and_then(Value::as_str) == Some(kind)).collect()
         };
         let age = status.quorum_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
-        let (now, uptime) = (self.context.replica.time_of_day().0, self.context.fitness.uptime().0);
         let mut answer = json!({
             "apiVersion": "windlass.io/v1alpha1", "kind": "HubStatus", "metadata": {},
             "status": {
@@ -59,8 +58,9 @@ impl ApiServer {
                 "keyId": self.context.sealer.key_id().map(|key| key.to_string()).ok(),
             },
         });
-        for (field, value) in [("timeMilliseconds", now), ("uptimeMilliseconds", uptime)] {
-            windlass_formats::json::set(&mut answer, &["status", field], json!(value));
+        if request.query.flag("keyGroups") {
+            let groups = Box::pin(self.verified_groups(request)).await?;
+            windlass_formats::json::set(&mut answer, &["status", "verifiedKeyGroups"], json!(groups));
         }
         Ok(response::json(StatusCode::OK, &answer))
     }

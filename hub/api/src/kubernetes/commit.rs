@@ -106,6 +106,7 @@ impl ApiServer {
         self.authorize_writes(request, &writes, mode, &mut preconditions)?;
         for write in &writes {
             self.check_decision(write).await?;
+            Box::pin(self.check_group_keys(request, write)).await?;
         }
         let keys: Vec<ObjectKey> = writes.iter().map(|write| write.key().clone()).collect();
         let command = Command::Write { writes };

@@ -31,7 +31,8 @@ use crate::{
     authentication::Authenticator,
     authorization::{self, ForArgo, PolicyCache},
     kubernetes::{
-        definitions, discovery, encoded_events::EncodedEvents, openapi, paging::PinnedSnapshots, query::Query,
+        definitions, discovery, encoded_events::EncodedEvents, key_groups, openapi, paging::PinnedSnapshots,
+        query::Query,
     },
     subresources::live::terminal,
 };
@@ -54,6 +55,7 @@ pub struct ApiServer {
     pub(crate) connection_states: argo::connection_states::ConnectionStates,
     /// Lets one write at a time through for each project that grows within a quota.
     pub(crate) quota_checks: windlass_formats::fair::FairPool,
+    pub(crate) key_groups: key_groups::GroupEvidence,
     pub(crate) webhooks: ConcurrencyLimit,
     pub(crate) directory: Mutex<HubDirectory>,
 }
@@ -104,6 +106,7 @@ impl ApiServer {
             encoded_events: Arc::default(),
             connection_states: argo::connection_states::ConnectionStates::default(),
             quota_checks: windlass_formats::fair::FairPool::limited(usize::MAX, 1),
+            key_groups: key_groups::GroupEvidence::default(),
             // One client network cannot take the last slot.
             webhooks: ConcurrencyLimit::new(limits.webhooks.saturating_add(1), limits.webhooks),
             context,
@@ -116,9 +119,11 @@ impl ApiServer {
     }
 
     /// Returns a router that handles every path through its fallback, so other routes can be added to it. Unknown paths
-    /// get a Kubernetes `Status` error.
+    /// get a Kubernetes `Status` error. Must be called inside a tokio runtime.
     pub fn router(self) -> Router {
-        Router::new().fallback(entry).with_state(Arc::new(self))
+        let server = Arc::new(self);
+        tokio::spawn(key_groups::list_copies_at_start(Arc::downgrade(&server)));
+        Router::new().fallback(entry).with_state(server)
     }
 
     /// Handles a request. Returns the response and the caller's user name, which is empty if the caller was not

@@ -90,7 +90,6 @@ async fn endpoints_call_the_backend() {
     let status = hub.get("/hub/status").await.body;
     assert_eq!((&status["status"]["role"], &status["status"]["sessions"]), (&json!("Leader"), &json!(3)));
     assert_eq!(status["status"]["voters"][0]["name"], "hub-1");
-    assert!(status["status"]["timeMilliseconds"].is_u64() && status["status"]["uptimeMilliseconds"].is_u64());
 
     hub.create(APPLICATIONS, &application("web")).await;
     let manifests = hub.get(&format!("{APPLICATIONS}/web/manifests")).await.body;

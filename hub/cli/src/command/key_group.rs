@@ -9,6 +9,7 @@ mod entitlement;
 mod key_file;
 pub(super) mod kits;
 mod verification;
+mod witnesses;
 
 use std::{
     collections::BTreeSet,
@@ -20,7 +21,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use windlass_encryption::{Keyring, Recipient, encrypt_armored};
-use windlass_formats::{json, time::Millis};
+use windlass_formats::json;
 use windlass_hub_core::{
     feature::Feature,
     key_groups::{HOLDER_PREFIX, ROTATION_DUE},
@@ -40,7 +41,7 @@ use self::{
     audience::Audience,
     entitlement::{HubEpoch, generation, holder, holder_key, is_unconfirmed, roster},
     key_file::GroupKeys,
-    verification::{HubRun, MemberConfirmation},
+    verification::{MemberConfirmation, VerifiedGroups, Voucher},
 };
 use super::{
     cluster::recipients::{ClusterSelection, print_rule, recipient_of},
@@ -217,22 +218,22 @@ async fn epoch(client: &Client) -> Result<HubEpoch> {
 
 async fn add_members(client: &Client, group: &GroupWithKeys, members: &[Value], output: &mut Output) -> Result<()> {
     let mut keys = group.keys(client).await?;
-    if members.iter().filter(|cluster| keys.removed.remove(manifest::name(cluster))).count() > 0 {
+    members.iter().try_for_each(|cluster| recipient_of(cluster).map(drop))?;
+    // While a rotation is unfinished, only the clusters in the key file stay members.
+    let is_ahead = keys.generation() > generation(&group.group.get(client).await?);
+    if is_ahead {
+        keys.roster.extend(roster(members));
+    }
+    if members.iter().filter(|cluster| keys.removed.remove(manifest::name(cluster))).count() > 0 || is_ahead {
         keys.save(&group.key_file)?;
     }
     let revocations = Revocations::of_user();
     for recipient in (1..=keys.generation()).map(|generation| keys.recipient(generation)) {
         members.iter().try_for_each(|cluster| revocations.readmit(&recipient, manifest::name(cluster)))?;
     }
-    members.iter().try_for_each(|cluster| recipient_of(cluster).map(drop))?;
-    let (group, now) = (&group.group, HubRun::fetch(client).await?.now());
     // The hub refuses keys for a removed cluster until the group lists it again.
-    group.record_holders(client, members).await?;
-    group.add(client, &keys, members, output).await?;
-    if verification::include_all_members(&group.get(client).await?, members) {
-        group.record_verification(client, now).await?;
-    }
-    Ok(())
+    group.group.record_holders(client, members).await?;
+    group.group.add(client, &keys, (members, Voucher::User), output).await
 }
 
 async fn rotate(
@@ -242,7 +243,7 @@ async fn rotate(
     output: &mut Output,
 ) -> Result<()> {
     let (group, name) = (&options.group, &options.group.name);
-    let (now, is_verified) = Box::pin(group.verify(client, confirmation)).await?;
+    let is_verified = VerifiedGroups::fetch(client).await?.include(name);
     let mut keys = options.keys(client).await?;
     let audience = Box::pin(Audience::of(client, group, &keys)).await?;
     let unconfirmed = &audience.unconfirmed;
@@ -260,12 +261,10 @@ async fn rotate(
         }
         return Ok(());
     }
-    if !is_verified {
-        confirmation.require(name, &audience.holders(), output)?;
-    }
+    let voucher = if is_verified { Voucher::Hub } else { confirmation.require(name, &audience.holders(), output)? };
     keys.rotate(roster(&audience.holders()))?;
     keys.save(&options.key_file)?;
-    group.distribute(client, (&keys, KeyOrigin::Generated), (audience, Some(now)), output).await?;
+    group.distribute(client, (&keys, KeyOrigin::Generated), (audience, voucher), output).await?;
     output.print_message(format!(
         "Back up the key file. Put the output of `windlass key-group recipients {name}` into .sops.yaml, then run `sops \
          updatekeys` and `sops rotate --in-place` on each file."
@@ -337,17 +336,25 @@ impl GroupName {
         Ok(clusters.into_iter().filter_map(member).collect())
     }
 
-    async fn annotate(&self, client: &Client, cluster: &str, value: Option<String>) -> Result<()> {
+    async fn annotate(&self, client: &Client, cluster: &str, value: Option<String>, voucher: Voucher) -> Result<()> {
         let patch = json!({"metadata": {"annotations": {format!("{GROUP_ANNOTATION_PREFIX}{}", self.name): value}}});
-        let patched = client.patch_without_response(&path(Kind::Cluster, None, Some(cluster)), &patch).await;
+        let target = format!("{}{}", path(Kind::Cluster, None, Some(cluster)), voucher.query());
+        let patched = client.patch_without_response(&target, &patch).await;
         patched.with_context(|| format!("cannot update cluster {cluster}"))
     }
 
-    async fn add(&self, client: &Client, keys: &GroupKeys, clusters: &[Value], output: &mut Output) -> Result<()> {
+    async fn add(
+        &self,
+        client: &Client,
+        keys: &GroupKeys,
+        (clusters, voucher): (&[Value], Voucher),
+        output: &mut Output,
+    ) -> Result<()> {
         let recipients = clusters.iter().map(recipient_of).collect::<Result<Vec<_>>>()?;
         for (object, recipient) in clusters.iter().zip(recipients) {
             let (cluster, delay) = (manifest::name(object), delivery::delay_note(object));
-            self.annotate(client, cluster, Some(serde_json::to_string(&keys.wrap(cluster, &recipient)?)?)).await?;
+            let copy = serde_json::to_string(&keys.wrap(cluster, &recipient)?)?;
+            self.annotate(client, cluster, Some(copy), voucher).await?;
             output.line(format!(
                 "cluster '{cluster}' has key {} of group '{}'{delay}",
                 keys.generation(),
@@ -359,30 +366,30 @@ impl GroupName {
 
     async fn record_holders(&self, client: &Client, clusters: &[Value]) -> Result<()> {
         let epoch = epoch(client).await?;
-        let data: serde_json::Map<String, Value> = clusters.iter().map(|it| holder(it, epoch)).collect();
+        let entries = |it: &Value| [holder(it, epoch), (witnesses::removal_key(it), Value::Null)];
+        let data: serde_json::Map<String, Value> = clusters.iter().flat_map(entries).collect();
         Ok(client.patch_without_response(&self.path(client).await?, &json!({"data": data})).await?)
     }
 
-    /// Gives the newest key to the members that are entitled to it, and then publishes it with the time at which they
-    /// were verified.
+    /// Gives the newest key to the members that are entitled to it, and then publishes it.
     async fn distribute(
         &self,
         client: &Client,
         (keys, origin): (&GroupKeys, KeyOrigin),
-        (audience, verified_at): (Audience, Option<Millis>),
+        (audience, voucher): (Audience, Voucher),
         output: &mut Output,
     ) -> Result<()> {
         let holders = audience.holders();
         let Audience { record, entitled, skipped, kept, .. } = audience;
+        // If the hub has missed a rotation, the user's key file has selected the members.
+        let is_behind = record.as_ref().is_some_and(|record| keys.generation().saturating_sub(generation(record)) > 1);
+        let voucher = if is_behind { Voucher::User } else { voucher };
         let outdated = entitled.into_iter().filter(|(_, membership)| membership.generation < keys.generation());
         let outdated: Vec<Value> = outdated.map(|(cluster, _)| cluster).collect();
         let name = &self.name;
         let unfinished = || format!("some members lack the newest key; run `windlass key-group restore {name}`");
-        self.add(client, keys, &outdated, output).await.with_context(unfinished)?;
+        self.add(client, keys, (outdated.as_slice(), voucher), output).await.with_context(unfinished)?;
         self.publish(client, (keys, origin), (holders.as_slice(), kept), record).await.with_context(unfinished)?;
-        if let Some(time) = verified_at {
-            self.record_verification(client, time).await?;
-        }
         ensure!(
             skipped.is_empty(),
             "these clusters were skipped, because they were removed, have missed a rotation, have a new age key or only a \
@@ -423,7 +430,7 @@ async fn create(client: &Client, Members { group, clusters }: &Members, output: 
     ensure!(group.find(client).await?.is_none(), "key group {} already exists", group.name);
     let members = if clusters.is_empty() { Vec::new() } else { clusters.fetch(client).await? };
     members.iter().try_for_each(|cluster| recipient_of(cluster).map(drop))?;
-    let (keys, now) = (GroupKeys::generate(roster(&members)), HubRun::fetch(client).await?.now());
+    let keys = GroupKeys::generate(roster(&members));
     keys.create(key_file)?;
     let retry = || format!("the key file was written; run `windlass key-group restore {}` to register it", group.name);
     group
@@ -432,8 +439,7 @@ async fn create(client: &Client, Members { group, clusters }: &Members, output: 
         .with_context(retry)?;
     output.line(format!("key group '{}' created", group.name))?;
     output.print_message(format!("Back up {}: the hub has no readable copy of the key.", key_file.display()));
-    group.add(client, &keys, &members, output).await?;
-    group.record_verification(client, now).await
+    group.add(client, &keys, (members.as_slice(), Voucher::User), output).await
 }
 
 async fn remove(
@@ -445,12 +451,15 @@ async fn remove(
 ) -> Result<()> {
     let (name, record) = (&group.name, group.find(client).await?);
     let mut members = selected(client, clusters).await?;
+    let has_key = |key: String| record.as_ref().is_some_and(|it| json::at(it, &["data", key.as_str()]).is_some());
+    let is_repeated = |cluster: &Value| has_key(witnesses::removal_key(cluster));
     // A member could hide from its removal by taking the annotation off for a while.
-    let is_holder = |cluster: &Value| {
-        record.as_ref().is_some_and(|record| json::at(record, &["data", holder_key(cluster).as_str()]).is_some())
-    };
-    members.retain(|cluster| GroupMembership::of_cluster(cluster).contains_key(name) || is_holder(cluster));
+    members
+        .retain(|it| GroupMembership::of_cluster(it).contains_key(name) || has_key(holder_key(it)) || is_repeated(it));
     ensure!(!members.is_empty(), "none of the selected clusters is a member of key group {name}");
+    let fleet = witnesses::all_clusters(client).await?;
+    let needs_witness =
+        members.iter().any(is_repeated) || record.as_ref().is_some_and(|record| witnesses::is_needed(record, &fleet));
     let names: Vec<&str> = members.iter().map(manifest::name).collect();
     let recorded = record.as_ref().map_or(Ok(()), |record| expose(record, &names));
     if let Some(key_file) = key_file {
@@ -466,19 +475,22 @@ async fn remove(
     if record.is_some() {
         let mut data = Value::Object(members.iter().map(|cluster| (holder_key(cluster), Value::Null)).collect());
         json::set(&mut data, &[ROTATION_DUE], "true".into());
+        for cluster in members.iter().filter(|_| needs_witness) {
+            json::set(&mut data, &[witnesses::removal_key(cluster).as_str()], "true".into());
+        }
         client.patch(&group.path(client).await?, &json!({"data": data})).await?;
     }
     for (cluster, delay) in members.iter().map(|it| (manifest::name(it), delivery::delay_note(it))) {
-        group.annotate(client, cluster, None).await?;
+        group.annotate(client, cluster, None, Voucher::Hub).await?;
         output.line(format!("cluster '{cluster}' removed from group '{name}'{delay}"))?;
-    }
-    if record.is_some() && !Box::pin(group.await_witness(client)).await.unwrap_or_default() {
-        output.print_message(verification::no_witness_message(name));
     }
     output.print_message(format!(
         "A removed cluster may have kept the keys and the decrypted values. Run `windlass key-group rotate {name}`, then change \
          the secrets in the group's files."
     ));
+    if needs_witness {
+        witnesses::await_one(client, name, &group.get(client).await?, output).await?;
+    }
     Ok(())
 }
 
@@ -489,7 +501,7 @@ fn expose(record: &Value, removed: &[&str]) -> Result<()> {
 
 async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Result<()> {
     let Restore { group, from, identity, confirmation } = options;
-    let (now, mut is_verified) = Box::pin(group.group.verify(client, confirmation)).await?;
+    let is_verified = VerifiedGroups::fetch(client).await?.include(&group.group.name);
     let mut keys = match from.as_ref().zip(identity.as_ref()) {
         None => GroupKeys::read(&group.key_file)?,
         Some((backup, identity)) => {
@@ -509,23 +521,23 @@ async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Res
     }
     let audience = Box::pin(Audience::of(client, &group.group, &keys)).await?;
     let sends_keys = audience.entitled.iter().any(|(_, membership)| membership.generation < keys.generation());
-    if !is_verified && (sends_keys || confirmation.is_given()) {
-        confirmation.require(&group.group.name, &audience.holders(), output)?;
-        // A skipped member could become entitled later, and the user has not confirmed it.
-        is_verified = audience.skipped.is_empty();
-    }
+    let voucher = if is_verified || !sends_keys {
+        Voucher::Hub
+    } else {
+        confirmation.require(&group.group.name, &audience.holders(), output)?
+    };
     if from.is_some() {
         keys.create(&group.key_file).context("--from restores a lost key file; omit it to use the existing one")?;
     }
     output.print_message(audience.describe());
-    group.group.distribute(client, (&keys, KeyOrigin::KeyFile), (audience, is_verified.then_some(now)), output).await?;
+    group.group.distribute(client, (&keys, KeyOrigin::KeyFile), (audience, voucher), output).await?;
     output.line(format!("key group '{}' restored", group.group.name))
 }
 
 async fn list(client: &Client, output: &mut Output) -> Result<()> {
     let query = Query { selector: Some(GROUP_LABEL.to_owned()) };
     // Reading the groups does not imply the permission to read the hub's status.
-    let (hub, epoch) = (HubRun::fetch(client).await.ok(), epoch(client).await.ok());
+    let (verified, epoch) = (VerifiedGroups::fetch(client).await.ok(), epoch(client).await.ok());
     let clusters = client.list(Kind::Cluster, None, &Query { selector: None }).await?;
     let records = client.list(Kind::ConfigMap, Some(client.control_namespace().await?), &query).await?;
     let memberships: Vec<_> = clusters.iter().map(|cluster| (cluster, GroupMembership::of_cluster(cluster))).collect();
@@ -557,13 +569,13 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
             "RotationDue"
         } else if clusters.iter().any(|cluster| is_unconfirmed(record, cluster)) {
             "Unconfirmed"
-        } else if hub.as_ref().is_some_and(|hub| hub.verifies(record, &clusters)) {
+        } else if verified.as_ref().is_some_and(|groups| groups.include(name)) {
             "Ready"
         } else {
             "Unverified"
         };
-        if data.is_some_and(|data| data.contains_key(ROTATION_DUE)) && !verification::has_witness(record, &clusters) {
-            output.print_message(verification::no_witness_message(name));
+        if witnesses::is_missing(record, &clusters) {
+            output.print_message(format!("warning: {}", witnesses::missing_message(name)));
         }
         table.row([name, &generation(record).to_string(), status, &members.collect::<Vec<_>>().join(", ")]);
     }

@@ -1,0 +1,69 @@
+//! Tests that a restarted hub gives newer keys only to verified or confirmed members of a key group.
+
+use serde_json::{Value, json};
+
+use super::fixture::*;
+use crate::ApiServer;
+
+const RECORDS: &str = "/api/v1/namespaces/argocd/configmaps";
+
+/// Writes a copy of this many keys to a Cluster, as every CLI does. `target` is its name and the query.
+async fn give_keys(hub: &Hub, target: &str, generation: usize) -> TestResponse {
+    let copy = json!({"generation": generation, "wrapped": format!("{generation} keys for {target}")});
+    let patch = json!({"metadata": {"annotations": {"key-group.windlass.io/prod": copy.to_string()}}});
+    hub.merge(&format!("{CLUSTERS}/{target}"), &patch).await
+}
+
+async fn set_entry(hub: &Hub, cluster: &str, entry: &str) -> u16 {
+    let patch = json!({"data": {format!("holder.{cluster}"): entry}});
+    hub.merge(&format!("{RECORDS}/windlass-key-group-prod"), &patch).await.code
+}
+
+async fn verified(hub: &Hub) -> Value {
+    hub.get("/hub/status?keyGroups=true").await.body["status"]["verifiedKeyGroups"].take()
+}
+
+/// Creates and rotates the group `prod` as an earlier CLI does, and then restarts the API.
+async fn restarted_with(members: &[&str]) -> Hub {
+    let mut hub = Hub::start().await;
+    hub.create(RECORDS, &json!({"metadata": {"name": "windlass-key-group-prod"}, "data": {"generation": "1"}})).await;
+    for member in members {
+        hub.create(CLUSTERS, &json!({"metadata": {"name": member}})).await;
+        assert_eq!(give_keys(&hub, member, 1).await.code, 200);
+        assert_eq!(set_entry(&hub, member, "").await, 200);
+        assert_eq!(give_keys(&hub, member, 2).await.code, 200);
+    }
+    assert_eq!(verified(&hub).await, json!(["prod"]));
+    hub.router = ApiServer::new(hub.context.clone()).router();
+    hub
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_witness_needs_a_confirmation_after_a_restart() {
+    let hub = restarted_with(&["west"]).await;
+    let refused = give_keys(&hub, "west", 3).await;
+    assert!(refused.code == 403 && refused.failure().contains("key-group add prod"), "{}", refused.body);
+    assert_eq!(verified(&hub).await, json!([]));
+    assert_eq!(give_keys(&hub, "west?confirmMember=true", 3).await.code, 200);
+    assert_eq!(verified(&hub).await, json!(["prod"]));
+    assert_eq!(give_keys(&hub, "west", 4).await.code, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connected_members_verify_their_group() {
+    let hub = restarted_with(&["east", "west"]).await;
+    assert_eq!(give_keys(&hub, "west", 3).await.code, 200);
+    assert_eq!(give_keys(&hub, "east", 4).await.code, 403, "the hub may have lost a rotation");
+    assert_eq!(verified(&hub).await, json!(["prod"]));
+    let (server, members) = (ApiServer::new(hub.context.clone()), ["east", DISCONNECTED].map(str::to_owned));
+    assert!(!server.have_sessions(&hub.replica.state(), &members, true).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_earlier_cli_confirms_only_a_member_that_it_adds() {
+    let hub = restarted_with(&["east", "west"]).await;
+    assert_eq!(set_entry(&hub, "west", "unconfirmed").await, 200);
+    assert_eq!(set_entry(&hub, "west", "").await, 403);
+    assert_eq!(give_keys(&hub, "west", 1).await.code, 200);
+    assert_eq!(set_entry(&hub, "west", "").await, 200);
+}
