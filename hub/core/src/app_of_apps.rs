@@ -39,7 +39,7 @@ pub use self::{
         SKIP_ARGO_CD_SETTING, WAIT_SETTING, imported_settings,
     },
     trust::{TRUSTED_PROJECTS, UNTRUSTED_PROJECTS, is_revoked, is_trusted, trusted_in},
-    wave::{REPEATED_AFTER_OPTION, WaveState},
+    wave::{REPEATED_AFTER_OPTION, RUNS_HOOKS_OPTION, WaveState},
 };
 use crate::{
     applications::{has_automated_sync, parameters},

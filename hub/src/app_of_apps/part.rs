@@ -40,10 +40,11 @@ use windlass_model::{
 };
 use windlass_protocol::{
     agent_feature::AgentFeature,
-    message::{Assignment, AssignmentPolicy, Automated, BundleRef, Operation, RetryPolicy},
+    message::{Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BundleRef, Operation, RetryPolicy},
 };
 use windlass_store::blobs::BlobLease;
 
+use self::request::WaveSupport;
 use super::port::HubApiAdapter;
 
 const GROUP: &str = "windlass.io";
@@ -269,6 +270,29 @@ impl AgentWaves {
         !self.bundles.is_empty()
     }
 
+    /// Returns whether any of the agent's waves in the bundle `whole` has hooks.
+    fn has_hooks(&self, whole: &Digest) -> bool {
+        self.bundles.iter().any(|(known, stages)| known == whole && stages.iter().any(|stage| stage.has_hooks))
+    }
+
+    /// Returns whether a requested sync has begun, but must send no wave until a report on it is committed. A termination
+    /// ends an unreported operation at once, without waiting for the agent. `told` is this leader's last committed report.
+    pub(super) fn awaits_first_report(
+        &self,
+        port: &HubApiAdapter,
+        machine: &Reconciler,
+        told: Option<&AssignmentReceipt>,
+    ) -> bool {
+        let parent = machine.assignment();
+        let is_syncing = self.has_waves() && machine.is_operating() && !machine.is_ending();
+        let Some(asked) = parent.operation.as_ref().filter(|_| is_syncing) else { return false };
+        let state = port.replica.state();
+        let stored = state.assignment(&parent.application).and_then(|record| record.receipt.as_ref());
+        let mut reports = told.into_iter().chain(stored).filter_map(|receipt| receipt.operation.as_ref());
+        let is_reported = reports.any(|report| report.id == Some(asked.id));
+        !is_reported && running_request(machine).is_some()
+    }
+
     fn wave_state<'a>(&self, part: &'a AssignmentRecord) -> WaveState<'a> {
         part.wave_state(self.confirmed == Some((part.ordinal, part.policy.parameters)))
     }
@@ -341,12 +365,9 @@ impl AgentWaves {
         {
             return failed(FailureReason::Rejected, observed.message());
         }
-        if !takes_operations(&state, &cluster)
-            && let Some(option) = asked.and_then(|asked| request::own_option(asked, &assignment.policy))
-        {
-            let message = format!(
-                "cannot sync with {option} in the Cluster named in-cluster: upgrade its agent and all hubs, or omit the option"
-            );
+        let has_hooks = ObservedCluster::with_uid(&state, &cluster).is_none() && self.has_hooks(whole);
+        let support = wave_support(&state, &cluster);
+        if let Some(message) = asked.and_then(|asked| support.refusal(asked, &assignment.policy, has_hooks)) {
             return failed(FailureReason::Rejected, message);
         }
         if let Err(error) = port.bundles.replicate([&stage.lease]).await {
@@ -374,12 +395,12 @@ fn has_unseen_termination(state: &State, seen: &Assignment) -> bool {
     asked.is_some_and(|asked| asked.terminate && seen.operation.as_ref().is_none_or(|it| it.id < asked.id))
 }
 
-/// Returns whether the agent of the Cluster with the UID `cluster` can apply a wave as an operation.
-fn takes_operations(state: &State, cluster: &str) -> bool {
+/// Returns whether the hubs and the agent of the Cluster with the UID `cluster` support a wave as an operation.
+fn wave_support(state: &State, cluster: &str) -> WaveSupport {
     let key = state.cluster(cluster).map(|it| ObjectKey::new(Kind::Cluster, "", it.name.as_str()));
     let object = key.and_then(|key| state.object(&key));
-    state.has(Feature::ParentSettings)
-        && object.is_some_and(|it| !AgentFeature::WaveOperations.is_missing_in(&it.value()))
+    let has_agent = object.is_some_and(|it| !AgentFeature::WaveOperations.is_missing_in(&it.value()));
+    WaveSupport { has_hubs: state.has(Feature::ParentSettings), has_agent }
 }
 
 /// Returns the command that gives a wave of the bundle `whole` to the agent of the Cluster with the UID `cluster`.
@@ -396,8 +417,10 @@ fn release(
     let named = [assignment.target.as_ref(), assignment.released.as_ref()].into_iter().flatten();
     let revision = named.filter(|bundle| bundle.digest == *whole).map(|bundle| bundle.revision.clone()).next();
     let bundle = BundleRef { digest: stage.bundle, revision: revision.unwrap_or_default() };
+    let (support, part) = (wave_support(state, &cluster), state.on_agent(&application));
     let operation = request::for_wave(asked, &assignment.policy, order::wave(&stage.manifest), is_last)
-        .filter(|_| takes_operations(state, &cluster) && !is_observed);
+        .and_then(|operation| support.adapt(operation, stage.has_hooks && asked.is_some()))
+        .filter(|_| !is_observed);
     // A cutover must not run the hooks of manifests that the cluster already has.
     let resyncs = (stage.has_hooks || asked.is_some() || operation.is_some()) && !is_observed;
     let mut policy = policy(machine, (whole, &stage.bundle), (is_last, resyncs), now);
@@ -407,8 +430,11 @@ fn release(
             self_heal: own.self_heal && is_last,
             allow_empty: true,
         });
+        if !support.has_agent {
+            policy.sync_options.extend(AssignmentRecord::hook_options(part));
+        }
     } else if !is_observed {
-        policy.sync_options.extend(state.on_agent(&application).and_then(|part| part.repetition_option(stage.bundle)));
+        policy.sync_options.extend(part.and_then(|part| part.repetition_option(stage.bundle)));
     }
     policy.sync_options.push(FOLLOWS_OPTION.to_owned());
     let uid = assignment.uid.clone();

@@ -81,6 +81,8 @@ pub(super) struct ParentSync {
     report_at: Option<Millis>,
     /// The last status report that was committed.
     told: Option<Receipt>,
+    /// Whether the sync continues only after the next status report has been committed.
+    awaits_report: bool,
     /// The last reported reason why the Application's deletion is failing.
     reported_deletion_error: String,
     detail_at: Millis,
@@ -117,6 +119,7 @@ impl ParentSync {
             poll_at: now.plus(POLL_INTERVAL),
             report_at: None,
             told: None,
+            awaits_report: false,
             reported_deletion_error: String::new(),
             detail_at: Millis(0),
             clock_offset: ClockOffset::default(),
@@ -300,6 +303,12 @@ impl ParentSync {
         self.scripts.begin_turn(&self.reconciler.assignment().policy.permitted.project);
         for _ in 0..ACTIONS_PER_TURN {
             self.load(port).await;
+            let told = self.told.as_ref().and_then(Receipt::assignment);
+            self.awaits_report = self.parts.awaits_first_report(port, &self.reconciler, told);
+            if self.awaits_report {
+                self.dirty = false;
+                return;
+            }
             let Some(action) = self.reconciler.poll_action(clock.now()) else {
                 self.dirty = false;
                 let earliest_report = self.scripts.end_turn(clock.now());
@@ -468,7 +477,9 @@ impl ParentSync {
             self.report_at = Some(due.max(now.plus(DETAIL_EVERY)));
         }
         let receipt = view.receipt(self.clock_offset.apply(now), detail);
-        self.told.as_ref().is_none_or(|told| receipt.needs_sending_after(told)).then_some((receipt, lease))
+        // Only a committed report clears a finished operation, which would otherwise hide the awaited one.
+        let is_due = self.awaits_report || self.told.as_ref().is_none_or(|told| receipt.needs_sending_after(told));
+        is_due.then_some((receipt, lease))
     }
 
     /// Records that `receipt` was committed, so that only later changes are reported.
@@ -476,6 +487,7 @@ impl ParentSync {
         if receipt.assignment().is_some() {
             self.reconciler.acknowledge_report();
             self.told = Some(receipt.clone());
+            self.dirty |= std::mem::take(&mut self.awaits_report);
         }
     }
 }

@@ -85,8 +85,9 @@ fn a_termination_waits_for_a_disconnected_agent_until_its_cluster_is_removed() -
         let setting = start("Sync", json!({})).await?;
         sync(&setting, "first", json!({})).await?;
         until_hook(&setting, true).await?;
-        let is_reported = |it: &Value| it.pointer("/status/operationState/syncResult").map(|_| ()).context("a result");
-        setting.until("platform", is_reported).await?;
+        // A termination ends an unreported operation at once, so the report must precede the wave.
+        let platform = setting.application("platform").await?.context("the parent")?;
+        ensure!(platform.pointer("/status/operationState/syncResult").is_some(), "the wave preceded the first report");
         let Fixture { group, site, repository: _repository } = setting;
         site.stop().await?;
         group.request_until_accepted(Method::DELETE, "/api/v1/applications/platform/operation", None).await?;

@@ -18,6 +18,8 @@ use crate::{
 /// The prefix of the sync option that marks a wave whose bundle the agent may have applied before. Its value is the finish time
 /// of the agent's last operation at the release, which identifies that operation without comparing clocks.
 pub const REPEATED_AFTER_OPTION: &str = "windlass.io/repeated-after=";
+/// The sync option that marks a wave whose hooks an older agent must run. No comparison shows that such a wave is applied.
+pub const RUNS_HOOKS_OPTION: &str = "windlass.io/runs-hooks=true";
 
 /// The state of a part's current wave, according to its agent's reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +36,12 @@ pub enum WaveState<'a> {
     Stopping,
     /// The agent has stopped without applying the wave.
     Terminated,
+}
+
+/// Returns the [`REPEATED_AFTER_OPTION`] for the next release to a part.
+fn after_option(part: Option<&AssignmentRecord>) -> String {
+    let finished_at = part.and_then(|part| part.receipt.as_ref()?.operation.as_ref()?.finished_at);
+    format!("{REPEATED_AFTER_OPTION}{}", finished_at.unwrap_or_default().0)
 }
 
 impl State {
@@ -58,11 +66,16 @@ impl AssignmentRecord {
     /// Returns the sync option for a release of `bundle` to a part, if the agent may report it as applied without a new sync.
     #[must_use]
     pub fn repetition_option(&self, bundle: Digest) -> Option<String> {
-        let receipt = self.receipt.as_ref();
         let is_repeated = self.released.as_ref().is_some_and(|it| it.digest == bundle)
-            || receipt.is_some_and(|it| it.applied == Some(bundle));
-        let finished_at = receipt.and_then(|it| it.operation.as_ref()?.finished_at).unwrap_or_default();
-        is_repeated.then(|| format!("{REPEATED_AFTER_OPTION}{}", finished_at.0))
+            || self.receipt.as_ref().is_some_and(|it| it.applied == Some(bundle));
+        is_repeated.then(|| after_option(Some(self)))
+    }
+
+    /// Returns the sync options of a wave whose hooks an older agent must run. That agent may report the bundle as applied
+    /// although its sync has failed or has never started.
+    #[must_use]
+    pub fn hook_options(part: Option<&Self>) -> [String; 2] {
+        [after_option(part), RUNS_HOOKS_OPTION.to_owned()]
     }
 
     /// Returns the value of a part's [`REPEATED_AFTER_OPTION`].
@@ -110,6 +123,7 @@ impl AssignmentRecord {
                 OperationPhase::Succeeded => WaveState::Waiting,
             },
             None if !has_bundle || is_busy || receipt.target != released => WaveState::Waiting,
+            None if self.policy.sync_options.iter().any(|it| it == RUNS_HOOKS_OPTION) => WaveState::Waiting,
             None if receipt.sync == SyncStatus::Synced => WaveState::Applied,
             None if receipt.sync == SyncStatus::OutOfSync => WaveState::Idle,
             None => WaveState::Waiting,

@@ -8,7 +8,7 @@ use windlass_engine::{Failure, FailureReason, Reconciler, resume::StopReason};
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Command, ObjectKey,
-    app_of_apps::{PartUpdate, REPEATED_AFTER_OPTION, WaveState},
+    app_of_apps::{PartUpdate, REPEATED_AFTER_OPTION, RUNS_HOOKS_OPTION, WaveState},
     feature::Feature,
     state::AssignmentRecord,
 };
@@ -152,7 +152,9 @@ fn followed(
     };
     // An agent that loses its checkpoint must not run the hooks of a finished sync again.
     let is_of_sync = |option: &&String| {
-        progress != Progress::Applied && (option.as_str() == RESYNC_OPTION || option.starts_with(REPEATED_AFTER_OPTION))
+        progress != Progress::Applied
+            && ([RESYNC_OPTION, RUNS_HOOKS_OPTION].contains(&option.as_str())
+                || option.starts_with(REPEATED_AFTER_OPTION))
     };
     let sync_options = parent.sync_options.iter().chain(part.sync_options.iter().filter(is_of_sync)).cloned().collect();
     let (retry, parameters, prune_approval) = (part.retry, part.parameters, part.prune_approval.clone());

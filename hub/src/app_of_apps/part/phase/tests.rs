@@ -120,6 +120,23 @@ fn resources_that_only_need_pruning_do_not_block_a_confirmed_wave() {
 }
 
 #[test]
+fn only_a_successful_sync_shows_that_an_older_agent_has_run_its_hooks() {
+    let earlier = report(Succeeded, 20);
+    let mut part = repeated(Some(earlier.clone()));
+    let options = AssignmentRecord::hook_options(Some(&part));
+    part.policy.sync_options = options.to_vec();
+    for (theirs, expected) in
+        [(earlier.clone(), Running), (report(Failed, 30), Failed), (report(Succeeded, 30), Succeeded)]
+    {
+        part.receipt = receipt(2, SyncStatus::Synced, Some(theirs));
+        assert_eq!(shown(report(Succeeded, 50), &part, AgentLink::Connected).phase, expected);
+    }
+    part.receipt = receipt(2, SyncStatus::Synced, Some(earlier));
+    part.operation = Some(windlass_decide::planner::termination());
+    assert_eq!(shown(report(Succeeded, 50), &part, AgentLink::Connected), terminated());
+}
+
+#[test]
 fn removing_the_cluster_fails_only_an_operation_that_waits_for_its_agent() {
     let after = |own: &OperationReport, shown: &OperationReport| {
         let mut own = own.clone();
