@@ -7,7 +7,7 @@
 use std::{
     collections::BTreeMap,
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -46,12 +46,6 @@ const METADATA_NAMES: [&str; 9] = [
     "metadata.packet.net",
     "metadata.platformequinix.com",
     "metadata.tencentyun.com",
-];
-/// The metadata addresses of Alibaba Cloud, Azure and Google Cloud that are not link-local.
-const METADATA_ADDRESSES: [IpAddr; 3] = [
-    IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
-    IpAddr::V4(Ipv4Addr::new(168, 63, 129, 16)),
-    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
 ];
 
 /// A function that returns the addresses of a host name, with a port.
@@ -101,19 +95,19 @@ impl Addresses {
     }
 
     /// Checks the host of a URL that is requested through a proxy. The proxy may choose any address of a name, so all
-    /// must be allowed. A name that the hub cannot resolve passes, because often only the proxy has external DNS.
-    ///
-    /// The proxy still gets the name. Its access rules, its own DNS and the server's virtual hosts depend on that.
-    pub(crate) async fn check_proxied(&self, url: &Url) -> Result<(), String> {
-        let Some(host) = url.domain() else { return self.check_host(url) };
+    /// must be allowed. Returns one of them, or `None` if the host is no name that the hub can resolve.
+    pub(crate) async fn check_proxied(&self, url: &Url) -> Result<Option<IpAddr>, String> {
+        let Some(host) = url.domain() else { return self.check_host(url).map(|()| None) };
         let name = host.trim_end_matches('.');
         if METADATA_NAMES.contains(&name) || (name.starts_with("instance-data.") && name.ends_with(".internal")) {
             return Err(format!("requests to {name} are not allowed: it is a cloud metadata service"));
         }
         let is_local = name == "localhost" || name.ends_with(".localhost");
         let found = if is_local { vec![IpAddr::V4(Ipv4Addr::LOCALHOST)] } else { self.resolve_briefly(host).await };
-        let reason = found.into_iter().find_map(|address| self.refusal(address));
-        reason.map_or(Ok(()), |reason| Err(format!("{name}: {reason}")))
+        let reason = found.iter().find_map(|address| self.refusal(*address));
+        // Not every proxy has IPv6.
+        let preferred = found.into_iter().min_by_key(IpAddr::is_ipv6);
+        reason.map_or(Ok(preferred), |reason| Err(format!("{name}: {reason}")))
     }
 
     /// Returns the addresses of `host`, or none if it cannot be resolved in time.
@@ -154,7 +148,8 @@ impl Addresses {
         Ok(stream)
     }
 
-    /// Opens a TCP connection to `host` through an HTTP proxy, using `CONNECT`.
+    /// Opens a TCP connection to `host` through an HTTP proxy, using `CONNECT`. It is for SSH, which no metadata service
+    /// speaks, so the proxy may resolve the name.
     ///
     /// # Errors
     /// Fails if an address is not allowed, or if the proxy cannot be reached or refuses the tunnel.
@@ -202,10 +197,7 @@ impl Addresses {
 
     /// Returns the reason why `address` is blocked, or `None` if it is allowed.
     fn refusal(&self, address: IpAddr) -> Option<String> {
-        let address = embedded_address(address.to_canonical());
-        if METADATA_ADDRESSES.contains(&address) {
-            return Some(format!("requests to {address} are not allowed: it is a cloud metadata address"));
-        }
+        let address = outgoing::destination(address);
         if let Some(refusal) = outgoing::refusal(address) {
             return Some(refusal);
         }
@@ -217,17 +209,6 @@ impl Addresses {
              outgoing.private_networks"
             )
         })
-    }
-}
-
-/// Returns the IPv4 address that a NAT64 gateway translates `address` to, or else `address` itself.
-fn embedded_address(address: IpAddr) -> IpAddr {
-    match address {
-        IpAddr::V6(address) if address.segments().starts_with(&[0x64, 0xff9b, 0, 0, 0, 0]) => {
-            let [.., first, second, third, fourth] = address.octets();
-            IpAddr::V4(Ipv4Addr::new(first, second, third, fourth))
-        }
-        _ => address,
     }
 }
 

@@ -65,6 +65,8 @@ pub struct Connection {
     pub pinned: Option<(String, Vec<SocketAddr>)>,
     /// Whether to use HTTP/1.1 even if the server offers HTTP/2.
     pub is_http1_only: bool,
+    /// Whether an administrator has chosen the URL's host, so that a proxy may resolve it even without verified TLS.
+    pub is_host_trusted: bool,
 }
 
 impl fmt::Debug for Connection {

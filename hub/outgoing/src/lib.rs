@@ -11,6 +11,7 @@ mod connection;
 mod failure;
 pub mod github;
 pub mod jwt;
+mod proxied;
 pub mod registry;
 mod request;
 mod response;

@@ -55,6 +55,7 @@ impl Timer {
 /// A response whose body has not been read yet.
 pub struct Response {
     inner: Box<reqwest::Response>,
+    url: Box<Url>,
     timer: Timer,
     /// The start of the body of an unsuccessful response, which was read to classify it.
     error_body: Option<Bytes>,
@@ -68,9 +69,17 @@ impl fmt::Debug for Response {
 }
 
 impl Response {
-    pub(crate) async fn receive(inner: reqwest::Response, secrets: &[String], timer: Timer) -> Self {
+    /// Starts to read the response of `host`, which a proxy may have been given as an address.
+    pub(crate) async fn receive(
+        inner: reqwest::Response,
+        host: Option<&str>,
+        secrets: &[String],
+        timer: Timer,
+    ) -> Self {
+        let mut url = Box::new(inner.url().clone());
+        let _ = url.set_host(host);
         let timer = if matches!(timer.limit, TimeLimit::Total(_)) { timer } else { Timer::start(timer.limit) };
-        let mut response = Self { inner: Box::new(inner), timer, error_body: None, failure: None };
+        let mut response = Self { inner: Box::new(inner), url, timer, error_body: None, failure: None };
         if !response.status().is_success() {
             let mut body = Vec::new();
             let reading = async {
@@ -105,7 +114,7 @@ impl Response {
     /// Returns the final URL, after redirects.
     #[must_use]
     pub fn url(&self) -> &Url {
-        self.inner.url()
+        &self.url
     }
 
     /// Returns the failure that the response reports, or `None` if its status is 2xx.
@@ -149,7 +158,7 @@ impl Response {
             return Ok(Some(std::mem::take(body)).filter(|body| !body.is_empty()));
         }
         let chunk = self.timer.wait(self.inner.chunk()).await?;
-        let chunk = chunk.map_err(|error| Failure::of_connection(&error, self.inner.url()))?;
+        let chunk = chunk.map_err(|error| Failure::of_connection(&error, &self.url))?;
         self.timer.received += chunk.as_ref().map_or(0, |chunk| chunk.len() as u64);
         Ok(chunk)
     }

@@ -328,12 +328,36 @@ async fn the_address_rules_apply_to_names_behind_a_proxy() {
         assert!(refusal.to_string().contains("not allowed"), "{refusal}");
     }
     assert!(proxy.requests().is_empty());
-    for host in ["public.test", "unknown.test"] {
-        client.fetch(Request::get(format!("http://{host}/").parse().unwrap()), 0).await.unwrap();
-    }
+    let response = client.send(Request::get("http://public.test:81/".parse().unwrap())).await.unwrap();
+    assert_eq!(response.url().as_str(), "http://public.test:81/");
+    assert_eq!(proxy.requests(), ["GET http://192.0.2.1:81/ - "]);
     let moved = Request::get("http://public.test/moved".parse().unwrap());
     assert_eq!(client.send(moved).await.unwrap_err().cause, Cause::Address);
-    assert_eq!(proxy.requests().len(), 3);
+    assert_eq!(proxy.requests().len(), 2);
+}
+
+/// These checks send nothing.
+#[tokio::test]
+async fn a_proxy_gets_a_tenants_host_name_only_with_verified_tls() {
+    let (addresses, verified, unverified) =
+        (with_records(), Connection::default(), Connection::trusting(Trust::Unverified));
+    let trusted = Connection { is_host_trusted: true, ..unverified.clone() };
+    for (connection, url, expected) in [
+        (&verified, "http://public.test:81/a", Ok(("http://192.0.2.1:81/a", Some("public.test:81")))),
+        (&verified, "http://unknown.test/", Err(Cause::Connection)),
+        (&verified, "https://unknown.test/", Ok(("https://unknown.test/", None))),
+        (&unverified, "https://public.test/", Err(Cause::Address)),
+        (&unverified, "https://192.0.2.1/", Ok(("https://192.0.2.1/", None))),
+        (&trusted, "http://unknown.test/", Ok(("http://unknown.test/", None))),
+        (&trusted, "https://public.test/", Ok(("https://public.test/", None))),
+        (&trusted, "https://link-local.test/", Err(Cause::Address)),
+    ] {
+        let (given, mut headers) = (url.parse().unwrap(), HeaderMap::new());
+        let target = proxied::proxied_url(&addresses, connection, &given, &mut headers).await;
+        let host = headers.get("host").map(|host| host.to_str().unwrap());
+        let found = target.as_ref().map(|target| (target.as_str(), host)).map_err(|failure| failure.cause.clone());
+        assert_eq!(found, expected, "{url}");
+    }
 }
 
 /// These checks send nothing.

@@ -16,7 +16,8 @@ use windlass_generate::provider::{
     ProviderResponse, QueryRun, Reads, Request, Reset, Response,
 };
 use windlass_outgoing::{
-    self as outgoing, Addresses, Attempts, Cause, Failure, FailureKind, Purpose, Redirects, TimeLimit, Trust, basic,
+    self as outgoing, Addresses, Attempts, Cause, Failure, FailureKind, Purpose, Redirects, TimeLimit, Trust, Url,
+    basic,
     github::{Installation, InstallationId, Tokens},
 };
 
@@ -97,7 +98,11 @@ impl Client {
         });
         let invalid = |failure: Failure| ProviderError::Field { field: "caRef".to_owned(), message: failure.reason };
         self.http.check_settings(settings.clone()).map_err(invalid)?;
-        Ok(self.http.with_connection(settings))
+        let listed: Vec<Url> = self.allowed.iter().filter_map(|api| Url::parse(api).ok()).collect();
+        Ok(self.http.with_connections(move |url| {
+            let is_host_trusted = listed.iter().any(|api| api.host_str() == url.host_str());
+            outgoing::Connection { is_host_trusted, ..settings.clone() }
+        }))
     }
 
     /// Sends a request. A GET request is retried after a network error or a 5xx status, but not after a timeout.

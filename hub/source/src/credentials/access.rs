@@ -26,6 +26,8 @@ pub struct Access {
     pub identity: Option<CloudIdentity>,
     /// Whether Git LFS is enabled. If so, reading an LFS pointer file returns the content that it points to.
     pub has_lfs: bool,
+    /// Whether an administrator has chosen the server, so that a proxy may resolve its name even without verified TLS.
+    pub is_host_trusted: bool,
 }
 
 /// A GitHub App installation that is used to authenticate to a repository.
@@ -83,7 +85,8 @@ impl Access {
             (false, false) => Trust::Also(Arc::clone(&self.roots)),
         };
         let proxy = self.proxy_url()?.map(|url| (url, self.no_proxy.clone()));
-        Ok(Connection { trust, certificate: self.tls.certificate.clone(), proxy, ..Connection::default() })
+        let (certificate, is_host_trusted) = (self.tls.certificate.clone(), self.is_host_trusted);
+        Ok(Connection { trust, certificate, proxy, is_host_trusted, ..Connection::default() })
     }
 
     pub(crate) fn proxy_url(&self) -> Result<Option<Url>, String> {
@@ -110,6 +113,7 @@ impl Access {
             service_account,
             identity,
             has_lfs,
+            is_host_trusted,
         } = self;
         let mut parts: Vec<&str> = vec![roots, proxy, no_proxy, ssh_key, known_hosts];
         parts.push(identity.map(CloudIdentity::field).unwrap_or_default());
@@ -128,7 +132,7 @@ impl Access {
             None => {}
         }
         let mut hasher = blake3::Hasher::new();
-        hasher.update(&[tls.is_unverified, *has_lfs].map(u8::from));
+        hasher.update(&[tls.is_unverified, *has_lfs, *is_host_trusted].map(u8::from));
         for part in parts {
             hasher.update(&part.len().to_le_bytes()).update(part.as_bytes());
         }

@@ -113,8 +113,9 @@ fn refusal(subject: Option<&str>, status: StatusCode) -> String {
     match (subject, status.as_u16()) {
         (Some(subject), 401) => format!("the server refuses the credentials of {subject}"),
         (None, 401) => "the server requires credentials, but none are configured for this repository, or the \
-                        project's sourceRepos does not permit it; some servers also respond this way if the \
-                        repository does not exist"
+                        project's sourceRepos does not permit it, or a Secret with the annotation \
+                        windlass.io/author has a proxy or TLS options that could reveal them; some servers also \
+                        respond this way if the repository does not exist"
             .to_owned(),
         (Some(subject), status) => format!("the server denied access to {subject} (HTTP {status})"),
         (None, status) => format!("the server denied access without credentials (HTTP {status})"),
