@@ -48,6 +48,7 @@ pub use self::{
     policy::Policy,
     revoked::{matches_setting, replacement, trusted_projects},
     rights::Rights,
+    routes::RouteAuthors,
     set_limits::SetLimits,
 };
 pub use crate::projects::without_password;

@@ -5,6 +5,7 @@
 
 mod fields;
 mod reader;
+mod routes;
 mod scope;
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::Value;
-use windlass_decide::projects::SourceRules;
+use windlass_decide::{access::RouteAuthors, projects::SourceRules};
 use windlass_formats::json;
 use windlass_generate::provider::GithubApp;
 use windlass_hub_core::State;
@@ -56,12 +57,15 @@ struct RepositorySecret {
     url: String,
     /// The repository name, which chart dependencies can refer to as `@name` or `alias:name`.
     name: String,
+    /// Whether the author of its proxy, TLS options or plain HTTP may not read every repository's credentials.
+    is_restricted: bool,
 }
 
 impl Repositories {
     #[must_use]
     pub fn new(state: &State, sealer: &Sealer) -> Self {
         let (mut exact, mut templates, mut revisions) = (Vec::<Arc<RepositorySecret>>::new(), Vec::new(), Vec::new());
+        let authors = RouteAuthors::default();
         for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
             // Keys for Helm value files are an input of rendering too.
             revisions
@@ -75,7 +79,11 @@ impl Repositories {
             }
             let list = if kind == "repository" { &mut exact } else { &mut templates };
             revisions.push(record.revision.0);
-            list.extend(RepositorySecret::of(&secret).map(Arc::new));
+            let Some(mut entry) = RepositorySecret::of(&secret) else { continue };
+            entry.is_restricted = entry.sets_route() && authors.is_restricted(state, key, &secret);
+            // This can change with the RBAC policy alone.
+            revisions.extend(entry.is_restricted.then_some(0));
+            list.push(Arc::new(entry));
         }
         templates.sort_by_key(|entry| std::cmp::Reverse(entry.reach.depth()));
         let trusted = Arc::new(RepositoryTrust::new(state, &mut revisions));
@@ -175,6 +183,7 @@ impl Repositories {
                 chart.is_oci |= is_oci == Some(true);
             }
         }
+        repository.access.is_host_trusted |= requested.is_host_trusted;
         repository.project.clone_from(&scope.project);
         repository.within(scope)
     }
@@ -204,6 +213,14 @@ impl Repositories {
             access.identity = None;
         }
         take_options(&mut repository.access, &access);
+        // The requested options can open the tunnel of a stored proxy.
+        let wanted = match repository.chart {
+            Some(_) => RepositoryUrl::new(url).chart_credential_scope(),
+            None => RepositoryUrl::new(url).credential_scope(),
+        };
+        if let Some(wanted) = wanted.filter(|_| !requested.has_credentials) {
+            self.withhold_exposed(&mut repository, &wanted);
+        }
         repository
     }
 
@@ -221,10 +238,7 @@ impl Repositories {
     fn chart(&self, origin: &Origin) -> Repository {
         let Origin { url, chart: name, passes_credentials, .. } = origin;
         let wanted = RepositoryUrl::new(url).chart_credential_scope();
-        let known = wanted.as_ref().and_then(|wanted| {
-            let exact = self.exact.iter().find(|entry| entry.charts.is_some() && entry.reach.is(wanted));
-            exact.or_else(|| self.templates.iter().find(|entry| entry.charts.is_some() && entry.reach.contains(wanted)))
-        });
+        let known = wanted.as_ref().and_then(|wanted| self.secrets_for(wanted).find(|entry| entry.charts.is_some()));
         let mut chart = known.and_then(|entry| entry.charts.clone()).unwrap_or_default();
         // A Secret with a login of its own chooses the protection of that login only.
         if let Some(known) = known.filter(|known| known.credentials.is_some() || known.has_token())
@@ -239,12 +253,18 @@ impl Repositories {
         self.with_credentials(Repository::new(url).with_chart(chart), wanted)
     }
 
+    /// Returns the Secrets that match the repository `wanted`, in the order of their precedence.
+    fn secrets_for<'a>(&'a self, wanted: &'a CredentialScope) -> impl Iterator<Item = &'a Arc<RepositorySecret>> {
+        let exact = self.exact.iter().filter(move |entry| entry.reach.is(wanted));
+        exact.chain(self.templates.iter().filter(move |entry| entry.reach.contains(wanted)))
+    }
+
     /// Returns the Secret whose password or token is sent to the repository `wanted`.
-    fn login_secret(&self, wanted: &CredentialScope) -> Option<&Arc<RepositorySecret>> {
-        let exact = self.exact.iter().filter(|entry| entry.reach.is(wanted));
-        let mut all = exact.chain(self.templates.iter().filter(|entry| entry.reach.contains(wanted)));
-        let first = all.clone().find(|entry| entry.has_credentials());
-        first.filter(|entry| entry.has_token()).or_else(|| all.find(|entry| entry.credentials.is_some()))
+    fn login_secret<'a>(&'a self, wanted: &'a CredentialScope) -> Option<&'a Arc<RepositorySecret>> {
+        let first = self.secrets_for(wanted).find(|entry| entry.has_credentials());
+        first
+            .filter(|entry| entry.has_token())
+            .or_else(|| self.secrets_for(wanted).find(|entry| entry.credentials.is_some()))
     }
 
     fn with_credentials(&self, mut repository: Repository, wanted: Option<CredentialScope>) -> Repository {
@@ -273,6 +293,9 @@ impl Repositories {
         if wanted.is_ssh() {
             repository.access.known_hosts = Arc::clone(&self.trusted.known_hosts);
         }
+        repository.access.is_host_trusted =
+            self.secrets_for(&wanted).any(|entry| entry.sets_route() && !entry.is_restricted);
+        self.withhold_exposed(&mut repository, &wanted);
         repository
     }
 }
@@ -310,6 +333,7 @@ impl RepositorySecret {
             charts,
             name: field("name"),
             url,
+            is_restricted: false,
         })
     }
 }

@@ -45,7 +45,10 @@ impl ApiServer {
             return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", "spec.url: Required value"));
         }
         let problem = match json::text(&input, &["secretName"]) {
-            "" => self.context.backend.check_repository(url, read(spec)?).await?,
+            "" => {
+                let given = RepositoryFields { is_host_trusted: request.rights.may_choose_routes(), ..read(spec)? };
+                self.context.backend.check_repository(url, given).await?
+            }
             name => self.check_stored_repository(name, json::text(spec, &["project"]).trim(), url).await?,
         };
         let connection = if problem.is_none() { "Successful" } else { "Failed" };
@@ -72,7 +75,7 @@ impl ApiServer {
             return Err(ApiError::new(StatusCode::NOT_FOUND, "NotFound", message));
         };
         let fields = BTreeMap::from([("project".to_owned(), project.to_owned())]);
-        let given = RepositoryFields { fields, has_credentials: false };
+        let given = RepositoryFields { fields, ..RepositoryFields::default() };
         let problem = self.context.backend.check_repository(entry.url(), given).await?;
         Ok(problem.map(|problem| without_login(&problem, entry.url())))
     }
@@ -106,7 +109,7 @@ fn read(spec: &Value) -> Result<RepositoryFields, ApiError> {
     let options = check_options().filter_map(|key| Some((key.to_owned(), written(spec.get(key)?))));
     let mut fields: BTreeMap<String, String> = options.filter(|(_, value)| !value.is_empty()).collect();
     let given = match spec.get("credentials") {
-        None | Some(Value::Null) => return Ok(RepositoryFields { fields, has_credentials: false }),
+        None | Some(Value::Null) => return Ok(RepositoryFields { fields, ..RepositoryFields::default() }),
         Some(Value::Object(given)) => given,
         Some(_) => return Err(invalid("spec.credentials: must be an object".to_owned())),
     };
@@ -117,7 +120,7 @@ fn read(spec: &Value) -> Result<RepositoryFields, ApiError> {
         return Err(invalid(format!("spec.credentials.{key}: unsupported field; the supported fields are {known}")));
     }
     fields.extend(given.iter().map(|(key, value)| (key.clone(), written(value))));
-    Ok(RepositoryFields { fields, has_credentials: true })
+    Ok(RepositoryFields { fields, has_credentials: true, is_host_trusted: false })
 }
 
 #[cfg(test)]

@@ -13,13 +13,14 @@ pub const PARENT_ANNOTATION: &str = "windlass.io/parent";
 /// ApplicationSet after the parent is deleted. Only the hub and administrators set it.
 pub const PARENT_PROJECT_ANNOTATION: &str = "windlass.io/parent-project";
 
-/// The annotation of an Application or ApplicationSet with its [`Author`]. Only the hub and administrators set it.
+/// The annotation of an Application, ApplicationSet or repository Secret with its [`Author`]. Only the hub and
+/// administrators set it.
 pub const AUTHOR_ANNOTATION: &str = "windlass.io/author";
 
 /// The writer of an object's spec, where that limits the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Author {
-    /// A user or parent that could not deploy to the object's destination.
+    /// A user or parent that could not deploy to the object's destination, or could not update every repository.
     Restricted,
     /// A user whose rights were not recorded, because the object predates state version 8.
     User,

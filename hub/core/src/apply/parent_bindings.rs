@@ -44,6 +44,7 @@ impl Transaction {
             }
         }
         self.record_set_authors();
+        self.record_repository_authors();
     }
 
     fn keep_setting(&mut self, project: &str, setting: &str) {

@@ -1,4 +1,4 @@
-//! Records who wrote each ApplicationSet without a parent, when the state version is raised to 8.
+//! Records who wrote each ApplicationSet without a parent and each repository Secret, when the state version is raised to 8.
 //!
 //! Earlier versions did not store the author's rights, and a parent that was deleted without cascade left no mark. The audit
 //! log is the only evidence.
@@ -7,11 +7,15 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use windlass_formats::json;
-use windlass_model::{application::project_or_default, ids::NamespacedName, resource::Kind};
+use windlass_model::{
+    application::project_or_default,
+    ids::NamespacedName,
+    resource::{Kind, SECRET_TYPE_LABEL},
+};
 
 use super::Transaction;
 use crate::{
-    app_of_apps::{Author, PARENT_PROJECT_ANNOTATION},
+    app_of_apps::{Author, PARENT_PROJECT_ANNOTATION, bound_parent, hub_object_grants},
     audit,
     state::{ObjectKey, State},
 };
@@ -26,12 +30,12 @@ struct Writers {
     parent: Option<NamespacedName>,
 }
 
-/// Returns the writers of each ApplicationSet, by its name in the audit log.
-fn writers(state: &State) -> BTreeMap<&str, Writers> {
+/// Returns the writers of each object of a kind, by its name in the audit log.
+fn writers(state: &State, kind: Kind) -> BTreeMap<&str, Writers> {
     let mut all: BTreeMap<&str, Writers> = BTreeMap::new();
     for decision in state.audit.values().map(|link| &link.decision).filter(|it| it.verdict == "allowed") {
         let (verb, object) = (audit::input(decision, "verb"), audit::input(decision, "object"));
-        if !object.starts_with(Kind::ApplicationSet.info().name) || !matches!(verb, "create" | "update") {
+        if !object.starts_with(kind.info().name) || !matches!(verb, "create" | "update") {
             continue;
         }
         let own = all.entry(object).or_default();
@@ -50,7 +54,7 @@ impl Transaction {
     /// Marks each ApplicationSet that is not bound to a parent, unless only the account `admin` has written it.
     pub(super) fn record_set_authors(&mut self) {
         let state = self.state.clone();
-        let (all, unknown) = (writers(&state), Writers::default());
+        let (all, unknown) = (writers(&state, Kind::ApplicationSet), Writers::default());
         for (key, record) in state.objects(Kind::ApplicationSet, None) {
             let mut value = record.value();
             let own = all.get(key.to_string().as_str()).unwrap_or(&unknown);
@@ -70,6 +74,34 @@ impl Transaction {
                 None => continue,
             }
             self.put(key, value, None);
+        }
+    }
+
+    /// Marks each repository Secret, unless only the account `admin` and parents that may write every Secret have written it.
+    /// Its values are encrypted, so the mark does not depend on them.
+    pub(super) fn record_repository_authors(&mut self) {
+        let state = self.state.clone();
+        let (all, unknown) = (writers(&state, Kind::Secret), Writers::default());
+        let may_write_all = |parent: &NamespacedName| {
+            let parent = state.object(&ObjectKey::application(parent));
+            parent.is_some_and(|parent| hub_object_grants(&state, parent.project()).iter().any(|grant| grant == "*"))
+        };
+        for (key, record) in state.objects(Kind::Secret, Some(state.control_namespace())) {
+            let secret_type = record.labels.get(SECRET_TYPE_LABEL).map(String::as_str);
+            if !matches!(secret_type, Some("repository" | "repo-creds")) || Author::Restricted.has_written(record) {
+                continue;
+            }
+            let mut value = record.value();
+            let own = all.get(key.to_string().as_str()).unwrap_or(&unknown);
+            let bound = bound_parent(&state, &value).map(|(parent, _)| parent).filter(|_| !own.is_complete);
+            let author = match own.parent.as_ref().or(bound.as_ref()) {
+                Some(parent) if !may_write_all(parent) => Author::Restricted,
+                _ if !own.is_complete => Author::Unknown,
+                _ if own.has_user => Author::User,
+                _ => continue,
+            };
+            author.mark(&mut value);
+            self.put(key, value, record.sealed.clone());
         }
     }
 }

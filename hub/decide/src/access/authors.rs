@@ -108,14 +108,21 @@ pub(super) fn may_lack_adoption(state: &State, key: &ObjectKey, set: &Value) -> 
     if !matches!(Author::of(set), Some(Author::User | Author::Unknown)) {
         return false;
     }
+    possible_users(state).iter().any(|rights| {
+        let may = |verb| rights.have(&rights.authorizer(state).on(verb, key, set));
+        (may(Verb::Create) || may(Verb::Update)) && !rights.may_adopt(key, set)
+    })
+}
+
+/// Returns the rights of each user and group that the policy names, and those of the default role.
+pub(super) fn possible_users(state: &State) -> Vec<Rights> {
     let policy = Arc::new(Policy::of(state));
     let lines = std::iter::once(&policy.common).chain(policy.projects.values().map(|project| &project.lines));
     let named = lines.flat_map(|lines| lines.rules.keys().chain(lines.roles.keys())).map(String::as_str);
     // The empty name stands for a user with only the default role.
     let subjects: BTreeSet<&str> = named.filter(|name| !name.starts_with("role:")).chain([""]).collect();
-    subjects.into_iter().any(|subject| {
-        let rights = Rights::new(Arc::clone(&policy), &Identity::named(subject, Vec::new()));
-        let may = |verb| rights.have(&rights.authorizer(state).on(verb, key, set));
-        (may(Verb::Create) || may(Verb::Update)) && !rights.may_adopt(key, set)
-    })
+    subjects
+        .into_iter()
+        .map(|subject| Rights::new(Arc::clone(&policy), &Identity::named(subject, Vec::new())))
+        .collect()
 }

@@ -178,7 +178,7 @@ impl ParentGate for Rights {
 }
 
 /// Returns an object in the form that the rules read: a Secret has all its values in `stringData`.
-fn with_texts(key: &ObjectKey, object: &Value) -> Value {
+pub(super) fn with_texts(key: &ObjectKey, object: &Value) -> Value {
     let mut result = object.clone();
     let data = object.get("data").and_then(Value::as_object).filter(|_| key.kind == Kind::Secret);
     for (field, value) in data.into_iter().flatten() {

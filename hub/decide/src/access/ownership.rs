@@ -132,6 +132,9 @@ impl Rights {
         if matches!(key.kind, Kind::Application | Kind::ApplicationSet) {
             self.record_author(state, key, (old, &mut *new), is_administrator);
         }
+        if key.kind == Kind::Secret && key.name.namespace == state.control_namespace() {
+            self.record_route_author(key, old, new);
+        }
         if let Some(old) = old.filter(|_| self.parent().is_some()) {
             keep_revocations(state, key, old, new);
         }

@@ -2,10 +2,18 @@
 //!
 //! Such credentials belong to another Secret, which can be created later. A route that could reveal them therefore
 //! needs the permission to read the credentials of every repository. A tunnel with verified TLS reveals nothing.
+//!
+//! Other Secrets can change after a write, so the Secret also records a restricted author, which the hub checks at each use.
+//! The rules for writes remain, because they also protect passwords in URLs.
+
+use std::cell::OnceCell;
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_hub_core::{ObjectKey, ObjectRecord};
+use windlass_hub_core::{
+    ObjectKey, ObjectRecord, State,
+    app_of_apps::{AUTHOR_ANNOTATION, Author},
+};
 use windlass_model::{
     repository_settings::certificates::TLS_CERTS_CONFIG_MAP,
     repository_url::{CredentialScope, RepositoryUrl},
@@ -13,9 +21,12 @@ use windlass_model::{
 };
 
 use super::{
+    authors::possible_users,
+    gate::with_texts,
     grants::ProjectGrant,
     need::{Permission, Resource},
-    objects::Authorizer,
+    objects::{Authorizer, Verb},
+    rights::Rights,
 };
 
 /// The fields with which a repository inherits no credentials.
@@ -31,7 +42,7 @@ const ROUTE_ADVICE: &str = "the proxy or the TLS options could reveal credential
 const AUTHORITY_ADVICE: &str = "a repository on this host sends inherited credentials through its own proxy, which the \
      certificate could reveal: ask an administrator to add it";
 
-/// The connection settings of a global repository or credential template.
+/// The connection settings of a repository or credential template.
 #[derive(PartialEq)]
 struct RepositoryRoute {
     /// The URL as that of a Git repository and as that of a Helm repository.
@@ -41,38 +52,52 @@ struct RepositoryRoute {
     insecure: [bool; 3],
     has_plain_token_url: bool,
     has_login: bool,
+    is_chart: bool,
+    is_global: bool,
+    is_template: bool,
 }
 
 impl RepositoryRoute {
-    /// Reads the values of a Secret, or the spec of a connection test. Returns `None` if they name a project, whose
-    /// options never apply to inherited credentials.
-    fn read(fields: &Value) -> Option<Self> {
+    /// Reads the values of a Secret, or the spec of a connection test.
+    fn read(fields: &Value, is_template: bool) -> Self {
         let text = |key: &str| match fields.get(key) {
-            // The hub reads a value that is not UTF-8 as empty.
-            Some(Value::String(text)) if !text.contains(char::REPLACEMENT_CHARACTER) => text.trim().to_owned(),
+            Some(Value::String(text)) => text.trim().to_owned(),
             Some(value @ (Value::Bool(_) | Value::Number(_))) => value.to_string(),
             _ => String::new(),
         };
+        // The hub reads a value that is not UTF-8 as empty, so such a value must not lift a restriction.
+        let has = |key: &str| !text(key).is_empty() && !text(key).contains(char::REPLACEMENT_CHARACTER);
         let is_set = |key: &str| !matches!(text(key).as_str(), "" | "0" | "f" | "F" | "false" | "False" | "FALSE");
         let url = text("url");
         let [git, chart] =
             [RepositoryUrl::new(&url).credential_scope(), RepositoryUrl::new(&url).chart_credential_scope()];
         let is_chart = matches!(text("type").as_str(), "helm" | "oci") || is_set("enableOCI");
-        let has_key =
-            !is_chart && git.as_ref().is_some_and(CredentialScope::is_ssh) && !text("sshPrivateKey").is_empty();
-        text("project").is_empty().then(|| Self {
+        let has_key = !is_chart && git.as_ref().is_some_and(CredentialScope::is_ssh) && has("sshPrivateKey");
+        Self {
             scopes: git.into_iter().chain(chart).collect(),
             proxy: text("proxy"),
             no_proxy: text("noProxy"),
             insecure: INSECURE_FIELDS.map(is_set),
             has_plain_token_url: TOKEN_URL_FIELDS.into_iter().any(|key| text(key).to_lowercase().starts_with("http:")),
-            has_login: has_key || LOGIN_FIELDS.into_iter().any(|key| !text(key).is_empty()),
-        })
+            has_login: has_key || LOGIN_FIELDS.into_iter().any(has),
+            is_chart,
+            is_global: !has("project"),
+            is_template,
+        }
     }
 
-    fn of_secret(secret: &Value) -> Option<Self> {
+    fn of_any_secret(secret: &Value) -> Option<Self> {
         let kind = json::text(secret, &["metadata", "labels", SECRET_TYPE_LABEL]);
-        Self::read(secret.get("stringData").filter(|_| is_repository(kind))?)
+        Some(Self::read(secret.get("stringData").filter(|_| is_repository(kind))?, kind == "repo-creds"))
+    }
+
+    /// Returns `None` for a Secret that names a project, whose options never apply to inherited credentials.
+    fn of_secret(secret: &Value) -> Option<Self> {
+        Self::of_any_secret(secret).filter(|route| route.is_global)
+    }
+
+    fn is_plain_http(&self) -> bool {
+        self.scopes.iter().any(|scope| scope.canonical_url().starts_with("http://"))
     }
 
     /// Returns whether the settings of both can apply to the same repository.
@@ -85,14 +110,68 @@ impl RepositoryRoute {
     }
 }
 
+impl Rights {
+    /// Returns whether the principal may choose any route for any repository's credentials.
+    #[must_use]
+    pub fn may_choose_routes(&self) -> bool {
+        self.have(&on_all_credentials(ROUTE_ADVICE))
+    }
+
+    /// Sets [`AUTHOR_ANNOTATION`] on a repository Secret. A write that keeps the route also keeps the route's author.
+    pub(super) fn record_route_author(&self, key: &ObjectKey, old: Option<&Value>, new: &mut Value) {
+        let read = |secret: &Value| RepositoryRoute::of_any_secret(&with_texts(key, secret));
+        let Some(route) = read(new) else { return };
+        let stored = old.and_then(read);
+        let is_stored = stored.as_ref() == Some(&route);
+        let author = if self.may_choose_routes() {
+            // Changing another option does not approve the stored proxy.
+            let keeps_proxy = !route.proxy.is_empty() && stored.is_some_and(|stored| stored.proxy == route.proxy);
+            Author::of(new).filter(|_| old.is_none() || is_stored || keeps_proxy)
+        } else if is_stored {
+            old.and_then(Author::of)
+        } else {
+            let is_default = route.proxy.is_empty() && !route.insecure.contains(&true) && !route.is_plain_http();
+            (!is_default).then_some(Author::Restricted)
+        };
+        match author {
+            Some(author) => author.mark(new),
+            None => drop(json::remove(new, &["metadata", "annotations", AUTHOR_ANNOTATION])),
+        }
+    }
+}
+
+/// The evaluation of the recorded authors of repository Secrets.
+#[derive(Debug, Default)]
+pub struct RouteAuthors {
+    /// The users who may not choose every route. Reading the policy is slow, and rarely needed.
+    restricted: OnceCell<Vec<Rights>>,
+}
+
+impl RouteAuthors {
+    /// Returns whether a principal who may not choose every route has chosen that of a Secret, or could have. `secret`
+    /// includes its values.
+    pub fn is_restricted(&self, state: &State, key: &ObjectKey, secret: &Value) -> bool {
+        let Some(author) = Author::of(secret) else { return false };
+        if author == Author::Restricted {
+            return true;
+        }
+        let users = self
+            .restricted
+            .get_or_init(|| possible_users(state).into_iter().filter(|rights| !rights.may_choose_routes()).collect());
+        let secret = with_texts(key, secret);
+        users.iter().any(|rights| {
+            let authorizer = rights.authorizer(state);
+            [Verb::Create, Verb::Update].into_iter().any(|verb| rights.have(&authorizer.on(verb, key, &secret)))
+        })
+    }
+}
+
 impl Authorizer<'_> {
     /// Returns the extra permission for a Secret of the control namespace. A stored route needs none, so the Secret's
     /// other fields can still be changed.
     pub(super) fn on_route(&self, key: &ObjectKey, old: &Value, new: &Value) -> Permission {
         let route = RepositoryRoute::of_secret(new).filter(|route| !route.has_login);
-        let is_template =
-            |secret: &Value| json::text(secret, &["metadata", "labels", SECRET_TYPE_LABEL]) == "repo-creds";
-        let is_stored = route == RepositoryRoute::of_secret(old) && is_template(old) == is_template(new);
+        let is_stored = route == RepositoryRoute::of_secret(old);
         if !is_stored && route.is_some_and(|route| self.is_revealing(&route, Some(key))) {
             on_all_credentials(ROUTE_ADVICE)
         } else {
@@ -103,7 +182,8 @@ impl Authorizer<'_> {
     /// Returns the extra permission for a connection test that uses stored credentials. It concerns only the Secrets
     /// that exist.
     pub(super) fn on_tested_route(&self, spec: &Value) -> Permission {
-        let route = RepositoryRoute::read(spec).filter(|_| !spec.get("credentials").is_some_and(Value::is_object));
+        let route = Some(RepositoryRoute::read(spec, false))
+            .filter(|route| route.is_global && !spec.get("credentials").is_some_and(Value::is_object));
         let Some(route) = route.filter(|route| self.is_revealing(route, None)) else { return Permission::NONE };
         let used = self.repository_secrets().filter(|(_, record)| {
             RepositoryRoute::of_secret(&(self.unseal)(record)).is_some_and(|stored| stored.overlaps(&route))
@@ -138,7 +218,7 @@ impl Authorizer<'_> {
             secret.get("stringData").is_none()
                 || RepositoryRoute::of_secret(&secret).is_some_and(|other| is_weak(&other) && other.overlaps(route))
         };
-        route.scopes.iter().any(|scope| scope.canonical_url().starts_with("http://"))
+        route.is_plain_http()
             || self.has_own_authority(route)
             || self.repository_secrets().any(|(key, record)| Some(key) != own && weakens_tunnel(record))
     }

@@ -9,6 +9,8 @@ pub struct RepositoryFields {
     pub fields: BTreeMap<String, String>,
     /// Whether `fields` includes credentials. If not, the registered credentials are used.
     pub has_credentials: bool,
+    /// Whether the user may let a proxy resolve the host without verified TLS.
+    pub is_host_trusted: bool,
 }
 
 impl RepositoryFields {

@@ -93,7 +93,7 @@ fn only_the_secret_with_a_cloud_identity_sets_its_proxy_and_tls() {
     let origin = Origin { url: url.to_owned(), ..Origin::default() };
     let fields = unsafe_options.as_object().unwrap().iter();
     let fields = fields.map(|(key, value)| (key.clone(), value.as_str().unwrap().to_owned())).collect();
-    let requested = RepositoryFields { fields, has_credentials: false };
+    let requested = RepositoryFields { fields, ..RepositoryFields::default() };
 
     let all =
         with_template(json!({"url": "oci://registry.test", "useGcpIdentity": "true", "proxy": "http://admin.test"}));
@@ -134,7 +134,7 @@ fn a_tenants_options_do_not_apply_to_an_inherited_password() {
         let all = Repositories { templates: registered(&[template]).exact, ..registered(std::slice::from_ref(&own)) };
         let fields = own.as_object().unwrap().iter();
         let fields = fields.map(|(key, value)| (key.clone(), value.as_str().unwrap().to_owned())).collect();
-        let requested = RepositoryFields { fields, has_credentials: false };
+        let requested = RepositoryFields { fields, ..RepositoryFields::default() };
         [all.repository(url, &project("*")), all.with_overrides(url, &requested, &State::default())].map(|found| {
             let (access, chart) = (found.access, found.chart.unwrap());
             let is_exposed =
@@ -159,4 +159,38 @@ fn a_template_with_its_own_password_does_not_expose_that_of_another_secret() {
         let chart = all.dependency(url, "shop", &project("*")).chart.unwrap();
         assert_eq!([chart.is_plain, chart.tls.is_unverified], [is_exposed; 2], "{url}");
     }
+}
+
+#[test]
+fn a_restricted_authors_route_gets_no_inherited_credentials_that_it_could_reveal() {
+    let (url, proxy) = ("https://git.test/acme/shop", "http://user.test");
+    let with = |own: &Value, insecure: &str, is_restricted: bool| {
+        let template = json!({"url": "https://git.test/acme", "password": "p", "insecure": insecure});
+        let own = registered(std::slice::from_ref(own)).exact;
+        let exact =
+            own.iter().map(|entry| Arc::new(RepositorySecret { is_restricted, ..RepositorySecret::clone(entry) }));
+        Repositories { exact: exact.collect(), templates: registered(&[template]).exact, ..registered(&[]) }
+    };
+    let tunnel = json!({"url": url, "proxy": proxy});
+    for (own, insecure, is_withheld) in [
+        (tunnel.clone(), "false", false),
+        (tunnel.clone(), "true", true),
+        (json!({"url": url, "insecure": "true"}), "false", true),
+        (json!({"url": url, "insecure": "true"}), "true", false),
+        (json!({"url": url, "proxy": proxy, "insecure": "true", "password": "own"}), "true", false),
+        (
+            json!({"url": url, "proxy": proxy, "insecure": "true", "tlsClientCertData": "c", "tlsClientCertKey": "k"}),
+            "false",
+            true,
+        ),
+    ] {
+        let [trusted, restricted] = [false, true].map(|it| with(&own, insecure, it).repository(url, &project("*")));
+        assert_eq!(restricted.credentials.is_none(), is_withheld, "{own} {insecure}");
+        assert_eq!(restricted.access.is_host_trusted, insecure == "true", "{own}");
+        assert!(trusted.credentials.is_some() && trusted.access.is_host_trusted, "{own}");
+        assert_eq!(restricted.access.proxy, trusted.access.proxy);
+    }
+    let fields = [("insecure".to_owned(), "true".to_owned())].into();
+    let requested = RepositoryFields { fields, ..RepositoryFields::default() };
+    assert_eq!(with(&tunnel, "false", true).described(url, &requested).credentials, None);
 }

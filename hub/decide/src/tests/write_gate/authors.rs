@@ -42,9 +42,9 @@ fn an_object_records_that_its_author_could_not_deploy_to_its_destination() {
     }
 }
 
-/// Returns an upgraded hub with `objects`, and with an ApplicationSet that `subject` created before the upgrade. The audit log
+/// Returns an upgraded hub with `objects`, and with an object that `subject` created before the upgrade. The audit log
 /// has no record of the subject `hub`.
-fn upgraded(subject: &str, manifest: &Value, objects: &[Value]) -> Hub {
+pub(super) fn upgraded(subject: &str, manifest: &Value, objects: &[Value]) -> Hub {
     let mut hub = Hub::with_root(7, objects);
     let create =
         Write::Create { key: key_of(manifest), uid: "set".to_owned(), body: manifest.to_string(), sealed: None };

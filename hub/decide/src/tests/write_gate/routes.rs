@@ -1,7 +1,9 @@
 //! Tests who may choose the route of credentials that a global repository inherits.
 
-use super::*;
-use crate::access::Authorizer;
+use windlass_hub_core::app_of_apps::{AUTHOR_ANNOTATION, Author};
+
+use super::{authors::upgraded, *};
+use crate::access::{Authorizer, RouteAuthors};
 
 const URL: &str = "https://git.test/acme/shop";
 const PROXY: &str = "http://proxy.test";
@@ -41,6 +43,7 @@ fn only_a_reader_of_all_credentials_chooses_a_route_that_reveals_them() {
         (json!({"url": URL, "insecureIgnoreHostKey": "true", "sshPrivateKey": "own", "password": " "}), false),
         (json!({"url": "oci://git.test/shop", "insecureOCIForceHttp": "true"}), false),
         (json!({"url": "HTTP://git.test/shop", "proxy": PROXY}), false),
+        (json!({"url": "http://git.test/shop", "proxy": "http://\u{fffd}@proxy.test"}), false),
     ] {
         for kind in ["repository", "repo-creds"] {
             let written = secret("shop", kind, &fields);
@@ -96,5 +99,45 @@ fn a_connection_test_reveals_stored_credentials_only_to_their_readers() {
     ] {
         let permission = authorizer.on_repository_check(&spec);
         assert_eq!((creator().have(&permission), reader.have(&permission)), (is_open, true), "{spec}");
+    }
+}
+
+#[test]
+fn a_secret_records_the_author_of_its_route() {
+    let with = |proxy: &str, insecure: &str| repository(&json!({"url": URL, "proxy": proxy, "insecure": insecure}));
+    let marked = |secret: Value| annotated(secret, AUTHOR_ANNOTATION, "restricted");
+    for (stored, rights, written, is_restricted) in [
+        (shop(), creator(), with("", ""), false),
+        (shop(), creator(), with(PROXY, ""), true),
+        (shop(), owner(), with(PROXY, ""), false),
+        (with(PROXY, ""), creator(), with(PROXY, "false"), false),
+        (with(PROXY, ""), creator(), with("http://other.test", ""), true),
+        (marked(with(PROXY, "")), creator(), with(PROXY, ""), true),
+        (marked(with(PROXY, "")), owner(), with(PROXY, ""), false),
+        (marked(with(PROXY, "")), owner(), marked(with(PROXY, "true")), true),
+        (marked(with(PROXY, "")), owner(), marked(with("http://other.test", "")), false),
+    ] {
+        let result = Hub::with_root(STATE_VERSION, &[stored]).try_write(&rights, &written).unwrap();
+        assert_eq!(Author::of(&result), is_restricted.then_some(Author::Restricted), "{written}");
+    }
+}
+
+#[test]
+fn an_older_route_is_restricted_if_a_restricted_author_wrote_it_or_could_have() {
+    let manifest = repository(&json!({"url": URL, "proxy": PROXY}));
+    for (subject, action, is_restricted) in [
+        ("user:admin", "create", false),
+        ("user:ann", "create", true),
+        ("user:ann", "*", false),
+        ("hub", "create", true),
+        ("hub", "get", false),
+        ("application:argocd/root", "get", true),
+    ] {
+        let csv = format!("p, ann, repositories, {action}, *, allow");
+        let hub = upgraded(subject, &manifest, &[shop(), config_map("argocd-rbac-cm", &json!({"policy.csv": csv}))]);
+        let mut stored = hub.stored_version(&manifest).unwrap();
+        json::set(&mut stored, &["stringData"], json!({"url": URL, "proxy": PROXY}));
+        let found = RouteAuthors::default().is_restricted(&hub.state, &key_of(&manifest), &stored);
+        assert_eq!(found, is_restricted, "{subject} {action}");
     }
 }
