@@ -5,8 +5,10 @@
 //! `Part` becomes healthy when the agent reports them healthy. The hub's and the agent's waves therefore wait for each
 //! other, while the agent only sees a series of growing bundles. `request` passes an operation on, `follow` keeps the
 //! agent's target and policy current, `status` joins the two reports, and `phase` decides when the operation ends.
+//! `hooks` tracks the hooks that the agent has skipped.
 
 mod follow;
+mod hooks;
 mod phase;
 mod request;
 mod status;
@@ -44,7 +46,7 @@ use windlass_protocol::{
 };
 use windlass_store::blobs::BlobLease;
 
-use self::request::WaveSupport;
+use self::{hooks::HookRecord, request::WaveSupport};
 use super::port::HubApiAdapter;
 
 const GROUP: &str = "windlass.io";
@@ -73,6 +75,8 @@ pub(super) struct AgentWaves {
     asked: Option<Operation>,
     /// The ordinal and the `parameters` of the last wave that was seen applied, so that later drift does not reopen its sync.
     confirmed: Option<(Ordinal, u64)>,
+    /// Whether the hooks of the `confirmed` wave have run. A later self-heal replaces the report that shows this.
+    has_run_confirmed_hooks: bool,
     /// Whether the wave's state depends on a per-resource status that could not be read.
     pub(super) lacks_detail: bool,
 }
@@ -82,7 +86,8 @@ pub(super) struct AgentWaves {
 struct AgentWave {
     manifest: Value,
     bundle: Digest,
-    has_hooks: bool,
+    /// The names of the wave's hooks, or "" if it has none.
+    hooks: String,
     /// Protects the bundle's blobs from garbage collection until the replicated state references them.
     lease: BlobLease,
 }
@@ -217,16 +222,17 @@ impl AgentWaves {
         }
         let bundles = port.bundles.clone();
         let waves = waves(&[agent, kept_by_agent].concat(), hub_waves.into_iter());
-        let hooked: Vec<i64> =
-            waves.iter().filter(|(_, all)| all.iter().any(is_sync_hook)).map(|(wave, _)| *wave).collect();
+        let hooked: Vec<String> =
+            waves.iter().map(|(_, all)| hooks::list_names(all.iter().filter(|it| is_sync_hook(it)))).collect();
         let storing = tokio::task::spawn_blocking(move || {
             let store = |(wave, manifests): (i64, Vec<Value>)| bundles.put(&manifests).map(|stored| (wave, stored));
             waves.into_iter().map(store).collect::<Result<Vec<_>, _>>()
         });
         let stored = storing.await.map_err(|error| BundleError::Worker(error.to_string()))??;
         // With hooks, every wave runs again if one of them changes.
-        let last = stored.last().filter(|_| !hooked.is_empty()).map(|(_, (bundle, _))| bundle.to_string());
-        let stage = |(wave, (bundle, lease)): (i64, (Digest, BlobLease))| {
+        let has_hooks = hooked.iter().any(|names| !names.is_empty());
+        let last = stored.last().filter(|_| has_hooks).map(|(_, (bundle, _))| bundle.to_string());
+        let stage = |((wave, (bundle, lease)), hooks): ((i64, (Digest, BlobLease)), String)| {
             let annotations = json!({
                 WAVE_ANNOTATION: wave.to_string(), WAIT_READY_ANNOTATION: "true", OPTIONS_ANNOTATION: ALWAYS_WRITTEN,
             });
@@ -235,9 +241,9 @@ impl AgentWaves {
                 "metadata": {"name": format!("in-cluster-wave-{wave}"), "annotations": annotations},
                 "spec": {"bundle": bundle.to_string(), "last": last.as_deref().unwrap_or("none")},
             });
-            AgentWave { manifest, bundle, has_hooks: hooked.contains(&wave), lease }
+            AgentWave { manifest, bundle, hooks, lease }
         };
-        let stages: Vec<AgentWave> = stored.into_iter().map(stage).collect();
+        let stages: Vec<AgentWave> = stored.into_iter().zip(hooked).map(stage).collect();
         own.extend(stages.iter().map(|stage| stage.manifest.clone()));
         self.bundles.retain(|(known, _)| known != bundle);
         self.bundles.push((*bundle, stages));
@@ -272,7 +278,28 @@ impl AgentWaves {
 
     /// Returns whether any of the agent's waves in the bundle `whole` has hooks.
     fn has_hooks(&self, whole: &Digest) -> bool {
-        self.bundles.iter().any(|(known, stages)| known == whole && stages.iter().any(|stage| stage.has_hooks))
+        self.bundles.iter().any(|(known, stages)| known == whole && stages.iter().any(|stage| !stage.hooks.is_empty()))
+    }
+
+    /// Returns whether the agent has run the hooks of its current wave.
+    fn has_run_hooks(&self, part: &AssignmentRecord) -> bool {
+        let is_confirmed = self.confirmed == Some((part.ordinal, part.policy.parameters));
+        if is_confirmed { self.has_run_confirmed_hooks } else { hooks::is_sync_reported(part) }
+    }
+
+    /// Returns the hook record of a part, including the result of its current wave if that is applied.
+    fn hook_record(&self, part: &AssignmentRecord) -> HookRecord {
+        let record = HookRecord::of(part);
+        if self.wave_state(part) == WaveState::Applied { record.finish_wave(self.has_run_hooks(part)) } else { record }
+    }
+
+    /// Returns the hook record with which `stage`, a wave of the bundle `whole`, is released.
+    fn next_hook_record(&self, part: Option<&AssignmentRecord>, whole: &Digest, stage: &AgentWave) -> HookRecord {
+        let stages = self.bundles.iter().filter(|(known, _)| known == whole).flat_map(|(_, stages)| stages);
+        let earlier: Vec<&str> =
+            stages.take_while(|it| it.bundle != stage.bundle).map(|it| it.hooks.as_str()).collect();
+        let record = part.map(|part| HookRecord::of(part).finish_wave(self.has_run_hooks(part)));
+        record.unwrap_or_default().start_wave(part, &stage.hooks, &earlier)
     }
 
     /// Returns whether a requested sync has begun, but must send no wave until a report on it is committed. A termination
@@ -376,7 +403,8 @@ impl AgentWaves {
         if has_unseen_termination(&port.replica.state(), assignment) {
             return failed(FailureReason::Conflict, format!("the sync of {application} was terminated"));
         }
-        let command = release(&state, machine, (whole, stage, is_last), cluster, (incarnation, now));
+        let hooks = self.next_hook_record(state.on_agent(&application), whole, stage);
+        let command = release(&state, machine, (whole, stage, is_last), &hooks, cluster, (incarnation, now));
         if let Err(error) = port.propose(command).await {
             return Outcome::Failed(error);
         }
@@ -408,6 +436,7 @@ fn release(
     state: &State,
     machine: &Reconciler,
     (whole, stage, is_last): (&Digest, &AgentWave, bool),
+    hooks: &HookRecord,
     cluster: String,
     (incarnation, now): (Incarnation, Millis),
 ) -> Command {
@@ -419,10 +448,10 @@ fn release(
     let bundle = BundleRef { digest: stage.bundle, revision: revision.unwrap_or_default() };
     let (support, part) = (wave_support(state, &cluster), state.on_agent(&application));
     let operation = request::for_wave(asked, &assignment.policy, order::wave(&stage.manifest), is_last)
-        .and_then(|operation| support.adapt(operation, stage.has_hooks && asked.is_some()))
+        .and_then(|operation| support.adapt(operation, !stage.hooks.is_empty() && asked.is_some()))
         .filter(|_| !is_observed);
     // A cutover must not run the hooks of manifests that the cluster already has.
-    let resyncs = (stage.has_hooks || asked.is_some() || operation.is_some()) && !is_observed;
+    let resyncs = (!stage.hooks.is_empty() || asked.is_some() || operation.is_some()) && !is_observed;
     let mut policy = policy(machine, (whole, &stage.bundle), (is_last, resyncs), now);
     if operation.is_some() {
         policy.automated = assignment.policy.automated.map(|own| Automated {
@@ -437,6 +466,9 @@ fn release(
         policy.sync_options.extend(part.and_then(|part| part.repetition_option(stage.bundle)));
     }
     policy.sync_options.push(FOLLOWS_OPTION.to_owned());
+    if !is_observed {
+        hooks.write(&mut policy.sync_options);
+    }
     let uid = assignment.uid.clone();
     if state.has(Feature::ParentSettings) {
         let seen = assignment.operation.as_ref().map(|it| it.id).unwrap_or_default();

@@ -59,6 +59,7 @@ impl AgentWaves {
                 let progress = progress(machine, part, self.wave_state(part));
                 let mut policy = followed(&parent.policy, &part.policy, progress, may_widen);
                 policy.sync_options.extend(follows.then(|| FOLLOWS_OPTION.to_owned()));
+                self.hook_record(part).write(&mut policy.sync_options);
                 policy
             }
             None => AssignmentPolicy { automated: None, prune_approval: None, parameters: 0, ..parent.policy.clone() },

@@ -99,6 +99,19 @@ pub(super) fn follow_wave(
     }
 }
 
+/// Replaces the message of a successful `operation` with the warning about `skipped` hooks. A committed message is final,
+/// because a later report of the agent may no longer show whether the hooks have run.
+pub(super) fn qualify_success(operation: &mut OperationReport, skipped: Option<&str>, history: OperationHistory<'_>) {
+    if operation.phase != OperationPhase::Succeeded || !history.has_sent {
+        return;
+    }
+    if let Some(shown) = history.shown.filter(|it| it.phase == OperationPhase::Succeeded) {
+        operation.message.clone_from(&shown.message);
+    } else if let Some(warning) = skipped {
+        operation.message = format!("synced, but {warning}");
+    }
+}
+
 /// Corrects the hub's `operation` when no agent has a wave. If it has sent one, the Cluster has been removed since.
 pub(super) fn follow_removal(operation: &mut OperationReport, history: OperationHistory<'_>) {
     let Some(shown) = history.shown.filter(|_| history.has_sent && operation.phase.is_final()) else { return };

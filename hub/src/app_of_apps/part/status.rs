@@ -2,7 +2,7 @@
 
 use windlass_engine::{Reconciler, StatusView, health};
 use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
-use windlass_model::status::{HealthStatus, OperationPhase, SyncStatus, conditions};
+use windlass_model::status::{Condition, HealthStatus, OperationPhase, SyncStatus, conditions};
 use windlass_protocol::message::{Assignment, AssignmentReceipt, Detail, OperationReport};
 
 use super::{
@@ -12,8 +12,14 @@ use super::{
 };
 use crate::app_of_apps::port::HubApiAdapter;
 
-/// Changes the operation in `view` so that it does not end before the agent's wave.
-fn merge_operation(view: &mut StatusView, state: &State, part: Option<(&AssignmentRecord, WaveState<'_>)>) {
+/// Changes the operation in `view` so that it does not end before the agent's wave. `skipped` is the warning about hooks that
+/// have not run.
+fn merge_operation(
+    view: &mut StatusView,
+    state: &State,
+    part: Option<(&AssignmentRecord, WaveState<'_>)>,
+    skipped: Option<&str>,
+) {
     let mut lines = view.sync_result.iter().filter(|line| line.group == GROUP && line.kind == KIND);
     let has_sent = lines.any(|line| !matches!(line.status.as_str(), "" | "SyncFailed"));
     let Some(operation) = view.operation.as_mut() else { return };
@@ -21,7 +27,10 @@ fn merge_operation(view: &mut StatusView, state: &State, part: Option<(&Assignme
     let shown = state.assignment(&view.application).and_then(|record| record.receipt.as_ref()?.operation.as_ref());
     let history = OperationHistory { has_sent, shown: shown.filter(|it| identify(it) == identify(operation)) };
     match part.filter(|(part, _)| part.released.is_some()) {
-        Some((part, wave)) => phase::follow_wave(operation, (part, wave, AgentLink::of(state, part)), history),
+        Some((part, wave)) => {
+            phase::follow_wave(operation, (part, wave, AgentLink::of(state, part)), history);
+            phase::qualify_success(operation, skipped, history);
+        }
         None => {
             phase::follow_removal(operation, history);
             view.applied.take_if(|_| has_sent && operation.phase == OperationPhase::Failed);
@@ -75,6 +84,7 @@ impl AgentWaves {
             is_settled = detail.as_ref().is_some_and(has_nothing_to_apply);
         }
         if is_settled || wave == WaveState::Applied {
+            self.has_run_confirmed_hooks = self.has_run_hooks(part);
             self.confirmed = Some((part.ordinal, part.policy.parameters));
         }
         is_settled
@@ -90,9 +100,11 @@ impl AgentWaves {
         let (is_dry, state) = (self.explain_request(view, machine), port.replica.state());
         let record = state.parent(&view.application).filter(|record| record.uid == view.uid);
         let part = record.and_then(|record| record.part.as_ref()).map(|part| (part, self.wave_state(part)));
+        let skipped = part.and_then(|(part, _)| self.hook_record(part).warning());
         if !is_dry {
-            merge_operation(view, &state, part);
+            merge_operation(view, &state, part, skipped.as_deref());
         }
+        view.conditions.extend(skipped.map(|message| Condition::new(conditions::AGENT_VERSION_WARNING, message)));
         let Some((part, wave)) = part else { return };
         merge_report(view, part, wave);
         view.resources.retain(|line| !is_part(&line.key()));

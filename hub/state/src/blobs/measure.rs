@@ -16,7 +16,8 @@ use super::Bundles;
 /// The maximum number of remembered bundle sizes: two for each Application of the largest supported fleet.
 const SIZES_CACHED_MAX: usize = 200_000;
 /// The types of conditions that are read from status reports. They become label values, so an agent cannot add others.
-const REPORTED_CONDITIONS: [&str; 16] = [
+const REPORTED_CONDITIONS: [&str; 17] = [
+    conditions::AGENT_VERSION_WARNING,
     conditions::COMPARISON_ERROR,
     conditions::DELETION_ERROR,
     conditions::DELETION_PENDING,

@@ -13,6 +13,7 @@ use windlass_model::{
 use windlass_protocol::message::{AssignmentPolicy, AssignmentReceipt, Automated, BundleRef};
 
 use super::*;
+use crate::app_of_apps::part::hooks::{self, HookRecord};
 
 const SENT: OperationHistory<'static> = OperationHistory { has_sent: true, shown: None };
 
@@ -134,6 +135,39 @@ fn only_a_successful_sync_shows_that_an_older_agent_has_run_its_hooks() {
     part.receipt = receipt(2, SyncStatus::Synced, Some(earlier));
     part.operation = Some(windlass_decide::planner::termination());
     assert_eq!(shown(report(Succeeded, 50), &part, AgentLink::Connected), terminated());
+}
+
+#[test]
+fn a_success_names_the_hooks_of_each_wave_without_a_reported_sync() {
+    let hook = serde_json::json!({"kind": "Job", "metadata": {"generateName": "migrate-"}});
+    let names = hooks::list_names(std::iter::once(&hook));
+    let earlier = report(Succeeded, 20);
+    let other_wave = OperationReport { bundle: Digest::of(b"other"), ..report(Succeeded, 30) };
+    let failed_request = OperationReport { id: Some(OperationId(1)), ..report(Failed, 30) };
+    for (theirs, has_run) in [
+        (None, false),
+        (Some(earlier.clone()), false),
+        (Some(other_wave), false),
+        (Some(failed_request), false),
+        (Some(report(Succeeded, 30)), true),
+    ] {
+        let mut part = repeated(Some(earlier.clone()));
+        let released = HookRecord::default().start_wave(Some(&part), &names, &[]);
+        released.write(&mut part.policy.sync_options);
+        assert_eq!(HookRecord::of(&part), released);
+        assert_eq!(released.warning(), None);
+        part.receipt = receipt(2, SyncStatus::Synced, theirs);
+        let finished = HookRecord::of(&part).finish_wave(hooks::is_sync_reported(&part));
+        // The next sync starts a new record, but the next wave does not.
+        assert_eq!(finished.clone().start_wave(Some(&part), "", &[]), HookRecord::default());
+        finished.start_wave(Some(&part), "", &[names.as_str()]).write(&mut part.policy.sync_options);
+        let mut own = report(Succeeded, 50);
+        qualify_success(&mut own, HookRecord::of(&part).warning().as_deref(), SENT);
+        assert_eq!(own.message.contains("skipped the hooks Job/migrate-: upgrade"), !has_run);
+        let mut later = report(Succeeded, 50);
+        qualify_success(&mut later, None, OperationHistory { shown: Some(&own), ..SENT });
+        assert_eq!(later, own);
+    }
 }
 
 #[test]

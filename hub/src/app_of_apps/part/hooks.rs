@@ -1,0 +1,93 @@
+//! Tracks the hooks that a parent's agent has skipped. An older agent starts no automated sync if no resource differs.
+//!
+//! Invariant: a wave's hooks have run only if the agent has reported a sync of that wave, whatever features it has. The record
+//! is stored in the part's sync options, so it survives a change of leader at every state version.
+
+use serde_json::Value;
+use windlass_formats::{json, time::Millis};
+use windlass_hub_core::state::AssignmentRecord;
+use windlass_model::status::OperationPhase;
+
+/// The prefix of the sync option for [`HookRecord::awaited`].
+const AWAITED_OPTION: &str = "windlass.io/awaited-hooks=";
+/// The prefix of the sync option for an entry of [`HookRecord::skipped`].
+const SKIPPED_OPTION: &str = "windlass.io/skipped-hooks=";
+/// The number of hooks that are named for one wave.
+const NAMES_MAX: usize = 5;
+
+/// The hooks of a parent's last sync that are not known to have run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct HookRecord {
+    /// The names of the hooks of each wave that the agent has applied without a sync.
+    skipped: Vec<String>,
+    /// The finish time of the agent's last operation before the current wave, and the names of that wave's hooks.
+    awaited: Option<(Millis, String)>,
+}
+
+/// Returns the names of a wave's hooks for a message, or "" if it has none.
+pub(super) fn list_names<'a>(hooks: impl Iterator<Item = &'a Value>) -> String {
+    let describe = |hook: &Value| {
+        let name = json::text(hook, &["metadata", "name"]);
+        let name = if name.is_empty() { json::text(hook, &["metadata", "generateName"]) } else { name };
+        format!("{}/{name}", json::text(hook, &["kind"]))
+    };
+    let mut names: Vec<String> = hooks.map(describe).collect();
+    let omitted = names.len().saturating_sub(NAMES_MAX);
+    names.truncate(NAMES_MAX);
+    names.extend((omitted > 0).then(|| format!("{omitted} more")));
+    names.join(", ")
+}
+
+/// Returns whether the agent's last report shows a sync of a part's current wave, or the wave has no hooks to wait for.
+pub(super) fn is_sync_reported(part: &AssignmentRecord) -> bool {
+    let Some((after, _)) = HookRecord::of(part).awaited else { return true };
+    let released = part.released.as_ref().map(|bundle| bundle.digest);
+    part.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref()).is_some_and(|report| {
+        // An automated operation that has not succeeded is a later self-heal, or it fails the wave anyway.
+        let may_have_run = report.id.is_none() || report.phase == OperationPhase::Succeeded;
+        may_have_run && Some(report.bundle) == released && report.finished_at != Some(after)
+    })
+}
+
+impl HookRecord {
+    pub(super) fn of(part: &AssignmentRecord) -> Self {
+        let options = &part.policy.sync_options;
+        let skipped = options.iter().filter_map(|it| it.strip_prefix(SKIPPED_OPTION)).map(str::to_owned).collect();
+        let awaited = options.iter().find_map(|it| {
+            let (after, names) = it.strip_prefix(AWAITED_OPTION)?.split_once(' ')?;
+            Some((Millis(after.parse().ok()?), names.to_owned()))
+        });
+        Self { skipped, awaited }
+    }
+
+    /// Returns the record after the end of the current wave.
+    pub(super) fn finish_wave(mut self, has_run: bool) -> Self {
+        let awaited = self.awaited.take().filter(|_| !has_run);
+        self.skipped.extend(awaited.map(|(_, names)| names));
+        self
+    }
+
+    /// Returns the record for the release of a wave with the hooks `names`. `earlier` has the hooks of the waves before it,
+    /// so the first wave of a sync starts a new record.
+    pub(super) fn start_wave(mut self, part: Option<&AssignmentRecord>, names: &str, earlier: &[&str]) -> Self {
+        self.skipped.retain(|skipped| earlier.contains(&skipped.as_str()));
+        let after = part.and_then(|part| part.receipt.as_ref()?.operation.as_ref()?.finished_at);
+        self.awaited = (!names.is_empty()).then(|| (after.unwrap_or_default(), names.to_owned()));
+        self
+    }
+
+    /// Replaces the record in a part's sync options.
+    pub(super) fn write(&self, options: &mut Vec<String>) {
+        options.retain(|it| !it.starts_with(SKIPPED_OPTION) && !it.starts_with(AWAITED_OPTION));
+        options.extend(self.skipped.iter().map(|names| format!("{SKIPPED_OPTION}{names}")));
+        options.extend(self.awaited.iter().map(|(after, names)| format!("{AWAITED_OPTION}{} {names}", after.0)));
+    }
+
+    /// Returns the message that names the skipped hooks, if there are any.
+    pub(super) fn warning(&self) -> Option<String> {
+        let names = self.skipped.join(", ");
+        (!names.is_empty()).then(|| {
+            format!("the agent of the Cluster named in-cluster skipped the hooks {names}: upgrade it, then sync again")
+        })
+    }
+}
