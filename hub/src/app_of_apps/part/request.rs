@@ -23,6 +23,17 @@ pub(super) struct WaveSupport {
 }
 
 impl WaveSupport {
+    /// Returns the warning for a parent whose hooks the agent may skip.
+    pub(super) const fn hook_warning(self) -> Option<&'static str> {
+        if self.has_agent {
+            return None;
+        }
+        Some(
+            "the agent of the Cluster named in-cluster is an older version, whose automated syncs skip the hooks of a wave \
+             in which no resource differs: upgrade it",
+        )
+    }
+
     /// Returns the error for a request that the agent would not obey. `has_hooks` is whether any of its waves has hooks.
     pub(super) fn refusal(self, asked: &Operation, parent: &AssignmentPolicy, has_hooks: bool) -> Option<String> {
         if let Some(option) = own_option(asked, parent).filter(|_| !(self.has_hubs && self.has_agent)) {
@@ -105,6 +116,7 @@ mod tests {
         let by_step = Operation { sync_options: vec![BY_STEP_OPTION.to_owned()], ..asked.clone() };
         for (has_hubs, has_agent) in [(true, true), (true, false), (false, true), (false, false)] {
             let (support, is_complete) = (WaveSupport { has_hubs, has_agent }, has_hubs && has_agent);
+            assert_eq!(support.hook_warning().is_none(), has_agent);
             assert_eq!(support.refusal(&asked, &parent, true).is_none(), has_hubs || has_agent);
             assert_eq!(support.refusal(&asked, &parent, false), None);
             assert_eq!(support.refusal(&by_step, &parent, true), None);

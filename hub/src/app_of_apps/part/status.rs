@@ -8,7 +8,7 @@ use windlass_protocol::message::{Assignment, AssignmentReceipt, Detail, Operatio
 use super::{
     AgentWaves, GROUP, KIND, is_part,
     phase::{self, AgentLink, OperationHistory},
-    selection_error,
+    selection_error, wave_support,
 };
 use crate::app_of_apps::port::HubApiAdapter;
 
@@ -104,7 +104,12 @@ impl AgentWaves {
         if !is_dry {
             merge_operation(view, &state, part, skipped.as_deref());
         }
-        view.conditions.extend(skipped.map(|message| Condition::new(conditions::AGENT_VERSION_WARNING, message)));
+        // A self-heal can hide a skipped hook from the record, so the condition lasts as long as the older agent does.
+        let whole = state.assignment(&view.application).and_then(|record| record.released.as_ref());
+        let hooked = part.filter(|_| whole.is_some_and(|whole| self.has_hooks(&whole.digest)));
+        let risk = hooked.and_then(|(part, _)| wave_support(&state, &part.cluster).hook_warning());
+        let warning = skipped.or_else(|| risk.map(str::to_owned));
+        view.conditions.extend(warning.map(|message| Condition::new(conditions::AGENT_VERSION_WARNING, message)));
         let Some((part, wave)) = part else { return };
         merge_report(view, part, wave);
         view.resources.retain(|line| !is_part(&line.key()));
