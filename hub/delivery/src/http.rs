@@ -14,11 +14,12 @@ pub(crate) const RESPONSE_BYTES_MAX: u64 = 8 << 20;
 pub(crate) fn for_service(client: &Client, options: HttpOptions, certificates: &Certificates) -> Client {
     let certificates = certificates.clone();
     client.with_connections(move |url| {
-        Connection::trusting(match certificates.get(url.host_str().unwrap_or_default()) {
+        let trust = match certificates.get(url.host_str().unwrap_or_default()) {
             _ if options.insecure_skip_verify => Trust::Unverified,
             Some(roots) => Trust::Also(roots.as_str().into()),
             None => Trust::System,
-        })
+        };
+        Connection { trust, is_host_trusted: options.is_central, ..Connection::default() }
     })
 }
 

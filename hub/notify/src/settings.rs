@@ -264,7 +264,8 @@ impl Settings {
         match Service::parse(type_name, name, &value) {
             Ok(checked) => {
                 warnings.extend(checked.warnings);
-                *entry = Some(Arc::new(checked.value.hiding(self.secrets.clone())));
+                let is_central = matches!(self.scope, Scope::Central { .. });
+                *entry = Some(Arc::new(checked.value.central(is_central).hiding(self.secrets.clone())));
                 Ok(())
             }
             // Without the Secret, a field with a reference cannot be validated.

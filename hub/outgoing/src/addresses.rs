@@ -77,6 +77,11 @@ impl Addresses {
         Self { private: Some(private.into()), ..Self::default() }
     }
 
+    /// Returns a copy that allows all private networks.
+    pub(crate) fn with_all_private(&self) -> Self {
+        Self { private: None, ..self.clone() }
+    }
+
     #[cfg(test)]
     pub(crate) fn with_resolver(self, resolver: Resolver) -> Self {
         Self { resolver: Some(resolver), ..self }

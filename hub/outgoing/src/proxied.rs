@@ -21,6 +21,9 @@ pub(crate) async fn proxied_url(
     url: &Url,
     headers: &mut HeaderMap,
 ) -> Result<Url, Failure> {
+    // The operator's own proxy decides which private networks an administrator's host may be in.
+    let widened = (connection.is_host_trusted && connection.proxy.is_none()).then(|| addresses.with_all_private());
+    let addresses = widened.as_ref().unwrap_or(addresses);
     let checked = addresses.check_proxied(url).await.map_err(|reason| Failure::new(Cause::Address, reason))?;
     let (is_tls, mut target) = (url.scheme() == "https", url.clone());
     let is_safe = connection.is_host_trusted || (is_tls && connection.trust != Trust::Unverified);

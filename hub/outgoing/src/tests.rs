@@ -350,6 +350,8 @@ async fn a_proxy_gets_a_tenants_host_name_only_with_verified_tls() {
         (&unverified, "https://192.0.2.1/", Ok(("https://192.0.2.1/", None))),
         (&trusted, "http://unknown.test/", Ok(("http://unknown.test/", None))),
         (&trusted, "https://public.test/", Ok(("https://public.test/", None))),
+        (&verified, "https://private.test/", Err(Cause::Address)),
+        (&trusted, "https://private.test/", Ok(("https://private.test/", None))),
         (&trusted, "https://link-local.test/", Err(Cause::Address)),
     ] {
         let (given, mut headers) = (url.parse().unwrap(), HeaderMap::new());

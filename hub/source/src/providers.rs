@@ -99,8 +99,10 @@ impl Client {
         let invalid = |failure: Failure| ProviderError::Field { field: "caRef".to_owned(), message: failure.reason };
         self.http.check_settings(settings.clone()).map_err(invalid)?;
         let listed: Vec<Url> = self.allowed.iter().filter_map(|api| Url::parse(api).ok()).collect();
+        // Without `api`, the host is a public service or an administrator's plugin.
+        let is_fixed = connection.api.is_empty() && !connection.insecure;
         Ok(self.http.with_connections(move |url| {
-            let is_host_trusted = listed.iter().any(|api| api.host_str() == url.host_str());
+            let is_host_trusted = is_fixed || listed.iter().any(|api| api.host_str() == url.host_str());
             outgoing::Connection { is_host_trusted, ..settings.clone() }
         }))
     }

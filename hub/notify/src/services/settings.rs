@@ -68,6 +68,8 @@ impl fmt::Debug for Service {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HttpOptions {
     pub insecure_skip_verify: bool,
+    /// Whether an administrator has configured the service, and so has chosen its hosts.
+    pub is_central: bool,
 }
 
 /// The immediate retries of a failed attempt.
@@ -137,7 +139,7 @@ impl Service {
         let mut warnings = Vec::new();
         let values = fields::normalize_object(settings, &table, "", &mut warnings)?;
         let secrets = collect_secrets(&values, &table);
-        let http = HttpOptions { insecure_skip_verify: values.flag("insecureSkipVerify") };
+        let http = HttpOptions { insecure_skip_verify: values.flag("insecureSkipVerify"), is_central: false };
         let mut reader = SettingsReader { values, warnings };
         let settings = match kind {
             ServiceKind::Alertmanager => Settings::Alertmanager(Alertmanager::read(&mut reader)?),
@@ -156,6 +158,11 @@ impl Service {
         let value =
             Self { name: name.to_owned(), kind, http, secrets, secret_values: SecretValues::default(), settings };
         Ok(Checked { value, warnings: reader.warnings })
+    }
+
+    /// Returns the service with [`HttpOptions::is_central`] set.
+    pub(crate) fn central(self, is_central: bool) -> Self {
+        Self { http: HttpOptions { is_central, ..self.http }, ..self }
     }
 
     /// Returns the service with these values removed from the reasons of its failures.

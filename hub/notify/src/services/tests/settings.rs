@@ -119,3 +119,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn only_the_administrators_services_are_central() {
+    let data = [("service.googlechat".to_owned(), "webhooks: {ops: 'https://chat.test/s'}".to_owned())].into();
+    let tenant = crate::Scope::Tenant { namespace: "shop".to_owned() };
+    for (scope, is_central) in [(crate::Scope::Central { self_service: true }, true), (tenant, false)] {
+        let settings = crate::Settings::parse(scope, &data, &Default::default());
+        assert_eq!(settings.service("googlechat").unwrap().http_options().is_central, is_central);
+    }
+}

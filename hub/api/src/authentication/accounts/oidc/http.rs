@@ -28,7 +28,7 @@ impl Http {
         let dex_server = config.dex_server.clone();
         let client = Client::new(if dex_server.is_some() { Purpose::Sidecar } else { Purpose::Tenant(addresses) });
         let trust = config.root_ca.as_deref().map_or(Trust::System, |pem| Trust::Only(pem.into()));
-        let connection = Connection::trusting(trust);
+        let connection = Connection { trust, is_host_trusted: true, ..Connection::default() };
         client
             .check_settings(connection.clone())
             .map_err(|_| wrong("rootCA", "must contain PEM-encoded certificates"))?;
