@@ -6,10 +6,10 @@
 use windlass_model::repository_url::CredentialScope;
 use windlass_source::{Access, Repository, ServiceAccount};
 
-use super::{Repositories, RepositorySecret, take_keys};
+use super::{Repositories, RepositorySecret, scope::without_credentials, take_keys};
 
 impl Repositories {
-    /// Removes the stored credentials that a restricted author could read on the route of `repository`.
+    /// Removes the credentials, stored or in the URL, that a restricted author could read on the route of `repository`.
     pub(super) fn withhold_exposed(&self, repository: &mut Repository, wanted: &CredentialScope) {
         let login = self.secrets_for(wanted).find(|entry| entry.has_credentials());
         let exact = || self.exact.iter().filter(|entry| entry.reach.is(wanted));
@@ -23,8 +23,16 @@ impl Repositories {
         let [are_keys_exposed, is_password_exposed] = [login, password].map(|owner| {
             let mut restricted =
                 choosers.iter().flatten().filter(|entry| entry.is_restricted && entry.project.is_empty());
-            owner.is_some_and(|owner| restricted.any(|entry| entry.exposes(owner, repository)))
+            owner.is_some_and(|owner| restricted.any(|entry| entry.exposes(Some(&**owner), repository)))
         });
+        // The author of a Secret knows the credentials in its own URL.
+        let is_url_exposed = choosers
+            .iter()
+            .flatten()
+            .any(|entry| entry.is_restricted && entry.url != repository.url.trim() && entry.exposes(None, repository));
+        if is_url_exposed && !wanted.is_ssh() {
+            repository.registered_url = Some(without_credentials(repository.url.trim()));
+        }
         if are_keys_exposed {
             take_keys(&mut repository.access, &Access::default());
         }
@@ -49,12 +57,13 @@ impl RepositorySecret {
     }
 
     /// Returns whether `repository` has a revealing option from this Secret that `owner` has not chosen too.
-    fn exposes(&self, owner: &Self, repository: &Repository) -> bool {
+    fn exposes(&self, owner: Option<&Self>, repository: &Repository) -> bool {
         let (access, chart) = (&repository.access, repository.chart.as_ref());
         let is_unverified = access.tls.is_unverified || chart.is_some_and(|chart| chart.tls.is_unverified);
         let is_plain = chart.is_some_and(|chart| chart.is_plain);
-        let has_own_proxy =
-            !access.proxy.is_empty() && access.proxy == self.access.proxy && access.proxy != owner.access.proxy;
+        let has_own_proxy = !access.proxy.is_empty()
+            && access.proxy == self.access.proxy
+            && owner.is_none_or(|owner| access.proxy != owner.access.proxy);
         // The proxy's owner may have the key of an added CA, and the archive of a chart may have an HTTP URL.
         let is_readable = is_unverified
             || is_plain
@@ -63,8 +72,10 @@ impl RepositorySecret {
             || !access.roots.is_empty()
             || chart.is_some_and(|chart| chart.passes_credentials);
         (has_own_proxy && is_readable)
-            || (is_unverified && self.access.tls.is_unverified && !owner.access.tls.is_unverified)
-            || (is_plain && self.forces_http() && !owner.forces_http())
+            || (is_unverified
+                && self.access.tls.is_unverified
+                && owner.is_none_or(|owner| !owner.access.tls.is_unverified))
+            || (is_plain && self.forces_http() && !owner.is_some_and(Self::forces_http))
     }
 }
 

@@ -110,11 +110,12 @@ impl RepositorySecret {
     }
 }
 
-/// Returns the URL of a Helm repository or an OCI registry without its user, password and query.
-fn without_credentials(url: &str) -> String {
+/// Returns the URL of a repository or an OCI registry without its user, password and query.
+pub(super) fn without_credentials(url: &str) -> String {
     let place = url.split_once('?').map_or(url, |(place, _)| place);
     let (scheme, rest) = place.split_at(place.find("://").map_or(0, |at| at + 3));
-    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    // An `@` after any of these is no part of the authority, so cutting there would change the host.
+    let (authority, path) = rest.split_at(rest.find(['/', '\\', '#']).unwrap_or(rest.len()));
     let server = authority.rsplit_once('@').map_or(authority, |(_, server)| server);
     format!("{scheme}{server}{path}")
 }

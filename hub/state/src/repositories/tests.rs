@@ -194,3 +194,26 @@ fn a_restricted_authors_route_gets_no_inherited_credentials_that_it_could_reveal
     let requested = RepositoryFields { fields, ..RepositoryFields::default() };
     assert_eq!(with(&tunnel, "false", true).described(url, &requested).credentials, None);
 }
+
+#[test]
+fn a_restricted_authors_route_gets_no_password_from_a_url_if_it_could_reveal_it() {
+    let (prefix, proxy) = ("https://git.test/acme", "http://user.test");
+    for (template, is_withheld) in [
+        (json!({"url": prefix, "proxy": proxy}), false),
+        (json!({"url": prefix, "proxy": proxy, "insecure": "true"}), true),
+        (json!({"url": prefix, "proxy": proxy, "insecure": "true", "password": "own"}), true),
+        (json!({"url": prefix, "proxy": proxy, "insecure": "true", "project": "team"}), true),
+    ] {
+        let parsed = registered(std::slice::from_ref(&template)).exact;
+        let [trusted, restricted] = [false, true].map(|is_restricted| {
+            let entry =
+                Arc::new(RepositorySecret { is_restricted, ..RepositorySecret::clone(parsed.first().unwrap()) });
+            let all = Repositories { templates: vec![entry].into(), ..registered(&[]) };
+            all.repository("https://ann:secret@git.test/acme/shop", &project("*")).registered_url
+        });
+        assert_eq!(trusted, None);
+        assert_eq!(restricted.as_deref(), is_withheld.then_some("https://git.test/acme/shop"), "{template}");
+    }
+    let disguised = r"https://git.test\@other.test/shop";
+    assert_eq!(scope::without_credentials(disguised), disguised);
+}
