@@ -6,6 +6,7 @@
 //! | [`join`] | Exchanges a new hub's join token for a node ID and an issuing certificate |
 //! | [`announce`] | Publishes this hub's addresses and version |
 //! | [`members`] | Adds, promotes and removes Raft members, and raises the state version |
+//! | `authors` | Stores the limits of objects from before state version 8 |
 //! | [`clock`] | Publishes this hub's wall-clock time |
 //! | [`elections`] | Warns about frequent leader elections |
 //! | [`majority`] | Queries the leader while a slow link delays commits |
@@ -16,6 +17,7 @@
 //! so a new leader can finish an interrupted change.
 
 pub mod announce;
+pub(crate) mod authors;
 pub mod clock;
 pub mod compare;
 pub mod elections;

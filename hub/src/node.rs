@@ -49,6 +49,7 @@ use crate::{
     group::{
         GroupService,
         announce::{announce, announcement},
+        authors,
         clock::publish_clock,
         compare::compare,
         elections::watch_elections,
@@ -353,6 +354,7 @@ impl Components {
         tasks.spawn(windlass_hub_planner::resolve_dependencies(self.replica.clone(), shutdown.clone()));
         tasks.spawn(windlass_hub_planner::tick(self.replica.clone(), shutdown.clone()));
         tasks.spawn(describe_sites(self.replica.clone(), Arc::clone(&self.backend.trust), shutdown.clone()));
+        tasks.spawn(authors::resolve(self.replica.clone(), Arc::clone(&self.sealer), shutdown.clone()));
         tasks.spawn(publish_clock(self.replica.clone(), shutdown.clone()));
         tasks.spawn(confirm_majority(self.replica.clone(), shutdown.clone()));
         tasks.spawn(watch_elections(self.replica.clone(), config.heartbeat, shutdown.clone()));

@@ -22,6 +22,7 @@ mod lines;
 mod list_filter;
 mod need;
 mod objects;
+mod older_authors;
 mod ownership;
 mod pattern;
 mod plans;
@@ -40,10 +41,11 @@ pub use windlass_hub_core::audit::POLICY_CONFIG_MAP;
 pub use self::{
     gate::{WriteDenied, check_enrolment, check_hub_object, check_manifest, check_sync, first_denied_write},
     generated::{ADOPTION_ANNOTATION, authorize_run},
-    grants::{GRANT_ANNOTATIONS, ProjectGrant},
+    grants::{GRANT_ANNOTATIONS, ProjectGrant, assumed_project},
     identity::{ADMIN_ACCOUNT, Identity, Origin},
     need::{Need, Permission, Resource, UnknownNeed},
     objects::{Authorizer, Verb, qualified},
+    older_authors::resolve_older_authors,
     plans::PlanAccess,
     policy::Policy,
     revoked::{matches_setting, replacement, trusted_projects},

@@ -19,6 +19,7 @@ use windlass_model::{
 };
 
 use super::{
+    grants::{NO_ADOPTION, author_limits},
     identity::Identity,
     need::{Need, Resource},
     objects::{Verb, qualified},
@@ -38,10 +39,15 @@ impl Rights {
         is_administrator: bool,
     ) {
         let has_new_spec = old.is_none_or(|old| old.get("spec") != new.get("spec"));
+        let kept = old.filter(|_| !is_administrator && !has_new_spec);
+        if let Some(mark) = kept.and_then(|old| manifest::annotation(old, AUTHOR_ANNOTATION)) {
+            json::set(new, &["metadata", "annotations", AUTHOR_ANNOTATION], mark.into());
+            return;
+        }
         let author = match old {
             Some(_) if is_administrator && has_new_spec => None,
             _ if is_administrator => return,
-            Some(old) if !has_new_spec => Author::of(old),
+            Some(_) if !has_new_spec => None,
             _ => (!self.may_reach_destination(state, key, new)).then_some(Author::Restricted),
         };
         match author {
@@ -106,7 +112,7 @@ fn resolve(state: &State, destination: &Destination) -> ResolvedDestination {
 /// Returns whether an ApplicationSet without recorded rights could be the work of a user who may not adopt Applications.
 pub(super) fn may_lack_adoption(state: &State, key: &ObjectKey, set: &Value) -> bool {
     if !matches!(Author::of(set), Some(Author::User | Author::Unknown)) {
-        return false;
+        return author_limits(set).any(|limit| limit == NO_ADOPTION);
     }
     possible_users(state).iter().any(|rights| {
         let may = |verb| rights.have(&rights.authorizer(state).on(verb, key, set));

@@ -10,8 +10,8 @@ use serde_json::Value;
 use windlass_formats::glob::{self, Dialect};
 use windlass_hub_core::{
     app_of_apps::{
-        Author, CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns, binding, binding_of, is_hub_setting,
-        is_trusted, limiting_project,
+        AUTHOR_ANNOTATION, Author, CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, annotation_patterns, binding,
+        binding_of, is_hub_setting, is_trusted, limiting_project,
     },
     state::{ObjectKey, State},
 };
@@ -33,6 +33,27 @@ use crate::projects::{self, ClusterEntry, ResolvedDestination};
 /// The AppProject annotations that grant access outside the project.
 pub const GRANT_ANNOTATIONS: [&str; 5] =
     [CHILD_PROJECTS, HUB_OBJECTS, KEPT_SETTINGS, KEYS_ANNOTATION, SHARED_KEYS_ANNOTATION];
+
+/// The entry of an ApplicationSet's [`AUTHOR_ANNOTATION`] if a possible author could not adopt Applications.
+pub(super) const NO_ADOPTION: &str = "no-adoption";
+/// The start of the entry that names the project of a parent that could have written the ApplicationSet.
+pub(super) const ASSUMED_PROJECT: &str = "project=";
+
+/// Returns the entries of an ApplicationSet's [`AUTHOR_ANNOTATION`].
+pub(super) fn author_limits(set: &Value) -> impl Iterator<Item = &str> {
+    manifest::annotation(set, AUTHOR_ANNOTATION).unwrap_or_default().split(',')
+}
+
+/// Returns the project that limits an ApplicationSet, because one of its parents could have written it before the upgrade.
+#[must_use]
+pub fn assumed_project(set: &Value) -> Option<&str> {
+    author_limits(set).find_map(|limit| limit.strip_prefix(ASSUMED_PROJECT))
+}
+
+/// Returns whether the audit log has not shown if a parent wrote an ApplicationSet.
+pub(super) fn has_unknown_author(set: &Value) -> bool {
+    Author::of(set) == Some(Author::Unknown) || assumed_project(set).is_some()
+}
 
 /// A right that a parent has through its project. No RBAC policy grants one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,10 +120,11 @@ impl ParentGrants {
     /// Returns the grants that limit an ApplicationSet, if a parent wrote it or may have.
     pub(super) fn of_set(state: &State, set: &Value) -> Option<Self> {
         let name = binding_of(set).map_or_else(|| NamespacedName::new(state.control_namespace(), ""), |(name, _)| name);
-        if let Some(project) = limiting_project(state, set) {
+        let assumed = || assumed_project(set).filter(|project| !is_trusted(state, project));
+        if let Some(project) = limiting_project(state, set).or_else(assumed) {
             return Some(Self::of_project(state, name, Some(project)));
         }
-        let own = (Author::of(set) == Some(Author::Unknown)).then(|| sets::projects(set))?;
+        let own = has_unknown_author(set).then(|| sets::projects(set))?;
         let all = state.objects(Kind::AppProject, Some(state.control_namespace())).map(|(key, _)| &key.name.name);
         let untrusted = own.iter().chain(all).filter(|project| !is_trusted(state, project));
         untrusted.map(|project| Self::of_project(state, name.clone(), Some(project))).find(|grants| {

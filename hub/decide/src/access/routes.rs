@@ -4,7 +4,6 @@
 //! needs the permission to read the credentials of every repository. A tunnel with verified TLS reveals nothing.
 //!
 //! Other Secrets can change after a write, so the Secret also records a restricted author, which the hub checks at each use.
-//! The rules for writes remain, because they also protect passwords in URLs.
 
 use std::cell::OnceCell;
 

@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_generate::{ClusterView, GenerateCause, GenerateError, GeneratorRun};
 use windlass_hub_core::{
-    app_of_apps::{AUTHOR_ANNOTATION, Author},
+    app_of_apps::AUTHOR_ANNOTATION,
     state::{ObjectKey, State},
 };
 use windlass_model::{resource::LabelSelector, secrets::MASK};
 
 use super::{
     gate::WriteDenied,
+    grants::has_unknown_author,
     need::Permission,
     objects::Verb,
     rights::Rights,
@@ -69,7 +70,7 @@ impl SetLimits {
         });
         Self {
             is_restricted: true,
-            is_assumed: Author::of(set) == Some(Author::Unknown),
+            is_assumed: has_unknown_author(set),
             denial: rights
                 .authorize(key, &Permission::All(needed))
                 .err()

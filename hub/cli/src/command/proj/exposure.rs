@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use serde_json::Value;
-use windlass_decide::projects::is_source_permitted;
+use windlass_decide::{access::assumed_project, projects::is_source_permitted};
 use windlass_formats::json;
 use windlass_generate::GenerateError;
 use windlass_hub_core::app_of_apps::{
@@ -52,7 +52,8 @@ pub(super) fn denied_sets(project: &str, sets: &[Value], applications: &[Value])
         let condition = conditions.find(|it| json::text(it, &["reason"]) == GenerateError::NOT_PERMITTED)?;
         let current = applications.iter().find(|it| is_parent(set, it)).map(application::project);
         let template = application::project_or_default(json::text(set, &["spec", "template", "spec", "project"]));
-        let assumed = (Author::of(set) == Some(Author::Unknown)).then_some(template);
+        let unresolved = (Author::of(set) == Some(Author::Unknown)).then_some(template);
+        let assumed = assumed_project(set).or(unresolved);
         (current.or_else(|| manifest::annotation(set, PARENT_PROJECT_ANNOTATION)).or(assumed) == Some(project)).then(
             || (format!("ApplicationSet {}", view::qualified(set)), json::text(condition, &["message"]).to_owned()),
         )

@@ -12,6 +12,7 @@ use windlass_protocol::history::HistoryClaim;
 
 use super::{delegates::foreign_cluster, *};
 use crate::{
+    access::resolve_older_authors,
     rules::sops::{memberships, removed_groups},
     tests::apply::CLUSTER,
 };
@@ -90,6 +91,33 @@ fn an_older_applicationset_adopts_only_if_every_possible_author_may() {
         assert_eq!(hub.may_generate(&manifest, &application("prod", "shop")), may_adopt, "{subject} {rule}");
         assert!(hub.may_generate(&manifest, &application("new", "shop")));
     }
+}
+
+/// Stores the limits of the older objects, as the leader does after the upgrade.
+pub(super) fn resolve_authors(hub: &mut Hub, unseal: &dyn Fn(&windlass_hub_core::ObjectRecord) -> Option<Value>) {
+    for (precondition, write) in resolve_older_authors(&hub.state, unseal) {
+        let envelope = hub.envelope(Command::Write { writes: vec![write] }, vec![precondition]);
+        hub.state.apply(&envelope).result.unwrap();
+    }
+    assert!(resolve_older_authors(&hub.state, unseal).is_empty());
+}
+
+#[test]
+fn a_revocation_does_not_lift_the_limits_of_an_older_applicationset() {
+    let manifest = set("shop", &json!({"list": {}}));
+    for (rule, may_adopt) in [("shop/*", true), ("shop/dev-*", false)] {
+        let csv = format!("p, ann, applicationsets, *, shop/*, allow\np, ann, applications, *, {rule}, allow");
+        let policy = config_map("argocd-rbac-cm", &json!({"policy.csv": csv}));
+        let mut hub = upgraded("user:ann", &manifest, &[policy, application("prod", "shop")]);
+        resolve_authors(&mut hub, &|_| None);
+        hub.store_object(&config_map("argocd-rbac-cm", &json!({})));
+        assert_eq!(hub.may_generate(&manifest, &application("prod", "shop")), may_adopt, "{rule}");
+    }
+    let manifest = set("shop", &json!({"clusters": {}}));
+    let mut hub = upgraded("hub", &manifest, &[shop()]);
+    resolve_authors(&mut hub, &|_| None);
+    hub.store_object(&project("shop", &deploying_to("shop")));
+    assert!(hub.set_denial(&manifest, &foreign_cluster()).is_some());
 }
 
 #[test]

@@ -2,7 +2,10 @@
 
 use windlass_hub_core::app_of_apps::{AUTHOR_ANNOTATION, Author};
 
-use super::{authors::upgraded, *};
+use super::{
+    authors::{resolve_authors, upgraded},
+    *,
+};
 use crate::access::{Authorizer, RouteAuthors};
 
 const URL: &str = "https://git.test/acme/shop";
@@ -134,10 +137,15 @@ fn an_older_route_is_restricted_if_a_restricted_author_wrote_it_or_could_have() 
         ("application:argocd/root", "get", true),
     ] {
         let csv = format!("p, ann, repositories, {action}, *, allow");
-        let hub = upgraded(subject, &manifest, &[shop(), config_map("argocd-rbac-cm", &json!({"policy.csv": csv}))]);
+        let mut hub =
+            upgraded(subject, &manifest, &[shop(), config_map("argocd-rbac-cm", &json!({"policy.csv": csv}))]);
         let mut stored = hub.stored_version(&manifest).unwrap();
         json::set(&mut stored, &["stringData"], json!({"url": URL, "proxy": PROXY}));
         let found = RouteAuthors::default().is_restricted(&hub.state, &key_of(&manifest), &stored);
         assert_eq!(found, is_restricted, "{subject} {action}");
+        // The stored result no longer depends on the policy.
+        resolve_authors(&mut hub, &|_| Some(stored.clone()));
+        let author = Author::of(&hub.stored_version(&manifest).unwrap());
+        assert_eq!(author, is_restricted.then_some(Author::Restricted), "{subject} {action}");
     }
 }
