@@ -82,10 +82,11 @@ impl Installation {
         }
     }
 
-    /// Takes plain manifests for Argo CD's, because they are imported during a migration. A hub's export has Namespaces.
+    /// Takes plain manifests for Argo CD's, because they are imported during a migration. They often include a
+    /// Namespace, but a hub's export always has the Namespace `default`.
     pub(crate) fn assume_argo_cd(&mut self) {
-        let is_exported = |kind: Kind| kind == Kind::Namespace || kind.info().group == "windlass.io";
-        if !self.objects().filter_map(kind_of).any(is_exported) {
+        let has_default = self.of_kind(Kind::Namespace).any(|it| manifest::name(it) == "default");
+        if !has_default && !self.objects().filter_map(kind_of).any(|kind| kind.info().group == "windlass.io") {
             self.omit_own_namespace();
         }
     }

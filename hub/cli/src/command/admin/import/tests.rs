@@ -290,3 +290,16 @@ fn an_application_of_the_hub_for_another_cluster_is_not_replaced() {
     assert_eq!(effect_on(&plan, "/web"), Err(SkipReason::NameTaken("east".to_owned())));
     assert_eq!(effect_on(&plan, "/new"), Ok(Outcome::Created));
 }
+
+#[test]
+fn plain_manifests_with_a_namespace_are_not_taken_for_a_hubs_export() {
+    for (name, is_argo_cd) in [("argocd", true), ("default", false)] {
+        let mut policy = object("ConfigMap", "argocd-rbac-cm", "data", json!({}));
+        json::set(&mut policy, &["metadata", "namespace"], json!("argocd"));
+        let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
+        let manifests = [policy, namespace].map(|object| Manifest { object, location: String::new() });
+        let mut installation = Installation::new(Vec::from(manifests), None);
+        installation.assume_argo_cd();
+        assert_eq!(installation.is_argo_cd(), is_argo_cd, "{name}");
+    }
+}
