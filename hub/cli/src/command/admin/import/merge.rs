@@ -1,13 +1,18 @@
 //! Merges one object of the input into the hub's object, given a fingerprint of the input that was imported last.
 //!
 //! Invariants: a field that is unchanged in the input keeps the hub's value, and a field that either side has removed since the
-//! last import is absent afterwards. If both sides have changed a value, the input's applies.
+//! last import is absent afterwards. If both sides have changed a value, the input's applies. The credentials of a
+//! repository stay with their URL.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use windlass_hub_core::app_of_apps::{TRUSTED_PROJECTS, UNTRUSTED_PROJECTS};
-use windlass_model::{ids::Digest, manifest, resource::Kind};
+use windlass_model::{
+    ids::Digest,
+    manifest,
+    resource::{Kind, SECRET_TYPE_LABEL},
+};
 
 const RBAC_CONFIG_MAP: &str = "argocd-rbac-cm";
 /// The prefix of the settings that only a hub has.
@@ -16,6 +21,15 @@ const HUB_KEY_PREFIX: &str = "windlass.";
 const OPTIONAL_LIMITS: [&str; 2] = ["namespaceResourceWhitelist", "signatureKeys"];
 /// The lists of an AppProject whose items take permissions away.
 const DENYING_LISTS: [&str; 3] = ["clusterResourceBlacklist", "namespaceResourceBlacklist", "syncWindows"];
+/// The keys of a repository Secret that are merged even if its URL differs.
+const URL_INDEPENDENT_KEYS: [&str; 2] = ["name", "project"];
+
+/// One of the two objects of a merge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MergeSide {
+    Input,
+    Hub,
+}
 
 /// The knowledge about the last import of an object.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +58,7 @@ pub(super) enum FieldDecision {
     NotRestored,
     Removed,
     Withheld,
+    OtherUrl,
 }
 
 impl FieldDecision {
@@ -52,6 +67,9 @@ impl FieldDecision {
             Self::Overwritten => "was also changed on the hub, and gets the value of the input",
             Self::NotRestored => "has changed in the input, but stays removed on the hub",
             Self::Removed => "is removed, because the input does not have it",
+            Self::OtherUrl => {
+                "is not merged, because the input and the hub have different URLs, and credentials stay with their URL"
+            }
             Self::Withheld => {
                 "is not added, because it may have been revoked after an earlier import; add it on the hub, or pass \
                  --overwrite"
@@ -106,18 +124,20 @@ impl Shape {
 struct Merger<'a> {
     kind: Kind,
     name: &'a str,
+    /// Whether the object has the label of repository and cluster Secrets.
+    has_secret_type: bool,
     path: Vec<String>,
     notes: Vec<FieldNote>,
 }
 
 /// Returns a digest of each separately merged part of an object. It contains no value.
 pub(super) fn fingerprint(kind: Kind, object: &Value) -> Value {
-    Merger { kind, name: manifest::name(object), path: Vec::new(), notes: Vec::new() }.fingerprint(object)
+    Merger::new(kind, object).fingerprint(object)
 }
 
 /// Returns the object that the hub should have.
 pub(super) fn merge(kind: Kind, base: Baseline<'_>, input: &Value, hub: &Value) -> (Value, Vec<FieldNote>) {
-    let mut merger = Merger { kind, name: manifest::name(input), path: Vec::new(), notes: Vec::new() };
+    let mut merger = Merger::new(kind, input);
     let merged = merger.merge(base, Some(input), Some(hub));
     (merged.unwrap_or_else(|| hub.clone()), merger.notes)
 }
@@ -126,7 +146,12 @@ fn digest(text: &str) -> String {
     Digest::of(text.as_bytes()).short()
 }
 
-impl Merger<'_> {
+impl<'a> Merger<'a> {
+    fn new(kind: Kind, object: &'a Value) -> Self {
+        let has_secret_type = kind == Kind::Secret && manifest::label(object, SECRET_TYPE_LABEL).is_some();
+        Self { kind, name: manifest::name(object), has_secret_type, path: Vec::new(), notes: Vec::new() }
+    }
+
     fn segments(&self) -> Vec<&str> {
         self.path.iter().map(String::as_str).collect()
     }
@@ -225,16 +250,43 @@ impl Merger<'_> {
         let (theirs, ours) = (shape.split(input), shape.split(hub));
         let [their_parts, our_parts]: [BTreeMap<&str, &Value>; 2] =
             [&theirs, &ours].map(|parts| parts.iter().map(|(key, value)| (key.as_str(), value)).collect());
+        let url_side = self.url_side(base, input, hub);
         let (mut seen, mut parts) = (BTreeSet::new(), Vec::new());
         for key in ours.iter().chain(&theirs).map(|(key, _)| key.as_str()).filter(|key| seen.insert(*key)) {
             let base = match base {
                 Baseline::Recorded(last) => Baseline::Recorded(last.and_then(|last| last.get(digest(key)))),
                 Baseline::First | Baseline::Unrecorded | Baseline::Overwrite => base,
             };
-            let merged = self.at(key, |it| it.merge(base, their_parts.get(key).copied(), our_parts.get(key).copied()));
+            let (their_part, our_part) = (their_parts.get(key).copied(), our_parts.get(key).copied());
+            let merged = self.at(key, |it| match url_side.filter(|_| !URL_INDEPENDENT_KEYS.contains(&key)) {
+                Some(side) => it.follow_url(side, their_part, our_part),
+                None => it.merge(base, their_part, our_part),
+            });
             parts.extend(merged.map(|value| (key.to_owned(), value)));
         }
         (!parts.is_empty() || (input.is_some() && hub.is_some())).then(|| shape.join(parts))
+    }
+
+    /// Returns the side whose URL applies, if the position is the data of a repository Secret and the URLs differ.
+    fn url_side(&self, base: Baseline<'_>, input: Option<&Value>, hub: Option<&Value>) -> Option<MergeSide> {
+        let (theirs, ours) = (input?.get("url")?, hub?.get("url")?);
+        if !self.has_secret_type || !matches!(self.segments().as_slice(), ["data"]) || theirs == ours {
+            return None;
+        }
+        let Baseline::Recorded(Some(last)) = base else { return Some(MergeSide::Input) };
+        let is_unchanged = last.get(digest("url")) == Some(&json!(digest(&theirs.to_string())));
+        Some(if is_unchanged { MergeSide::Hub } else { MergeSide::Input })
+    }
+
+    /// Returns one side's value. A merged Secret would send the credentials of one side to the server of the other.
+    fn follow_url(&mut self, side: MergeSide, input: Option<&Value>, hub: Option<&Value>) -> Option<Value> {
+        if input != hub {
+            self.note(FieldDecision::OtherUrl);
+        }
+        match side {
+            MergeSide::Input => input.cloned(),
+            MergeSide::Hub => hub.cloned(),
+        }
     }
 
     /// Chooses between two different values that are not divided further. With a record, both have changed.

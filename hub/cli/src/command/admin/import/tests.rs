@@ -303,3 +303,30 @@ fn plain_manifests_with_a_namespace_are_not_taken_for_a_hubs_export() {
         assert_eq!(installation.is_argo_cd(), is_argo_cd, "{name}");
     }
 }
+
+#[test]
+fn the_credentials_of_a_repository_stay_with_their_url() {
+    let secret = |data: &Value| {
+        let mut secret = object("Secret", "repo", "data", data.clone());
+        json::set(&mut secret, &["metadata", "labels"], json!({"argocd.argoproj.io/secret-type": "repository"}));
+        vec![secret]
+    };
+    let with_password = |url: &str| json!({"url": url, "password": "cA=="});
+    let (old, new) = (json!({"url": "YQ=="}), json!({"url": "Yg=="}));
+    for (is_repeated, on_hub, input, expected) in [
+        (false, with_password("YQ=="), new.clone(), new.clone()),
+        (true, with_password("YQ=="), new.clone(), new.clone()),
+        (true, new.clone(), with_password("YQ=="), new),
+        (false, with_password("YQ=="), old.clone(), with_password("YQ==")),
+    ] {
+        let mut fake = FakeHub::new(Vec::new());
+        if is_repeated {
+            fake.import(secret(&old), false);
+        }
+        fake.store(secret(&on_hub));
+        for _ in 0..2 {
+            fake.import(secret(&input), false);
+            assert_eq!(fake.hub.objects["/Secret argocd/repo"]["data"], expected, "{on_hub} {input}");
+        }
+    }
+}
