@@ -276,11 +276,13 @@ impl HubRules {
             None if self.is_unrecorded => Baseline::Unrecorded,
             None => Baseline::First,
         };
-        let (mut object, notes) = match (step.origin, &live) {
+        let (mut object, mut notes) = match (step.origin, &live) {
             (Origin::ArgoCd, Some(live)) => merge::merge(step.kind, base, &step.object, live),
             (Origin::Implied, Some(live)) => (live.clone(), Vec::new()),
             (Origin::Hub, _) | (_, None) => (step.object.clone(), Vec::new()),
         };
+        // `keep_hub_fields` undoes these changes.
+        notes.retain(|note| !LIMITING_ANNOTATIONS.iter().any(|annotation| note.field.ends_with(annotation)));
         if step.id == self.settings_id {
             self.add_settings(&mut object);
         }
@@ -331,7 +333,9 @@ impl HubRules {
     fn keep_hub_fields(&self, kind: Kind, object: &mut Value, live: &Value) {
         let limits = LIMITING_ANNOTATIONS.map(|annotation| ["metadata", "annotations", annotation]);
         for field in limits.iter().map(|field| field.as_slice()).chain([OWNERS.as_slice()]) {
-            if let (None, Some(value)) = (json::at(object, field), json::at(live, field)) {
+            // Argo CD lets a tenant write any annotation.
+            let is_kept = self.is_argo_cd || json::at(object, field).is_none();
+            if let Some(value) = json::at(live, field).filter(|_| is_kept) {
                 json::set(object, field, value.clone());
             }
         }

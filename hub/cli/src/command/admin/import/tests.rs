@@ -330,3 +330,18 @@ fn the_credentials_of_a_repository_stay_with_their_url() {
         }
     }
 }
+
+#[test]
+fn an_annotation_from_argo_cd_does_not_replace_a_limit_of_the_hub() {
+    let field = ["metadata", "annotations", "windlass.io/parent-project"];
+    let set = |project: &str| {
+        let mut set = object("ApplicationSet", "all", "spec", json!({}));
+        json::set(&mut set, &field, json!(project));
+        vec![set]
+    };
+    let mut fake = FakeHub::new(Vec::new());
+    fake.import(set("first"), false);
+    fake.store(set("tenant"));
+    fake.import(set("platform"), false);
+    assert_eq!(json::text(&fake.hub.objects["argoproj.io/ApplicationSet argocd/all"], &field), "tenant");
+}
