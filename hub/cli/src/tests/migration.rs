@@ -194,3 +194,16 @@ async fn a_secret_that_ksops_may_have_named_is_reported() {
         assert_eq!(ended.stdout.contains("keys-5h7k9m2b4c"), is_named, "{ended:?}");
     }
 }
+
+#[tokio::test]
+async fn plain_manifests_are_checked_as_the_import_reads_them() {
+    let secret = |name: &str| {
+        let labels = json!({"argocd.argoproj.io/secret-type": "cluster"});
+        json!({
+            "apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "namespace": "argocd", "labels": labels},
+            "stringData": {"name": name, "server": format!("https://{name}.example.com")},
+        })
+    };
+    let ended = check(&format!("{}\n---\n{}", secret("eu.1"), secret("eu-1"))).await;
+    assert!(ended.code == 1 && ended.stdout.contains("would get the name eu-1"), "{ended:?}");
+}

@@ -33,7 +33,8 @@ pub(crate) struct Check {
 
 pub(super) async fn run(global: &Global, options: &Check, output: &mut Output) -> Result<()> {
     let installation = super::read(global, options.file.as_deref(), &options.argocd, output).await;
-    let installation = installation.map_err(|error| Failure::with_code(NOT_CHECKED, format!("{error:#}")))?;
+    let mut installation = installation.map_err(|error| Failure::with_code(NOT_CHECKED, format!("{error:#}")))?;
+    installation.assume_argo_cd();
     let mut reports = findings::assess(&installation);
     // The objects that need attention come last, where a terminal shows them.
     reports.sort_by_key(|report| report.result);
