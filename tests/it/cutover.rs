@@ -181,13 +181,16 @@ impl Migration {
     }
 
     async fn go_back(&self) -> Result<()> {
+        self.try_cutover(0, "is already managed by Windlass").await?;
         succeed(&self.hub, &["migrate", "revert", CLUSTER]).await?;
         commit_price(&self.repository, "4")?;
         self.hub.until("prices-north", |it| same(it, "/status/sync/status", "OutOfSync")).await?;
         self.price_is("3").await?;
         self.site.plane.kubectl(&["annotate", "-n", "argocd", "secret", "local", &format!("{PAUSE}-")]).await?;
         self.price_is("4").await?;
-        self.compare(0, "0 of 3 Applications differ").await
+        self.compare(0, "0 of 3 Applications differ").await?;
+        succeed(&self.hub, &["cluster", "set", CLUSTER, "--observe=false"]).await?;
+        self.try_cutover(1, "Argo CD still reconciles 3 of its Applications").await
     }
 
     async fn compare(&self, code: i32, text: &str) -> Result<()> {

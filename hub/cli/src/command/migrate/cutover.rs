@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
-use windlass_formats::percent;
+use windlass_formats::{json, percent};
 use windlass_model::{
     application::{is_operating, is_skipped},
     manifest,
@@ -67,14 +67,10 @@ pub(super) async fn cut_over(global: &Global, options: &Cutover, output: &mut Ou
     // The hub is read last, so that its statuses include everything that Argo CD has applied.
     let hub = Client::new(global).await?.strict();
     let fleet = Fleet::read(&hub, &options.clusters).await?;
-    let (on_hub, in_argo) = (fleet.by_cluster(&fleet.applications), fleet.by_cluster(&argo.applications));
+    let (on_hub, in_argo) = (fleet.by_cluster(&fleet.applications), argo.by_cluster(&fleet));
     let paused = argo.paused_clusters(&fleet);
     let (mut ready, mut problems) = (Vec::new(), Vec::new());
     for (name, cluster) in &fleet.clusters {
-        if ClusterMode::of_cluster(cluster) == ClusterMode::Manage {
-            output.line(format!("cluster {name} is already managed by Windlass"))?;
-            continue;
-        }
         let view = ClusterView {
             cluster,
             on_hub: on_hub.get(name).map(Vec::as_slice).unwrap_or_default(),
@@ -82,6 +78,11 @@ pub(super) async fn cut_over(global: &Global, options: &Cutover, output: &mut Ou
             is_paused_in_argo: paused.get(name) == Some(&true),
             controllers: argo.controllers,
         };
+        if ClusterMode::of_cluster(cluster) == ClusterMode::Manage {
+            output.line(format!("cluster {name} is already managed by Windlass"))?;
+            problems.extend(view.reconciliation_by_argo_cd().map(|problem| format!("cluster {name}: {problem}")));
+            continue;
+        }
         let mut found = view.obstacles();
         if options.allow_differences {
             view.differences()
@@ -192,15 +193,69 @@ impl ArgoCd {
         })
     }
 
+    /// Groups the Applications by the name of their Cluster. Argo CD's own Secrets resolve a destination, because the hub may
+    /// know the cluster under another name.
+    fn by_cluster(&self, fleet: &Fleet) -> BTreeMap<String, Vec<&Value>> {
+        let (mut by_name, mut by_server) = (BTreeMap::new(), BTreeMap::new());
+        for secret in self.cluster_secrets.iter().filter_map(ClusterSecret::read) {
+            let Some(cluster) = cluster_of_secret(fleet, &secret) else { continue };
+            by_server.insert(secret.server.trim_end_matches('/').to_owned(), cluster.clone());
+            by_name.insert(secret.name, cluster);
+        }
+        let mut groups: BTreeMap<String, Vec<&Value>> = BTreeMap::new();
+        for application in &self.applications {
+            let [name, server] =
+                ["name", "server"].map(|field| json::text(application, &["spec", "destination", field]));
+            let described: Option<&String> = by_name.get(name).or_else(|| by_server.get(server.trim_end_matches('/')));
+            if let Some(cluster) = described.cloned().or_else(|| fleet.cluster_of(application)) {
+                groups.entry(cluster).or_default().push(application);
+            }
+        }
+        groups
+    }
+
     /// Returns for each Cluster with Secrets in Argo CD whether all of them have `skip-reconcile`.
     fn paused_clusters(&self, fleet: &Fleet) -> BTreeMap<String, bool> {
         let mut paused = BTreeMap::new();
         for secret in &self.cluster_secrets {
-            let Some(ClusterSecret { server, .. }) = ClusterSecret::read(secret) else { continue };
-            if let Some(name) = fleet.resolve(&Destination { server, ..Destination::default() }) {
+            if let Some(name) = ClusterSecret::read(secret).and_then(|it| cluster_of_secret(fleet, &it)) {
                 *paused.entry(name).or_insert(true) &= is_skipped(secret);
             }
         }
         paused
+    }
+}
+
+/// Returns the Cluster that has the URL of one of Argo CD's Secrets, or else a selected one that has its name and no URL.
+fn cluster_of_secret(fleet: &Fleet, secret: &ClusterSecret) -> Option<String> {
+    fleet.resolve(&Destination { server: secret.server.clone(), ..Destination::default() }).or_else(|| {
+        let name = fleet.resolve(&Destination { name: secret.name.clone(), ..Destination::default() })?;
+        let has_url = view::items(fleet.clusters.get(&name)?, &["spec", "servers"]).next().is_some();
+        (!has_url).then_some(name)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_secrets_of_argo_cd_resolve_its_destinations() {
+        let secret = json!({
+            "metadata": {"labels": {SECRET_TYPE_LABEL: "cluster"}}, "stringData": {"name": "prod", "server": "https://a"},
+        });
+        let applications = [json!({"name": "prod"}), json!({"server": "https://a/"})]
+            .map(|destination| json!({"spec": {"destination": destination}}));
+        let argo = ArgoCd {
+            applications: Vec::from(applications),
+            cluster_secrets: vec![secret],
+            controllers: Controllers::Current,
+        };
+        for (name, servers, count) in
+            [("eu-1", json!(["https://a"]), 2), ("prod", json!([]), 2), ("eu-1", json!(["https://b"]), 0)]
+        {
+            let fleet = Fleet::new(vec![json!({"metadata": {"name": name}, "spec": {"servers": servers}})], Vec::new());
+            assert_eq!(argo.by_cluster(&fleet).get(name).map_or(0, Vec::len), count, "{name} {servers}");
+        }
     }
 }

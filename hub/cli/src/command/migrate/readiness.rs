@@ -89,21 +89,7 @@ impl ClusterView<'_> {
         if is_skipped(self.cluster) {
             found.push(format!("it is paused on the hub too; remove the annotation {SKIP_RECONCILE_ANNOTATION} there"));
         }
-        let is_stopped = match self.controllers {
-            Controllers::Stopped => true,
-            Controllers::Old => false,
-            Controllers::Current | Controllers::Unknown => self.is_paused_in_argo,
-        };
-        let reconciled: Vec<_> = self.in_argo.iter().filter(|it| !is_stopped && !is_skipped(it)).collect();
-        if let Some(first) = reconciled.first() {
-            let secret = if self.controllers == Controllers::Old { "" } else { " or on Argo CD's cluster Secret" };
-            found.push(format!(
-                "Argo CD still reconciles {} of its Applications, such as {}; set the annotation {SKIP_RECONCILE_ANNOTATION}=true \
-                 on each of them{secret}, or scale the application controller to zero",
-                reconciled.len(),
-                view::qualified(first)
-            ));
-        }
+        found.extend(self.reconciliation_by_argo_cd());
         for application in self.in_argo.iter().filter(|it| is_operating(it)) {
             found.push(format!("Argo CD has not finished a sync of {}", view::qualified(application)));
         }
@@ -111,6 +97,24 @@ impl ClusterView<'_> {
             found.push(format!("the hub has not finished deleting {}", view::qualified(application)));
         }
         found
+    }
+
+    /// Returns a message if Argo CD still reconciles an Application of the cluster.
+    pub(super) fn reconciliation_by_argo_cd(&self) -> Option<String> {
+        let is_stopped = match self.controllers {
+            Controllers::Stopped => true,
+            Controllers::Old => false,
+            Controllers::Current | Controllers::Unknown => self.is_paused_in_argo,
+        };
+        let reconciled: Vec<_> = self.in_argo.iter().filter(|it| !is_stopped && !is_skipped(it)).collect();
+        let first = reconciled.first()?;
+        let secret = if self.controllers == Controllers::Old { "" } else { " or on Argo CD's cluster Secret" };
+        Some(format!(
+            "Argo CD still reconciles {} of its Applications, such as {}; set the annotation {SKIP_RECONCILE_ANNOTATION}=true \
+             on each of them{secret}, or scale the application controller to zero",
+            reconciled.len(),
+            view::qualified(first)
+        ))
     }
 
     /// Returns the reasons why the cutover would change the cluster, or leave an Application unmanaged.
