@@ -9,6 +9,7 @@ use crate::{
     clock::TIME_CAPABILITY,
     dependencies::DEPENDENCIES_CAPABILITY,
     message::{DISMISSAL_CAPABILITY, Hello, WAVE_OPERATIONS_CAPABILITY},
+    rules::ARGO_CD_COMPONENTS_CAPABILITY,
     session,
 };
 
@@ -41,10 +42,12 @@ pub enum AgentFeature {
     UserRollbacks,
     /// The agent rewrites only the current wave when a user syncs a parent Application.
     WaveOperations,
+    /// The agent neither prunes nor deletes the components of Argo CD that the hub skips.
+    ArgoCdComponents,
 }
 
 impl AgentFeature {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::ApplicationRules,
         Self::CompleteCheckResults,
         Self::ScopedRequests,
@@ -56,6 +59,7 @@ impl AgentFeature {
         Self::Sops,
         Self::UserRollbacks,
         Self::WaveOperations,
+        Self::ArgoCdComponents,
     ];
 
     /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
@@ -73,6 +77,7 @@ impl AgentFeature {
             Self::Sops => "sops",
             Self::UserRollbacks => "user-rollbacks",
             Self::WaveOperations => WAVE_OPERATIONS_CAPABILITY,
+            Self::ArgoCdComponents => ARGO_CD_COMPONENTS_CAPABILITY,
         }
     }
 
@@ -92,6 +97,7 @@ impl AgentFeature {
             Self::Sops => offers(windlass_model::sops::CAPABILITY),
             Self::UserRollbacks => offers(crate::rules::USER_ROLLBACK_CAPABILITY),
             Self::WaveOperations => offers(WAVE_OPERATIONS_CAPABILITY),
+            Self::ArgoCdComponents => offers(ARGO_CD_COMPONENTS_CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }

@@ -34,6 +34,7 @@ pub const CAPABILITIES: &[&str] = &[
     windlass_model::sops::CAPABILITY,
     crate::rules::USER_ROLLBACK_CAPABILITY,
     crate::message::WAVE_OPERATIONS_CAPABILITY,
+    crate::rules::ARGO_CD_COMPONENTS_CAPABILITY,
 ];
 
 /// Returns the hello message of this build, with its protocol versions and capabilities.

@@ -40,6 +40,9 @@ pub const ORIGIN_TEXT_BYTES_MAX: usize = 70;
 /// The capability of an agent that obeys [`ApplicationRules::user_rollback`].
 pub const USER_ROLLBACK_CAPABILITY: &str = "user-rollbacks";
 
+/// The capability of an agent that obeys [`ClusterRules::argo_cd_namespace`].
+pub const ARGO_CD_COMPONENTS_CAPABILITY: &str = "argo-cd-components";
+
 /// The key in `status.facts` of a Cluster whose agent obeys [`ApplicationRules::freeze`]. It is not a capability, because
 /// the agent of an air-gapped cluster sends no hello.
 pub const FREEZE_FACT: &str = "supportsFreeze";
@@ -93,6 +96,9 @@ pub struct ClusterRules {
     /// The tracking names of the frozen Applications, whose resources no other Application may take over.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub frozen_owners: Arc<BTreeSet<String>>,
+    /// The namespace of an Argo CD installation. The agent neither prunes nor deletes it or Argo CD's components.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub argo_cd_namespace: Option<String>,
 }
 
 /// The rules that the agent must follow for one Application.
@@ -198,6 +204,9 @@ pub struct ApplicationRules {
     /// The frozen Applications of the cluster, filled in from [`ClusterRules::frozen_owners`].
     #[serde(skip)]
     pub frozen_owners: Arc<BTreeSet<String>>,
+    /// The namespace of the Argo CD whose components are kept, filled in from [`ClusterRules::argo_cd_namespace`].
+    #[serde(skip)]
+    pub argo_cd_namespace: Option<String>,
 }
 
 /// The limits of a frozen Application. The agent heals it, and starts and prunes only what the hub has permitted during
@@ -373,6 +382,7 @@ impl ClusterRules {
             keeps_data: rules.keeps_data && !rules.keeps_data_in_older_agents,
             keeps_data_in_older_agents: false,
             observes: self.observes,
+            argo_cd_namespace: self.argo_cd_namespace.clone(),
             frozen_owners: Arc::clone(&self.frozen_owners),
             is_withheld: self.hold.as_ref().is_some_and(|hold| !hold.current.contains(uid)),
             ..rules
@@ -491,6 +501,7 @@ mod tests {
                 withdrawn: Vec::new(),
                 dependencies: None,
                 frozen_owners: Arc::default(),
+                argo_cd_namespace: None,
                 freeze: Some(FreezeRules {
                     ordinal: Ordinal(u64::MAX),
                     operation: OperationId(u64::MAX),

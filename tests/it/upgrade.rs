@@ -56,7 +56,10 @@ fn an_agent_of_the_release_syncs_prunes_and_heals() -> Result<()> {
         site.look.until("configmaps", "shop", "kept", |_| Ok(())).await?;
 
         let facts = &fleet.hub.look.get("clusters", "", "east").await?["status"]["facts"];
-        ensure!(facts["missingFeatures"] == json!(["user-rollbacks", "wave-operations"]), "{facts}");
+        ensure!(
+            facts["missingFeatures"] == json!(["user-rollbacks", "wave-operations", "argo-cd-components"]),
+            "{facts}"
+        );
         Ok(())
     })
 }

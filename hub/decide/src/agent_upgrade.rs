@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use windlass_hub_core::{
+    app_of_apps::SKIP_ARGO_CD_SETTING,
     applications::is_skipped,
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     state::{ClusterRecord, ObjectKey, State},
@@ -44,6 +45,10 @@ fn restriction(
         AgentFeature::ObserveMode => ObservedCluster::with_uid(state, cluster).map(|_| "observe mode"),
         AgentFeature::Dependencies => state.is_ordered(cluster, application).then_some("dependencies"),
         AgentFeature::Sops => rules::sops::may_decrypt(state, application).then_some("SOPS"),
+        // Any Application may have applied a component before the setting skipped it.
+        AgentFeature::ArgoCdComponents => (rules::argo_cd::is_skipped(state)
+            && rules::argo_cd::runs_in(state, cluster))
+        .then_some(SKIP_ARGO_CD_SETTING),
         // Withholding checks would block every gated rollout, including the one that upgrades the agents.
         AgentFeature::CompleteCheckResults => None,
         // No assignment needs these. The gateway refuses a user's request that needs a scope.
@@ -98,7 +103,7 @@ pub fn withhold_with(
 fn deleting_cluster<'a>(state: &'a State, application: &NamespacedName) -> Option<&'a ClusterRecord> {
     let object = state.object(&ObjectKey::application(application)).filter(|object| object.deleting)?;
     // A paused cluster has its own condition, so no cluster is named here.
-    if !state.has_dependency_records() {
+    if !state.has_dependency_records() && !rules::argo_cd::is_skipped(state) {
         let restricting = [AgentFeature::ApplicationRules, AgentFeature::Sops];
         restricting.into_iter().find_map(|feature| restriction(state, "", application, feature))?;
     }
@@ -118,8 +123,13 @@ pub(crate) fn conditions(
     };
     let lacks = |feature: AgentFeature| object.lacks_agent_feature(feature);
     let (name, mut found) = (&cluster.name, Vec::new());
-    let restricting =
-        [AgentFeature::ObserveMode, AgentFeature::ApplicationRules, AgentFeature::Dependencies, AgentFeature::Sops];
+    let restricting = [
+        AgentFeature::ObserveMode,
+        AgentFeature::ApplicationRules,
+        AgentFeature::Dependencies,
+        AgentFeature::Sops,
+        AgentFeature::ArgoCdComponents,
+    ];
     let mut lacked = restricting.into_iter().filter(|it| lacks(*it));
     if let Some(setting) = lacked.find_map(|it| restriction(state, &object.uid, application, it)) {
         let message = format!(

@@ -6,6 +6,7 @@
 
 pub mod access;
 mod accounts;
+pub(crate) mod argo_cd;
 pub(crate) mod deletions;
 mod freezes;
 mod holds;
@@ -94,6 +95,7 @@ pub struct CommonRules {
     revision: Option<StateRevision>,
     /// Whether any setting applies to only some clusters.
     differs_by_cluster: bool,
+    skips_argo_cd: bool,
     rules: ClusterRules,
     document: Result<RulesDocument, RulesTooLarge>,
 }
@@ -118,7 +120,8 @@ impl CommonRules {
         let rules = ClusterRules { settings, ..ClusterRules::default() };
         let document = rules.document();
         let differs_by_cluster = kinds::name_clusters(&rules.settings);
-        Self { revision: map.map(|record| record.revision), differs_by_cluster, rules, document }
+        let skips_argo_cd = argo_cd::is_skipped(state);
+        Self { revision: map.map(|record| record.revision), differs_by_cluster, skips_argo_cd, rules, document }
     }
 
     /// Returns whether `argocd-cm` is unchanged since these rules were read.
@@ -137,6 +140,7 @@ impl CommonRules {
         let observes = observe::ObservedCluster::with_uid(state, cluster).is_some();
         let orphans = orphans::of_cluster(state, cluster);
         let sops = sops::policies(state, cluster);
+        let has_argo_cd = self.skips_argo_cd && argo_cd::runs_in(state, cluster);
         let of = |detail: WindowDetail| {
             let frozen_owners = freezes::owners(state, cluster, !matches!(detail, WindowDetail::NoDefinitions));
             let ClusterApplicationRules { mut applications, mut projects, checks } =
@@ -147,6 +151,7 @@ impl CommonRules {
                 && newcomers.is_empty()
                 && !self.differs_by_cluster
                 && !observes
+                && !has_argo_cd
                 && hold.is_none()
                 && !state.is_restored_with_holds()
                 && orphans.is_empty()
@@ -170,6 +175,7 @@ impl CommonRules {
                 sops: sops.clone(),
                 group_keys: groups.keys,
                 unconfirmed_groups: groups.unconfirmed,
+                argo_cd_namespace: has_argo_cd.then(|| state.control_namespace().to_owned()),
                 ..self.rules.clone()
             };
             if self.differs_by_cluster {

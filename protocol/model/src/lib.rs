@@ -15,6 +15,7 @@
 
 pub mod application;
 pub mod application_status;
+pub mod argo_cd;
 pub mod audit;
 pub mod backup;
 pub mod deletion_cause;

@@ -259,6 +259,7 @@ impl Deleter<'_> {
             prune::delete_permission(&live.object, &options) == DeletionPermission::Kept
                 || customizations.excludes(&key.group, &key.kind)
                 || !self.is_permitted(key)
+                || self.cache.is_of_argo_cd(key)
         });
         self.deletion.kept = kept.map(|(key, _)| key.clone()).collect();
     }

@@ -7,6 +7,7 @@ use std::{
 
 use windlass_formats::time::Millis;
 use windlass_model::{
+    argo_cd::Component,
     ids::Digest,
     manifest::ResourceKey,
     status::{Health, HealthStatus},
@@ -47,6 +48,8 @@ pub(super) struct LiveCache {
     /// The UIDs of recently deleted objects, so that a late response to an earlier write does not restore them in the
     /// cache.
     gone: BTreeMap<ResourceKey, String>,
+    /// The namespace of the Argo CD whose components must not be deleted.
+    argo_cd_namespace: Option<String>,
 }
 
 /// The maximum number of deleted UIDs to remember. More deletions are not expected between a write and its response.
@@ -64,6 +67,7 @@ pub(super) struct Live {
     pub(super) owner: Owner,
     /// Whether the object has been healthy before. If so, a sync wave waits for its generic `Ready` condition.
     pub(super) was_ready: bool,
+    component: Option<Component>,
 }
 
 /// The result of looking up an object in the cache.
@@ -128,6 +132,28 @@ impl LiveCache {
     /// Returns whether deleting the resource may delete data.
     pub(super) fn may_contain_data(&self, key: &ResourceKey) -> bool {
         may_hold_data(key) || self.get(key).is_some_and(|live| live.facts.deletes_claims)
+    }
+
+    pub(super) fn set_argo_cd_namespace(&mut self, namespace: Option<String>) {
+        self.argo_cd_namespace = namespace;
+    }
+
+    /// Returns whether the object is a component or the Namespace of an Argo CD that the hub skips. It is never pruned or
+    /// deleted, whatever the bundles contain, because the Application may have applied it before it was skipped.
+    pub(super) fn is_of_argo_cd(&self, key: &ResourceKey) -> bool {
+        let Some(namespace) = self.argo_cd_namespace.as_deref() else { return false };
+        if key.group.is_empty() && key.kind == "Namespace" {
+            return key.name == namespace;
+        }
+        let Some(component) = self.get(key).and_then(|live| live.component) else { return false };
+        // A workload that could not be read may be the controller.
+        let may_be_controller = |other: &ResourceKey| match self.get(other) {
+            Some(live) => live.component == Some(Component::Controller),
+            None => matches!(other.kind.as_str(), "Deployment" | "StatefulSet"),
+        };
+        let has_controller =
+            self.inventory_keys().any(|other| other.namespace == namespace && may_be_controller(other));
+        component.is_installed(&key.kind, key.namespace == namespace, has_controller)
     }
 
     pub(super) fn get(&self, key: &ResourceKey) -> Option<&Live> {
@@ -196,14 +222,14 @@ impl LiveCache {
     }
 
     /// Returns the owned objects that are not ordinary resources of the bundle: hooks and resources to prune. Objects
-    /// that the project does not permit are excluded, so they are neither reported nor pruned.
+    /// that the project does not permit, and Argo CD's, are excluded, so they are neither reported nor pruned.
     pub(super) fn owned_outside_bundle<'a>(
         &'a self,
         comparison: &'a Comparison,
     ) -> impl Iterator<Item = (&'a ResourceKey, &'a Live)> {
         let items = lookup_sorted(&comparison.placed.items, self.ours().map(|(key, _)| key));
         let undesired = self.ours().zip(items).filter(|(_, item)| item.is_none()).map(|(ours, _)| ours);
-        undesired.filter(|(key, _)| comparison.placed.permitted.check_key(key).is_ok())
+        undesired.filter(|(key, _)| comparison.placed.permitted.check_key(key).is_ok() && !self.is_of_argo_cd(key))
     }
 
     /// Returns the candidates for pruning: owned objects that are not hooks and not in the bundle.
@@ -433,7 +459,7 @@ impl LiveCache {
         } else {
             self.held.remove(&key);
         }
-        self.live.insert(shared, Live { object, facts, health, owner, was_ready });
+        self.live.insert(shared, Live { object, facts, health, owner, was_ready, component: Component::of(&parsed) });
     }
 
     /// Assesses the health of all cached objects again, after the health checks have changed.

@@ -117,7 +117,8 @@ pub(super) fn collect(view: View<'_>) -> BTreeMap<ResourceKey, ManagedObject> {
         all.insert(key.clone(), managed_one(view, &key, "v1".to_owned(), Some(target), true, false));
     }
     for (key, live) in view.cache.ours() {
-        if !all.contains_key(key) && !comparison.is_some_and(|comparison| comparison.excludes(key)) {
+        let is_ignored = view.cache.is_of_argo_cd(key) || comparison.is_some_and(|comparison| comparison.excludes(key));
+        if !all.contains_key(key) && !is_ignored {
             let version = live.object.group_version().1.to_owned();
             let hook = hook::role(&live.object) != Role::Resource;
             // If the manifests cannot be loaded, it is unknown whether the resource is still in Git.

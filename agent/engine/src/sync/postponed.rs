@@ -74,6 +74,7 @@ pub(super) fn is_wanted(view: View<'_>, prune: &PostponedPrune) -> Option<bool> 
     let is_prunable = live.owner == tracking::Owner::Ours
         && tracking::uid(&live.object) == prune.uid
         && !tracking::is_terminating(&live.object)
+        && !view.cache.is_of_argo_cd(&prune.key)
         && prune::prune_permission(&live.object, &options) != DeletionPermission::Kept;
     if is_prunable { is_read.then_some(true) } else { Some(false) }
 }

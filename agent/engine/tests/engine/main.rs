@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a panic is how a test fails")]
 
+mod argo_cd;
 mod baseline_health;
 mod comparison;
 mod delete_hooks;

@@ -11,6 +11,7 @@ use windlass_formats::{
     json,
 };
 use windlass_model::{
+    argo_cd::PART_OF_LABEL,
     manifest::{self, ROUTE_ANNOTATION, ResourceKey},
     resource::{Kind, SECRET_TYPE_LABEL, SETTINGS_CONFIG_MAP},
     sops::FILES_FIELD,
@@ -18,7 +19,7 @@ use windlass_model::{
 
 use super::{
     HUB_OBJECTS, HUB_SETTINGS, PARENT_PROJECT_ANNOTATION, TRUSTED_PROJECTS, annotation_patterns,
-    installation::{PART_OF_LABEL, has_controller, is_component},
+    installation::{has_controller, is_component},
     references,
     route::{Route, kind_of, namespace_of, placeholder},
     settings::{MIRROR_SETTING, MIRRORED_NAMES_SETTING, ROUTING_SETTING, SKIP_ARGO_CD_SETTING, has_new_defaults},

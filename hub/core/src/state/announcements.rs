@@ -17,12 +17,13 @@ use super::{ObjectKey, ObjectRecord, State};
 use crate::{app_of_apps, dependencies::Dependant, feature::Feature};
 
 /// The agent features whose absence an Application's conditions report.
-const REPORTED_FEATURES: [AgentFeature; 5] = [
+const REPORTED_FEATURES: [AgentFeature; 6] = [
     AgentFeature::ApplicationRules,
     AgentFeature::CompleteCheckResults,
     AgentFeature::ObserveMode,
     AgentFeature::Dependencies,
     AgentFeature::Sops,
+    AgentFeature::ArgoCdComponents,
 ];
 
 /// Objects whose computed statuses have a common input.

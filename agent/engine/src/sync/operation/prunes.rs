@@ -139,6 +139,12 @@ impl Runner<'_> {
             return None;
         };
         let uid = Some(tracking::uid(&live.object).to_owned());
+        // The rule can arrive after the task was planned.
+        if self.cache.is_of_argo_cd(&task.key) {
+            (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::Protected));
+            (task.needs_confirmation, task.message) = (false, "ignored (no prune)".to_owned());
+            return None;
+        }
         if freeze::blocks_prunes(self.inputs, self.record) {
             (task.state, task.skip_reason) = (TaskState::Skipped, Some(PruneSkipReason::Frozen));
             (task.needs_confirmation, task.message) = (false, format!("ignored (not pruned: {})", freeze::FROZEN));

@@ -66,6 +66,7 @@ impl Reconciler {
         if self.inputs.rules.is_withheld {
             hub_restore::update(view_of!(self), &mut self.record);
         }
+        self.cache.set_argo_cd_namespace(rules.argo_cd_namespace.clone());
         self.inputs.rules = rules;
         if is_blank {
             lost_takeovers::recall(&self.inputs, &mut self.record, last.as_deref());

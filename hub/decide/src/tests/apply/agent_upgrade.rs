@@ -212,3 +212,32 @@ fn encrypted_manifests_are_withheld_even_if_the_project_has_no_keys() {
     assert!(crate::agent_upgrade::withhold_with(&hub.state, CLUSTER, &[AgentFeature::Sops], &encrypted, &mut parts));
     assert!(parts.iter().all(|part| part.assignments.is_empty()));
 }
+
+#[test]
+fn only_an_agent_that_spares_argo_cd_gets_work_next_to_a_skipped_argo_cd() {
+    let (mut hub, mut agent, old) = (Hub::new(), AgentModel::default(), &[AgentFeature::ArgoCdComponents]);
+    let spared = |hub: &Hub| {
+        let moment = windlass_model::windows::Moment { calendar: &super::rules::Hourly, now: Millis(0) };
+        let document = crate::rules::CommonRules::new(&hub.state).document(&hub.state, CLUSTER, moment).unwrap();
+        document.rules().unwrap().of(&NamespacedName::new("argocd", "shop"), "shop").argo_cd_namespace
+    };
+    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
+        "data": {"windlass.skipArgoCDComponents": "true"}});
+    hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "cm", settings).unwrap();
+    hub.application("shop", "shop", &[]);
+    hub.target("shop", "shop", "v1", true).unwrap();
+    report_missing(&mut hub, old);
+    assert_eq!(agent.pull(&hub, old), ["shop"]);
+    assert_eq!(spared(&hub), None);
+
+    let key = ObjectKey::new(Kind::Cluster, "", hub.state.cluster(CLUSTER).unwrap().name.as_str());
+    let mut cluster = hub.state.object(&key).unwrap().value();
+    cluster["spec"]["servers"] = json!([windlass_model::resource::IN_CLUSTER_SERVER]);
+    let write = Write::Replace { key, part: Part::Main, body: cluster.to_string(), sealed: None };
+    hub.apply(Command::Write { writes: vec![write] }).unwrap();
+    hub.target("shop", "shop", "v2", true).unwrap();
+    assert_eq!(spared(&hub).as_deref(), Some("argocd"));
+    assert_eq!(agent.pull(&hub, old), [""; 0]);
+    assert_eq!(upgrade_messages(&hub, "shop").len(), 1);
+    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
+}

@@ -1,0 +1,15 @@
+//! Finds the cluster whose agent must keep Argo CD's components, which it may have applied before the hub skipped them.
+
+use windlass_hub_core::{State, app_of_apps::SKIP_ARGO_CD_SETTING, names::cluster_aliases};
+use windlass_model::resource::{IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP};
+
+/// Returns whether `argocd-cm` makes Applications skip Argo CD's components.
+pub(crate) fn is_skipped(state: &State) -> bool {
+    let settings = state.object(&state.control_key(Kind::ConfigMap, SETTINGS_CONFIG_MAP));
+    settings.and_then(|it| it.data_text(SKIP_ARGO_CD_SETTING)).is_some_and(|text| text.trim() == "true")
+}
+
+/// Returns whether the cluster with this UID is `in-cluster`, under any name.
+pub(crate) fn runs_in(state: &State, cluster: &str) -> bool {
+    cluster_aliases(state, cluster).iter().any(|alias| alias.trim_end_matches('/') == IN_CLUSTER_SERVER)
+}
