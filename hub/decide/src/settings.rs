@@ -32,7 +32,7 @@ use windlass_model::{
     status::{Condition, conditions},
 };
 
-pub use self::cascade::{CASCADE_SETTING, cascades_by_default, enable_cascade_by_default};
+pub use self::cascade::{CASCADE_ANNOTATION, CASCADE_SETTING, cascades_by_default, enable_cascade_by_default};
 pub use self::secrets::decode;
 use self::sync_options::OptionScope;
 pub use self::{

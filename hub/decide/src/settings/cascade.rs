@@ -15,7 +15,7 @@ use windlass_model::resource::{Kind, SETTINGS_CONFIG_MAP};
 /// The key of `argocd-cm` that selects the default of `cascade`.
 pub const CASCADE_SETTING: &str = "windlass.cascade-by-default";
 /// The annotation that `windlass-hub init` puts on the Namespace `default`. It applies if the key is absent.
-const CASCADE_ANNOTATION: &str = "windlass.io/cascade-by-default";
+pub const CASCADE_ANNOTATION: &str = "windlass.io/cascade-by-default";
 const NAMESPACE: &str = "default";
 
 /// Returns the default of `cascade`, or `None` for an upgraded hub cluster whose administrator has not chosen one.

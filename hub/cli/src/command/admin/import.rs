@@ -300,12 +300,34 @@ impl Importer<'_> {
                 .line(clean(&format!("windlass.io/Cluster {name} is in observe mode{}", note(self.options.dry_run))))?;
         }
         for (step, effect) in applications {
-            self.write(step, effect, output).await?;
+            let effect = self.checked_effect(step, effect).await;
+            self.write(step, &effect, output).await?;
         }
         if !self.options.dry_run {
             self.failures.extend(parents::bind(self.client, plan).await);
         }
         self.save_record(output).await
+    }
+
+    /// Returns the effect of a step, unless it writes an ApplicationSet that generates an Application for a cut-over cluster.
+    /// The input may not list those. The generators need the Secrets and Clusters that were just imported.
+    async fn checked_effect(
+        &self,
+        step: &ImportStep,
+        effect: &Result<Outcome, SkipReason>,
+    ) -> Result<Outcome, SkipReason> {
+        let outcome = effect.clone()?;
+        if step.kind != Kind::ApplicationSet || outcome == Outcome::Unchanged || self.plan.cut_over.is_empty() {
+            return Ok(outcome);
+        }
+        let set = self.plan.rules.merge(step, self.hub.objects.get(&step.id)).object;
+        let namespace = manifest::namespace(&set);
+        let address = format!("{}/generate", path(Kind::ApplicationSet, Some(namespace), None));
+        let list = self.client.create(&address, &set).await;
+        let list = list.map_err(|error| SkipReason::NotGenerated(error.to_string()))?;
+        let generated = list.get("items").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+        let cluster = self.plan.cut_over_cluster_of(self.hub, namespace, generated);
+        cluster.map_or(Ok(outcome), |cluster| Err(SkipReason::CutOver(cluster)))
     }
 
     async fn save_record(&mut self, output: &mut Output) -> Result<()> {
@@ -330,6 +352,8 @@ impl Importer<'_> {
         let (id, is_dry, rules) = (&step.id, self.options.dry_run, &self.plan.rules);
         let written = match effect {
             Err(reason @ (SkipReason::Unobserved | SkipReason::NameTaken(_))) => Err(reason.to_string()),
+            // A dry run has not written the Secrets that a generator may need.
+            Err(reason @ SkipReason::NotGenerated(_)) if !is_dry => Err(reason.to_string()),
             Err(reason) => return output.line(clean(&format!("{id} skipped: {reason}"))),
             Ok(Outcome::Unchanged) => Ok((Outcome::Unchanged, rules.merge(step, self.hub.objects.get(id)).notes)),
             Ok(outcome) if self.absent_namespaces.contains(manifest::namespace(&step.object)) => {

@@ -9,12 +9,14 @@ use anyhow::Result;
 use serde_json::Value;
 use windlass_decide::{
     planner::{Admission, cluster_secrets::object_name},
-    settings::kind_of,
+    settings::{CASCADE_ANNOTATION, kind_of},
 };
 use windlass_formats::{json, yaml::Limits};
 use windlass_model::{
     application, manifest,
-    resource::{CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP},
+    resource::{
+        CONTROL_NAMESPACE, ClusterSecret, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, KINDS, Kind, SETTINGS_CONFIG_MAP,
+    },
 };
 
 use crate::{
@@ -57,6 +59,8 @@ pub(crate) struct Installation {
     pub(crate) is_live: bool,
     /// The ImageUpdater objects of the cluster, which are not imported. It is `None` if they were not listed.
     pub(crate) image_updaters: Option<Vec<Value>>,
+    /// Whether [`Self::assume_argo_cd`] has taken the objects for Argo CD's.
+    pub(crate) is_assumed_argo_cd: bool,
 }
 
 impl Installation {
@@ -82,13 +86,26 @@ impl Installation {
         }
     }
 
-    /// Takes plain manifests for Argo CD's, because they are imported during a migration. They often include a
-    /// Namespace, but a hub's export always has the Namespace `default`.
+    /// Takes everything but a hub's export for Argo CD's objects, because it is imported during a migration.
     pub(crate) fn assume_argo_cd(&mut self) {
-        let has_default = self.of_kind(Kind::Namespace).any(|it| manifest::name(it) == "default");
-        if !has_default && !self.objects().filter_map(kind_of).any(|kind| kind.info().group == "windlass.io") {
+        if !self.is_hub_export() {
+            self.is_assumed_argo_cd = true;
             self.omit_own_namespace();
         }
+    }
+
+    /// Returns whether the objects have the Namespace `default` of a hub. A hub that 0.1.0 created has not annotated it, so
+    /// the form of an export is evidence too: the kinds in order, every Namespace, and the default project.
+    fn is_hub_export(&self) -> bool {
+        let Some(default) = self.of_kind(Kind::Namespace).find(|it| manifest::name(it) == "default") else {
+            return false;
+        };
+        let namespaces: BTreeSet<&str> = self.of_kind(Kind::Namespace).map(manifest::name).chain([""]).collect();
+        let position = |object: &Value| KINDS.iter().position(|info| Some(info.kind) == kind_of(object));
+        manifest::annotation(default, CASCADE_ANNOTATION).is_some()
+            || (self.objects().map(position).is_sorted()
+                && self.objects().all(|it| it.get("status").is_none() && namespaces.contains(manifest::namespace(it)))
+                && self.of_kind(Kind::AppProject).any(|it| manifest::name(it) == "default"))
     }
 
     /// Reads an export from a file, or from standard input for `-`.
@@ -173,7 +190,8 @@ impl Installation {
         let is_native = |object: &Value| kind_of(object).is_some_and(|kind| kind.info().group == "windlass.io");
         let is_served = |it: &Value| it.get("status").is_some() || json::at(it, &["metadata", "uid"]).is_some();
         let has_secret = || self.find(Kind::Secret, "argocd-secret").is_some();
-        self.objects().any(|object| is_namespaced(object) && manifest::namespace(object).is_empty())
+        self.is_assumed_argo_cd
+            || self.objects().any(|object| is_namespaced(object) && manifest::namespace(object).is_empty())
             || (!self.objects().any(is_native)
                 && (self.objects().any(is_served) || (has_secret() && self.of_kind(Kind::Namespace).next().is_none())))
     }

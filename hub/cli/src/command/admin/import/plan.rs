@@ -91,6 +91,11 @@ pub(super) enum SkipReason {
     #[error("the cluster {0} was cut over")]
     CutOver(String),
     #[error(
+        "it may deploy to a cluster that was cut over, and the hub cannot generate its Applications to check that: {0}; fix \
+         this and repeat the import, or use `windlass appset create`"
+    )]
+    NotGenerated(String),
+    #[error(
         "its destination cannot be observed, because it matches no single Cluster; add that with `windlass cluster add \
          NAME --observe`, and repeat the import"
     )]
@@ -116,6 +121,18 @@ pub(super) struct ImportPlan {
     pub(super) prunable: Vec<(Kind, Value)>,
     /// One message for each object of a kind that the hub does not store.
     pub(super) unknown: Vec<String>,
+    /// The Clusters that the import leaves alone.
+    pub(super) cut_over: BTreeSet<String>,
+}
+
+impl ImportPlan {
+    /// Returns a cut-over cluster that an ApplicationSet in `namespace` would deploy to, or whose Application it would adopt.
+    pub(super) fn cut_over_cluster_of(&self, hub: &HubObjects, namespace: &str, generated: &[Value]) -> Option<String> {
+        let fleet = Fleet::new(hub.of_kind(Kind::Cluster).map(|(_, cluster)| cluster.clone()).collect(), Vec::new());
+        let ids = generated.iter().map(|it| shown_name(Kind::Application, namespace, manifest::name(it)));
+        let adopted = ids.filter_map(|id| hub.objects.get(&id));
+        generated.iter().chain(adopted).filter_map(|it| fleet.cluster_of(it)).find(|it| self.cut_over.contains(it))
+    }
 }
 
 /// Plans an import.
@@ -165,7 +182,16 @@ pub(super) fn plan(request: ImportRequest<'_>, hub: &HubObjects, record: &Import
     let is_comparable =
         |it: &&Value| !rules.is_argo_cd || kind_of(it).is_some_and(|kind| kind.info().group == "argoproj.io");
     let prunable = prunable(absent().map(|(_, object)| object).filter(is_comparable), hub, &protected);
-    ImportPlan { rules, steps: steps.into_iter().zip(effects).collect(), observed, awaited, missing, prunable, unknown }
+    ImportPlan {
+        rules,
+        steps: steps.into_iter().zip(effects).collect(),
+        observed,
+        awaited,
+        missing,
+        prunable,
+        unknown,
+        cut_over,
+    }
 }
 
 fn input_steps(request: ImportRequest<'_>, record: &ImportRecord) -> (Vec<ImportStep>, Vec<String>) {

@@ -292,15 +292,28 @@ fn an_application_of_the_hub_for_another_cluster_is_not_replaced() {
 }
 
 #[test]
-fn plain_manifests_with_a_namespace_are_not_taken_for_a_hubs_export() {
-    for (name, is_argo_cd) in [("argocd", true), ("default", false)] {
-        let mut policy = object("ConfigMap", "argocd-rbac-cm", "data", json!({}));
-        json::set(&mut policy, &["metadata", "namespace"], json!("argocd"));
-        let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
-        let manifests = [policy, namespace].map(|object| Manifest { object, location: String::new() });
-        let mut installation = Installation::new(Vec::from(manifests), None);
+fn only_a_hubs_export_replaces_objects_during_a_migration() {
+    let namespace = |name: &str| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
+    let placed = |kind: &str, name: &str| {
+        let mut placed = object(kind, name, "data", json!({}));
+        json::set(&mut placed, &["metadata", "namespace"], json!("argocd"));
+        placed
+    };
+    let (policy, cluster) = (placed("ConfigMap", "argocd-rbac-cm"), object("Cluster", "east", "spec", json!({})));
+    let mut of_hub = namespace("default");
+    json::set(&mut of_hub, &["metadata", "annotations", "windlass.io/cascade-by-default"], json!("true"));
+    for (objects, is_argo_cd) in [
+        (vec![namespace("argocd"), policy.clone()], true),
+        (vec![namespace("argocd"), namespace("default"), policy.clone()], true),
+        (vec![policy.clone(), cluster.clone()], true),
+        (vec![cluster], true),
+        (vec![of_hub, policy.clone()], false),
+        (vec![namespace("argocd"), namespace("default"), policy, placed("AppProject", "default")], false),
+    ] {
+        let manifests = objects.into_iter().map(|object| Manifest { object, location: String::new() }).collect();
+        let mut installation = Installation::new(manifests, None);
         installation.assume_argo_cd();
-        assert_eq!(installation.is_argo_cd(), is_argo_cd, "{name}");
+        assert_eq!(installation.is_argo_cd(), is_argo_cd, "{installation:?}");
     }
 }
 
@@ -344,4 +357,19 @@ fn an_annotation_from_argo_cd_does_not_replace_a_limit_of_the_hub() {
     fake.store(set("tenant"));
     fake.import(set("platform"), false);
     assert_eq!(json::text(&fake.hub.objects["argoproj.io/ApplicationSet argocd/all"], &field), "tenant");
+}
+
+#[test]
+fn a_generated_application_concerns_a_cut_over_cluster_by_its_destination_or_its_name() {
+    let cluster = |name: &str, spec: Value| object("Cluster", name, "spec", spec);
+    let mut fake = FakeHub::new(["east", "west"].map(|name| cluster(name, json!({}))).to_vec());
+    fake.import(vec![application("old", "east", "a")], true);
+    fake.store(vec![cluster("east", json!({"mode": "Manage"}))]);
+    let plan = fake.import(vec![object("ApplicationSet", "all", "spec", json!({}))], true);
+    for (name, destination, expected) in
+        [("new", "east", Some("east")), ("old", "west", Some("east")), ("new", "west", None)]
+    {
+        let found = plan.cut_over_cluster_of(&fake.hub, "argocd", &[application(name, destination, "a")]);
+        assert_eq!(found.as_deref(), expected, "{name} {destination}");
+    }
 }
