@@ -6,7 +6,7 @@
 
 pub mod access;
 mod accounts;
-pub(crate) mod argo_cd;
+pub mod argo_cd;
 pub(crate) mod deletions;
 mod freezes;
 mod holds;

@@ -8,6 +8,7 @@ use windlass_decide::{
     planner::{ApplicationRender, PreparedApplication, RenderableApplication},
     projects::{PLAN_PLUGINS_ANNOTATION, SourceRules},
     rollouts::{PendingChange, changed_resources},
+    rules::argo_cd,
 };
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, applications::is_skipped, command::TargetChange};
@@ -42,6 +43,8 @@ pub(super) struct Comparison {
     pub(super) cascades: bool,
     /// Whether the project denies one of the new manifests.
     pub(super) is_denied: bool,
+    /// The namespace of the Argo CD whose components the agent never deletes.
+    pub(super) argo_cd_namespace: Option<String>,
 }
 
 impl Comparison {
@@ -213,6 +216,7 @@ impl PlanRun {
             unpruned: unpruned.unwrap_or_default(),
             before: self.stored_manifests(from.as_deref()).await?,
             after: Vec::new(),
+            argo_cd_namespace: from.as_ref().and_then(|it| argo_cd::spared_namespace(draft, &it.placement.cluster)),
             from,
             to: None,
             policy: assignment.policy.clone(),
@@ -266,6 +270,7 @@ impl PlanRun {
         };
         let is_denied = change.conditions.iter().any(|condition| condition.kind == conditions::SYNC_ERROR);
         let comparison = Comparison {
+            argo_cd_namespace: argo_cd::spared_namespace(live, &to.placement.cluster),
             from,
             to: Some(to),
             before,

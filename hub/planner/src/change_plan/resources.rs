@@ -13,6 +13,7 @@ use windlass_engine::{
 use windlass_formats::json;
 use windlass_hub_core::app_of_apps;
 use windlass_model::{
+    argo_cd::{Component, is_controller},
     manifest::{self, ResourceKey, Scope},
     resource::{Kind, RESOURCES_FINALIZER},
 };
@@ -49,8 +50,12 @@ fn duplicates(manifests: &[Value], version: Option<&Version>) -> BTreeSet<Resour
 }
 
 fn with_keys<'a>(manifests: &'a [Value], version: Option<&Version>) -> Vec<(ResourceKey, &'a Value)> {
+    with_role(manifests, version, &Role::Resource)
+}
+
+fn with_role<'a>(manifests: &'a [Value], version: Option<&Version>, role: &Role) -> Vec<(ResourceKey, &'a Value)> {
     let namespace = version.map_or("", |version| &version.placement.namespace);
-    let keyed = manifests.iter().filter(|object| matches!(hook::role(*object), Role::Resource)).map(|object| {
+    let keyed = manifests.iter().filter(|object| hook::role(*object) == *role).map(|object| {
         let mut key = ResourceKey::of(object);
         if manifest::scope(&key.group, &key.kind) == Some(Scope::Cluster) {
             key.namespace.clear();
@@ -78,11 +83,29 @@ pub(super) fn changes(comparison: &Comparison) -> Vec<ChangedResource> {
         None => Some(describe(key, object, ResourceAction::Create)),
         Some(old) => (old != object).then(|| describe(key, object, update(key, old, object, &options))),
     });
+    let spared = spared(comparison, &before);
     let removed = before.iter().filter(|(key, _)| is_moved || !after.contains_key(*key)).map(|(key, object)| {
         // Resources on the previous cluster are left unmanaged.
-        describe(key, object, if is_moved { ResourceAction::Keep } else { removal(comparison, object, &options) })
+        let is_kept = is_moved || spared.contains(key);
+        describe(key, object, if is_kept { ResourceAction::Keep } else { removal(comparison, object, &options) })
     });
     applied.chain(removed).collect()
+}
+
+/// Returns the resources that no sync deletes: those that the new manifests skip, and those of a skipped Argo CD.
+fn spared(comparison: &Comparison, before: &Resources<'_>) -> BTreeSet<ResourceKey> {
+    let skipped = with_role(&comparison.after, comparison.to.as_deref(), &Role::Skipped);
+    let mut keys: BTreeSet<ResourceKey> = skipped.into_iter().map(|(key, _)| key).collect();
+    let Some(namespace) = comparison.argo_cd_namespace.as_deref() else { return keys };
+    let has_controller = before.iter().any(|(key, object)| key.namespace == namespace && is_controller(object));
+    for (key, object) in before {
+        let is_namespace = key.group.is_empty() && key.kind == "Namespace" && key.name == namespace;
+        let is_installed = |it: Component| it.is_installed(&key.kind, key.namespace == namespace, has_controller);
+        if is_namespace || Component::of(object).is_some_and(is_installed) {
+            keys.insert(key.clone());
+        }
+    }
+    keys
 }
 
 fn update(key: &ResourceKey, old: &Value, new: &Value, options: &SyncOptions) -> ResourceAction {

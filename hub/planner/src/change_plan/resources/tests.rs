@@ -49,6 +49,7 @@ fn comparison(before: &[Value], after: &[Value]) -> Comparison {
         unpruned: Vec::new(),
         cascades: true,
         is_denied: false,
+        argo_cd_namespace: None,
     }
 }
 
@@ -183,5 +184,20 @@ proptest! {
             }
         }
         prop_assert_eq!(live, after);
+    }
+}
+
+#[test]
+fn a_skipped_resource_and_a_spared_argo_cd_are_kept() {
+    let skipped = annotated(config_map("a"), "argocd.argoproj.io/hook", "Skip");
+    assert_eq!(actions(&comparison(&[config_map("a")], &[skipped])), [Keep]);
+    for (resource, spared) in [
+        (object("v1", "ServiceAccount", "argocd-server"), Keep),
+        (object("v1", "Namespace", "shop"), Keep),
+        (config_map("other"), Delete),
+    ] {
+        let removed = comparison(&[resource], &[]);
+        assert_eq!(actions(&removed), [Delete]);
+        assert_eq!(actions(&Comparison { argo_cd_namespace: Some("shop".to_owned()), ..removed }), [spared]);
     }
 }
