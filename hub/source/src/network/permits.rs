@@ -176,8 +176,7 @@ mod tests {
     async fn hanging_repositories_do_not_use_all_slots_of_their_server() {
         let window = Duration::from_secs(60);
         let permits = Permits::new(8, window);
-        let ask =
-            async |name| tokio::time::timeout(Duration::from_secs(1), permits.acquire("", "git", name)).await.ok();
+        let ask = async |name| timeout(Duration::from_secs(1), permits.acquire("", "git", name)).await.ok();
         let first = [ask("a").await, ask("b").await, ask("c").await];
         let mut large = ask("large").await.unwrap();
         tokio::time::advance(window).await;

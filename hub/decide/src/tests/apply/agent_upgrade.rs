@@ -217,7 +217,7 @@ fn encrypted_manifests_are_withheld_even_if_the_project_has_no_keys() {
 fn only_an_agent_that_spares_argo_cd_gets_work_next_to_a_skipped_argo_cd() {
     let (mut hub, mut agent, old) = (Hub::new(), AgentModel::default(), &[AgentFeature::ArgoCdComponents]);
     let spared = |hub: &Hub| {
-        let moment = windlass_model::windows::Moment { calendar: &super::rules::Hourly, now: Millis(0) };
+        let moment = windlass_model::windows::Moment { calendar: &rules::Hourly, now: Millis(0) };
         let document = crate::rules::CommonRules::new(&hub.state).document(&hub.state, CLUSTER, moment).unwrap();
         document.rules().unwrap().of(&NamespacedName::new("argocd", "shop"), "shop").argo_cd_namespace
     };
