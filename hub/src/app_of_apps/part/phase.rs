@@ -3,10 +3,12 @@
 //! Invariant: the operation has succeeded only if the agent has applied the wave, and a terminated one has ended only if the
 //! agent can no longer deploy it.
 
-use windlass_engine::resume::StopReason;
+use windlass_engine::{StatusView, resume::StopReason};
 use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
 use windlass_model::status::OperationPhase;
 use windlass_protocol::message::OperationReport;
+
+use super::{GROUP, KIND};
 
 const WAITS: &str = "waiting for the agent of the Cluster named in-cluster";
 const NOT_APPLIED: &str =
@@ -97,6 +99,12 @@ pub(super) fn follow_wave(
         WaveState::Waiting | WaveState::Idle if history.has_sent => set(operation, OperationPhase::Failed, NOT_APPLIED),
         WaveState::Waiting | WaveState::Idle => {}
     }
+}
+
+/// Returns whether the operation in `view` has sent a wave to the agent.
+pub(super) fn has_sent_wave(view: &StatusView) -> bool {
+    let mut lines = view.sync_result.iter().filter(|line| line.group == GROUP && line.kind == KIND);
+    lines.any(|line| !matches!(line.status.as_str(), "" | "SyncFailed"))
 }
 
 /// Replaces the message of a successful `operation` with the warning about `skipped` hooks. A committed message is final,

@@ -20,8 +20,7 @@ fn merge_operation(
     part: Option<(&AssignmentRecord, WaveState<'_>)>,
     skipped: Option<&str>,
 ) {
-    let mut lines = view.sync_result.iter().filter(|line| line.group == GROUP && line.kind == KIND);
-    let has_sent = lines.any(|line| !matches!(line.status.as_str(), "" | "SyncFailed"));
+    let has_sent = phase::has_sent_wave(view);
     let Some(operation) = view.operation.as_mut() else { return };
     let identify = |it: &OperationReport| (it.id, it.started_at, it.bundle);
     let shown = state.assignment(&view.application).and_then(|record| record.receipt.as_ref()?.operation.as_ref());

@@ -1,7 +1,6 @@
 //! Tests of the phase of a parent's operation, on generated reports of its agent.
 
 use proptest::prelude::*;
-use windlass_engine::StatusView;
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, Generation, NamespacedName, OperationId, Ordinal},
