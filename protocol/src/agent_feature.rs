@@ -8,8 +8,11 @@ use crate::{
     checks::COMPLETE_RESULTS_CAPABILITY,
     clock::TIME_CAPABILITY,
     dependencies::DEPENDENCIES_CAPABILITY,
-    message::{DISMISSAL_CAPABILITY, Hello, WAVE_OPERATIONS_CAPABILITY},
     rules::ARGO_CD_COMPONENTS_CAPABILITY,
+    message::{
+        CLUSTER_VALUES_CAPABILITY, DISMISSAL_CAPABILITY, Hello, JOB_CHECKS_CAPABILITY, SECRET_REFERENCES_CAPABILITY,
+        WAVE_OPERATIONS_CAPABILITY,
+    },
     session,
 };
 
@@ -44,10 +47,16 @@ pub enum AgentFeature {
     WaveOperations,
     /// The agent neither prunes nor deletes the components of Argo CD that the hub skips.
     ArgoCdComponents,
+    /// The agent runs Jobs as rollout checks, and does not apply their templates.
+    JobChecks,
+    /// The agent publishes the values of its cluster.
+    ClusterValues,
+    /// The agent resolves references to keys of the cluster's Secrets.
+    SecretReferences,
 }
 
 impl AgentFeature {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 15] = [
         Self::ApplicationRules,
         Self::CompleteCheckResults,
         Self::ScopedRequests,
@@ -60,6 +69,9 @@ impl AgentFeature {
         Self::UserRollbacks,
         Self::WaveOperations,
         Self::ArgoCdComponents,
+        Self::JobChecks,
+        Self::ClusterValues,
+        Self::SecretReferences,
     ];
 
     /// Returns the name of the feature in [`MISSING_FEATURES_FACT`].
@@ -78,6 +90,9 @@ impl AgentFeature {
             Self::UserRollbacks => "user-rollbacks",
             Self::WaveOperations => WAVE_OPERATIONS_CAPABILITY,
             Self::ArgoCdComponents => ARGO_CD_COMPONENTS_CAPABILITY,
+            Self::JobChecks => JOB_CHECKS_CAPABILITY,
+            Self::ClusterValues => CLUSTER_VALUES_CAPABILITY,
+            Self::SecretReferences => SECRET_REFERENCES_CAPABILITY,
         }
     }
 
@@ -98,6 +113,9 @@ impl AgentFeature {
             Self::UserRollbacks => offers(crate::rules::USER_ROLLBACK_CAPABILITY),
             Self::WaveOperations => offers(WAVE_OPERATIONS_CAPABILITY),
             Self::ArgoCdComponents => offers(ARGO_CD_COMPONENTS_CAPABILITY),
+            Self::JobChecks => offers(JOB_CHECKS_CAPABILITY),
+            Self::ClusterValues => offers(CLUSTER_VALUES_CAPABILITY),
+            Self::SecretReferences => offers(SECRET_REFERENCES_CAPABILITY),
         };
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }

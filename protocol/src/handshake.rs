@@ -35,6 +35,9 @@ pub const CAPABILITIES: &[&str] = &[
     crate::rules::USER_ROLLBACK_CAPABILITY,
     crate::message::WAVE_OPERATIONS_CAPABILITY,
     crate::rules::ARGO_CD_COMPONENTS_CAPABILITY,
+    crate::message::JOB_CHECKS_CAPABILITY,
+    crate::message::CLUSTER_VALUES_CAPABILITY,
+    crate::message::SECRET_REFERENCES_CAPABILITY,
 ];
 
 /// Returns the hello message of this build, with its protocol versions and capabilities.

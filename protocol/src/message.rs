@@ -344,6 +344,12 @@ pub const ENDED_CAPABILITY: &str = "ended";
 
 /// The capability of an agent that obeys [`windlass_model::resource::FROM_WAVE_OPTION`].
 pub const WAVE_OPERATIONS_CAPABILITY: &str = "wave-operations";
+/// The capability of an agent that runs Jobs as rollout checks.
+pub const JOB_CHECKS_CAPABILITY: &str = "job-checks";
+/// The capability of an agent that publishes the values of its cluster.
+pub const CLUSTER_VALUES_CAPABILITY: &str = "cluster-values";
+/// The capability of an agent that resolves references to keys of the cluster's Secrets.
+pub const SECRET_REFERENCES_CAPABILITY: &str = "secret-references";
 
 /// An explicit instruction to delete an Application from a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

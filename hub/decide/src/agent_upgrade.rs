@@ -57,6 +57,9 @@ fn restriction(
         | AgentFeature::HubTime
         | AgentFeature::UserRollbacks
         | AgentFeature::WaveOperations
+        | AgentFeature::JobChecks
+        | AgentFeature::ClusterValues
+        | AgentFeature::SecretReferences
         | AgentFeature::SecretMirror => None,
     }
 }
