@@ -21,6 +21,7 @@ mod probe;
 pub(crate) mod requested_checks;
 mod scripts;
 mod search;
+pub(crate) mod secret_references;
 pub(crate) mod site_commands;
 pub(crate) mod site_rollback;
 mod slot;
@@ -108,6 +109,8 @@ pub(crate) struct ExecutorShared {
     pub(crate) hold: watch::Sender<Option<LocalHold>>,
     /// Whether the executor follows rules that put the cluster in observe mode.
     pub(crate) observes: watch::Sender<bool>,
+    /// The namespace that has the agent's identity and Lease.
+    pub(crate) own_namespace: String,
     scripts: Mutex<Scripts>,
 }
 
@@ -124,6 +127,7 @@ impl ExecutorShared {
             time: SharedTime::start(),
             hold: watch::Sender::default(),
             observes: watch::Sender::default(),
+            own_namespace: String::new(),
             scripts: Mutex::default(),
         }
     }
@@ -206,6 +210,7 @@ enum CheckpointHistory {
 enum TaskResult {
     Outcome { key: Key, action: ActionId, outcome: Outcome<Packed> },
     Bundles(LoadedBatch),
+    SourcesChecked { key: Key, changed: Vec<windlass_model::ids::Digest> },
     Discovery { answer: Result<Arc<Discovery>, ClusterError>, asked: Option<(Key, ActionId)> },
     Forgotten { key: Key, ok: bool },
     Found { forgotten: Vec<UntrackedDeletion>, found: Result<FoundObjects, ClusterError> },
@@ -595,6 +600,7 @@ impl Executor {
                 }
             }
             TaskResult::Bundles(batch) => self.handle_bundles(batch),
+            TaskResult::SourcesChecked { key, changed } => self.handle_checked_sources(&key, changed),
             TaskResult::Discovery { answer, asked } => self.handle_discovery(answer, asked, now),
             TaskResult::Forgotten { key, ok } => self.handle_forgotten(&key, ok),
             TaskResult::Found { forgotten, found } => self.handle_found(forgotten, found),

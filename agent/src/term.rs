@@ -130,6 +130,7 @@ impl TermRunner {
         let mut shared = ExecutorShared::new(&self.config.limits);
         shared.time = self.time.for_new_term();
         shared.hold = self.hold.current.clone();
+        shared.own_namespace.clone_from(&self.config.namespace);
         let shared = Arc::new(shared);
         let (commands, received) = mpsc::channel(COMMANDS);
         let settings = Settings { looks_at_pods: true, prune_delay: PRUNE_DELAY, ..Settings::default() };

@@ -21,7 +21,7 @@ use windlass_airgap::export::{
     BlobEntry, ExportOrder, ExportRequest, FORMAT_VERSION, Frame, INDEX_BYTES_MAX, PackError, SiteIndex, reads_format,
 };
 use windlass_decide::{
-    desired,
+    agent_upgrade, desired,
     rules::{CommonRules, argo_cd},
     site_description,
 };
@@ -46,7 +46,7 @@ use windlass_protocol::{
 };
 
 pub(crate) use self::descriptions::describe_sites;
-use crate::gateway::rules::with_reported_resources;
+use crate::gateway::{bundle_features::BundleFeatures, rules::with_reported_resources};
 
 /// The maximum number of sites that one hub exports at the same time.
 const EXPORTS_MAX: usize = 8;
@@ -61,6 +61,7 @@ pub(crate) struct Exporter {
     replica: Replica,
     bundles: Bundles,
     trust: Arc<Trust>,
+    features: BundleFeatures,
     permits: Arc<Semaphore>,
 }
 
@@ -92,7 +93,13 @@ struct PreparedExport {
 
 impl Exporter {
     pub(crate) fn new(replica: Replica, bundles: Bundles, trust: Arc<Trust>) -> Self {
-        Self { replica, bundles, trust, permits: Arc::new(Semaphore::new(EXPORTS_MAX)) }
+        Self {
+            replica,
+            bundles,
+            trust,
+            features: BundleFeatures::default(),
+            permits: Arc::new(Semaphore::new(EXPORTS_MAX)),
+        }
     }
 
     /// Checks an [`ExportRequest`], and returns the encoded [`Frame`]s of the export.
@@ -138,6 +145,9 @@ impl Exporter {
             )));
         }
         let mut parts = desired::delta_with_deletions(&state, &uid, Epoch::ZERO, Generation::ZERO);
+        let missing = agent_upgrade::missing_for_manifests(&state, name);
+        let others = self.features.applications(&self.bundles, &missing, &parts).await;
+        agent_upgrade::withhold_with(&state, &uid, &missing, &others, &mut parts);
         let assignments: Vec<Assignment> =
             parts.iter_mut().flat_map(|part| std::mem::take(&mut part.assignments)).collect();
         let desired = Delta { assignments, ..parts.pop().unwrap_or_default() };

@@ -1,7 +1,7 @@
 //! Agent features that some Applications depend on, and how a hub detects which of them an agent lacks.
 
 use serde_json::Value;
-use windlass_model::resource::OBSERVE_CAPABILITY;
+use windlass_model::{resource::OBSERVE_CAPABILITY, secret_references, sops::FILES_FIELD};
 
 use crate::{
     ask::{MIRROR_CAPABILITY, SCOPE_CAPABILITY},
@@ -18,6 +18,9 @@ use crate::{
 
 /// The key in `status.facts` of a Cluster that lists the features that its agent lacks. The hub sets it, not the agent.
 pub const MISSING_FEATURES_FACT: &str = "missingFeatures";
+/// The key in `status.facts` of a Cluster whose agent has [`AgentFeature::OF_VERIFIED_RELEASES`]. The agent of an air-gapped
+/// cluster sends no hello.
+pub const VERIFIED_RELEASES_FACT: &str = "supportsVerifiedReleases";
 
 /// A feature that agents of an earlier Windlass version lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +59,8 @@ pub enum AgentFeature {
 }
 
 impl AgentFeature {
+    /// The features that [`VERIFIED_RELEASES_FACT`] stands for.
+    pub const OF_VERIFIED_RELEASES: [Self; 3] = [Self::JobChecks, Self::ClusterValues, Self::SecretReferences];
     const ALL: [Self; 15] = [
         Self::ApplicationRules,
         Self::CompleteCheckResults,
@@ -120,9 +125,43 @@ impl AgentFeature {
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }
 
-    /// Returns whether the status of a Cluster lists this feature as missing from its agent.
+    /// Returns the features without which an agent would apply these manifests wrongly.
+    #[must_use]
+    pub fn needed_by(manifests: &[Value]) -> Vec<Self> {
+        let is_needed = |feature: &Self| feature.manifest_test().is_some_and(|test| manifests.iter().any(test));
+        Self::ALL.into_iter().filter(is_needed).collect()
+    }
+
+    /// Returns whether [`Self::needed_by`] can return this feature.
+    #[must_use]
+    pub fn is_needed_by_manifests(self) -> bool {
+        self.manifest_test().is_some()
+    }
+
+    /// Returns the function that tells whether a manifest needs this feature.
+    fn manifest_test(self) -> Option<fn(&Value) -> bool> {
+        match self {
+            Self::Sops => Some(|manifest| manifest.get(FILES_FIELD).is_some()),
+            Self::SecretReferences => Some(secret_references::has_references),
+            _ => None,
+        }
+    }
+
+    /// Returns the feature with this name.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|feature| feature.name() == name)
+    }
+
+    /// Returns whether the status of a Cluster shows that its agent lacks this feature.
     #[must_use]
     pub fn is_missing_in(self, cluster: &Value) -> bool {
+        let has_fact = |name: &str| windlass_formats::json::at(cluster, &["status", "facts", name]).is_some();
+        let is_site = windlass_formats::json::at(cluster, &["spec", "airGapped"]) == Some(&Value::Bool(true));
+        if is_site && Self::OF_VERIFIED_RELEASES.contains(&self) {
+            // A site that has not reported yet is installed from a kit of the hub's version.
+            return has_fact("agentVersion") && !has_fact(VERIFIED_RELEASES_FACT);
+        }
         let listed =
             windlass_formats::json::at(cluster, &["status", "facts", MISSING_FEATURES_FACT]).and_then(Value::as_array);
         listed.is_some_and(|names| names.iter().any(|name| name == self.name()))
@@ -154,6 +193,19 @@ mod tests {
         assert_eq!(AgentFeature::missing_from(&hello), [AgentFeature::CompleteCheckResults]);
         hello.capabilities = vec!["ask".to_owned()];
         assert_eq!(AgentFeature::missing_from(&hello), AgentFeature::ALL);
+    }
+
+    #[test]
+    fn manifests_and_reports_show_a_missing_secret_reference_feature() {
+        let annotations = json!({secret_references::REFERENCES_ANNOTATION: "a=b/c"});
+        let manifests = [json!({}), json!({"metadata": {"annotations": annotations}})];
+        assert_eq!(AgentFeature::needed_by(&manifests), [AgentFeature::SecretReferences]);
+        let lacks = |facts: Value| {
+            AgentFeature::SecretReferences
+                .is_missing_in(&json!({"spec": {"airGapped": true}, "status": {"facts": facts}}))
+        };
+        assert!(lacks(json!({"agentVersion": "1"})));
+        assert!(!lacks(json!({"agentVersion": "1", VERIFIED_RELEASES_FACT: true})) && !lacks(json!({})));
     }
 
     #[test]

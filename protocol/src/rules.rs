@@ -84,6 +84,9 @@ pub struct ClusterRules {
     /// The groups from which the cluster may have been removed. `group_keys` omits them, and the agent keeps the keys that it has.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unconfirmed_groups: BTreeSet<String>,
+    /// The namespace whose Secrets the hub mirrors from this cluster. The agent resolves no reference to a Secret there.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub mirrored_namespace: String,
     /// Whether the Cluster is in observe mode.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub observes: bool,

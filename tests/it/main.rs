@@ -64,6 +64,7 @@ mod rings;
 mod rollbacks;
 mod rollouts;
 mod sealed_secrets;
+mod secret_references;
 mod sets;
 mod sign_in;
 mod size;

@@ -1,7 +1,7 @@
 //! Tests SOPS with files that the real `sops` has encrypted.
 
 mod formats;
-mod installation;
+pub(crate) mod installation;
 mod plan;
 mod rendering;
 
@@ -28,7 +28,7 @@ const CAROL: TestKey = TestKey(
 );
 
 /// The start of every secret value, which tests search for.
-const MARKER: &str = "plaintext-marker";
+pub(crate) const MARKER: &str = "plaintext-marker";
 
 impl TestKey {
     fn keyring(&self) -> Result<Keyring> {

@@ -10,7 +10,7 @@ use windlass_test_support::short_or_long;
 use windlass_tests::Binaries;
 
 /// The kinds of actions that get an episode of their own, because a short story ends before it would choose them.
-const LATE_KINDS: [&str; 10] = [
+const LATE_KINDS: [&str; 11] = [
     "site-release",
     "late-drive",
     "late-report",
@@ -21,6 +21,7 @@ const LATE_KINDS: [&str; 10] = [
     "trespass",
     "trespass-by-object",
     "trespass-by-parent",
+    "trespass-by-reference",
 ];
 /// A seed with which each of those kinds has something to do in its first turn.
 const LATE_SEED: u64 = 9;

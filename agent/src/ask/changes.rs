@@ -123,8 +123,8 @@ fn masking_violation(live: &Value, patch: &Value) -> Option<&'static str> {
         }
     };
     (is_decrypted && is_revealing).then_some(
-        "the patch could reveal values from a SOPS file. It must not copy, move or test values, or change the annotation \
-         windlass.io/decrypted-fields",
+        "the patch could reveal values from a SOPS file or another Secret. It must not copy, move or test values, or change \
+         the annotation windlass.io/decrypted-fields",
     )
 }
 

@@ -1,8 +1,11 @@
 //! Returns the Secrets of one namespace that the hub mirrors. These are the only responses that
-//! contain the values of Secrets.
+//! contain the values of Secrets. A Secret with references is left out: it may be older than the mirror of its namespace.
 
 use serde_json::{Value, json};
-use windlass_model::resource::{MIRRORED_SECRET_TYPES, SECRET_TYPE_LABEL};
+use windlass_model::{
+    resource::{MIRRORED_SECRET_TYPES, SECRET_TYPE_LABEL},
+    secret_references::has_references,
+};
 use windlass_protocol::ask::{AskError, AskFailure, NAMED_SECRETS_MAX, is_mirrored_key};
 
 use super::{RequestHandler, failure};
@@ -18,7 +21,7 @@ impl RequestHandler {
         let resource = discovery.find("", "Secret", None).map_err(|error| failure(&error))?;
         let selector = format!("{SECRET_TYPE_LABEL} in ({})", MIRRORED_SECRET_TYPES.join(","));
         let secrets = self.port.list(resource, namespace, &selector).await.map_err(|error| failure(&error))?;
-        Ok(secrets.iter().map(reduce).collect())
+        Ok(secrets.iter().filter(|secret| !has_references(secret)).map(reduce).collect())
     }
 
     pub(super) async fn named_secrets(&self, namespace: &str, names: &[String]) -> Result<Vec<Value>, AskError> {
@@ -28,7 +31,9 @@ impl RequestHandler {
         for name in names.iter().take(NAMED_SECRETS_MAX) {
             let target = Target { resource: resource.clone(), namespace: namespace.to_owned(), name: name.clone() };
             let found = self.port.get(&target).await.map_err(|error| failure(&error))?;
-            let Some(mut secret) = found.as_ref().map(reduce) else { continue };
+            let Some(mut secret) = found.as_ref().filter(|secret| !has_references(secret)).map(reduce) else {
+                continue;
+            };
             if let Some(data) = secret.get_mut("data").and_then(Value::as_object_mut) {
                 data.retain(|key, _| is_mirrored_key(name, key));
             }

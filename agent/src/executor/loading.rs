@@ -19,6 +19,7 @@ use super::{
     Executor, Key, TaskResult, cgroup,
     decryption::{self, Decrypter, DecryptionContext},
     memory::{BundleSize, MemoryExceeded, MemoryLedger, MemoryUse},
+    secret_references::{self, ReferenceContext, SourceReader, Values},
 };
 use crate::{
     checkpoint::{BundleError, Checkpoint, CheckpointError, check_bundle_limits},
@@ -67,6 +68,10 @@ impl Loader {
         self.indexes = bundles.filter_map(|(digest, index)| Some((digest, index?))).collect();
     }
 
+    pub(super) fn enqueue(&mut self, key: &Key, digests: Vec<Digest>) {
+        self.queue.extend(digests.into_iter().map(|digest| (key.clone(), digest)));
+    }
+
     pub(super) const fn retry_refused(&mut self) {
         self.should_retry = true;
     }
@@ -102,11 +107,23 @@ struct LoadRequest {
     /// [`BundleSize::largest_tree`] as found by an earlier attempt, which saves reading the manifests again.
     known_tree: u64,
     context: DecryptionContext,
-    /// Whether the bundle turned out to have encrypted values.
+    /// Whether the bundle turned out to have encrypted values, or references to Secrets.
     is_encrypted: bool,
+    sources: SourceReader,
+    /// The values that the bundle turned out to refer to.
+    values: Values,
 }
 
 impl LoadRequest {
+    /// Returns the manifests with the values from SOPS files and from the cluster's Secrets.
+    async fn resolve(&mut self, mut manifests: Vec<Packed>, decrypter: &mut Decrypter) -> Result<Vec<Packed>, String> {
+        if manifests.iter().any(decryption::is_encrypted) {
+            manifests = decrypter.decrypt(manifests, &self.context).await?;
+        }
+        (manifests, self.values) = self.sources.resolve(manifests).await.map_err(|error| error.to_string())?;
+        Ok(manifests)
+    }
+
     fn resources(&self, disk: &Checkpoint, limits: &Limits) -> Result<Arc<Vec<ResourceRef>>, BundleError> {
         match &self.index {
             Some(index) => check_bundle_limits(index, limits).map(|()| Arc::clone(index)),
@@ -136,10 +153,11 @@ impl LoadedBatch {
     async fn decrypt(mut self, mut decrypter: Decrypter) -> Self {
         for (request, result) in &mut self.results {
             let (LoadResult::Whole(manifests) | LoadResult::HooksOnly(manifests)) = result else { continue };
-            request.is_encrypted = manifests.iter().any(decryption::is_encrypted);
+            request.is_encrypted =
+                manifests.iter().any(|it| decryption::is_encrypted(it) || secret_references::has_references(it));
             if request.is_encrypted {
                 let keys = manifests.iter().map(Packed::key).collect();
-                match decrypter.decrypt(std::mem::take(manifests), &request.context).await {
+                match request.resolve(std::mem::take(manifests), &mut decrypter).await {
                     Ok(decrypted) => *manifests = decrypted,
                     Err(error) => *result = LoadResult::Undecryptable { error, keys },
                 }
@@ -172,6 +190,7 @@ impl Executor {
     /// Queues the bundles that an assignment needs. Its live objects are not read until one of them is known to fit.
     pub(super) fn request_bundles(&mut self, key: &Key) {
         self.review_encrypted_bundles(key);
+        self.review_references(key);
         let Some(slot) = self.slots.get_mut(key) else { return };
         for digest in slot.reconciler.missing_bundles() {
             if !slot.failed.contains(&digest) && slot.loading.insert(digest) {
@@ -237,6 +256,8 @@ impl Executor {
             (DecryptionContext::new(&self.rules, slot.reconciler.assignment()), known_tree.unwrap_or(0));
         let index = self.loader.indexes.get(&digest).cloned();
         Some(LoadRequest {
+            sources: self.source_reader(&key)?,
+            values: Values::new(),
             key,
             digest,
             index,
@@ -258,18 +279,23 @@ impl Executor {
     }
 
     fn handle_bundle(&mut self, request: LoadRequest, result: LoadResult) {
-        let LoadRequest { key, digest, context, is_encrypted, .. } = request;
+        let LoadRequest { key, digest, context, is_encrypted, sources, values, .. } = request;
         self.review_encrypted_bundles(&key);
+        self.review_references(&key);
         let Some(slot) = self.slots.get_mut(&key) else { return };
         slot.loading.remove(&digest);
         if is_encrypted {
-            if context != DecryptionContext::new(&self.rules, slot.reconciler.assignment()) {
+            let assignment = slot.reconciler.assignment();
+            if context != DecryptionContext::new(&self.rules, assignment)
+                || (!values.is_empty() && sources.context != ReferenceContext::new(&self.rules, assignment))
+            {
                 // The bundle is still missing, so it is loaded again.
                 self.dirty.insert(key);
                 return;
             }
             slot.encrypted.context = context;
             slot.encrypted.digests.insert(digest);
+            slot.references.accept(digest, sources.context, values, self.clock.now());
         }
         slot.is_admitted |= matches!(result, LoadResult::Whole(_));
         match result {
@@ -285,7 +311,7 @@ impl Executor {
             }
             LoadResult::Undecryptable { error, keys } => {
                 if !slot.reconciler.has_failed_to_load(digest) {
-                    tracing::warn!(application = %key.0, bundle = %digest.short(), error, "cannot decrypt the Application's SOPS files");
+                    tracing::warn!(application = %key.0, bundle = %digest.short(), error, "cannot resolve the Application's secret values");
                 }
                 slot.encrypted.retry_at = Some(self.clock.now().plus(decryption::RETRY_INTERVAL));
                 // With the keys of the resources known, other Applications can still prune.

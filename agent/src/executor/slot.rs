@@ -18,7 +18,7 @@ use windlass_model::{
 };
 use windlass_protocol::{message::Assignment, rules::ApplicationRules};
 
-use super::decryption::EncryptedBundles;
+use super::{decryption::EncryptedBundles, secret_references::FollowedReferences};
 use crate::cluster::ResourceType;
 
 /// The delay between a change and its status report, so that a burst of changes produces one report.
@@ -47,6 +47,7 @@ pub(super) struct Slot {
     /// The bundles that failed to load. They are retried after the assignment next changes.
     pub(super) failed: BTreeSet<Digest>,
     pub(super) encrypted: EncryptedBundles,
+    pub(super) references: FollowedReferences,
     /// The number of times that each missing or damaged bundle was requested from the hub again.
     pub(super) repairs: BTreeMap<Digest, u8>,
     /// The parsed size of the largest manifest of each bundle that did not fit into memory, or zero where it was not read.
@@ -112,6 +113,7 @@ impl Slot {
             loading: BTreeSet::new(),
             failed: BTreeSet::new(),
             encrypted: EncryptedBundles::default(),
+            references: FollowedReferences::default(),
             repairs: BTreeMap::new(),
             refused_trees: BTreeMap::new(),
             is_admitted: false,
@@ -229,7 +231,7 @@ impl Slot {
     /// Returns the time of this assignment's earliest timer.
     pub(super) fn next_wake(&self) -> Option<Millis> {
         let timers = [self.reconciler.poll_timeout(), self.report_at, Some(self.resync_at), self.encrypted.retry_at];
-        timers.into_iter().flatten().min()
+        timers.into_iter().flatten().chain(self.references.check_at).min()
     }
 }
 

@@ -35,6 +35,7 @@ impl Executor {
             if slot.resync(now) || is_timed || slot.encrypted.retry_at.is_some_and(|at| at <= now) {
                 self.dirty.insert(key.clone());
             }
+            self.check_sources(key, now);
         }
         let dirty = std::mem::take(&mut self.dirty);
         self.scripts.scheduler.begin_round();

@@ -127,6 +127,7 @@ async fn read_cluster_facts(site: &Site) -> Option<Value> {
 async fn with_agent_facts(site: &Site, term: Option<&Term>, mut facts: Value) -> anyhow::Result<Value> {
     json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
     json::set(&mut facts, &[windlass_protocol::rules::FREEZE_FACT], true.into());
+    json::set(&mut facts, &[windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT], true.into());
     json::set(&mut facts, &[FORMATS_FACT], json!([FORMAT_VERSION]));
     site.identity.add_kit_keys(&mut facts);
     if site.running.is_some() {

@@ -476,6 +476,7 @@ impl Session<'_> {
         json::set(&mut facts, &[TRANSPORT_FACT], self.connection.transport().to_string().into());
         json::set(&mut facts, &["agentVersion"], env!("CARGO_PKG_VERSION").into());
         json::set(&mut facts, &[windlass_protocol::rules::FREEZE_FACT], true.into());
+        json::set(&mut facts, &[windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT], true.into());
         // Send the list even if it is empty, because its presence shows that this agent supports checks.
         let endpoints: Vec<&str> = self.uplink.config.endpoints.keys().map(String::as_str).collect();
         json::set(&mut facts, &["endpoints"], endpoints.into());

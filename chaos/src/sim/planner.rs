@@ -237,6 +237,7 @@ impl World {
             source_type: "Directory".to_owned(),
             images: Vec::new(),
             kinds: rendered.kinds,
+            features: Vec::new(),
             shares: windlass_hub_core::app_of_apps::ApplyTargets::default(),
             warnings: Vec::new(),
         };

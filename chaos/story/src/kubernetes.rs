@@ -34,11 +34,12 @@ const START_DELAY: Duration = Duration::from_millis(300);
 const WATCH_SECONDS: u64 = 300;
 
 /// The served resources: the API group, the plural name and the kind.
-const RESOURCES: [(&str, &str, &str); 8] = [
+const RESOURCES: [(&str, &str, &str); 9] = [
     ("", "namespaces", "Namespace"),
     ("", "configmaps", "ConfigMap"),
     ("", "persistentvolumeclaims", "PersistentVolumeClaim"),
     ("", "pods", "Pod"),
+    ("", "secrets", "Secret"),
     ("", "events", "Event"),
     ("apps", "deployments", "Deployment"),
     ("apps", "replicasets", "ReplicaSet"),
@@ -90,6 +91,19 @@ impl Kubernetes {
             self.store().list(&Key { plural: plural.to_owned(), namespace: String::new(), name: String::new() }, "")
         });
         lists.iter().flat_map(|list| crate::views::items(list, "/items")).cloned().collect()
+    }
+
+    /// Creates a Secret, as an installer does.
+    pub(crate) fn install_secret(&self, secret: &Value) {
+        let [namespace, name] =
+            ["/metadata/namespace", "/metadata/name"].map(|it| crate::views::text(secret, it).to_owned());
+        let _ = self.store().write(&Key { plural: "secrets".to_owned(), namespace, name }, Write::Apply, secret, false);
+    }
+
+    /// Returns a Secret, or null if it does not exist.
+    pub(crate) fn secret(&self, namespace: &str, name: &str) -> Value {
+        let key = Key { plural: "secrets".to_owned(), namespace: namespace.to_owned(), name: name.to_owned() };
+        self.store().get(&key).unwrap_or_default()
     }
 
     fn store(&self) -> MutexGuard<'_, Store> {

@@ -32,7 +32,7 @@ const THEMES: [&[&str]; 4] = [
 /// with that of the shapes either.
 const INCIDENT_THEMES: [&[&str]; 6] = [
     &["backup", "restore", "restore", "freeze", "remove-file", "lose-checkpoint"],
-    &["trespass", "trespass-by-object", "trespass-by-parent", "trespass-by-parent", "freeze"],
+    &["trespass", "trespass-by-object", "trespass-by-parent", "trespass-by-parent", "trespass-by-reference", "freeze"],
     &["site-release", "late-drive", "late-report", "rollback-at-site", "rollback-for-site"],
     &["full-hub-disk", "full-agent-disk", "clock-jump", "failover", "failover"],
     &["snapshot", "revert-data", "revert-data", "restore", "remove-tenant", "helm-value"],

@@ -117,6 +117,8 @@ pub enum Feature {
     ReleaseSpecs,
     /// Deletions are recorded, and get a tombstone only when their cluster has a session or is exported.
     DeletionRecords,
+    /// The stored status of an Application lists the agent features that its target needs.
+    NeededAgentFeatures,
     /// The decision annotation of a Rollout can request the rollback of a step.
     StepRollbacks,
     /// Parents can contain themselves, and the settings for their routes and sync waves apply. A change of an Application's
@@ -219,6 +221,7 @@ impl Feature {
             | Self::Freezes
             | Self::HarmlessDryRuns
             | Self::SiteDeliveries
+            | Self::NeededAgentFeatures
             | Self::IntervalsInDays
             | Self::WatchedComputedStatuses
             | Self::LedgerExtensions

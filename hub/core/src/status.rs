@@ -1,5 +1,6 @@
 //! Computes the `status` of Applications, ApplicationSets and Rollouts, in Argo CD's format.
 
+pub mod agent_features;
 pub mod operation;
 pub mod reconciled_at;
 pub mod sources;
@@ -135,13 +136,15 @@ fn update_application(
 /// Writes the planner's conditions, source type and images into an Application's `status`.
 pub fn apply_planned_change(status: &mut Value, change: &TargetChange, version: u32, now: &str) {
     if Feature::ComparisonReasons.is_in(version) {
-        set_conditions_with_reasons(status, &change.conditions, now);
+        let conditions: Vec<Condition> = agent_features::conditions(change).cloned().collect();
+        set_conditions_with_reasons(status, &conditions, now);
     } else {
         set_conditions(status, &change.conditions, now);
     }
     sources::set_types(status, &change.source_type, version);
     if change.target.is_some() {
         json::set(status, &["summary"], json!({"images": change.images}));
+        agent_features::write(status, change);
     }
 }
 

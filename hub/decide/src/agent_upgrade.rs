@@ -73,6 +73,7 @@ pub fn withhold(state: &State, cluster: &str, missing: &[AgentFeature], parts: &
 }
 
 /// Does the same as [`withhold`], and also removes the Applications in `others`, whose manifests need a missing feature.
+/// Their deletions are not withheld, because the agent deletes with the manifests that it has.
 pub fn withhold_with(
     state: &State,
     cluster: &str,
@@ -81,12 +82,13 @@ pub fn withhold_with(
     parts: &mut [Delta],
 ) -> bool {
     let Some(record) = state.cluster(cluster) else { return false };
-    let is_restricted = |name: &NamespacedName| {
-        others.contains(name) || missing.iter().any(|feature| restriction(state, cluster, name, *feature).is_some())
-    };
+    let is_restricted =
+        |name: &NamespacedName| missing.iter().any(|feature| restriction(state, cluster, name, *feature).is_some());
     let mut withheld: Vec<Generation> = Vec::new();
     for part in parts.iter_mut() {
-        for assignment in part.assignments.extract_if(.., |it| is_restricted(&it.application)) {
+        for assignment in
+            part.assignments.extract_if(.., |it| others.contains(&it.application) || is_restricted(&it.application))
+        {
             // An assignment that is only sent for its deletion is covered by its tombstone.
             let assigned = state.on_agent(&assignment.application).filter(|it| it.cluster == cluster);
             withheld.extend(assigned.map(|it| it.changed_at));
@@ -112,6 +114,24 @@ fn deleting_cluster<'a>(state: &'a State, application: &NamespacedName) -> Optio
     }
     let cluster = state.ending_cluster(application, &object.uid)?;
     state.cluster(cluster).map(|record| &**record)
+}
+
+/// Returns the message about manifests that need a feature which the agent of the named cluster lacks.
+#[must_use]
+pub fn withheld_message(cluster: &str, feature: AgentFeature) -> String {
+    format!(
+        "The manifests need the feature {}, which the agent of cluster {cluster} lacks, so the hub withholds them. The agent \
+         keeps running the last version that it received. Upgrade the agent.",
+        feature.name()
+    )
+}
+
+/// Returns the features that only manifests or rollout checks need, and that the agent of the named Cluster lacks.
+#[must_use]
+pub fn missing_for_manifests(state: &State, cluster: &str) -> Vec<AgentFeature> {
+    let object = state.object(&ObjectKey::new(Kind::Cluster, "", cluster));
+    let is_missing = |feature: &AgentFeature| object.is_some_and(|it| it.lacks_agent_feature(*feature));
+    AgentFeature::OF_VERIFIED_RELEASES.into_iter().filter(is_missing).collect()
 }
 
 /// Returns the conditions of an Application whose agent lacks a feature that it uses. `assigned` is the cluster that runs it.
@@ -140,6 +160,12 @@ pub(crate) fn conditions(
              this Application. The agent keeps running the last version that it received. Upgrade the agent."
         );
         found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
+    }
+    if found.is_empty()
+        && let Some(record) = state.object(&ObjectKey::application(application))
+    {
+        let lacked = record.needed_agent_features().into_iter().find(|it| lacks(*it));
+        found.extend(lacked.map(|it| Condition::new(conditions::AGENT_UPGRADE_REQUIRED, withheld_message(name, it))));
     }
     let has_query = windlass_hub_core::rollouts::requested_checks(state, application)
         .is_some_and(|(_, checks)| checks.iter().any(|it| !it.query.is_empty()));

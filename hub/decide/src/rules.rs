@@ -59,6 +59,7 @@ use windlass_protocol::{
 };
 
 use crate::rollouts;
+use crate::secret_mirror::MirrorSource;
 use crate::windows;
 
 /// The `argocd-cm` keys and key prefixes that are sent to agents.
@@ -96,6 +97,7 @@ pub struct CommonRules {
     /// Whether any setting applies to only some clusters.
     differs_by_cluster: bool,
     skips_argo_cd: bool,
+    mirror: Option<MirrorSource>,
     rules: ClusterRules,
     document: Result<RulesDocument, RulesTooLarge>,
 }
@@ -121,7 +123,14 @@ impl CommonRules {
         let document = rules.document();
         let differs_by_cluster = kinds::name_clusters(&rules.settings);
         let skips_argo_cd = argo_cd::is_skipped(state);
-        Self { revision: map.map(|record| record.revision), differs_by_cluster, skips_argo_cd, rules, document }
+        Self {
+            revision: map.map(|record| record.revision),
+            differs_by_cluster,
+            skips_argo_cd,
+            mirror: MirrorSource::of(state),
+            rules,
+            document,
+        }
     }
 
     /// Returns whether `argocd-cm` is unchanged since these rules were read.
@@ -141,6 +150,7 @@ impl CommonRules {
         let orphans = orphans::of_cluster(state, cluster);
         let sops = sops::policies(state, cluster);
         let has_argo_cd = self.skips_argo_cd && argo_cd::runs_in(state, cluster);
+        let mirror = self.mirror.as_ref().filter(|mirror| mirror.is_on(state, cluster));
         let of = |detail: WindowDetail| {
             let frozen_owners = freezes::owners(state, cluster, !matches!(detail, WindowDetail::NoDefinitions));
             let ClusterApplicationRules { mut applications, mut projects, checks } =
@@ -156,6 +166,7 @@ impl CommonRules {
                 && !state.is_restored_with_holds()
                 && orphans.is_empty()
                 && sops.is_empty()
+                && mirror.is_none()
             {
                 return self.document.clone();
             }
@@ -173,6 +184,7 @@ impl CommonRules {
                 is_restored_with_holds: state.is_restored_with_holds(),
                 orphans: orphans.clone(),
                 sops: sops.clone(),
+                mirrored_namespace: mirror.map(|mirror| mirror.namespace.clone()).unwrap_or_default(),
                 group_keys: groups.keys,
                 unconfirmed_groups: groups.unconfirmed,
                 argo_cd_namespace: has_argo_cd.then(|| state.control_namespace().to_owned()),

@@ -84,6 +84,11 @@ impl MirrorSource {
         Self::parse(json::text(&settings, &["data", MIRROR_SETTING]))
     }
 
+    /// Returns whether this source is in the cluster with this UID. Nothing is mirrored from an air-gapped cluster.
+    pub(crate) fn is_on(&self, state: &State, cluster: &str) -> bool {
+        state.cluster(cluster).is_some_and(|record| record.name == self.cluster) && !state.is_air_gapped(cluster)
+    }
+
     /// Returns whether a Secret of the hub is a copy from this source.
     #[must_use]
     pub fn owns(&self, secret: &Value) -> bool {

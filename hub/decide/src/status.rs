@@ -32,6 +32,7 @@ const SET_RESOURCES_MAX: usize = 5_000;
 /// Also removes the stored reasons, which are not part of the API.
 pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, now: Millis) {
     ApplicationStatusMut::of(value).remove_condition_reasons();
+    windlass_hub_core::status::agent_features::hide(value);
     if standing.has_unknown_images(json::at(value, &["metadata", "deletionTimestamp"]).is_some()) {
         ApplicationStatusMut::of(value).remove_images();
     }

@@ -509,6 +509,7 @@ fn observed() -> RenderedSources {
         images: Vec::new(),
         kinds: Vec::new(),
         shares: ApplyTargets { hub: false, agent: true },
+        features: Vec::new(),
         warnings: Vec::new(),
     }
 }

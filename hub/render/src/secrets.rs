@@ -19,6 +19,7 @@ use windlass_formats::yaml::{self, DuplicateKeys};
 use windlass_model::{
     manifest,
     resource::{ALLOW_UNRESOLVED_SECRETS_ANNOTATION, allows_unresolved_secrets},
+    secret_references::SecretReference,
 };
 
 use crate::error::{Problem, ProblemKind, RenderError};
@@ -137,9 +138,12 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Returns the first ciphertext or placeholder in a resource as a problem, unless the resource permits it.
+/// Returns an invalid reference to a Secret as a problem, or the first ciphertext or placeholder that the resource does not permit.
 #[must_use]
 pub fn find_unresolved_secret(resource: &Value) -> Option<Problem> {
+    if let Err(error) = SecretReference::of(resource) {
+        return Some(Problem::new(ProblemKind::UnresolvedSecret, format!("{}: {error}", title(resource))));
+    }
     let (group, kind) = (manifest::group_version(resource).0, manifest::kind(resource));
     // The schema of a definition contains descriptions and examples, not values.
     if allows_unresolved_secrets(resource) || (group, kind) == ("apiextensions.k8s.io", "CustomResourceDefinition") {

@@ -11,10 +11,7 @@ mod compression;
 mod history;
 mod site_actions;
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
@@ -28,7 +25,6 @@ use windlass_hub_core::{Command, State, command::ReceiptBatch, feature::Feature}
 use windlass_hub_state::blobs::BundleError;
 use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq};
 use windlass_protocol::{
-    agent_feature::AgentFeature,
     handshake,
     history::HistoryClaim,
     message::{
@@ -456,11 +452,9 @@ impl Session {
         let from = if std::mem::take(&mut self.needs_full_state) { Generation::ZERO } else { generation };
         let mut parts = delta(&state, &self.cluster, epoch, from);
         let newest = parts.last().map(|part| (part.epoch, part.to));
-        let encrypted = match self.machine.missing_features().contains(&AgentFeature::Sops) {
-            true => self.gateway.encrypted.applications(&self.gateway.bundles, &parts).await,
-            false => BTreeSet::new(),
-        };
-        if agent_upgrade::withhold_with(&state, &self.cluster, self.machine.missing_features(), &encrypted, &mut parts)
+        let missing = self.machine.missing_features().to_vec();
+        let others = self.gateway.features.applications(&self.gateway.bundles, &missing, &parts).await;
+        if agent_upgrade::withhold_with(&state, &self.cluster, &missing, &others, &mut parts)
             && let Some((epoch, generation)) = newest
         {
             self.machine.handle_withheld(epoch, generation);

@@ -66,6 +66,7 @@ const CONDITIONS = {
   SharedResourceWarning: ["A resource is also managed by another Application", "Remove the resource from one of the Applications."],
   RepeatedResourceWarning: ["A resource is defined more than once", "Remove the duplicates from Git."],
   ExcludedResourceWarning: ["A resource is excluded by the settings", "Remove it from Git, or from resource.exclusions in argocd-cm."],
+  SecretReferenceWarning: ["A Secret keeps its last value", "Restore the source, or remove the reference."],
   SettingsWarning: ["A setting has no effect", "Correct it under Settings."],
   SourceWarning: ["The source was rendered with a warning", ""],
   UnsupportedWarning: ["A setting of this Application has no effect", ""],

@@ -32,6 +32,7 @@ pub mod repository_settings;
 pub mod repository_url;
 pub mod resource;
 pub mod schema;
+pub mod secret_references;
 pub mod secrets;
 pub mod selector;
 pub mod site;

@@ -49,6 +49,9 @@ impl ClusterRules {
             self.settings.clone_from(&previous.settings);
             self.sops.clone_from(&previous.sops);
             self.observes |= previous.observes;
+            if self.mirrored_namespace.is_empty() {
+                self.mirrored_namespace.clone_from(&previous.mirrored_namespace);
+            }
         }
         // Settings and the mode apply to the whole cluster, so the other Applications must stop if they change.
         let loses_own_rules = (previous.observes && !self.observes) || previous.settings != self.settings;

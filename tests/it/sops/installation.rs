@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Fails if `content` has [`MARKER`], as text or in base64.
-fn ensure_no_plaintext(place: &str, content: &[u8]) -> Result<()> {
+pub(crate) fn ensure_no_plaintext(place: &str, content: &[u8]) -> Result<()> {
     let (text, encoded) = (String::from_utf8_lossy(content), STANDARD.encode(MARKER));
     let encoded = encoded.get(..MARKER.len() / 3 * 4).context("base64")?;
     ensure!(!text.contains(MARKER) && !text.contains(encoded), "{place} contains plaintext");
@@ -25,7 +25,7 @@ fn ensure_no_plaintext(place: &str, content: &[u8]) -> Result<()> {
 }
 
 /// Searches every file in a directory, and returns their number.
-fn search(path: &Path) -> Result<usize> {
+pub(crate) fn search(path: &Path) -> Result<usize> {
     if path.is_dir() {
         return fs::read_dir(path)?.map(|entry| search(&entry?.path())).sum();
     }

@@ -33,6 +33,8 @@ pub(super) struct Inputs {
     pub(super) time: TimeOfDay,
     /// Whether a user at the site has put updates on hold.
     pub(super) is_on_hold: bool,
+    /// The messages about Secrets that keep a value whose source is gone.
+    pub(super) reference_warnings: Vec<String>,
     /// The time of the last poll.
     pub(super) polled_at: Millis,
 }
@@ -46,6 +48,7 @@ impl Inputs {
             dependencies: DependencyStatuses::new(),
             time: TimeOfDay::default(),
             is_on_hold: false,
+            reference_warnings: Vec::new(),
             polled_at: Millis(0),
         }
     }

@@ -303,6 +303,8 @@ impl Reporter<'_> {
         }
         let problems = self.view.inputs.environment.customizations.problems().iter();
         conditions.extend(problems.map(|problem| Condition::new(conditions::SETTINGS_WARNING, problem.clone())));
+        let kept = self.view.inputs.reference_warnings.iter();
+        conditions.extend(kept.map(|text| Condition::new(conditions::SECRET_REFERENCE_WARNING, text.clone())));
         let Some(comparison) = comparison else { return conditions };
         conditions.extend(comparison.placed.conditions.iter().cloned());
         for item in comparison.placed.items.values() {

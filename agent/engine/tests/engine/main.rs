@@ -31,6 +31,7 @@ mod random;
 mod resume;
 mod rollback;
 mod rules;
+mod secret_references;
 mod site_rollback;
 mod slow_scripts;
 mod time_of_day;

@@ -6,18 +6,29 @@ use serde::{Deserialize, Serialize};
 use windlass_calendar::CronCalendar;
 use windlass_encryption::Keyring;
 use windlass_engine::{
-    Packed,
+    Metadata as _, Packed,
     site::plan::{ApplicationChange, ImportEffects, bundles_to_apply},
 };
 use windlass_formats::time::Millis;
-use windlass_model::{images, sops::FILES_FIELD, windows::SyncWindowSchedule};
-use windlass_protocol::message::BundleRef;
+use windlass_model::{
+    images,
+    secret_references::REFERENCES_ANNOTATION,
+    sops::{FIELDS_ANNOTATION, FILES_FIELD},
+    windows::SyncWindowSchedule,
+};
+use windlass_protocol::{
+    message::{Assignment, BundleRef},
+    rules::ClusterRules,
+};
 
 use super::changes::{manifest, resources};
 use crate::{
     checkpoint::Checkpoint,
     clock,
-    executor::decryption::{Decrypter, DecryptionContext},
+    executor::{
+        decryption::{Decrypter, DecryptionContext},
+        secret_references::{ReferenceContext, SourceReader, Values},
+    },
     limits::Limits,
     site::Site,
 };
@@ -82,7 +93,7 @@ pub(super) async fn find(
         let read = site.checkpoint.run(move |disk| Ok(encrypted_manifests(disk, &bundles, &limits))).await?;
         let mut problem = match read {
             Ok(manifests) if manifests.is_empty() => None,
-            Ok(manifests) => decrypter.decrypt(manifests, &DecryptionContext::new(&rules, &assignment)).await.err(),
+            Ok(manifests) => resolution_problem(site, &mut decrypter, (&rules, &assignment), manifests).await,
             Err(error) => Some(format!("{error:#}")),
         };
         let name = &assignment.application;
@@ -96,6 +107,29 @@ pub(super) async fn find(
         problems.extend(problem.map(|problem| format!("{name}: {problem}")));
     }
     Ok(ImportNeeds { images, problems, delays })
+}
+
+/// Returns the reason why the agent cannot resolve the secret values of these manifests. Only a running agent can read sources.
+async fn resolution_problem(
+    site: &Site,
+    decrypter: &mut Decrypter,
+    (rules, assignment): (&ClusterRules, &Assignment),
+    mut manifests: Vec<Packed>,
+) -> Option<String> {
+    if manifests.iter().any(|manifest| manifest.control_annotation(FIELDS_ANNOTATION).is_some()) {
+        manifests = match decrypter.decrypt(manifests, &DecryptionContext::new(rules, assignment)).await {
+            Ok(decrypted) => decrypted,
+            Err(problem) => return Some(problem),
+        };
+    }
+    let reader = SourceReader {
+        port: Arc::clone(&site.running.as_ref()?.port),
+        own_namespace: site.config.namespace.clone(),
+        permitted: assignment.policy.permitted.clone(),
+        context: ReferenceContext::new(rules, assignment),
+        last: Values::new(),
+    };
+    reader.resolve(manifests).await.err().map(|error| error.to_string())
 }
 
 fn changed_images(
@@ -122,7 +156,8 @@ fn encrypted_manifests(disk: &Checkpoint, bundles: &[BundleRef], limits: &Limits
     }
     for digest in digests {
         // The search avoids parsing the other manifests.
-        if let Some(content) = disk.blob(digest)?.filter(|it| String::from_utf8_lossy(it).contains(FILES_FIELD)) {
+        let is_wanted = |text: &str| text.contains(FILES_FIELD) || text.contains(REFERENCES_ANNOTATION);
+        if let Some(content) = disk.blob(digest)?.filter(|it| is_wanted(&String::from_utf8_lossy(it))) {
             encrypted.push(Packed::of(&serde_json::from_slice(&content)?));
         }
     }

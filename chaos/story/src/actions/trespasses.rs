@@ -1,6 +1,8 @@
 //! The attempts of the team `garden` to do what its role does not allow: directly, with its own objects, and through a
 //! parent Application. After each, the team reads all that it can.
 
+mod references;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
@@ -40,6 +42,8 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new("trespass", |world, random| play(world, random, request_directly)).needing(Need::Teams),
     Kind::new("trespass-by-object", |world, random| play(world, random, apply_own_objects)).needing(Need::Teams),
     Kind::new("trespass-by-parent", |world, random| play(world, random, sync_parents)).needing(Need::Teams),
+    Kind::new("trespass-by-reference", |world, random| play(world, random, references::refer_to_secrets))
+        .needing(Need::Teams),
 ];
 
 type Attempt = fn(&mut World, &mut Teams, &mut Random) -> Result<()>;

@@ -138,6 +138,7 @@ fn refused_by_hub(tree: &MemoryTree) -> BTreeSet<String> {
             images: Vec::new(),
             kinds: keys.map(|key| (key.group, key.kind, key.namespace)).collect(),
             shares: ApplyTargets { hub: false, agent: true },
+            features: Vec::new(),
             warnings: Vec::new(),
         }));
         change.conditions.iter().any(|condition| condition.kind == conditions::SYNC_ERROR)

@@ -17,13 +17,14 @@ use super::{ObjectKey, ObjectRecord, State};
 use crate::{app_of_apps, dependencies::Dependant, feature::Feature};
 
 /// The agent features whose absence an Application's conditions report.
-const REPORTED_FEATURES: [AgentFeature; 6] = [
+const REPORTED_FEATURES: [AgentFeature; 7] = [
     AgentFeature::ApplicationRules,
     AgentFeature::CompleteCheckResults,
     AgentFeature::ObserveMode,
     AgentFeature::Dependencies,
     AgentFeature::Sops,
     AgentFeature::ArgoCdComponents,
+    AgentFeature::SecretReferences,
 ];
 
 /// Objects whose computed statuses have a common input.

@@ -16,6 +16,7 @@ use windlass_model::{
 use windlass_protocol::agent_feature::AgentFeature;
 
 use super::ObjectRecord;
+use crate::status::agent_features;
 
 /// The optional settings that the spec of an AppProject or a Cluster has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -186,8 +187,20 @@ impl ObjectRecord {
     /// Returns whether the status of a Cluster lists this feature as missing from its agent.
     #[must_use]
     pub fn lacks_agent_feature(&self, feature: AgentFeature) -> bool {
-        self.any_status_text().is_some_and(|status| may_contain(status, feature.name()))
+        let may_be_older_site = |status: &str| {
+            AgentFeature::OF_VERIFIED_RELEASES.contains(&feature)
+                && !status.contains(windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT)
+                && self.head_text().contains("\"airGapped\"")
+        };
+        self.any_status_text().is_some_and(|status| may_contain(status, feature.name()) || may_be_older_site(status))
             && feature.is_missing_in(&self.value())
+    }
+
+    /// Returns the agent features that the target bundle of an Application needs.
+    #[must_use]
+    pub fn needed_agent_features(&self) -> Vec<AgentFeature> {
+        let has_any = self.any_status_text().is_some_and(|status| may_contain(status, agent_features::FIELD));
+        if has_any { agent_features::stored(&self.brief_status()) } else { Vec::new() }
     }
 
     /// Returns whether the operation in the status of an Application has the phase Failed or Error.

@@ -19,6 +19,7 @@ use windlass_hub_core::{
 use windlass_hub_core::{
     applications::{has_no_status, source_parameters},
     operations::retry,
+    status::agent_features,
 };
 use windlass_model::{
     application_status::ApplicationStatus,
@@ -30,7 +31,10 @@ use windlass_model::{
     },
     status::{ComparisonReason, Condition, conditions},
 };
-use windlass_protocol::message::{AssignmentPolicy, Automated, BundleRef, tracking_name};
+use windlass_protocol::{
+    agent_feature::AgentFeature,
+    message::{AssignmentPolicy, Automated, BundleRef, tracking_name},
+};
 
 use super::{Admission, AdmissionResult, receivers::Reach, resource_denial, routes::ApplicationRoutes};
 use crate::projects::{self, SourceRules};
@@ -125,6 +129,8 @@ pub struct RenderedSources {
     pub kinds: Vec<(String, String, String)>,
     /// Whether the hub or the agent applies the manifests, if the destination is `in-cluster`.
     pub shares: ApplyTargets,
+    /// The features that an agent needs in order to apply the manifests.
+    pub features: Vec<AgentFeature>,
     /// Problems that did not prevent rendering. They become `SourceWarning` conditions.
     pub warnings: Vec<String>,
 }
@@ -557,7 +563,9 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
     }
     let known = ApplicationStatus::new(&status).conditions();
     let known = known.map(|it| (it.stored_reason().map_or_else(|| it.kind(), |reason| reason.code()), it.message()));
-    if !known.eq(change.conditions.iter().map(|condition| (condition.kind.as_str(), condition.message.as_str()))) {
+    if !known
+        .eq(agent_features::conditions(change).map(|condition| (condition.kind.as_str(), condition.message.as_str())))
+    {
         return true;
     }
     let source_type = windlass_hub_core::status::sources::types(&status);
@@ -566,7 +574,7 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
     }
     let images = json::at(&status, &["summary", "images"]).cloned().unwrap_or_default();
     let images: Vec<String> = serde_json::from_value(images).unwrap_or_default();
-    change.target.is_some() && images != change.images
+    change.target.is_some() && (images != change.images || !agent_features::is_current(&status, change))
 }
 
 /// Re-enables the automated sync policy of a RollingSync Application for planning. Its spec shows `enabled: false`, but

@@ -44,6 +44,7 @@ pub(super) fn rendered(content: &str) -> RenderedSources {
         images: Vec::new(),
         kinds: Vec::new(),
         shares: ApplyTargets::default(),
+        features: Vec::new(),
         warnings: Vec::new(),
     }
 }

@@ -113,6 +113,7 @@ impl PlanRun {
         let key = ObjectKey::application(&name);
         if let Some((comparison, record)) = comparison.as_ref().zip(living(&stage.state, &key)) {
             findings.extend(sops::undecryptable_files(&stage.state, record.project(), comparison));
+            findings.extend(sops::withheld_manifests(&stage.state, comparison));
         }
         let candidate = comparison.as_ref().filter(|_| running::has_own_quarantine(&self.live.state, &name));
         let candidate = candidate.and_then(|it| Some((it.to.as_ref()?.bundle.digest, it.after.clone())));

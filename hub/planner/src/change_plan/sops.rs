@@ -1,17 +1,30 @@
-//! Warns about SOPS files that the destination cluster has no key for. Only public keys are compared.
+//! Warns about manifests that the destination cluster cannot apply: its agent is too old, or has no key for a SOPS file. Only
+//! public keys are compared.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
-use windlass_decide::change_plan::{Finding, ProblemType};
+use windlass_decide::{
+    agent_upgrade,
+    change_plan::{Finding, ProblemType},
+};
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
     resource::Kind,
     sops::{GROUP_RECORD_PREFIX, SopsPolicy},
 };
+use windlass_protocol::agent_feature::AgentFeature;
 use windlass_sops::{ClusterKeys, attached_files};
 
 use super::applications::Comparison;
+
+/// Returns a warning if the new manifests need a feature that the destination's agent lacks.
+pub(super) fn withheld_manifests(state: &State, comparison: &Comparison) -> Option<Finding> {
+    let cluster = state.cluster(&comparison.to.as_ref()?.placement.cluster)?;
+    let missing = agent_upgrade::missing_for_manifests(state, &cluster.name);
+    let feature = AgentFeature::needed_by(&comparison.after).into_iter().find(|it| missing.contains(it))?;
+    Some(Finding::new(ProblemType::Warning, agent_upgrade::withheld_message(&cluster.name, feature)))
+}
 
 /// Returns a warning for each file that an Application of `project` newly needs and cannot decrypt.
 pub(super) fn undecryptable_files(state: &State, project: &str, comparison: &Comparison) -> Vec<Finding> {

@@ -10,6 +10,7 @@ use windlass_hub_state::sealing::Sealer;
 use windlass_model::{
     manifest::ResourceKey,
     resource::Kind,
+    secret_references::{REFERENCES_ANNOTATION, has_references},
     sops::{FILES_FIELD, HELM_KEYS_LABEL},
 };
 use windlass_render::{HelmSecrets, SopsOptions};
@@ -47,8 +48,17 @@ fn helm_keys(state: &State, sealer: &Sealer, project: &str) -> HelmSecrets {
     if version.is_empty() { HelmSecrets::Refuse } else { HelmSecrets::Decrypt { keys: Arc::new(keyring), version } }
 }
 
-/// Refuses an encrypted manifest of an Application for `in-cluster` that the hub would apply to its own API.
+/// Refuses a manifest with encrypted values or references of an Application for `in-cluster` that the hub would apply to its own API.
 pub(super) fn check_hub_objects(manifests: &[Value], namespace: &str, control_namespace: &str) -> Result<(), String> {
+    if let Some(secret) =
+        manifests.iter().find(|it| has_references(it) && is_hub_object(it, namespace, control_namespace))
+    {
+        return Err(format!(
+            "{} refers to other Secrets, but belongs to the hub's own API, and their values never leave the cluster. Remove the \
+             annotation {REFERENCES_ANNOTATION}",
+            ResourceKey::of(secret)
+        ));
+    }
     let is_refused = |it: &&Value| it.get(FILES_FIELD).is_some() && is_hub_object(it, namespace, control_namespace);
     let message = |manifest: &Value| {
         format!(

@@ -14,7 +14,7 @@ use windlass_decide::{
 use windlass_hub_core::app_of_apps::ApplyTargets;
 use windlass_hub_state::blobs::EncodedBundle;
 use windlass_model::{ids::Digest, manifest, resource::ApplicationSource, sources};
-use windlass_protocol::message::BundleRef;
+use windlass_protocol::{agent_feature::AgentFeature, message::BundleRef};
 use windlass_render::{BuildEnvironment, EnvironmentReads, HelmSecrets, MountedTree, OwnOverride, Request, Tree as _};
 use windlass_rollout::Input;
 
@@ -274,6 +274,7 @@ pub(super) fn observe(
         images: manifest::images(manifests),
         kinds: manifests.iter().map(kind).collect(),
         shares: ApplyTargets::of(manifests, namespace, (renderer.surroundings.now.0)().control_namespace()),
+        features: AgentFeature::needed_by(manifests),
         warnings,
     }
 }

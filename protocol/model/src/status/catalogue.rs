@@ -134,6 +134,11 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "Run `windlass rollout explain NAME` to see the reason for the wait.",
     },
     CatalogueEntry {
+        name: conditions::SECRET_REFERENCE_WARNING,
+        meaning: "A Secret keeps the last value of a [reference](annotations.md#secret-references), because its source gives none.",
+        next_step: "Restore the source, or remove the reference.",
+    },
+    CatalogueEntry {
         name: conditions::SETTINGS_WARNING,
         meaning: "A setting that applies to the Application is invalid or has no effect.",
         next_step: "Correct the setting that the message names.",

@@ -45,6 +45,8 @@ pub const ROLLBACK_INCOMPLETE: &str = "RollbackIncomplete";
 pub const ROLLED_BACK_AT_SITE: &str = "RolledBackAtSite";
 /// Windlass only: the target revision is waiting for its rollout step.
 pub const ROLLOUT_PENDING: &str = "RolloutPending";
+/// Windlass only: a Secret keeps the last value of a reference, because its source gives none.
+pub const SECRET_REFERENCE_WARNING: &str = "SecretReferenceWarning";
 /// Windlass only: a setting is invalid or has no effect.
 pub const SETTINGS_WARNING: &str = "SettingsWarning";
 /// A resource is also managed by another Application.

@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use windlass_formats::time::Millis;
 use windlass_model::{
     manifest::ResourceKey,
+    secret_references::REFERENCES_ANNOTATION,
     status::{Condition, OperationPhase, conditions},
 };
 use windlass_protocol::message::{BundleRef, OperationReport};
 
 use super::Decider;
 use crate::{
+    metadata::Metadata as _,
     resume::{Attempt, Cause, StopReason},
     sync::{
         compare::ResourceComparison, dependencies, namespace, observe, placement, pruning, rollback, view::view_of,
@@ -25,11 +27,10 @@ impl Decider<'_> {
             None if self.bundles.is_release_undecryptable(self.inputs) => {}
             None => return self.decide_automatic(now),
         }
-        let heals = self.inputs.assignment.policy.automated.is_some_and(|automated| automated.self_heal);
         let kept = self
             .bundles
             .kept_while_waiting(self.inputs, self.record)
-            .filter(|kept| heals && observe::is_ready(view_of!(self), self.record, kept.digest));
+            .filter(|kept| observe::is_ready(view_of!(self), self.record, kept.digest));
         if let Some(kept) = kept.cloned() {
             self.decide_heal(kept, &BTreeSet::new(), true, now);
         }
@@ -96,22 +97,29 @@ impl Decider<'_> {
         {
             return self.prune_spared(&prunable, released, now);
         }
-        if automated.self_heal {
-            self.decide_heal(released, &prunable, succeeded, now);
-        }
+        self.decide_heal(released, &prunable, succeeded, now);
     }
 
     /// Starts a self-heal of the resources that have drifted from `bundle`. `succeeded` is whether its sync succeeded.
+    ///
+    /// Without `selfHeal`, only Secrets with references are updated, because their values change without a new bundle.
     fn decide_heal(&mut self, bundle: BundleRef, prunable: &BTreeSet<ResourceKey>, succeeded: bool, now: Millis) {
         let Some(comparison) = self.bundles.comparison(bundle.digest) else { return };
+        let heals = self.inputs.assignment.policy.automated.is_some_and(|automated| automated.self_heal);
+        let follows = |key: &ResourceKey| {
+            let item = comparison.placed.items.get(key);
+            item.is_some_and(|item| item.manifest.control_annotation(REFERENCES_ANNOTATION).is_some())
+        };
         let drifted = comparison
             .unsynced()
+            .filter(|(key, verdict)| heals || (matches!(verdict, ResourceComparison::Different(_)) && follows(key)))
             .filter(|(_, verdict)| matches!(verdict, ResourceComparison::Missing | ResourceComparison::Different(_)))
             .map(|(key, _)| key)
             .filter(|key| succeeded || self.decisions.settled.contains(*key))
             .filter(|key| comparison.placed.items.get(*key).is_none_or(|item| item.denied.is_none()));
-        let extra =
-            prunable.iter().filter(|_| succeeded && self.inputs.rules.freeze.is_none() && !self.inputs.is_on_hold);
+        let extra = prunable
+            .iter()
+            .filter(|_| heals && succeeded && self.inputs.rules.freeze.is_none() && !self.inputs.is_on_hold);
         let settings = &self.inputs.environment.settings;
         let (due, later): (Vec<_>, Vec<_>) = drifted
             .chain(extra)

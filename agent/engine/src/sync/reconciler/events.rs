@@ -146,6 +146,11 @@ impl Reconciler {
         self.bundles.mark_undecryptable(digest);
     }
 
+    /// Replaces the messages about Secrets that keep a value whose source is gone. Each is reported as a condition.
+    pub fn handle_reference_warnings(&mut self, warnings: Vec<String>) {
+        self.inputs.reference_warnings = warnings;
+    }
+
     /// Discards the manifests of a bundle, so that nothing of it is applied until they are supplied again.
     pub fn unload_bundle(&mut self, digest: Digest) {
         self.bundles.unload(digest);

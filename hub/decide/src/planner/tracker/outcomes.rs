@@ -174,12 +174,15 @@ impl<S: SourceTypes> PlanOutcome<S> {
         // If signatures are required, every new commit must be verified, whichever files it changes.
         let read = read.filter(|_| !render.rules.requires_signatures());
         let specified = render.sources.clone();
+        let features = outcome.as_ref().map(|observed| observed.features.clone()).unwrap_or_default();
+        let version = render.state_version;
         let mut change = render.finish(outcome);
         change
             .conditions
             .extend(poll_errors.into_iter().map(|error| Condition::new(conditions::COMPARISON_ERROR, error)));
         let seen = (found != SourceResolution::Unread).then(|| PlannedInputs::new(&record, sources, read));
         let result = ApplicationRender::of(&record, &change, &specified, files);
+        windlass_hub_core::status::agent_features::add(&mut change, &features, version);
         Self::new(record, (change, found), seen, result)
     }
 

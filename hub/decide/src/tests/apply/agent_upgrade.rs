@@ -241,3 +241,20 @@ fn only_an_agent_that_spares_argo_cd_gets_work_next_to_a_skipped_argo_cd() {
     assert_eq!(upgrade_messages(&hub, "shop").len(), 1);
     assert_eq!(agent.pull(&hub, &[]), ["shop"]);
 }
+
+#[test]
+fn manifests_with_secret_references_ask_for_an_upgrade_of_an_older_agent() {
+    let mut hub = Hub::new();
+    hub.application("shop", "shop", &[]);
+    let needed = [AgentFeature::SecretReferences];
+    let mut planned = change("shop", "shop", "v1", true);
+    windlass_hub_core::status::agent_features::add(&mut planned, &needed, hub.state.meta().version);
+    hub.activate(NamespacedName::new("argocd", "first"), ObjectKey::new(Kind::Application, "argocd", "shop"), planned)
+        .unwrap();
+    assert!(!hub.object("shop").unwrap()["status"]["conditions"].to_string().contains("secret-references"));
+    assert_eq!(upgrade_messages(&hub, "shop").len(), 0);
+    report_missing(&mut hub, &needed);
+    assert_eq!(upgrade_messages(&hub, "shop").len(), 1);
+    hub.target("shop", "shop", "v2", true).unwrap();
+    assert_eq!(upgrade_messages(&hub, "shop").len(), 0);
+}

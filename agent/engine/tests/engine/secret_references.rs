@@ -1,0 +1,28 @@
+//! Tests how a reconciler follows the values that Secrets refer to.
+
+use serde_json::{Value, json};
+use windlass_formats::time::Millis;
+use windlass_model::secret_references::REFERENCES_ANNOTATION;
+use windlass_protocol::message::Automated;
+
+use super::driver::{ALL, Driver, config};
+
+const MINUTE: Millis = Millis(60_000);
+
+fn secret(value: &str) -> Value {
+    let metadata = json!({"name": "db", "annotations": {REFERENCES_ANNOTATION: "password=rds/password"}});
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"password": value}})
+}
+
+#[test]
+fn a_changed_value_is_applied_without_self_heal_and_nothing_else_is() {
+    let mut driver = Driver::new(Some(Automated { self_heal: false, ..ALL }));
+    let digest = driver.release(&[secret("b25l"), config("a", "1")]);
+    driver.run(MINUTE);
+    let drifted = driver.live("ConfigMap", "a").cloned();
+    // The other ConfigMap stands for drift: the live object differs from its manifest.
+    driver.reconciler.handle_desired(digest, Ok(vec![secret("dHdv"), config("a", "2")]));
+    driver.run(MINUTE);
+    assert_eq!(driver.live("Secret", "db").unwrap()["data"]["password"], "dHdv");
+    assert_eq!(driver.live("ConfigMap", "a").cloned(), drifted);
+}
