@@ -1,4 +1,5 @@
 # Builds a release for amd64 and arm64. A tag such as v0.2.0 also publishes it; a manual run only builds it.
+# Publishing needs the secrets COSIGN_PRIVATE_KEY and COSIGN_PASSWORD, from `cosign generate-key-pair`.
 name: release
 
 on:
@@ -15,7 +16,7 @@ defaults:
     shell: bash -leo pipefail {0}
 
 env:
-  TOOLS: kubernetes-helm==4.2.0 syft==1.44.0
+  TOOLS: kubernetes-helm==4.2.0 syft==1.44.0 cosign==3.0.4
 
 jobs:
   build:
@@ -89,13 +90,18 @@ jobs:
           cd target/dist
           sha256sum -- * >../SHA256SUMS
           mv ../SHA256SUMS .
-      - name: Push the images and charts
+      - name: Push and sign the images, charts and checksums
         env:
           TOKEN: ${{ github.token }}
+          COSIGN_PRIVATE_KEY: ${{ secrets.COSIGN_PRIVATE_KEY }}
+          COSIGN_PASSWORD: ${{ secrets.COSIGN_PASSWORD }}
         run: |
+          : "${COSIGN_PRIVATE_KEY:?add this secret to the repository}"
           buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$TOKEN"
           helm registry login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$TOKEN"
-          deploy/release/publish --registry "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" target/dist
+          cosign login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$TOKEN"
+          deploy/release/publish --registry "ghcr.io/${GITHUB_REPOSITORY_OWNER,,}" --key env://COSIGN_PRIVATE_KEY target/dist
+          cosign public-key --key env://COSIGN_PRIVATE_KEY >target/dist/cosign.pub
       - name: Create the GitHub release
         env:
           GH_TOKEN: ${{ github.token }}

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use windlass_test_support::short_or_long;
-use windlass_tests::{OciRegistry, Workdir, scenario, workspace_root};
+use windlass_tests::{OciRegistry, Workdir, scenario, skip, workspace_root};
 
 use super::{NAMES, VERSION, build_release, command, images::Image, output};
 
@@ -33,10 +33,23 @@ fn a_release_contains_every_kind_of_package_and_can_be_published() -> Result<()>
 
         let (user, password) = registry.credentials();
         let login = json!({"auths": {registry.address(): {"auth": STANDARD.encode(format!("{user}:{password}"))}}});
-        let login = folder.write("login.json", login.to_string())?;
+        let login = folder.write("config.json", login.to_string())?;
         let mut publish = command("deploy/release/publish");
         publish.args(["--plain-http", "--registry", &prefix]).arg(&out);
+        let Some(program) = skip::peer("WINDLASS_COSIGN") else { return Ok(()) };
+        let environment = [("DOCKER_CONFIG", folder.path()), ("COSIGN_PASSWORD", Path::new(""))];
+        let cosign =
+            |words: &str| output(command(&program).args(words.split(' ')).current_dir(folder.path()).envs(environment));
+        cosign("generate-key-pair")?;
+        publish.arg("--key").arg(folder.join("cosign.key")).envs(environment);
         output(publish.env("REGISTRY_AUTH_FILE", &login).env("HELM_REGISTRY_CONFIG", &login))?;
+        // With a trusted root of its own, cosign downloads none.
+        folder.write("root.json", cosign("trusted-root create")?)?;
+        let flags = "--key cosign.pub --insecure-ignore-tlog --trusted-root root.json";
+        cosign(&format!("verify-blob {flags} --bundle out/SHA256SUMS.sigstore.json out/SHA256SUMS"))?;
+        for name in ["windlass-agent", "charts/windlass-hub", "charts/windlass-agent"] {
+            cosign(&format!("verify {flags} --allow-http-registry {prefix}/{name}:{VERSION}"))?;
+        }
         let index = manifest(&registry, "windlass-agent").await?;
         ensure!(index["manifests"][0]["platform"]["architecture"] == architecture, "{index}");
         for chart in ["windlass-hub", "windlass-agent"] {
