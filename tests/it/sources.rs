@@ -3,6 +3,7 @@
 mod artifacts;
 mod jsonnet;
 mod several;
+mod signed;
 
 use std::{fs, path::Path};
 

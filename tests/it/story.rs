@@ -50,3 +50,9 @@ fn random_play_breaks_no_promise() -> Result<()> {
     ensure!(LATE_KINDS.iter().all(|kind| played.contains(kind)), "the episode played only {played:?}");
     play_story(1, &[], duration.saturating_sub(start.elapsed())).map(drop)
 }
+
+#[test]
+fn an_unsigned_chart_is_never_deployed_in_a_story() -> Result<()> {
+    ensure!(play_story(1, &["unsigned-chart"], Duration::ZERO)?.played.contains("unsigned-chart"));
+    Ok(())
+}

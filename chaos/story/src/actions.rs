@@ -10,6 +10,7 @@ mod policies;
 mod recovery;
 mod repair;
 mod rollouts;
+mod signed_charts;
 mod specs;
 mod trespasses;
 

@@ -134,6 +134,10 @@ pub(crate) enum Request {
     Trespass {
         is_forbidden: bool,
     },
+    /// A look at the chart in the cluster of a project that requires signatures.
+    ReadChart {
+        is_unsigned: bool,
+    },
     /// A command that deploys nothing.
     Other,
 }

@@ -38,6 +38,7 @@ mod review;
 mod rollback;
 mod rollback_preview;
 mod rollout_diff;
+mod signed_charts;
 mod site_drives;
 mod site_dry_run;
 mod site_history;
@@ -69,6 +70,7 @@ pub(crate) const PROMISES: &[Promise] = &[
     fitness::PROMISE,
     untouched::PROMISE,
     unseen::PROMISE,
+    signed_charts::PROMISE,
     direction::PROMISE,
     approval::PROMISE,
     evidence::PROMISE,

@@ -28,9 +28,10 @@ pub use self::cluster_limit::ClusterLimit;
 pub use self::destination::{ClusterEntry, DestinationError, Destinations, ResolvedDestination};
 pub(crate) use self::global::GLOBAL_PROJECTS;
 pub use self::global::{GlobalProjects, effective_spec};
-pub use self::integrity::{IntegrityError, SourceRules, key_id};
+pub use self::integrity::{IntegrityError, SourceRules};
 pub use self::plugins::{PLAN_PLUGINS_ANNOTATION, PLUGINS_ANNOTATION, PermittedPlugins};
 pub use self::repository::is_source_permitted;
+pub use windlass_model::chart_signatures::key_id;
 
 /// A project rule that an Application violates. Individual resources are checked by [`Permitted::check`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

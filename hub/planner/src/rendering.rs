@@ -142,11 +142,19 @@ pub struct NotRendered {
     pub problems: Vec<String>,
     /// Whether a retry may succeed, as when a remote input could not be fetched or the hub was busy.
     pub(crate) is_transient: bool,
+    /// Whether a chart that the render needs is not signed as the project requires.
+    pub(crate) is_unverified: bool,
+}
+
+impl NotRendered {
+    const fn new(problems: Vec<String>, is_transient: bool) -> Self {
+        Self { problems, is_transient, is_unverified: false }
+    }
 }
 
 impl From<Vec<String>> for NotRendered {
     fn from(problems: Vec<String>) -> Self {
-        Self { problems, is_transient: false }
+        Self::new(problems, false)
     }
 }
 
@@ -263,12 +271,13 @@ impl Renderer {
                     return Err(problems.into_iter().map(mask).collect::<Vec<_>>().into());
                 }
                 Err(AttemptError::Hub(problem)) => {
-                    return Err(NotRendered { problems: vec![problem], is_transient: true });
+                    return Err(NotRendered::new(vec![problem], true));
                 }
                 Err(AttemptError::Remotes(index, urls)) => {
                     self.fetch(application, &urls, repositories, tree(&mut parts, index)?).await?
                 }
                 Err(AttemptError::Dependencies(index, wanted)) => {
+                    fetching::check_verifiable(application, &wanted, outputs)?;
                     charts.begin(index);
                     self.fetch_charts(application, wanted, repositories, &mut charts, tree(&mut parts, index)?).await?;
                 }

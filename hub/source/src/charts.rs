@@ -9,9 +9,12 @@
 
 mod archive;
 mod artifact;
+mod cosign;
 mod index;
 mod manifests;
+mod provenance;
 mod registry;
+mod signatures;
 mod source;
 mod store;
 mod transfer;
@@ -29,6 +32,7 @@ use self::{
     archive::ChartTree,
     index::ChartVersion,
     manifests::ManifestCache,
+    signatures::Verifications,
     source::ChartClient,
     store::{ArchiveCache, ArchiveKey},
     transfer::Transfer,
@@ -40,6 +44,7 @@ use crate::{
 };
 
 pub(super) use self::archive::{Archive, ArchiveDigest, unpack_upload};
+pub use self::signatures::ChartTrust;
 
 /// How long an unused `index.yaml` stays cached. This is longer than the interval between two polls.
 const INDEX_IDLE_TTL: Duration = Duration::from_secs(900);
@@ -56,6 +61,7 @@ pub(super) struct Charts {
     manifests: ManifestCache,
     /// Whether a chart was found at its `oci://` URL itself rather than below it. The key's version is empty.
     is_at_url: Mutex<BTreeMap<VersionKey, bool>>,
+    verifications: Verifications,
 }
 
 /// A cached `index.yaml` that pollers share. It is `None` until the first download.
@@ -91,6 +97,7 @@ impl Charts {
             known: Mutex::default(),
             manifests: ManifestCache::default(),
             is_at_url: Mutex::default(),
+            verifications: Verifications::default(),
         }
     }
 
@@ -121,6 +128,7 @@ impl Charts {
     }
 
     fn remember(&self, version: VersionKey, known: CachedVersion) {
+        self.verifications.note_resolved(&version);
         let mut all = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() >= CACHED_VERSIONS_MAX {
             all.pop_first();

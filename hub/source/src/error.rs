@@ -64,7 +64,7 @@ pub enum SourceError {
          (max_pollers)"
     )]
     TooManyReferences { allowed: usize },
-    /// The commit or tag is not signed as the project requires.
+    /// The commit, tag, chart or artifact is not signed as the project requires.
     #[error("repository {repository} {} {reason}", windlass_model::status::UNVERIFIED)]
     Unverified { repository: String, reason: String },
     /// An on-demand fetch is taking longer than a reader waits for it. It continues in the background.

@@ -1,7 +1,7 @@
 //! Fetches the sources of Applications: Git repositories, Helm charts and OCI artifacts.
 //!
 //! This crate resolves a `targetRevision`, polls it for changes, and provides the files of the resolved commit or
-//! version. It also verifies commit signatures, parses webhooks, and sends the HTTP requests of ApplicationSet
+//! version. It also verifies signatures, parses webhooks, and sends the HTTP requests of ApplicationSet
 //! generators to SCM providers.
 //!
 //! ```text
@@ -24,6 +24,7 @@
 //! | decision | file |
 //! |---|---|
 //! | which commit a `targetRevision` selects | `git/reference.rs` |
+//! | whether a chart or an artifact is signed as its project requires | `charts/signatures.rs` |
 
 mod charts;
 mod config;
@@ -37,6 +38,7 @@ pub mod providers;
 mod remote;
 pub mod webhook;
 
+pub use self::charts::ChartTrust;
 pub use self::credentials::access::{Access, Installation, ServiceAccount, ServicePrincipal};
 pub use self::credentials::identity::{CloudIdentity, IdentityEnvironment};
 pub use self::credentials::repository::{Chart, Credentials, Origin, Repository, Scope, TlsOptions};

@@ -15,7 +15,7 @@ use std::{
 use tokio::sync::watch;
 use windlass_render::{GitDirectory, MountedTree, Tree, is_signed_url, is_web_address};
 
-use super::{CommitId, CommitTree, RefState, Repository, SourceError, Sources};
+use super::{ChartTrust, CommitId, CommitTree, RefState, Repository, SourceError, Sources};
 use crate::credentials::repository::redact;
 
 /// Fetches and caches remote Kustomize resources and chart dependencies. Cheap to clone.
@@ -168,14 +168,17 @@ impl Remotes {
     /// Fetches a chart that another chart depends on or that a kustomization refers to.
     ///
     /// # Errors
-    /// Fails if the version cannot be resolved or downloaded.
-    pub async fn chart(&self, repository: &Repository, version: &str) -> Result<FetchedChart, SourceError> {
+    /// Fails if the version cannot be resolved or downloaded, or is not signed as `trust` requires.
+    pub async fn chart(
+        &self,
+        repository: &Repository,
+        version: &str,
+        trust: Option<&ChartTrust>,
+    ) -> Result<FetchedChart, SourceError> {
         let found = self.commit(repository, version).await?;
         let backend = self.sources.backend();
         let remote = backend.admit(repository)?;
-        let absent = || SourceError::NotFound { repository: remote.label.clone() };
-        let chart = remote.chart.as_ref().ok_or_else(absent)?;
-        let files = backend.chart_tree(&remote, chart, &found).await?;
+        let files = Box::pin(backend.trusted_chart(&remote, &found, trust)).await?;
         Ok(FetchedChart { archive: Arc::clone(&files.archive), bytes: files.bytes, files })
     }
 

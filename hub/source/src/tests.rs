@@ -15,6 +15,7 @@ mod refusals;
 mod registry;
 mod remote;
 mod signatures;
+mod signed_charts;
 #[path = "../../../tests/harness/skip.rs"]
 mod skip;
 mod transports;

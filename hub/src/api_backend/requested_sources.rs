@@ -68,7 +68,7 @@ impl NodeBackend {
         checksum: &str,
     ) -> Result<Vec<Value>, BackendError> {
         let (render, repositories) = self.prepare(name, application)?;
-        if render.sources.len() > 1 || render.rules.requires_signatures() {
+        if render.sources.len() > 1 || render.rules.requires_signed_commits() {
             return Err(BackendError::Invalid(format!(
                 "cannot render uploaded files for Application {name}, because it has several sources or its project \
                  requires signed commits: push the change and compare that revision"

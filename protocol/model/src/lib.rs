@@ -18,6 +18,7 @@ pub mod application_status;
 pub mod argo_cd;
 pub mod audit;
 pub mod backup;
+pub mod chart_signatures;
 pub mod deletion_cause;
 pub mod ids;
 pub mod images;

@@ -265,7 +265,7 @@ const fn is_zero(value: &i64) -> bool {
 /// proposes the [code](Self::code) as the condition's type, and the hub stores a `ComparisonError` with that `reason`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ComparisonReason {
-    /// A commit or tag is not signed as the project requires.
+    /// A commit, tag, chart or artifact is not signed as the project requires.
     UnverifiedSignature,
     /// A source cannot be read or rendered for any other reason.
     SourceFailure,

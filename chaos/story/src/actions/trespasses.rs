@@ -44,6 +44,7 @@ pub(super) const KINDS: &[Kind] = &[
     Kind::new("trespass-by-parent", |world, random| play(world, random, sync_parents)).needing(Need::Teams),
     Kind::new("trespass-by-reference", |world, random| play(world, random, references::refer_to_secrets))
         .needing(Need::Teams),
+    Kind::new("unsigned-chart", super::signed_charts::play).needing(Need::Teams),
 ];
 
 type Attempt = fn(&mut World, &mut Teams, &mut Random) -> Result<()>;

@@ -114,6 +114,10 @@ impl ClusterCache {
             if crate::rules::sops::has_any(record) {
                 text.push_str(&format!("{:?}\n", windlass_model::sops::SopsPolicy::of_project(&record.value())));
             }
+            if record.has_annotation(windlass_model::chart_signatures::ANNOTATION) {
+                let policy = windlass_model::chart_signatures::ChartPolicy::of_project(&record.value());
+                text.push_str(&format!("{policy:?}\n"));
+            }
             if record.has_annotation(app_of_apps::HUB_OBJECTS) {
                 text.push_str(&format!("{:?}\n", app_of_apps::patterns(&record.value(), app_of_apps::HUB_OBJECTS)));
             }

@@ -1,6 +1,8 @@
-//! A project's rules for its sources: the permitted repositories and the required commit signatures.
+//! A project's rules for its sources: the permitted repositories and the required signatures.
 //!
 //! An invalid rule rejects the source, so that a typo cannot disable verification.
+
+use std::sync::Arc;
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -10,6 +12,7 @@ use windlass_formats::{
 };
 use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{
+    chart_signatures::{ChartPolicy, ChartPolicyError, key_id},
     repository_url::RepositoryUrl,
     resource::{Kind, parse},
     sops::{SopsPolicy, SopsPolicyError},
@@ -27,6 +30,8 @@ pub struct SourceRules {
     pub plugins: super::PermittedPlugins,
     /// The keys and kinds that the project may use for SOPS files.
     pub sops: Result<SopsPolicy, SopsPolicyError>,
+    /// The rules for the signatures of charts and artifacts, if the project has any.
+    pub charts: Option<Arc<Result<ChartPolicy, ChartPolicyError>>>,
     source_repos: Vec<String>,
     policies: Result<Vec<Policy>, IntegrityError>,
 }
@@ -78,14 +83,6 @@ enum Mode {
     Strict,
 }
 
-/// Validates an OpenPGP key ID or fingerprint and returns it in upper case. Eight-digit IDs are rejected, because they
-/// are easy to forge.
-#[must_use]
-pub fn key_id(text: &str) -> Option<String> {
-    let is_valid = matches!(text.len(), 16 | 40 | 64) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_valid.then(|| text.to_ascii_uppercase())
-}
-
 impl SourceRules {
     /// Reads the rules from an AppProject. `null` yields rules that permit no repository and require no signatures.
     #[must_use]
@@ -95,6 +92,7 @@ impl SourceRules {
             project: json::text(project, &["metadata", "name"]).to_owned(),
             plugins: super::PermittedPlugins::of(project),
             sops: SopsPolicy::of_project(project),
+            charts: ChartPolicy::of_project(project).map(Arc::new),
             source_repos,
             policies: policies(project),
         }
@@ -135,6 +133,12 @@ impl SourceRules {
     /// Returns whether the project may require signatures for any repository.
     #[must_use]
     pub fn requires_signatures(&self) -> bool {
+        self.charts.is_some() || self.requires_signed_commits()
+    }
+
+    /// Returns whether the project may require signatures for any Git repository.
+    #[must_use]
+    pub fn requires_signed_commits(&self) -> bool {
         !self.policies.as_ref().is_ok_and(Vec::is_empty)
     }
 

@@ -9,6 +9,7 @@ use windlass_decide::{
 };
 use windlass_formats::json;
 use windlass_model::{
+    chart_signatures::{self, ChartPolicy},
     ids::NamespacedName,
     manifest::{self, Scope},
     permitted::{NotPermitted, Permitted},
@@ -106,6 +107,12 @@ pub(super) fn check<'r>(repository: &'r Repository<'_>, fleet: &Fleet<'r>, limit
     for (name, project) in &fleet.projects {
         roles(name, project, findings);
         no_effect(project, findings);
+        if let Some(Err(error)) = ChartPolicy::of_project(project.document.value) {
+            let place = project.document.at(&["metadata", "annotations", chart_signatures::ANNOTATION]).place();
+            let finding = Finding::new(&SOURCE, project.document.file, place, error.to_string());
+            findings
+                .push(finding.help("correct the annotation; until then, the hub refuses every chart of the project"));
+        }
     }
 }
 

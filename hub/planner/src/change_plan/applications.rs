@@ -328,7 +328,8 @@ impl PlanRun {
         let (name, project) = (application.application(), &application.project);
         let is_permitted = !stage.has_new_settings
             || matches!(self.live.applications.prepare(name, record), PreparedApplication::Render(_));
-        let Some(rules) = self.rules.get(project).filter(|_| is_permitted) else {
+        let Some(rules) = self.rules.get(project).filter(|it| is_permitted && it.charts == application.rules.charts)
+        else {
             return Err(Finding::not_planned(format!(
                 "it needs the change to project {project} or to the hub's settings. A plan uses the current ones, so merge that change first"
             )));

@@ -318,6 +318,9 @@ impl RenderJob {
                 let outcome = PlanOutcome::pending(self.render.application().clone(), Arc::clone(&self.record));
                 return PlanResult::unrendered(outcome);
             }
+            Err(refused) if refused.is_unverified => {
+                return self.finish(RenderAttempt::Unverified(refused.problems.join("; ")));
+            }
             Err(refused) => {
                 let is_transient = refused.is_transient || reader.is_incomplete();
                 return self.finish(RenderAttempt::Failed { problems: refused.problems, is_transient });

@@ -244,10 +244,11 @@ impl Planner {
                 Ok(ResolvedOperation::Begin(Box::new(begun), commit))
             }
         };
+        let later = || Ok(ResolvedOperation::Later);
         match requested.source(&status, &revision, named == own) {
             SyncSource::Released(bundle) => begin(bundle, None),
             SyncSource::Shown => {
-                self.still_signed(render, &revision, repositories).await?;
+                let Some(()) = self.still_signed(render, &revision, repositories).await? else { return later() };
                 begin(requested.partial_bundle(&status, record)?, None)
             }
             SyncSource::Other => {
@@ -255,15 +256,15 @@ impl Planner {
                     && self.planned_since(application, record, &own, since).await.is_none()
                 {
                     self.watches.schedule_pass();
-                    return Ok(ResolvedOperation::Later);
+                    return later();
                 }
-                let Some(commits) = self.commits(&named, since).await? else { return Ok(ResolvedOperation::Later) };
+                let Some(commits) = self.commits(&named, since).await? else { return later() };
                 match self.bundle_at(render, &named, commits, repositories).await? {
                     Some(bundle) => {
                         self.admit_revision(render, record, asked, &bundle)?;
                         begin(Some(bundle), None)
                     }
-                    None => Ok(ResolvedOperation::Later),
+                    None => later(),
                 }
             }
             SyncSource::Newest => {
@@ -275,13 +276,12 @@ impl Planner {
                 }
                 let mut read = read.into_iter().flatten();
                 let commits = own.iter().map(|source| self.commit(source, read.next().as_ref(), since));
-                let Some(commits) = commits.collect::<Result<Option<Vec<_>>, _>>()? else {
-                    return Ok(ResolvedOperation::Later);
-                };
+                let Some(commits) = commits.collect::<Result<Option<Vec<_>>, _>>()? else { return later() };
                 if let Some(message) = requests::unrendered_message(&status, record) {
                     return Err(message);
                 }
-                self.still_signed(render, &rendering::revision(&commits), repositories).await?;
+                let newest = rendering::revision(&commits);
+                let Some(()) = self.still_signed(render, &newest, repositories).await? else { return later() };
                 begin(requested.partial_bundle(&status, record)?, Some(commits))
             }
         }
@@ -295,13 +295,22 @@ impl Planner {
     }
 
     /// Verifies the signatures of `revision` again, because the keys or the project may have changed since it was
-    /// planned.
+    /// planned. Returns `None` while that continues in the background.
     async fn still_signed(
         &self,
         render: &RenderableApplication,
         revision: &str,
         repositories: &Repositories,
-    ) -> Result<(), String> {
+    ) -> Result<Option<()>, String> {
+        if render.rules.charts.is_some() {
+            // Only a render finds the charts that the sources depend on. Its result is normally cached.
+            let (named, mut commits) = (SourceRef::followed(render, repositories), Vec::new());
+            for (source, pinned) in named.iter().zip(sources::split(revision)) {
+                let resolved = Box::pin(self.sources.resolve_pinned(&source.repository, pinned)).await;
+                commits.push(resolved.map_err(|error| error.to_string())?);
+            }
+            return Ok(Box::pin(self.bundle_at(render, &named, commits, repositories)).await?.map(drop));
+        }
         let reader = repositories.reader(&self.sources, &render.rules);
         for (SourceRef { repository, reference }, commit) in
             SourceRef::followed(render, repositories).iter().zip(sources::split(revision))
@@ -312,7 +321,7 @@ impl Planner {
                 reader.tree(repository, reference, &commit).await.map_err(|error| error.to_string())?;
             }
         }
-        Ok(())
+        Ok(Some(()))
     }
 
     /// Resolves the revisions that a sync request specifies. Returns `None` while a poll is pending.

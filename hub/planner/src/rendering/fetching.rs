@@ -1,12 +1,12 @@
 //! Fetches the remote resources and charts that a render needs, with the credentials that the project permits.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use tokio::time::Instant;
 use windlass_decide::{access::without_password, planner::RenderableApplication};
 use windlass_hub_state::repositories::Repositories;
 use windlass_render::{ChartDependency, ChartOrigin, GitDirectory, MountedTree, mask_url};
-use windlass_source::FetchedChart;
+use windlass_source::{FetchedChart, SourceError};
 
 use super::{NotRendered, Renderer};
 
@@ -57,7 +57,7 @@ impl Renderer {
                 Err(_) => ("the download is still in progress".to_owned(), true),
             };
             let problem = format!("failed to fetch the remote Kustomize resource \"{url}\": {reason}");
-            return Err(NotRendered { problems: vec![mask_url(problem, url)], is_transient });
+            return Err(NotRendered::new(vec![mask_url(problem, url)], is_transient));
         }
         Ok(())
     }
@@ -123,14 +123,38 @@ impl Renderer {
             let kind = if chart.is_unpacked { "the kustomization's Helm chart" } else { "the chart dependency" };
             let shown = without_password(written);
             let problem = format!("failed to fetch {kind} {name} {version} from {shown:?}: {reason}");
-            NotRendered { problems: vec![problem], is_transient }
+            NotRendered::new(vec![problem], is_transient)
         };
         let unnamed = || refuse("no Helm repository of that name is registered".to_owned(), false);
         let url = repositories.url(written, &application.rules).ok_or_else(unnamed)?;
         let repository = repositories.dependency(&url, name, &application.rules);
         self.check_reach(application, name, || repository.clone())?;
-        let fetched = tokio::time::timeout_at(until, self.remotes.chart(&repository, version)).await;
+        let trust = repositories.chart_trust(&application.rules);
+        let fetched = tokio::time::timeout_at(until, self.remotes.chart(&repository, version, trust.as_ref())).await;
         let fetched = fetched.map_err(|_| refuse("the download is still in progress".to_owned(), true))?;
-        fetched.map_err(|error| refuse(error.to_string(), error.is_transient()))
+        fetched.map_err(|error| match error {
+            // Below state version 8, the start of this message is the only mark of a failed verification.
+            SourceError::Unverified { .. } => NotRendered { is_unverified: true, ..vec![error.to_string()].into() },
+            _ => refuse(error.to_string(), error.is_transient()),
+        })
+    }
+}
+
+/// Fails if a project that requires signed charts would download one into a render with a plugin's output. Such a render is
+/// recorded and reused, so the chart would not be verified again when a key is removed.
+pub(super) fn check_verifiable(
+    application: &RenderableApplication,
+    wanted: &[ChartDependency],
+    outputs: &[Option<Arc<[String]>>],
+) -> Result<(), NotRendered> {
+    let is_recorded = application.rules.charts.is_some() && outputs.iter().any(Option::is_some);
+    match wanted.iter().find(|chart| is_recorded && matches!(chart.from, ChartOrigin::Repository { .. })) {
+        Some(chart) => Err(vec![format!(
+            "the project requires signed charts, so an Application that uses a plugin cannot download the chart {}: \
+             make the chart a source of its own, or commit it",
+            chart.name
+        )]
+        .into()),
+        None => Ok(()),
     }
 }

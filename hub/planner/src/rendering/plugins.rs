@@ -87,7 +87,7 @@ impl From<Failure> for NotRendered {
                     PluginError::Call { error: CallError::Unreachable(_), .. }
                         | PluginError::Discovery { error: CallError::Unreachable(_), .. }
                 );
-                Self { problems: vec![error.to_string()], is_transient }
+                Self::new(vec![error.to_string()], is_transient)
             }
         }
     }
@@ -178,7 +178,7 @@ impl Renderer {
             match jobs.poll(&key, work.inputs, start) {
                 Some(JobResult::Undecided(problem)) => warning = Some(problem),
                 Some(JobResult::Failed { problems, is_transient }) => {
-                    return Err(NotRendered { problems, is_transient });
+                    return Err(NotRendered::new(problems, is_transient));
                 }
                 None | Some(JobResult::Recorded | JobResult::Undiscovered(_)) => return Ok(None),
             }
@@ -275,7 +275,10 @@ impl PluginWork {
         });
         let naming = renderer.bundles.digest_key_fingerprint().map(|key| key.to_string());
         let all = (&sources, revision(opened.iter().map(|it| &it.commit)), variables, other_tools, naming);
-        let inputs = Digest::of(&serde_json::to_vec(&all).unwrap_or_default());
+        let mut all = serde_json::to_vec(&all).unwrap_or_default();
+        // An output from before the project required signed charts can contain another source's unverified dependency.
+        all.extend((calls.len() > 1 && application.rules.charts.is_some()).then_some(b'!'));
+        let inputs = Digest::of(&all);
         Ok(Some(Box::new(Self { shared, application, opened, calls, candidates, runs, inputs, directories })))
     }
 
@@ -451,7 +454,7 @@ impl PluginWork {
 
     async fn run_job(self, renderer: Renderer, key: JobKey, is_retry: bool, is_refreshing: bool) {
         if let Some(run) = self.recorded().filter(|run| is_refreshing && !run.is_refreshing)
-            && let Err(NotRendered { problems, is_transient }) =
+            && let Err(NotRendered { problems, is_transient, .. }) =
                 self.propose(Some(PluginRun { is_refreshing: true, ..run.clone() })).await
         {
             self.shared.jobs.finish(&key, JobResult::Failed { problems, is_transient });
@@ -461,7 +464,7 @@ impl PluginWork {
         match rerouted {
             Ok(false) => {}
             Ok(true) => return self.shared.jobs.finish(&key, JobResult::Recorded),
-            Err(NotRendered { problems, is_transient }) => {
+            Err(NotRendered { problems, is_transient, .. }) => {
                 return self.shared.jobs.finish(&key, JobResult::Failed { problems, is_transient });
             }
         }
@@ -479,7 +482,7 @@ impl PluginWork {
             }
             Err(failure) => Err(failure.into()),
         };
-        let failed = |NotRendered { problems, is_transient }| JobResult::Failed { problems, is_transient };
+        let failed = |NotRendered { problems, is_transient, .. }| JobResult::Failed { problems, is_transient };
         self.shared.jobs.finish(&key, result.unwrap_or_else(failed));
     }
 
@@ -537,5 +540,5 @@ impl PluginWork {
 }
 
 fn transient(error: &impl ToString) -> NotRendered {
-    NotRendered { problems: vec![error.to_string()], is_transient: true }
+    NotRendered::new(vec![error.to_string()], true)
 }

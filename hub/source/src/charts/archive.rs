@@ -64,6 +64,7 @@ impl fmt::Debug for ArchiveDigest {
 
 /// The unpacked files of a chart or an OCI artifact. Paths in a chart are relative to the chart's directory.
 pub(crate) struct ChartTree {
+    pub(super) id: Archive,
     digest: String,
     files: MemoryTree,
     /// The original archive. Charts that depend on this chart include it unchanged.
@@ -107,7 +108,7 @@ impl ChartTree {
         if is_chart && files.read("Chart.yaml").ok().flatten().is_none() {
             return Err("the archive has no Chart.yaml in its top-level directory".to_owned());
         }
-        Ok(Self { digest: format!("{name:?}"), files, archive, bytes })
+        Ok(Self { id: name, digest: format!("{name:?}"), files, archive, bytes })
     }
 }
 

@@ -4,6 +4,7 @@
 use std::future::ready;
 
 use serde::Deserialize;
+use serde_json::Value;
 use windlass_outgoing::{
     Failure, FailureKind, Method, Request, Url,
     registry::{self, Login, MANIFEST_BYTES_MAX},
@@ -21,6 +22,8 @@ const PAGES_MAX: usize = 1_000;
 const MANIFEST: SizeLimit = SizeLimit { name: "the size of an OCI manifest in bytes", bytes: MANIFEST_BYTES_MAX };
 /// The maximum number of manifests that are read for one OCI index.
 const INDEXED_MAX: usize = 16;
+/// The maximum number of pages that are read from the referrers of a manifest.
+const REFERRER_PAGES_MAX: usize = 4;
 const CHART_TYPES: [&str; 2] = ["application/vnd.cncf.helm.chart.content.v1.tar+gzip", "application/tar+gzip"];
 
 /// A client for one repository in an OCI registry. It is used for a single operation.
@@ -38,6 +41,11 @@ pub(super) struct Registry<'a> {
 #[derive(Deserialize)]
 struct Tags {
     tags: Option<Vec<String>>,
+}
+
+#[derive(Default, Deserialize)]
+struct Referrers {
+    manifests: Vec<Value>,
 }
 
 impl<'a> Registry<'a> {
@@ -148,11 +156,37 @@ impl<'a> Registry<'a> {
     }
 
     async fn download_manifest(&mut self, name: &str) -> Result<Option<(ArchiveDigest, Manifest)>, SourceError> {
+        let Some(content) = self.manifest_content(name).await? else { return Ok(None) };
+        Ok(Some((ArchiveDigest::of(&content), self.read(&content)?)))
+    }
+
+    /// Returns the manifest or index with a tag or digest, without caching it.
+    pub(super) async fn document(&mut self, name: &str) -> Result<Option<Value>, SourceError> {
+        let Some(content) = self.manifest_content(name).await? else { return Ok(None) };
+        self.read(&content).map(Some)
+    }
+
+    /// Returns the descriptors that the referrers API lists for a manifest. There are none if the registry lacks the API.
+    pub(super) async fn referrers(&mut self, digest: ArchiveDigest) -> Result<Vec<Value>, SourceError> {
+        let mut next = Some(self.api.request(Method::GET, &self.name, &format!("referrers/sha256:{digest}")));
+        let mut found = Vec::new();
+        for _ in 0..REFERRER_PAGES_MAX {
+            let Some(request) = next.take() else { break };
+            let response = self.api.send(&self.name, request).await.map_err(|failure| self.error(&failure))?;
+            // Registries report a missing API with any of several statuses.
+            let Ok(response) = response.success() else { break };
+            next = response.next_page().map_err(|failure| self.error(&failure))?.map(Request::get);
+            let content = self.transfer.read(response, MANIFEST).await?;
+            found.extend(self.read::<Referrers>(&content).unwrap_or_default().manifests);
+        }
+        Ok(found)
+    }
+
+    async fn manifest_content(&mut self, name: &str) -> Result<Option<Vec<u8>>, SourceError> {
         let request = self.api.manifest_request(Method::GET, &self.name, &name.replace('+', "_"));
         let found = self.api.find(&self.name, request).await.map_err(|failure| self.error(&failure))?;
         let Some(response) = found else { return Ok(None) };
-        let content = self.transfer.read(response, MANIFEST).await?;
-        Ok(Some((ArchiveDigest::of(&content), self.read(&content)?)))
+        self.transfer.read(response, MANIFEST).await.map(Some)
     }
 
     pub(super) async fn download(&mut self, digest: ArchiveDigest, limit: SizeLimit) -> Result<Vec<u8>, SourceError> {

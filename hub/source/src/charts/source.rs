@@ -46,6 +46,20 @@ pub(super) struct ChartClient<'a> {
     pub(super) transfer: Transfer<'a>,
 }
 
+impl Chart {
+    /// Returns whether the chart can only be at `URL/name` in a registry, and not at the URL itself.
+    pub(super) fn is_always_below(&self, url: &Url) -> bool {
+        self.is_below_url || url.path().trim_matches('/').is_empty()
+    }
+
+    /// Returns `URL/name`.
+    pub(super) fn below(&self, url: &Url) -> Url {
+        let mut place = url.clone();
+        place.set_path(&format!("{}/{}", url.path().trim_end_matches('/'), self.name.trim_matches('/')));
+        place
+    }
+}
+
 impl ChartClient<'_> {
     pub(super) fn registry(&self, place: Url) -> Registry<'_> {
         Registry::new(&self.transfer, &self.backend.charts().manifests, self.credentials.as_ref(), place)
@@ -63,7 +77,7 @@ impl ChartClient<'_> {
         let _permits = self.backend.permits(self.remote).await;
         let charts = self.backend.charts();
         let key = version_key(self.remote, self.chart, "");
-        let is_below = self.chart.is_below_url || self.base_url.path().trim_matches('/').is_empty();
+        let is_below = self.chart.is_always_below(self.base_url);
         // Once the chart has been found, a failure of its repository must not select the other one.
         if let Some(is_at_url) = if is_below { Some(false) } else { charts.is_at_url(&key) } {
             return self.find_at(is_at_url, wanted).await;
@@ -90,11 +104,7 @@ impl ChartClient<'_> {
         wanted: &TargetRevision,
     ) -> Result<(String, ArchiveDigest, Instant), SourceError> {
         let began = Instant::now();
-        let mut place = self.base_url.clone();
-        if !is_at_url {
-            let path = format!("{}/{}", place.path().trim_end_matches('/'), self.chart.name.trim_matches('/'));
-            place.set_path(&path);
-        }
+        let place = if is_at_url { self.base_url.clone() } else { self.chart.below(self.base_url) };
         let mut registry = self.registry(place);
         // Try the exact tag first: one lookup is cheaper than listing thousands of tags.
         let exact = match wanted {
@@ -156,9 +166,8 @@ impl ChartClient<'_> {
         Ok((version.to_owned(), archive, began))
     }
 
-    /// Downloads the archive of a chart version from the URL in the index.
-    async fn fetch(&self, release: &ChartVersion) -> Result<ArchiveDigest, SourceError> {
-        let _permits = self.backend.permits(self.remote).await;
+    /// Returns the URL that the index lists for the archive of a chart version.
+    pub(super) fn archive_url(&self, release: &ChartVersion) -> Result<Url, SourceError> {
         let mut place = self.base_url.clone();
         // The trailing slash makes a relative URL resolve against the repository, not against its parent directory.
         place.set_path(&format!("{}/", place.path().trim_end_matches('/')));
@@ -166,12 +175,19 @@ impl ChartClient<'_> {
         let mut url = url.map_err(|error| {
             self.archive_error(&release.version, &format!("the chart's URL in index.yaml is invalid: {error}"))
         })?;
-        if url.scheme() == "oci" {
-            return self.fetch_from_registry(release).await;
-        }
         // As in Helm, a relative URL inherits the query of the repository.
         if place.query().is_some() && Url::parse(&release.location).is_err() && url.origin() == place.origin() {
             url.set_query(place.query());
+        }
+        Ok(url)
+    }
+
+    /// Downloads the archive of a chart version from the URL in the index.
+    async fn fetch(&self, release: &ChartVersion) -> Result<ArchiveDigest, SourceError> {
+        let _permits = self.backend.permits(self.remote).await;
+        let url = self.archive_url(release)?;
+        if url.scheme() == "oci" {
+            return self.fetch_from_registry(release).await;
         }
         let answer = self.get(&url, &[]).await?;
         if let Some(failure) = answer.failure() {
@@ -193,9 +209,12 @@ impl ChartClient<'_> {
         Ok(archive)
     }
 
-    /// Downloads an archive whose index entry points to an OCI registry, such as
+    /// Returns the registry and the tag of an index entry that points to an OCI registry, such as
     /// `oci://registry.example.com/charts/redis:1.2.3`.
-    async fn fetch_from_registry(&self, release: &ChartVersion) -> Result<ArchiveDigest, SourceError> {
+    pub(super) fn listed_registry<'r>(
+        &self,
+        release: &'r ChartVersion,
+    ) -> Result<(Registry<'_>, &'r str), SourceError> {
         let location = release.location.strip_prefix("oci://").unwrap_or(&release.location);
         let (place, tag) =
             location.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((location, &release.version));
@@ -204,7 +223,13 @@ impl ChartClient<'_> {
             self.archive_error(&release.version, &format!("the chart's URL in index.yaml is invalid: {error}"))
         })?;
         let credentials = self.remote.credentials.as_ref().filter(|_| self.chart.passes_credentials);
-        let mut registry = Registry::new(&self.transfer, &self.backend.charts().manifests, credentials, place);
+        Ok((Registry::new(&self.transfer, &self.backend.charts().manifests, credentials, place), tag))
+    }
+
+    /// Downloads an archive whose index entry points to an OCI registry.
+    async fn fetch_from_registry(&self, release: &ChartVersion) -> Result<ArchiveDigest, SourceError> {
+        let location = release.location.strip_prefix("oci://").unwrap_or(&release.location);
+        let (mut registry, tag) = self.listed_registry(release)?;
         let archive = registry.archive(tag).await?;
         let archive =
             archive.ok_or_else(|| self.archive_error(&release.version, &format!("{location} does not exist")))?;
@@ -306,7 +331,7 @@ impl ChartClient<'_> {
 
     /// Sends a GET request, trying each form of the credentials. Credentials are sent to servers other than the
     /// repository's only if `passCredentials` is set.
-    async fn get(&self, url: &Url, headers: &[(HeaderName, String)]) -> Result<Response, SourceError> {
+    pub(super) async fn get(&self, url: &Url, headers: &[(HeaderName, String)]) -> Result<Response, SourceError> {
         let is_safe = url.scheme() == "https" || self.base_url.scheme() == "http";
         let is_passed = self.chart.passes_credentials && is_safe;
         let is_sent = is_passed || url.origin() == self.base_url.origin();

@@ -38,6 +38,21 @@ impl Keyring {
     pub fn new(armored: Vec<String>) -> Self {
         Self { digest: Digest::of(armored.join("\0").as_bytes()), armored }
     }
+
+    pub(crate) const fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    /// Verifies that one of the `listed` keys has signed a cleartext message. Returns the signed text, and the Unix time at
+    /// which the result expires. An error message follows the name of the message.
+    pub(crate) fn verify_cleartext(&self, message: &[u8], listed: &[String]) -> Result<(String, u64), String> {
+        let signers = Signers { keyring: self.keys(), listed, now: system_time().as_secs() };
+        signers.verify_cleartext(message).map_err(|error| error.to_string())
+    }
+
+    fn keys(&self) -> Vec<GpgKey> {
+        self.armored.iter().filter_map(|text| GpgKey::parse(text.as_bytes()).ok()).flatten().collect()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,9 +154,7 @@ impl Backend {
                 let local = LocalRepository::open(path, backend.config(), &guard).map_err(VerifyError::Failed)?;
                 repositories.push(local.repository().clone());
             }
-            let keyring =
-                keyring.armored.iter().filter_map(|text| GpgKey::parse(text.as_bytes()).ok()).flatten().collect();
-            let signers = Signers { keyring, listed: &question.demand.keys, now };
+            let signers = Signers { keyring: keyring.keys(), listed: &question.demand.keys, now };
             verdicts.find(&question, &SignatureVerifier { repositories, signers, guard: &guard })
         });
         judging.await.unwrap_or_else(|error| {

@@ -1,5 +1,5 @@
 //! Reads the files of a commit for rendering and for generators. All such reads pass through here, so the project's
-//! rules for commit signatures and submodule credentials are always enforced.
+//! rules for signatures and submodule credentials are always enforced.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use windlass_decide::{access::sets::OWN_REPOSITORIES, projects::SourceRules};
 use windlass_formats::json;
 use windlass_hub_core::State;
 use windlass_render::Tree;
-use windlass_source::{Checkouts, CommitId, Keyring, Repository, SourceError, Sources};
+use windlass_source::{ChartTrust, Checkouts, CommitId, Keyring, Repository, SourceError, Sources};
 
 use super::Repositories;
 
@@ -36,6 +36,12 @@ impl Repositories {
             keyring: Arc::clone(&self.trusted.keyring),
             checkouts,
         }
+    }
+
+    /// Returns the signatures that the project of `rules` requires for charts and artifacts, if it requires any.
+    #[must_use]
+    pub fn chart_trust(&self, rules: &SourceRules) -> Option<ChartTrust> {
+        Some(ChartTrust { policy: rules.charts.clone()?, keyring: Arc::clone(&self.trusted.keyring) })
     }
 
     /// Returns a reader for an ApplicationSet's generators, using the rules of the project in its template. As in Argo
@@ -72,6 +78,11 @@ impl Reader {
         reference: &str,
         commit: &CommitId,
     ) -> Result<Arc<dyn Tree>, SourceError> {
+        if repository.chart.is_some()
+            && let Some(trust) = self.all.chart_trust(&self.rules)
+        {
+            return self.sources.trusted_chart(repository, commit, &trust).await;
+        }
         let tree = self.checkouts.open(repository, commit).await?;
         if repository.chart.is_none()
             && let Some(demand) = self

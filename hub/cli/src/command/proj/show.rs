@@ -3,6 +3,7 @@
 use anyhow::Result;
 use serde_json::Value;
 use windlass_formats::json;
+use windlass_model::chart_signatures::{ChartPolicy, ChartSigners};
 
 use crate::{
     command::list,
@@ -49,7 +50,7 @@ pub(super) fn row(project: &Value) -> Vec<String> {
 }
 
 pub(super) fn page(output: &mut Output, project: &Value) -> Result<()> {
-    for (key, lines) in [
+    let rows = [
         ("Name", vec![list::plain_name(project)]),
         ("Description", vec![json::text(project, &["spec", "description"]).to_owned()]),
         ("Destinations", lines(project, "destinations", marked_destination)),
@@ -64,7 +65,9 @@ pub(super) fn page(output: &mut Output, project: &Value) -> Result<()> {
         ("Sync Windows", lines(project, "syncWindows", window)),
         ("Signature keys", lines(project, "signatureKeys", |key| json::text(key, &["keyID"]).to_owned())),
         ("Orphaned Resources", vec![orphaned(project)]),
-    ] {
+    ];
+    let charts = chart_signatures(project).map(|lines| ("Chart signatures", lines));
+    for (key, lines) in rows.into_iter().chain(charts) {
         let shown = if lines.is_empty() { vec!["<none>".to_owned()] } else { lines };
         for (index, line) in shown.iter().enumerate() {
             let key = if index == 0 { format!("{key}:") } else { String::new() };
@@ -72,6 +75,18 @@ pub(super) fn page(output: &mut Output, project: &Value) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns one line for each repository in a project's rules for chart signatures, if it has any.
+fn chart_signatures(project: &Value) -> Option<Vec<String>> {
+    let line = |(address, signers): (&str, Option<&ChartSigners>)| match signers {
+        Some(it) => format!("{address}: {} cosign key(s), {} provenance key(s)", it.cosign.len(), it.provenance.len()),
+        None => format!("{address}: unsigned"),
+    };
+    Some(match ChartPolicy::of_project(project)? {
+        Ok(policy) => policy.rules().map(line).collect(),
+        Err(error) => vec![error.to_string()],
+    })
 }
 
 /// Summarizes a project's `orphanedResources` setting, such as `enabled (warn=true, ignored 2)`.

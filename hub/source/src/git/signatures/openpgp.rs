@@ -2,7 +2,10 @@
 //! and until when.
 
 use pgp::{
-    composed::{ArmorOptions, Deserializable as _, DetachedSignature, SignedPublicKey, SignedPublicSubKey},
+    composed::{
+        ArmorOptions, CleartextSignedMessage, Deserializable as _, DetachedSignature, SignedPublicKey,
+        SignedPublicSubKey,
+    },
     crypto::hash::HashAlgorithm,
     packet::{Signature, SignatureType},
     types::{KeyDetails, Tag},
@@ -10,6 +13,8 @@ use pgp::{
 use windlass_model::repository_settings::gpg_keys::{GPG_KEYS_CONFIG_MAP, PublicKey};
 
 const REVOKED: &str = "is revoked";
+/// The maximum number of signatures of one message that are checked. Helm writes one.
+const CLEARTEXT_SIGNATURES_MAX: usize = 8;
 
 /// An OpenPGP public key with its subkeys.
 #[derive(Clone, Debug)]
@@ -137,6 +142,22 @@ impl Signers<'_> {
     pub(super) fn verify(&self, armored: &[u8], content: &[u8]) -> Result<u64, SignatureError> {
         let signature =
             DetachedSignature::from_armor_single(armored).map_err(|_| SignatureError::Unreadable)?.0.signature;
+        self.verify_packet(&signature, content)
+    }
+
+    /// Verifies a cleartext message. Returns the signed text, and the Unix time at which the signature or its key expires.
+    pub(super) fn verify_cleartext(&self, armored: &[u8]) -> Result<(String, u64), SignatureError> {
+        let (message, _) = CleartextSignedMessage::from_armor(armored).map_err(|_| SignatureError::Unreadable)?;
+        let (text, mut outcome) = (message.signed_text(), Err(SignatureError::Unsigned));
+        // Other types of signature do not cover the text.
+        let of_text = |one: &&Signature| matches!(one.typ(), Some(SignatureType::Text | SignatureType::Binary));
+        for signature in message.signatures().iter().filter(of_text).take(CLEARTEXT_SIGNATURES_MAX) {
+            outcome = outcome.or_else(|_| self.verify_packet(signature, text.as_bytes()));
+        }
+        outcome.map(|until| (text, until))
+    }
+
+    fn verify_packet(&self, signature: &Signature, content: &[u8]) -> Result<u64, SignatureError> {
         if let Some(hash @ (HashAlgorithm::Md5 | HashAlgorithm::Sha1 | HashAlgorithm::Ripemd160)) = signature.hash_alg()
         {
             return Err(SignatureError::Weak(hash));
@@ -167,7 +188,7 @@ impl Signers<'_> {
             outcome = Ok(verified.map(|()| until).map_err(|_| SignatureError::Forged)?);
         }
         let life = signature.signature_expiration_time().and_then(|life| life.as_secs());
-        Some(outcome?.min(end(made(&signature), life))).filter(|until| *until > self.now).ok_or(SignatureError::Expired)
+        Some(outcome?.min(end(made(signature), life))).filter(|until| *until > self.now).ok_or(SignatureError::Expired)
     }
 }
 
