@@ -136,7 +136,12 @@ fn only_charts_that_cosign_accepts_are_deployed() -> Result<()> {
         site.runs("web", "1.0.0 default").await?;
 
         publisher.sign("web:3.0.0", "own", BUNDLE)?;
-        site.windlass("app get web --refresh")?.expect_success()?;
+        wait_until(WAIT_DEADLINE, "the new signature", async || {
+            let shown = site.windlass("app get web --refresh -o json")?.expect_success()?;
+            ensure!(!shown.contains("UnverifiedSignature"), "{shown}");
+            Ok(Some(()))
+        })
+        .await?;
         site.windlass("app sync web --timeout 120")?.expect_success()?;
         site.runs("web", "3.0.0 default").await?;
         publisher.require("other")?;

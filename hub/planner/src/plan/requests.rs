@@ -12,6 +12,7 @@ use windlass_decide::{
         requests::{self, GitWait, RequestedSync, SyncSource},
         reviewed,
     },
+    projects::SourceRules,
     rollouts,
 };
 use windlass_hub_core::{
@@ -134,6 +135,8 @@ impl Planner {
                 PendingRequest::Refresh { application, record, hard } => {
                     if hard && is_new {
                         self.renderer.refresh_plugins(&application, &record.uid);
+                    }
+                    if is_new && (hard || may_await_signature(&self.replica.state(), &record)) {
                         // Planning also stores the target's manifests again if they are missing.
                         self.tracker.invalidate(&application);
                         self.watches.schedule_pass();
@@ -440,4 +443,9 @@ impl Planner {
             note_tried(&self.replica, vec![(application.clone(), tried)]).await;
         }
     }
+}
+
+/// Returns whether an Application may be blocked by a chart's signature, which can be added without a new version.
+fn may_await_signature(state: &State, record: &ObjectRecord) -> bool {
+    record.status_flags().has_comparison_error && SourceRules::named(state, record.project()).charts.is_some()
 }
