@@ -111,6 +111,8 @@ pub(crate) struct ExecutorShared {
     pub(crate) observes: watch::Sender<bool>,
     /// The namespace that has the agent's identity and Lease.
     pub(crate) own_namespace: String,
+    /// Whether the rules ask for the cluster's values.
+    pub(crate) publishes_values: watch::Sender<bool>,
     scripts: Mutex<Scripts>,
 }
 
@@ -128,6 +130,7 @@ impl ExecutorShared {
             hold: watch::Sender::default(),
             observes: watch::Sender::default(),
             own_namespace: String::new(),
+            publishes_values: watch::Sender::default(),
             scripts: Mutex::default(),
         }
     }
@@ -454,6 +457,7 @@ impl Executor {
         let wanted = requested_checks(&rules);
         self.shared.wanted.send_if_modified(|known| std::mem::replace(known, wanted) != *known);
         self.shared.observes.send_if_modified(|known| std::mem::replace(known, rules.observes) != rules.observes);
+        self.shared.publishes_values.send_if_modified(|it| std::mem::replace(it, rules.publishes_values) != *it);
         if rules.orphans != self.rules.orphans {
             self.orphans.due = Millis(0);
         }

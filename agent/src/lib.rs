@@ -43,6 +43,7 @@ mod checkpoint;
 pub mod checks;
 mod clock;
 pub mod cluster;
+mod cluster_values;
 pub mod commands;
 pub mod config;
 mod control;

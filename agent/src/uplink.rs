@@ -37,6 +37,7 @@ use self::{
 use crate::{
     checkpoint::{Checkpoint, CheckpointError, Position},
     cluster::ClusterPort,
+    cluster_values::ValuesFollower,
     config::Config,
     executor::{Command, ExecutorShared},
     identity::{IdentityRecord, IdentityStorage, RecordError, Revocation},
@@ -106,6 +107,11 @@ enum NextAttempt {
 }
 
 impl Uplink {
+    fn follow_values(&self) -> ValuesFollower {
+        let is_enabled = self.shared.publishes_values.subscribe();
+        ValuesFollower::start(Arc::clone(&self.port), self.config.namespace.clone(), is_enabled)
+    }
+
     pub(crate) fn new(
         config: Config,
         place: Arc<IdentityStorage>,

@@ -303,7 +303,7 @@ declare namespace Api {
   // Clusters
 
   interface Cluster extends StoredObject<"Cluster"> {
-    spec?: { project?: string; servers?: string[]; airGapped?: boolean; mode?: "Manage" | "Observe" };
+    spec?: { project?: string; servers?: string[]; airGapped?: boolean; publishValues?: boolean; mode?: "Manage" | "Observe" };
     status?: ClusterStatus;
   }
 
@@ -320,6 +320,7 @@ declare namespace Api {
     scheduleError?: string;
     airGap?: AirGapStatus;
     facts?: AgentFacts;
+    values?: { data?: Record<string, string>; invalid?: string[]; problem?: string };
   }
 
   /** The exchange of files with an air-gapped site. */

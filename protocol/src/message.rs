@@ -54,6 +54,17 @@ pub const WANT_MAX: usize = 1024;
 pub const RECEIPT_BYTES_MAX: usize = 2048;
 /// The maximum size in bytes of the cluster information (`status.facts`) that an agent reports.
 pub const FACTS_BYTES_MAX: usize = 16 * 1024;
+
+/// Returns whether an agent's facts are within [`FACTS_BYTES_MAX`]. The cluster's values have a limit of their own, so
+/// that they never displace other facts.
+#[must_use]
+pub fn facts_fit(facts: &serde_json::Value) -> bool {
+    use windlass_model::cluster_values::{VALUES_BYTES_MAX, VALUES_FIELD};
+
+    let values = facts.get(VALUES_FIELD).map_or(0, |values| values.to_string().len());
+    let name = if values == 0 { 0 } else { VALUES_FIELD.len() + r#","":"#.len() };
+    values <= VALUES_BYTES_MAX && facts.to_string().len() <= FACTS_BYTES_MAX + name + values
+}
 /// The maximum number of characters of a message in a status report. Longer messages are truncated; the [`Detail`] has
 /// the full text.
 pub const RECEIPT_MESSAGE_MAX: usize = 160;

@@ -90,6 +90,9 @@ pub struct ClusterRules {
     /// Whether the Cluster is in observe mode.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub observes: bool,
+    /// Whether the agent publishes the cluster's values.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub publishes_values: bool,
     /// Set while the hub holds or does not know some of the agent's Applications.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold: Option<HoldRules>,

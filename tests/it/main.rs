@@ -23,6 +23,7 @@ mod charts;
 mod checks;
 mod clients;
 mod cluster;
+mod cluster_values;
 mod cutover;
 mod deletion_safeguard;
 mod delivery;

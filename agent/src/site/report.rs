@@ -24,7 +24,7 @@ use windlass_protocol::{
 use super::{SigningIdentity, Site, import};
 use crate::{
     checkpoint::{Checkpoint, LastReport},
-    clock,
+    clock, cluster_values,
     journal::{ApplicationKey, Journal, bare_status},
     journal_recorder,
     term::Term,
@@ -100,6 +100,10 @@ pub(crate) async fn write(
 /// Adds the site's key groups, the syncs of its users, and the state from which the hub plans the next import.
 async fn add_contents(report: &mut SiteReport, site: &Site) -> anyhow::Result<()> {
     let stored = site.checkpoint.run(Checkpoint::restore).await?;
+    if let Some(running) = site.running.as_ref().filter(|_| stored.rules.publishes_values) {
+        let values = timeout(FACTS_DEADLINE, cluster_values::read(running.port.as_ref(), &site.config.namespace)).await;
+        cluster_values::add_to_facts(values.ok().flatten().as_ref(), &mut report.facts);
+    }
     let groups = stored.rules.group_keys.iter().take(KEY_GROUPS_MAX);
     let groups = groups.map(|(name, wrapped)| (name.clone(), json!(key_group_tag(wrapped))));
     json::set(&mut report.facts, &[KEY_GROUPS_FACT], Value::Object(groups.collect()));

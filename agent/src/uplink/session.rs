@@ -40,6 +40,7 @@ use crate::{
     ask::RequestHandler,
     checkpoint::{Checkpoint, CheckpointError, Position},
     clock::{Clock, SessionTime},
+    cluster_values::{self, ValuesFollower},
     executor::Command,
     identity::IdentityRecord,
     reporter::Cursor,
@@ -95,6 +96,7 @@ struct Session<'a> {
     has_desired_state: bool,
     /// The time of the next check whether the kit's age keys are still needed.
     kit_check: Instant,
+    follower: ValuesFollower,
 }
 
 /// Runs a session on a new connection, and returns the reason why it ended.
@@ -131,6 +133,7 @@ pub(super) async fn run(
     let mut session = Session {
         machine: AgentSession::new(hello, record.incarnation(), epoch, generation),
         time: SessionTime::new(&uplink.shared.time),
+        follower: uplink.follow_values(),
         uplink,
         record,
         hub,
@@ -223,7 +226,7 @@ impl Session<'_> {
         tokio::pin!(facts);
         let (mut unseen, mut notice) = (shared.cluster_outage.subscribe(), self.uplink.writer.notice.subscribe());
         let (mut holds, mut modes) = (shared.hold.subscribe(), shared.observes.subscribe());
-        let (mut asked, mut facts_known) = (Instant::now(), false);
+        let (mut asked, mut facts_known, mut values) = (Instant::now(), false, self.follower.values.clone());
         loop {
             if let Some(ended) = self.perform().await? {
                 return Ok(ended);
@@ -234,6 +237,7 @@ impl Session<'_> {
                 Ok(()) = holds.changed(), if facts_known => self.send_facts().await?,
                 Ok(()) = disk_error.changed(), if facts_known => self.send_facts().await?,
                 Ok(()) = modes.changed(), if facts_known => self.send_facts().await?,
+                Ok(()) = values.changed(), if facts_known => self.send_facts().await?,
                 () = shared.repair.notified() => return self.end_for_repair().await,
                 frame = control.recv::<HubControl>() => {
                     let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
@@ -510,6 +514,7 @@ impl Session<'_> {
         if self.sent.is_some() {
             self.uplink.add_recipient(&mut facts).await;
         }
+        cluster_values::add_to_facts(self.follower.values.borrow().as_ref(), &mut facts);
         if self.sent_facts.as_ref().is_some_and(|(sent, at)| *sent == facts && at.elapsed() < FACTS_REPEAT) {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 
 mod air_gap;
 mod applications;
+mod cluster_values;
 mod clusters;
 mod commits;
 mod freezes;
@@ -102,6 +103,7 @@ const INCIDENTS: [&[Kind]; 5] = [recovery::KINDS, freezes::KINDS, outages::KINDS
 pub(crate) fn kinds() -> impl Iterator<Item = &'static Kind> {
     [commits::KINDS, specs::KINDS, rollouts::KINDS, applications::KINDS, policies::KINDS, clusters::KINDS]
         .into_iter()
+        .chain([cluster_values::KINDS])
         .chain(INCIDENTS)
         .flatten()
 }

@@ -138,6 +138,8 @@ pub(crate) enum Request {
     ReadChart {
         is_unsigned: bool,
     },
+    /// A read of the value that an Application has deployed to the named cluster.
+    ClusterValue(String),
     /// A command that deploys nothing.
     Other,
 }

@@ -85,6 +85,15 @@ impl Kubernetes {
         is_found
     }
 
+    /// Writes the ConfigMap whose keys the agent publishes.
+    pub(crate) fn publish_values(&self, data: &Value) {
+        let (namespace, name) = ("windlass-system".to_owned(), "windlass-values".to_owned());
+        let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": data});
+        // Applying an object without a resource version cannot be refused.
+        let _ =
+            self.store().write(&Key { plural: "configmaps".to_owned(), namespace, name }, Write::Apply, &map, false);
+    }
+
     /// Returns the ConfigMaps and Deployments.
     pub(crate) fn workloads(&self) -> Vec<Value> {
         let lists = ["configmaps", "deployments"].map(|plural| {

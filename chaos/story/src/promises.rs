@@ -10,6 +10,7 @@ mod blame;
 mod canary;
 mod cancelled_deletion;
 mod checks;
+mod cluster_values;
 mod commands;
 mod convergence;
 mod data;
@@ -106,6 +107,7 @@ pub(crate) const PROMISES: &[Promise] = &[
     site_status::PROMISE,
     site_history::PROMISE,
     advice::PROMISE,
+    cluster_values::PROMISE,
     commands::PROMISE,
     convergence::PROMISE,
 ];

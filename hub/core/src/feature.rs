@@ -138,6 +138,8 @@ pub enum Feature {
     Holds,
     /// The leader resolves `windlass.io/depends-on`, and the affected Applications wait until it has.
     LeaderDependencies,
+    /// The values in an agent's facts are stored in `status.values` of its Cluster.
+    ClusterValues,
     /// Users can freeze Applications.
     Freezes,
     /// A dry run with `--approve-prune` stores no approval.
@@ -218,6 +220,7 @@ impl Feature {
             | Self::Incidents
             | Self::Holds
             | Self::LeaderDependencies
+            | Self::ClusterValues
             | Self::Freezes
             | Self::HarmlessDryRuns
             | Self::SiteDeliveries

@@ -6,6 +6,7 @@ pub(crate) mod announcements;
 mod assigned;
 mod body;
 mod clocks;
+mod cluster_values;
 mod control_namespace;
 pub mod deletions;
 mod disconnection;

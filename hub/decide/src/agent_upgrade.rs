@@ -167,6 +167,13 @@ pub(crate) fn conditions(
         let lacked = record.needed_agent_features().into_iter().find(|it| lacks(*it));
         found.extend(lacked.map(|it| Condition::new(conditions::AGENT_UPGRADE_REQUIRED, withheld_message(name, it))));
     }
+    if found.is_empty()
+        && lacks(AgentFeature::ClusterValues)
+        && state.object(&ObjectKey::application(application)).is_some_and(|it| it.uses_cluster_values())
+    {
+        let message = withheld_message(name, AgentFeature::ClusterValues);
+        found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
+    }
     let has_query = windlass_hub_core::rollouts::requested_checks(state, application)
         .is_some_and(|(_, checks)| checks.iter().any(|it| !it.query.is_empty()));
     if has_query && lacks(AgentFeature::CompleteCheckResults) {

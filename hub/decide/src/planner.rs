@@ -20,6 +20,7 @@ mod application_index;
 mod applications;
 mod cluster_cache;
 pub mod cluster_secrets;
+mod cluster_values;
 mod generated;
 pub mod inputs;
 pub mod joins;

@@ -147,6 +147,7 @@ impl CommonRules {
         let needs_names = self.differs_by_cluster || accounts::is_on(state);
         let names = if needs_names { cluster_aliases(state, cluster) } else { Vec::new() };
         let observes = observe::ObservedCluster::with_uid(state, cluster).is_some();
+        let publishes_values = state.publishes_values(cluster);
         let orphans = orphans::of_cluster(state, cluster);
         let sops = sops::policies(state, cluster);
         let has_argo_cd = self.skips_argo_cd && argo_cd::runs_in(state, cluster);
@@ -162,6 +163,7 @@ impl CommonRules {
                 && !self.differs_by_cluster
                 && !observes
                 && !has_argo_cd
+                && !publishes_values
                 && hold.is_none()
                 && !state.is_restored_with_holds()
                 && orphans.is_empty()
@@ -179,6 +181,7 @@ impl CommonRules {
                 newcomer_projects,
                 checks,
                 observes,
+                publishes_values,
                 hold,
                 frozen_owners,
                 is_restored_with_holds: state.is_restored_with_holds(),
@@ -257,6 +260,11 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
         // The project may now forbid resources that are being deleted.
         Kind::AppProject => AffectedClusters::These(ending_clusters(state)),
         Kind::Cluster if change.is_status_only() => AffectedClusters::These(BTreeSet::new()),
+        Kind::Cluster
+            if change.object.publishes_values() != change.previous.as_ref().is_some_and(|it| it.publishes_values()) =>
+        {
+            AffectedClusters::These(BTreeSet::from([change.object.uid.clone()]))
+        }
         Kind::Cluster
             if pause::is_toggled_by(change) || observe::is_toggled_by(change) || sops::changes_group_keys(change) =>
         {

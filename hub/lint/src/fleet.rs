@@ -265,10 +265,15 @@ impl<'r> Application<'r> {
                 is_listed_source: !self.spec.sources.is_empty(),
                 allows_unresolved_secrets: self.allows_unresolved_secrets,
                 sops: sops.clone(),
+                cluster_values: windlass_render::ClusterValues::placeholders(&source),
                 ..BuildEnvironment::default()
             };
             let limits = windlass_render::Limits::default();
             let outcome = render(&Request { tree, source: &source, environment: &environment, limits: &limits });
+            // A chart may reject a placeholder where it accepts the cluster's value.
+            if outcome.is_err() && source.cluster_values.as_ref().is_some_and(|it| !it.helm.is_empty()) {
+                continue;
+            }
             sources.push(Source { field, path, source, outcome });
         }
         self.sources = sources;

@@ -4,6 +4,7 @@ mod app_of_apps;
 mod application;
 mod dependencies;
 mod health;
+mod helm;
 mod ignore;
 mod kustomize;
 mod monitoring;
@@ -32,11 +33,12 @@ use crate::{
 /// Returns every lint rule, sorted by ID.
 #[must_use]
 pub fn rules() -> Vec<&'static Rule> {
-    let topics: [&[&'static Rule]; 17] = [
+    let topics: [&[&'static Rule]; 18] = [
         app_of_apps::RULES,
         application::RULES,
         dependencies::RULES,
         health::RULES,
+        helm::RULES,
         ignore::RULES,
         kustomize::RULES,
         monitoring::RULES,
@@ -77,6 +79,7 @@ pub(crate) fn check(
     workloads::check(repository, fleet, findings);
     ignore::check(repository, fleet, findings);
     health::check(repository, findings);
+    helm::check(repository, limits, findings);
     notifications::check(repository, fleet, findings);
     monitoring::check(repository, findings);
     policy::check(repository, moment, findings);

@@ -37,7 +37,7 @@ use windlass_hub_state::{
     blobs::{BundleError, Bundles},
     repositories::Repositories,
 };
-use windlass_model::ids::Digest;
+use windlass_model::{cluster_values::ValueProblem, ids::Digest};
 use windlass_protocol::message::ResourceRef;
 use windlass_render::{ChartDependency, Limits, MountedTree, RenderError};
 use windlass_rollout::Input;
@@ -261,6 +261,13 @@ impl Renderer {
         // The loop terminates: each round mounts the missing inputs, and their number is limited.
         loop {
             match self.attempt(application, parts.clone(), &revision, round).await {
+                Ok(rendering)
+                    if rendering.observed.shares.hub
+                        && application.routes().is_some()
+                        && application.cluster_values.is_some() =>
+                {
+                    return Err(vec![format!("clusterValues: {}", ValueProblem::HubObjects)].into());
+                }
                 Ok(mut rendering) => {
                     rendering.is_volatile |= round > 0;
                     rendering.observed.warnings.extend(opened.iter().filter_map(|opened| opened.warning.clone()));

@@ -128,7 +128,7 @@ fn is_zero(value: &Value) -> bool {
 }
 
 /// Returns the source merged with `.argocd-source.yaml` and then `.argocd-source-<app>.yaml` from its directory. The
-/// repository, revision, path and chart cannot be overridden.
+/// repository, revision, path, chart and cluster values cannot be overridden.
 pub(crate) fn overridden(
     reader: &mut Reader<'_>,
     root: &str,
@@ -158,5 +158,6 @@ pub(crate) fn overridden(
     merged.path.clone_from(&source.path);
     merged.target_revision.clone_from(&source.target_revision);
     merged.chart.clone_from(&source.chart);
+    merged.cluster_values.clone_from(&source.cluster_values);
     Ok(merged)
 }

@@ -10,7 +10,7 @@ use windlass_model::jsonnet::Evaluator;
 
 pub(crate) use self::recorded::RecordedEnvironment;
 pub use self::{capabilities::ClusterCapabilities, recorded::EnvironmentReads};
-use crate::{corrections::Corrections, helm::Randomness, sops::SopsOptions};
+use crate::{cluster_values::ClusterValues, corrections::Corrections, helm::Randomness, sops::SopsOptions};
 
 /// The Application details, destination cluster details and hub settings that affect rendering.
 #[derive(Debug, Clone, Default)]
@@ -31,6 +31,8 @@ pub struct BuildEnvironment {
     pub allow_load_restrictions_none: bool,
     /// The Kubernetes version and APIs of the destination cluster.
     pub capabilities: ClusterCapabilities,
+    /// The values of the destination cluster that the sources refer to.
+    pub cluster_values: ClusterValues,
     /// The random seed and current time that chart templates use.
     pub chance: Randomness,
     /// The root directory of each source that has a `ref`, by ref name. `None` means that the source has not been

@@ -9,6 +9,7 @@
 //! - [`kustomize_build`] and [`helm_template`] reproduce `kustomize build` and `helm template` byte for byte.
 
 mod build_options;
+mod cluster_values;
 mod corrections;
 mod dependencies;
 mod detect;
@@ -34,6 +35,7 @@ mod tree;
 pub use windlass_template::go::TimeAndSeed;
 
 pub use crate::{
+    cluster_values::ClusterValues,
     corrections::Corrections,
     dependencies::{ChartDependency, ChartOrigin},
     detect::SourceType,

@@ -6,7 +6,7 @@ use serde_json::Value;
 use windlass_model::resource::ApplicationSource;
 
 use crate::{
-    build_options,
+    build_options, cluster_values,
     detect::{self, SourceType},
     directory,
     environment::{BuildEnvironment, EnvironmentReads, RecordedEnvironment},
@@ -73,6 +73,12 @@ pub struct RenderedSource {
 /// # Errors
 /// The source cannot be rendered. The error contains all problems that could be found in one pass.
 pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
+    let rendered = render_source(request)?;
+    cluster_values::check_images(request, &rendered.manifests)?;
+    Ok(rendered)
+}
+
+pub(crate) fn render_source(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     let environment = &RecordedEnvironment::new(request.environment);
     let mut reader = Reader::new(request.tree, request.limits);
     reader.corrections = environment.corrections;
@@ -86,6 +92,7 @@ pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
         Some(_) => SourceType::Plugin,
         None => detect::source_type(&mut reader, &root, &source)?,
     };
+    environment.cluster_values.check(&source, source_type)?;
     let manifests = match source_type {
         SourceType::Directory => directory::render(&mut reader, &root, &source, environment),
         SourceType::Kustomize => kustomize(&mut reader, &root, &source, environment),
@@ -102,6 +109,8 @@ pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     let manifests = manifests.map_err(|error| reader.sops.redact_error(error));
     let mut manifests =
         manifests.map_err(|error| if checks_secrets { reader.encrypted.explain(error) } else { error })?;
+    let substituted = environment.cluster_values.substitute(&source, &mut manifests, request.limits.bundle_bytes);
+    substituted.map_err(|problem| reader.sops.redact_error(problem.into()))?;
     if checks_secrets {
         secrets::check(&manifests, &reader.encrypted, &mut reader.warnings)?;
     }

@@ -6,6 +6,7 @@
 mod blame;
 mod canaries;
 mod catch_up;
+mod cluster_values;
 mod dependencies;
 mod failures;
 mod guards;

@@ -59,6 +59,9 @@ pub struct RolloutExtension {
     /// false for a failure under state version 7, so that an upgrade permits no prune.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub completes_after_fix: bool,
+    /// Whether the values of one cluster are the rollout's only change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_values: bool,
     /// Whether the rollout is from before a hold, so that no cluster may get its change any more.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_outdated: bool,

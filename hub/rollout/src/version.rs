@@ -1,6 +1,6 @@
 //! A version of an Application: its manifests, where and by which rules they are deployed, and their inputs.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use windlass_model::ids::Digest;
@@ -44,7 +44,7 @@ impl Inputs {
         if files.len() <= INPUTS_MAX {
             return files.into_iter().chain(others).collect();
         }
-        let mut groups = std::collections::BTreeMap::<u64, u64>::new();
+        let mut groups = BTreeMap::<u64, u64>::new();
         for Input(file) in files {
             let group = groups.entry(file % COMBINED_INPUTS).or_default();
             *group = group.wrapping_add(file);
@@ -128,6 +128,9 @@ pub struct VersionExtension {
     /// The spec of the release. It is `None` in a version that was read from an assignment or stored by state version 7.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spec: Option<Arc<ReleaseSpec>>,
+    /// The inputs that are values of the cluster, by key.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub cluster_values: BTreeMap<String, Input>,
 }
 
 impl Version {

@@ -419,7 +419,7 @@ impl Session {
                     let bundles = self.gateway.bundles.clone();
                     self.storing.spawn(async move { bundles.put_detail(digest, content).await });
                 }
-                HubAction::Facts(facts) if facts.to_string().len() > FACTS_BYTES_MAX => {
+                HubAction::Facts(facts) if !windlass_protocol::message::facts_fit(&facts.0) => {
                     tracing::warn!(
                         cluster = self.cluster,
                         limit = FACTS_BYTES_MAX,

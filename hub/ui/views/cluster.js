@@ -65,11 +65,20 @@ class Cluster extends View {
             ["Restricted to project", spec.project],
             ["Servers", tags(asArray(spec.servers))],
             ["Labels", labels(found)],
+            ["Values", spec.publishValues && publishedValues(clusterStatus.values)],
           ]),
       ),
       section("Applications", appTable(apps, "No Applications are deployed to this cluster.")),
     ];
   }
+}
+
+/** @param {Api.ClusterStatus["values"]} values */
+function publishedValues(values) {
+  if (!values) return "not reported yet";
+  if (values.problem) return `unavailable (${values.problem})`;
+  const valid = Object.entries(values.data ?? {}).map(([key, value]) => `${key}=${value}`);
+  return tags([...valid, ...asArray(values.invalid).map((key) => `${key} (invalid)`)]);
 }
 
 export const cluster = define("wl-cluster", Cluster);

@@ -117,7 +117,7 @@ class Rollout extends View {
         [spec.ownerKind ?? "", owner && spec.owner ? link(owner, spec.owner) : spec.owner?.name],
         ["Verified", `${number(stored.proven ?? 0)} of ${number(stored.members ?? 0)}`],
         ["Not verified", tags(asArray(stored.exceptions))],
-        ["Cause", spec.cause === "Spec" ? "Spec edit" : spec.cause],
+        ["Cause", spec.cause === "Spec" ? "Spec edit" : spec.cause === "ClusterValues" ? "Cluster values" : spec.cause],
         ["Started", time(metadata.creationTimestamp)],
         ["Finished", time(stored.finishedAt)],
         ["Name", found.name],

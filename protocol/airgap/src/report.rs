@@ -23,7 +23,7 @@ use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
 use windlass_protocol::{
     history::{HistoryClaim, RunningApplication},
-    message::{Detail, FACTS_BYTES_MAX, RECEIPT_BYTES_MAX},
+    message::{Detail, RECEIPT_BYTES_MAX, facts_fit},
     site_status::{PAST_SYNCS_MAX, SITE_ACTIONS_MAX, SITE_RESULTS_MAX, SiteAction, SiteInventory, SiteStatus},
 };
 use windlass_transport::identity::{IdentityError, KeyMaterial, SubjectKey};
@@ -191,7 +191,7 @@ impl SiteReport {
             ),
             ("cluster", !self.cluster.is_empty() && self.cluster.len() <= NAME_BYTES_MAX),
             ("number", self.number > 0),
-            ("facts", self.facts.to_string().len() <= FACTS_BYTES_MAX),
+            ("facts", facts_fit(&self.facts)),
             ("applications", self.applications.len() <= STATUSES_MAX && self.applications.iter().all(is_within_limits)),
             ("releases", self.releases.len() <= STATUSES_MAX),
             ("inventory", self.inventory.is_within_limits()),

@@ -19,6 +19,7 @@ pub mod argo_cd;
 pub mod audit;
 pub mod backup;
 pub mod chart_signatures;
+pub mod cluster_values;
 pub mod deletion_cause;
 pub mod ids;
 pub mod images;

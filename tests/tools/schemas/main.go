@@ -312,6 +312,11 @@ var undocumented = map[string]map[string]string{
 // extend adds what Windlass accepts beyond Argo CD.
 func (w *writer) extend(out, properties object, kind string) {
 	switch kind {
+	case "ApplicationSource":
+		properties["clusterValues"] = object{
+			"$ref":        "io.windlass.v1alpha1.ClusterValueReferences",
+			"description": "ClusterValues names the values of the destination cluster that this source uses. It is no field of Argo CD.",
+		}
 	case "ApplicationSourceKustomize":
 		properties["buildOptions"] = object{
 			"type": "string",

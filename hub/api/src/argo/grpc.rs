@@ -241,11 +241,13 @@ fn framed(protocol: GrpcProtocol, messages: Messages) -> Body {
     Body::new(StreamBody::new(frames.map(Ok::<_, Infallible>).fuse()))
 }
 
-/// Copies `kustomize.buildOptions` from a stored Application spec to a spec that arrived by gRPC. Protobuf cannot carry
-/// this field of Windlass, so a client that reads, changes and writes a spec would otherwise remove it.
+/// Copies `kustomize.buildOptions` and `clusterValues` from a stored Application spec to a spec that arrived by gRPC. Protobuf cannot carry
+/// these fields of Windlass, so a client that reads, changes and writes a spec would otherwise remove them.
 pub(super) fn keep_build_options(stored: &Value, spec: &mut Value) {
+    use windlass_model::cluster_values::REFERENCES_FIELD;
+
     const PATH: &[&str] = &["kustomize", "buildOptions"];
-    let location = |source: &Value| ["repoURL", "path"].map(|field| json::text(source, &[field]).to_owned());
+    let location = |source: &Value| ["repoURL", "path", "chart"].map(|field| json::text(source, &[field]).to_owned());
     let several = stored.get("sources").and_then(Value::as_array).into_iter().flatten();
     let old: Vec<&Value> = stored.get("source").into_iter().chain(several).collect();
     let mut new: Vec<&mut Value> = Vec::new();
@@ -259,7 +261,13 @@ pub(super) fn keep_build_options(stored: &Value, spec: &mut Value) {
     let is_same_count = old.len() == new.len();
     for (index, source) in new.into_iter().enumerate() {
         let same = old.iter().find(|old| location(old) == location(source));
-        let options = same.or_else(|| old.get(index).filter(|_| is_same_count)).and_then(|old| json::at(old, PATH));
+        let same = same.or_else(|| old.get(index).filter(|_| is_same_count));
+        // Several sources can have one location, such as charts of one repository.
+        let own = old.get(index).filter(|old| is_same_count && location(old) == location(source)).or(same);
+        if let Some(references) = own.and_then(|old| old.get(REFERENCES_FIELD)) {
+            json::set(source, &[REFERENCES_FIELD], references.clone());
+        }
+        let options = same.and_then(|old| json::at(old, PATH));
         let is_other_tool = ["helm", "directory", "plugin", "chart"].iter().any(|tool| source.get(*tool).is_some());
         if let Some(options) = options.filter(|_| !is_other_tool) {
             json::set(source, PATH, options.clone());

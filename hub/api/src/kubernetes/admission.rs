@@ -119,6 +119,7 @@ pub(crate) fn check(
     errors.extend(unsupported_air_gap(state, key, value).or_else(|| connected_kit(state, key, value)));
     errors.extend(unsupported_observe_mode(state, key, value));
     errors.extend(unsupported_termination(state, key, value, old));
+    errors.extend(unsupported_cluster_values(state, key, value));
     errors.extend(invalid_bandwidth(key, value, old));
     errors.extend(invalid_connection_schedule(state, key, value, old));
     if !errors.is_empty() {
@@ -219,6 +220,29 @@ fn unsupported_termination(state: &State, key: &ObjectKey, new: &Value, old: Opt
                    version 8; wait for the wave, or upgrade all hubs first";
     (is_requested && state.has_unstoppable_wave(&key.name))
         .then(|| FieldError::new("status.operationState.phase", message))
+}
+
+/// Returns an error for a use of cluster values while an older hub is a member, because that hub would render without them.
+fn unsupported_cluster_values(state: &State, key: &ObjectKey, value: &Value) -> Option<FieldError> {
+    use windlass_model::cluster_values::{REFERENCES_FIELD, ValueProblem, is_publishing};
+
+    fn has_references(value: &Value) -> bool {
+        match value {
+            Value::Array(items) => items.iter().any(has_references),
+            Value::Object(fields) => {
+                (fields.contains_key("repoURL") && fields.contains_key(REFERENCES_FIELD))
+                    || fields.values().any(has_references)
+            }
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
+        }
+    }
+    let is_used = || match key.kind {
+        Kind::Cluster => is_publishing(value),
+        Kind::Application | Kind::ApplicationSet => has_references(value),
+        _ => false,
+    };
+    (!state.has(Feature::ClusterValues) && is_used())
+        .then(|| FieldError::new("spec", format!("Forbidden: {}", ValueProblem::OldHubs)))
 }
 
 /// Returns an error for an air-gapped Cluster while an older hub is a member, because the setting would have no effect.

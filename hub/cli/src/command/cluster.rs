@@ -1,6 +1,6 @@
 //! `windlass cluster`: manages clusters and the tokens with which their agents enrol.
 
-mod add;
+pub(crate) mod add;
 pub(crate) mod approve;
 mod fleet_token;
 mod install;

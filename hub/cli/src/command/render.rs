@@ -33,6 +33,9 @@ pub(crate) struct Render {
     /// order
     #[arg(long, value_name = "DIR", requires = "app")]
     repo: Vec<PathBuf>,
+    /// Value that the destination cluster would publish, for the Application's clusterValues; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", requires = "app", value_parser = super::cluster::add::pair)]
+    cluster_value: Vec<(String, String)>,
     /// File to write to; if it is a directory, each manifest is written to its own file [default: standard output]
     #[arg(short, long, value_name = "PATH")]
     output: Option<PathBuf>,
@@ -43,7 +46,10 @@ pub(crate) struct Render {
 pub(crate) async fn run(options: &Render, output: &mut Output) -> Result<()> {
     options.flags.check(output)?;
     let built = match &options.app {
-        Some(file) => application::render(file, &options.repo, options.flags.to_build_options(), output).await?,
+        Some(file) => {
+            application::render(file, &options.repo, &options.cluster_value, options.flags.to_build_options(), output)
+                .await?
+        }
         None => kustomization(options).await?,
     };
     for warning in &built.warnings {

@@ -19,6 +19,7 @@ use crate::{app_of_apps, dependencies::Dependant, feature::Feature};
 /// The agent features whose absence an Application's conditions report.
 const REPORTED_FEATURES: [AgentFeature; 7] = [
     AgentFeature::ApplicationRules,
+    AgentFeature::ClusterValues,
     AgentFeature::CompleteCheckResults,
     AgentFeature::ObserveMode,
     AgentFeature::Dependencies,

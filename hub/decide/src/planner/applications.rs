@@ -23,6 +23,7 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     application_status::ApplicationStatus,
+    cluster_values::{PublishedValues, ValueProblem},
     ids::NamespacedName,
     permitted::Permitted,
     resource::{
@@ -36,7 +37,13 @@ use windlass_protocol::{
     message::{AssignmentPolicy, Automated, BundleRef, tracking_name},
 };
 
-use super::{Admission, AdmissionResult, receivers::Reach, resource_denial, routes::ApplicationRoutes};
+use super::{
+    Admission, AdmissionResult,
+    cluster_values::{self, ValueSources},
+    receivers::Reach,
+    resource_denial,
+    routes::ApplicationRoutes,
+};
 use crate::projects::{self, SourceRules};
 
 /// The maximum length of a condition message. It is enough for files and line numbers, and keeps log entries small.
@@ -71,6 +78,7 @@ pub struct Applications {
     /// The state version.
     version: u32,
     control_namespace: String,
+    values: ValueSources,
 }
 
 /// The result of checking an Application before it is rendered.
@@ -101,6 +109,8 @@ pub struct RenderableApplication {
     pub allows_unresolved_secrets: bool,
     /// Whether the result is only shown to the user who chose its revision or files. It then gets no SOPS keys.
     pub is_preview: bool,
+    /// The values of the destination cluster that the sources refer to, if they refer to any.
+    pub cluster_values: Option<PublishedValues>,
     change: TargetChange,
     /// Set if the destination is `in-cluster`, where some manifests may be for the hub's own API.
     in_cluster: Option<InCluster>,
@@ -166,6 +176,7 @@ impl Applications {
             build_options,
             version: state.meta().version,
             control_namespace: state.control_namespace().to_owned(),
+            values: ValueSources::of(state),
         }
     }
 
@@ -198,6 +209,7 @@ impl Applications {
                 "spec.sources: multiple sources are not supported until every hub is upgraded".to_owned(),
             ));
         }
+        problems.extend(cluster_values::excess_message(&sources).map(invalid));
         let (Some(permitted), true) = (permitted, problems.is_empty()) else {
             return blocked(change, problems);
         };
@@ -215,6 +227,7 @@ impl Applications {
         let Some(rules) = self.rules.get(project_name).cloned() else { return blocked(change, problems) };
         let (project, build_options) = (project_name.to_owned(), Arc::clone(&self.build_options));
         let mut render = RenderableApplication {
+            cluster_values: self.values.select(&sources, change.cluster.as_ref()),
             sources,
             project,
             build_options,
@@ -340,6 +353,7 @@ impl RenderableApplication {
         if let Some(in_cluster) = &self.in_cluster {
             self.change.cluster = Some(app_of_apps::CLUSTER.to_owned());
             self.change.policy.parameters = in_cluster.parameters;
+            self.cluster_values.iter_mut().for_each(|it| *it = PublishedValues::unavailable(ValueProblem::HubObjects));
         }
     }
 

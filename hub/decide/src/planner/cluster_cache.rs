@@ -1,7 +1,10 @@
 //! Caches the clusters and projects that planning depends on, and detects relevant changes. The status of thousands of
 //! Clusters changes constantly, but rarely in a way that affects a generator or a destination.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use windlass_generate::ClusterView;
 use windlass_hub_core::{
@@ -10,7 +13,7 @@ use windlass_hub_core::{
     gating::Rolling,
     state::{HeadId, ObjectKey, ObjectRecord, State},
 };
-use windlass_model::{ids::Digest, resource::Kind};
+use windlass_model::{cluster_values::PublishedValues, ids::Digest, resource::Kind};
 
 use super::{Applications, build_options};
 use crate::{
@@ -30,6 +33,10 @@ pub struct ClusterCache {
     /// Incremented when a destination may resolve to a different cluster, or a cluster's limit or pause changes.
     destinations_version: u64,
     applications: Option<(Digest, Arc<Applications>)>,
+    /// The values of each Cluster that publishes any, by name.
+    values: BTreeMap<String, PublishedValues>,
+    /// The UIDs of the Clusters whose values have changed since [`Self::take_changed_values`].
+    changed_values: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -60,6 +67,7 @@ impl ClusterCache {
         match state.object(&ObjectKey::new(Kind::Cluster, "", name)) {
             Some(record) => self.note(name, record),
             None => {
+                self.values.remove(name);
                 let gone = self.clusters.remove(name).is_some();
                 self.count(gone, gone);
             }
@@ -67,10 +75,14 @@ impl ClusterCache {
     }
 
     fn note(&mut self, name: &str, record: &ObjectRecord) {
-        let known = self.clusters.get(name);
-        if known.is_some_and(|known| known.head == record.head_id()) {
+        let has_same_head = self.clusters.get(name).is_some_and(|known| known.head == record.head_id());
+        if !has_same_head || self.values.contains_key(name) {
+            self.note_values(name, record);
+        }
+        if has_same_head {
             return;
         }
+        let known = self.clusters.get(name);
         let value = record.value_without_status();
         let (view, limit) = (ClusterView::of_cluster(&value), ClusterLimit::of_object(&value));
         let same = known.filter(|known| known.uid == record.uid);
@@ -82,6 +94,23 @@ impl ClusterCache {
         let cluster = Cluster { head: record.head_id(), uid: record.uid.clone(), view, limit, is_paused };
         self.clusters.insert(name.to_owned(), cluster);
         self.count(views, destinations);
+    }
+
+    fn note_values(&mut self, name: &str, record: &ObjectRecord) {
+        let values = record.publishes_values().then(|| record.published_values());
+        if self.values.get(name) == values.as_ref() {
+            return;
+        }
+        self.values.remove(name);
+        self.values.extend(values.map(|values| (name.to_owned(), values)));
+        self.changed_values.insert(record.uid.clone());
+        // The context stays the same, so that only the readers of these values are planned again.
+        self.applications = None;
+    }
+
+    /// Returns the UIDs of the Clusters whose values have changed since the last call.
+    pub fn take_changed_values(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.changed_values)
     }
 
     fn count(&mut self, views: bool, destinations: bool) {

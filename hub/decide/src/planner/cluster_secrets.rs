@@ -283,7 +283,7 @@ fn body(name: &str, secret: &ClusterSecret, mut value: Value) -> Value {
         json::set(&mut spec, &["clusterResources"], json!(secret.cluster_resources));
     }
     // An Argo CD cluster Secret has no field for these settings.
-    for field in ["airGapped", "mode"] {
+    for field in ["airGapped", "mode", "publishValues"] {
         if let Some(setting) = json::at(&value, &["spec", field]) {
             json::set(&mut spec, &[field], setting.clone());
         }

@@ -113,9 +113,10 @@ impl RenderableJoin {
     /// # Errors
     /// Returns the reasons if the manifests cannot be deployed to the destination.
     pub fn finish(self, rendered: RenderedSources, files: &[Input]) -> Result<JoinRender, String> {
-        let sources = self.render.sources.clone();
+        let (sources, values) = (self.render.sources.clone(), self.render.cluster_values.clone());
         let change = self.render.finish(Ok(rendered));
-        let mut result = ApplicationRender::of(&self.record, &change, &sources, files);
+        let mut result = ApplicationRender::of(&self.record, &change, &sources, files)
+            .with_values(&change.application, values.as_ref());
         result.set_spec_inputs(&self.spec_inputs);
         result.version.map(JoinRender::Done).ok_or_else(|| reasons(&change.conditions))
     }

@@ -16,7 +16,7 @@ use windlass_model::{
 use windlass_protocol::message::{BundleRef, Operation};
 use windlass_rollout::{Sources, Track, Version};
 
-use super::{inputs, rerendering::restored_entry};
+use super::{cluster_values::unknown_values_message, inputs, rerendering::restored_entry};
 
 /// Makes the rollback of a gated Application, or the approval of its prune, use the recorded release. The request and its render are built from
 /// the current spec, whose destination and sync options may be waiting for a rollout.
@@ -29,6 +29,11 @@ pub fn restore_release(
     asked: &ApplicationOperation,
     mut operation: Operation,
 ) -> Result<Operation, String> {
+    let application = &record.value();
+    let entry = restored_entry(application, asked);
+    if let Some(message) = entry.and_then(|entry| unknown_values_message(state, (name, application), entry)) {
+        return Err(message);
+    }
     if state.frozen(name).is_some_and(|frozen| frozen.has_rollback_request) {
         // Its options are those of the spec, which may be waiting for the freeze. The agent adds the released ones.
         operation.sync_options.retain(|option| option == APPLY_ONLY_OPTION);
@@ -36,8 +41,6 @@ pub fn restore_release(
     let Some(((.., track), assignment)) = state.ledger().track(name).zip(state.assignment(name)) else {
         return Ok(operation);
     };
-    let application = &record.value();
-    let entry = restored_entry(application, asked);
     let approves_prune =
         operation.bundle.is_some() && operation.sync_options.iter().any(|it| it == APPROVE_PRUNE_OPTION);
     if entry.is_some() || approves_prune {

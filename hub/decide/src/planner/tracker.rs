@@ -253,6 +253,17 @@ impl<S: SourceTypes> Tracker<S> {
         }
     }
 
+    /// Makes the next pass plan the Applications that use the values of the Clusters with these UIDs.
+    pub fn plan_readers_of(&mut self, clusters: &BTreeSet<String>) {
+        if clusters.is_empty() {
+            return;
+        }
+        let is_reader = |seen: &PlannedInputs<S>| seen.values_of.as_deref().is_some_and(|uid| clusters.contains(uid));
+        let readers = self.planned.iter().filter(|(_, seen)| is_reader(seen));
+        let readers: Vec<NamespacedName> = readers.map(|(name, _)| name.clone()).collect();
+        self.retry(readers);
+    }
+
     /// Returns whether the next pass must plan an Application again.
     #[must_use]
     pub fn is_incomplete(&self, name: &NamespacedName) -> bool {

@@ -158,6 +158,14 @@ pub(super) fn why_waiting(
             view.command(Decision::Resume)
         );
     }
+    if let Some(view) =
+        scope.rollout_before_values(application, track).and_then(|it| RolloutView::new(state, id, scope, it))
+    {
+        return format!(
+            "has new cluster values, which get a rollout of their own when rollout {} has ended",
+            view.name
+        );
+    }
     let view = RolloutView::new(state, id, scope, track.last);
     let member = scope.member(track.last, application).filter(|member| member.deploys(target));
     match view.zip(member) {

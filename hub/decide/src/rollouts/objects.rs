@@ -109,6 +109,7 @@ impl RolloutView<'_> {
         let stored = stored.map(|record| record.value()).or_else(|| new.as_ref().map(|_| Value::Null))?;
         // The cause is derived from older records, which expire, so the first result is kept.
         let cause = json::at(&stored, &["spec", "cause"]).and_then(|cause| RolloutCause::deserialize(cause).ok());
+        let cause = cause.or_else(|| self.rollout.extension.is_for_values.then_some(RolloutCause::ClusterValues));
         let spec =
             self.spec(cause.unwrap_or_else(|| if self.is_edit() { RolloutCause::Spec } else { RolloutCause::Commit }));
         let spec = Some(serde_json::to_value(spec).unwrap_or_default()).filter(|it| Some(it) != stored.get("spec"));

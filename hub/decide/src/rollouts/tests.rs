@@ -5,6 +5,7 @@ mod advice;
 mod agents;
 mod air_gap;
 mod availability;
+mod cluster_values;
 mod dependencies;
 mod evidence;
 mod freezes;

@@ -162,7 +162,9 @@ impl<'a> RolloutView<'a> {
     pub(super) fn change_to_fix(&self) -> &'static str {
         let earlier =
             || self.scope.rollouts().rev().filter(|(id, _)| *id < self.id).find_map(|(id, _)| self.scope.recipe(id));
-        if self.is_edit() {
+        if self.rollout.extension.is_for_values {
+            "the values in the cluster's ConfigMap windlass-values"
+        } else if self.is_edit() {
             "the edit of the Application or ApplicationSet"
         } else if self.scope.recipe(self.id).zip(earlier()).is_some_and(|(own, earlier)| own.spec != earlier.spec) {
             "the commit, or the edit of the ApplicationSet"

@@ -308,11 +308,12 @@ impl PlanRun {
                 None => Ok(rendering),
             },
         };
-        let sources = application.sources.clone();
+        let (sources, values) = (application.sources.clone(), application.cluster_values.clone());
         let change = application.finish(result.as_ref().map(|it| it.observed.clone()).map_err(Clone::clone));
         let findings = findings(&change);
         let output = result.ok().filter(|_| change.target.is_some()).map(|rendering| {
-            let render = ApplicationRender::of(record, &change, &sources, &rendering.inputs);
+            let render =
+                ApplicationRender::of(record, &change, &sources, &rendering.inputs).with_values(name, values.as_ref());
             Box::new(Output { rendering, captured, change, render })
         });
         Attempt { findings, output }

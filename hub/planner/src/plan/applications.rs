@@ -59,6 +59,7 @@ impl Planner {
         let (applications, context) = self.cluster_cache.applications(&state, repositories.version, read);
         self.plan_finished_plugin_jobs(&state);
         self.plan_admitted(&state);
+        self.tracker.plan_readers_of(&self.cluster_cache.take_changed_values());
         let mut wanted = self.tracker.applications_to_plan(&state, context, self.application_index.take_changed());
         let moved = self.applications_with_new_commits(repositories).await;
         self.want_moved(&state, &mut wanted, moved);

@@ -9,7 +9,7 @@ use windlass_hub_state::sealing::Sealer;
 use windlass_interpreter::Jsonnet;
 use windlass_model::{ids::Digest, resource::Kind};
 use windlass_protocol::message::tracking_name;
-use windlass_render::{BuildEnvironment, ClusterCapabilities, Corrections, Randomness, TimeAndSeed};
+use windlass_render::{BuildEnvironment, ClusterCapabilities, ClusterValues, Corrections, Randomness, TimeAndSeed};
 
 use crate::providers::CurrentState;
 
@@ -50,6 +50,7 @@ impl EnvironmentBuilder {
             kustomize_build_options: application.build_options.to_string(),
             capabilities: application.cluster().and_then(|uid| capabilities(&state, uid)).unwrap_or_default(),
             chance,
+            cluster_values: cluster_values(&state, application).unwrap_or_default(),
             jsonnet: Some(&Jsonnet::BOUNDED),
             corrections: Corrections::at(application.state_version),
             is_listed_source: application.has_listed_sources,
@@ -58,6 +59,11 @@ impl EnvironmentBuilder {
             ..BuildEnvironment::default()
         }
     }
+}
+
+fn cluster_values(state: &State, application: &RenderableApplication) -> Option<ClusterValues> {
+    let published = application.cluster_values.clone()?;
+    Some(ClusterValues { published, is_air_gapped: application.cluster().is_some_and(|uid| state.is_air_gapped(uid)) })
 }
 
 /// Returns the Kubernetes version and APIs that a cluster's agent has reported.

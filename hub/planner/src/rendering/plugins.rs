@@ -266,7 +266,8 @@ impl PluginWork {
         if !calls.iter().flatten().any(|call| call.is_required || !candidates.is_empty() || !runs.is_empty()) {
             return Ok(None);
         }
-        let sources = serde_json::to_string(&application.sources).unwrap_or_default();
+        let mut sources = serde_json::to_string(&application.sources).unwrap_or_default();
+        sources.extend(application.cluster_values.iter().map(|values| values.to_json().to_string()));
         let directories = Digest::of(format!("{sources} {directory_ids:?} {candidates:?}").as_bytes());
         // This digest is stored. If its input changes between Windlass versions, an upgrade runs every plugin again.
         let variables: Vec<_> = calls.iter().map(|call| call.as_ref().map(|call| &call.variables)).collect();

@@ -11,6 +11,7 @@ use windlass_model::{ids::Digest, jsonnet::Evaluator, resource::ApplicationSourc
 
 use super::{BuildEnvironment, expand_with};
 use crate::{
+    cluster_values::ClusterValues,
     corrections::{Correction, Corrections},
     helm::Randomness,
     sops::SopsOptions,
@@ -58,6 +59,7 @@ impl BuildEnvironment {
             revision: _,
             capabilities: _,
             chance,
+            cluster_values,
             project_name,
             kustomize_build_options,
             allow_load_restrictions_none,
@@ -76,7 +78,17 @@ impl BuildEnvironment {
         });
         let flags = [*allow_load_restrictions_none, *is_listed_source, *allows_unresolved_secrets, jsonnet.is_some()];
         let randomness = std::mem::discriminant(chance);
-        let all = (project_name, kustomize_build_options, references, corrections, sops, flags, randomness, plugin);
+        let all = (
+            project_name,
+            kustomize_build_options,
+            references,
+            corrections,
+            sops,
+            flags,
+            randomness,
+            plugin,
+            cluster_values,
+        );
         Digest::of(format!("{all:?}").as_bytes())
     }
 
@@ -112,6 +124,7 @@ pub(crate) struct RecordedEnvironment<'a> {
     pub(crate) references: &'a BTreeMap<String, Option<String>>,
     pub(crate) jsonnet: Option<&'static dyn Evaluator>,
     pub(crate) corrections: Corrections,
+    pub(crate) cluster_values: &'a ClusterValues,
     pub(crate) is_listed_source: bool,
     pub(crate) allows_unresolved_secrets: bool,
     pub(crate) sops: &'a SopsOptions,
@@ -128,6 +141,7 @@ impl<'a> RecordedEnvironment<'a> {
             references: &values.references,
             jsonnet: values.jsonnet,
             corrections: values.corrections,
+            cluster_values: &values.cluster_values,
             is_listed_source: values.is_listed_source,
             allows_unresolved_secrets: values.allows_unresolved_secrets,
             sops: &values.sops,

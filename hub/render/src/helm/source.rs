@@ -181,6 +181,7 @@ fn values(
     let arguments =
         |given: BTreeMap<&String, String>| given.iter().map(|(name, value)| format!("{name}={value}")).collect();
     (values.typed, values.texts) = (arguments(typed), arguments(texts));
+    values.texts.extend(environment.cluster_values.helm_arguments(source)?);
     let mut contents = BTreeMap::new();
     for parameter in &options.file_parameters {
         if let Some(scheme) = resolver.url_scheme(reader, &parameter.path)? {

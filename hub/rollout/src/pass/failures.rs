@@ -12,6 +12,7 @@ impl Pass<'_> {
         for id in self.rollouts(|rollout| !rollout.is_plain() && (!rollout.is_finished() || rollout.has_late_members)) {
             let Some(rollout) = self.rollout(id) else { continue };
             self.excuse_earlier_failures(id);
+            self.excuse_value_failures(id, &rollout);
             let is_new =
                 |member: &Member| member.state == MemberState::Failed && !matches!(member.hold, Some(Hold::Own { .. }));
             let (late, failed): (Members, Members) =
@@ -99,7 +100,7 @@ impl Pass<'_> {
         inputs.iter().any(|input| reads(track.running(), input) && !reads(track.settled(), input))
     }
 
-    fn roll_back_alone(&mut self, id: RolloutId, application: &NamespacedName, member: &Member) {
+    pub(super) fn roll_back_alone(&mut self, id: RolloutId, application: &NamespacedName, member: &Member) {
         self.hold_own(id, application, member);
         if self.undo_member(id, application, member, |_| true) {
             self.event(id, EventKind::RolledBackAlone(application.clone()));

@@ -47,6 +47,13 @@ impl Pass<'_> {
             Render::Pending => return,
         };
         let since = self.first_rollout_for(name, track, version);
+        if previous.zip(version).is_some_and(|(old, new)| new.differs_only_in_values(old))
+            && !track.extension.commits.ends_unrendered()
+        {
+            // No commit has caused the change. Under a name of its own, it concerns no other scope.
+            let own = format!("values:{name}");
+            return self.edit_track(name, |track| track.extension.commits.push(("", own.as_str()), version, since));
+        }
         let previous = previous.map_or("", |previous| previous.bundle.revision.as_str());
         self.edit_track(name, |track| track.extension.commits.push((previous, revision), version, since));
         if let Some(version) = version {

@@ -69,6 +69,13 @@ impl Pass<'_> {
         let has_moved_on = track.settled().is_some_and(|entry| entry.rollout > id);
         let is_dependent = match member.and_then(|member| Some((member, member.hold?))) {
             Some((_, Hold::Exact)) if is_same => return Some(BlockCause::Aborted),
+            // A cluster must not revive an aborted commit by changing a value.
+            Some((member, Hold::Exact))
+                if !self.scope.rollout(id)?.extension.is_for_values
+                    && member.version.as_ref().is_some_and(|own| own.differs_only_in_values(version)) =>
+            {
+                return Some(BlockCause::Aborted);
+            }
             Some((_, Hold::Own { .. })) if is_same => return Some(BlockCause::Same),
             Some((member, Hold::Own { .. })) if is_later && self.repetition(member, version) == Repetition::All => {
                 return Some(BlockCause::Repeats);
@@ -229,7 +236,10 @@ impl Pass<'_> {
                     self.set_state(id, name, MemberState::Superseded);
                 } else if !track.runs(version) && (is_held || self.block(name, version, Some(id)).is_some()) {
                     self.set_state(id, name, MemberState::Quarantined);
-                } else if !member.is_first && self.retries_failure(id, name, version) {
+                } else if !member.is_first
+                    && !scope.carries_values(name, version)
+                    && self.retries_failure(id, name, version)
+                {
                     self.edit_member(id, name, |member| member.is_first = true);
                 }
             }

@@ -23,7 +23,7 @@ pub const RENDER_WAIT_MAX: Millis = Millis::from_secs(120);
 pub const WAITING_MAX: usize = 20;
 
 /// The change of each Application that has one.
-type Changes = BTreeMap<NamespacedName, Inputs>;
+pub(super) type Changes = BTreeMap<NamespacedName, Inputs>;
 
 impl<'a> Pass<'a> {
     pub(super) fn start_rollouts(&mut self) {
@@ -44,6 +44,7 @@ impl<'a> Pass<'a> {
             return;
         }
         let changes = self.changes();
+        self.start_value_rollouts(&mut seeds, &changes);
         // One commit is one rollout. Applications that follow other branches get theirs from the same pass.
         while let Some(revision) = seeds.first().and_then(|first| self.rendered_revision(first)) {
             let own = seeds.iter().filter(|name| self.rendered_revision(name) == Some(revision)).cloned().collect();
@@ -61,7 +62,7 @@ impl<'a> Pass<'a> {
         self.fleet.is_consistent() && !self.scope.tracks().any(|(_, track)| track.is_joining)
     }
 
-    fn rendered_revision(&self, application: &NamespacedName) -> Option<&'a str> {
+    pub(super) fn rendered_revision(&self, application: &NamespacedName) -> Option<&'a str> {
         match &self.facts(application)?.render {
             Render::Done(version) => Some(&version.bundle.revision),
             Render::Pending | Render::Failed => None,
@@ -96,6 +97,7 @@ impl<'a> Pass<'a> {
             let is_needed = promised.is_none_or(|promised| !promised.is_same(target));
             // A change that an earlier rollout had to leave out is tried again only when it can be deployed.
             let is_due = is_new || facts.link == Link::Connected;
+            let is_due = is_due && self.scope.rollout_before_values(name, track).is_none();
             if is_needed && is_due && (track.runs(target) || self.block(name, target, None).is_none()) {
                 seeds.push((!is_new, name.clone()));
             }
@@ -209,7 +211,7 @@ impl<'a> Pass<'a> {
         found
     }
 
-    fn start(&mut self, mut names: Vec<NamespacedName>, changes: &Changes, revision: &str) {
+    pub(super) fn start(&mut self, mut names: Vec<NamespacedName>, changes: &Changes, revision: &str) {
         // After the time limit, a render of another revision may be older or newer, so it is not part of this change.
         let (is_gathered, is_consistent) = (self.is_gathered(), self.fleet.is_consistent());
         let is_rendered = |name: &NamespacedName| {
@@ -221,7 +223,8 @@ impl<'a> Pass<'a> {
             Some(change.iter().filter(|input| !target.inputs.contains(*input)))
         };
         let old: Inputs = names.iter().filter(|name| is_rendered(name)).filter_map(replaced).flatten().collect();
-        let unrendered = self.scope.tracks().filter(|(name, _)| !is_rendered(name));
+        let is_for_values = self.is_value_change(&names) && names.iter().all(is_rendered);
+        let unrendered = self.scope.tracks().filter(|(name, _)| !is_for_values && !is_rendered(name));
         let unrendered: BTreeMap<NamespacedName, Inputs> = unrendered
             .map(|(name, track)| (name.clone(), track.inputs().filter(|it| old.contains(*it)).collect()))
             .collect();
@@ -234,7 +237,8 @@ impl<'a> Pass<'a> {
         let Some(plan) = self.fleet.plan(&names) else { return };
         let id = RolloutId(self.scope.header().newest.0 + 1);
         self.edit_header(|header| header.newest = id);
-        let rollout = Rollout::new(Some(self.fleet.rollout_name(id)), revision.to_owned(), plan.steps);
+        let mut rollout = Rollout::new(Some(self.fleet.rollout_name(id)), revision.to_owned(), plan.steps);
+        rollout.extension.is_for_values = is_for_values;
         let (steps, is_plain) = (rollout.steps.len(), rollout.is_plain());
         for (name, selection) in names.iter().zip(plan.selections).filter(|(_, selection)| !selection.is_empty()) {
             let member = match unrendered.get(name) {
@@ -290,7 +294,7 @@ impl<'a> Pass<'a> {
         Some(Member {
             previous: previous.map(|version| version.key()),
             change: changes.get(name).cloned().unwrap_or_default(),
-            is_first: is_broken,
+            is_first: is_broken && !self.scope.carries_values(name, &version),
             was_unhealthy: facts.report.health != HealthStatus::Healthy,
             ..Member::new(Some(Arc::clone(&version)), origin, selection)
         })

@@ -125,6 +125,7 @@ impl Pass<'_> {
         let is_in_way = |(other, running): &(RolloutId, &Arc<Rollout>)| {
             *other != id
                 && running.is_active()
+                && (!running.extension.is_for_values || rollout.extension.is_for_values)
                 && self.contends(*other, running, id, rollout)
                 && !self.needs_rollout(*other, id)
         };

@@ -220,7 +220,9 @@ fn is_known(state: &State, cluster: &str, facts: &Json) -> bool {
     let Some(record) = state.cluster(cluster) else { return true };
     let key = windlass_hub_core::ObjectKey::new(windlass_model::resource::Kind::Cluster, "", record.name.as_str());
     let Some(object) = state.object(&key) else { return true };
-    let (object, (facts, recipient)) = (object.value(), state.split_recipient(facts));
+    let (facts, values) = state.split_values(&key, facts);
+    let (object, (facts, recipient)) = (object.value(), state.split_recipient(&facts));
     json::at(&object, &["status", "facts"]) == Some(&facts)
+        && json::at(&object, &["status", windlass_model::cluster_values::VALUES_FIELD]) == values.as_ref()
         && recipient.is_none_or(|recipient| json::at(&object, &["status", RECIPIENT]) == Some(&recipient))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use windlass_formats::json::Json;
 
-use crate::application::project_or_default;
+use crate::{application::project_or_default, cluster_values::ValueReferences};
 
 /// `spec` of an Application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +94,9 @@ pub struct ApplicationSource {
     /// Config management plugin settings. Windlass does not support plugins and reports a condition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plugin: Option<Json>,
+    /// The values of the destination cluster that the source uses. Argo CD has no such field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_values: Option<ValueReferences>,
 }
 
 /// `spec.source.kustomize`: overrides with the meaning of the `kustomize edit` commands that Argo CD runs.

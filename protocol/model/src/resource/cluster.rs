@@ -44,6 +44,9 @@ pub struct ClusterSpec {
     /// Whether the agent may write to the cluster. `None` means [`ClusterMode::Manage`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<ClusterMode>,
+    /// Whether the agent publishes the cluster's values.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub publish_values: bool,
 }
 
 /// The handshake capability of agents that obey [`ClusterMode::Observe`].

@@ -49,6 +49,8 @@ pub enum RolloutCause {
     Rollback,
     /// The renderer's output differs for unchanged inputs.
     RendererChanged,
+    /// A cluster has published other values.
+    ClusterValues,
 }
 
 /// A group of Applications that a Rollout updates together. It is also stored as bincode, so never add fields.

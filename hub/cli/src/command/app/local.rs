@@ -110,7 +110,9 @@ async fn hub_environment(client: &Client, app: &Value) -> BuildEnvironment {
     let options = json::text(&settings, &["data", "kustomize.buildOptions"]).to_owned();
     let cluster = cluster(client, app.get("spec").unwrap_or(&Value::Null)).await.unwrap_or_default();
     let facts = ClusterRef::new(&cluster).status().facts().as_json();
-    BuildEnvironment { kustomize_build_options: options, ..environment(app) }.on_cluster(facts)
+    let published = windlass_model::cluster_values::PublishedValues::of_cluster(&cluster);
+    let cluster_values = windlass_render::ClusterValues { published, is_air_gapped: false };
+    BuildEnvironment { kustomize_build_options: options, cluster_values, ..environment(app) }.on_cluster(facts)
 }
 
 /// Returns the Application's destination Cluster, or `None` if it cannot be found or read.

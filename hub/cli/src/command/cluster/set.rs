@@ -41,6 +41,9 @@ pub(crate) struct Set {
     /// Only compare, and never write to the cluster; --observe=false switches back without the checks of `migrate cutover`
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     observe: Option<bool>,
+    /// Let Applications use the keys of the ConfigMap windlass-values in the agent's namespace; --publish-values=false stops that
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    publish_values: Option<bool>,
     /// Not supported: a cluster cannot be renamed, because its name is part of the agent's certificate
     #[arg(long, hide = true, value_name = "NAME")]
     name: Option<String>,
@@ -71,6 +74,9 @@ pub(super) async fn run(client: &Client, options: &Set, output: &mut Output) -> 
     if let Some(is_air_gapped) = options.air_gapped {
         json::set(&mut patch, &["spec", "airGapped"], if is_air_gapped { json!(true) } else { Value::Null });
     }
+    if let Some(publishes) = options.publish_values {
+        json::set(&mut patch, &["spec", "publishValues"], if publishes { json!(true) } else { Value::Null });
+    }
     if let Some(observes) = options.observe {
         json::set(
             &mut patch,
@@ -83,5 +89,8 @@ pub(super) async fn run(client: &Client, options: &Set, output: &mut Output) -> 
     }
     let stored = client.patch(&path(Kind::Cluster, None, Some(&options.cluster)), &patch).await?;
     confirm_mode(options.observe == Some(true), &stored)?;
+    if options.publish_values == Some(true) && !windlass_model::cluster_values::is_publishing(&stored) {
+        return Err(Failure::new("the hub ignored --publish-values: upgrade all hubs first").into());
+    }
     output.line(format!("Cluster '{}' updated.", options.cluster))
 }

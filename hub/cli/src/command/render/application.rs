@@ -13,11 +13,14 @@ use windlass_formats::json;
 use windlass_interpreter::Jsonnet;
 use windlass_model::{
     application_status::ApplicationStatus,
+    cluster_values::{PublishedValues, ValueReferences},
     ids::NamespacedName,
     resource::{ApplicationSource, CONTROL_NAMESPACE, allows_unresolved_secrets},
 };
 use windlass_protocol::message::tracking_name;
-use windlass_render::{BuildEnvironment, KustomizeOutput, Limits, MountedTree, Randomness, Request, Tree};
+use windlass_render::{
+    BuildEnvironment, ClusterValues, KustomizeOutput, Limits, MountedTree, Randomness, Request, Tree,
+};
 
 use super::{Disk, with_remotes};
 use crate::{
@@ -32,6 +35,7 @@ use crate::{
 pub(super) async fn render(
     file: &Path,
     repositories: &[PathBuf],
+    values: &[(String, String)],
     kustomize_build_options: String,
     output: &mut Output,
 ) -> Result<KustomizeOutput> {
@@ -47,7 +51,15 @@ pub(super) async fn render(
     let (sources, limits) = (sources(app)?, Limits::default());
     let roots = checkouts(&sources, repositories)?;
     let disk = |root: &PathBuf| Arc::new(Disk::at(root.clone(), limits.source_file_bytes));
-    let common = BuildEnvironment { kustomize_build_options, ..environment(app) };
+    let mut keys = sources.iter().flat_map(|source| &source.cluster_values).flat_map(ValueReferences::keys);
+    if let Some(key) = keys.find(|key| values.iter().all(|(given, _)| given != key)) {
+        return Err(
+            Failure::usage(format!("the Application uses a cluster value: pass --cluster-value {key}=VALUE")).into()
+        );
+    }
+    let cluster_values =
+        ClusterValues { published: PublishedValues::new(values.iter().cloned()), is_air_gapped: false };
+    let common = BuildEnvironment { kustomize_build_options, cluster_values, ..environment(app) };
     let mut built = KustomizeOutput { manifests: Vec::new(), warnings: Vec::new() };
     for (source, root) in sources.iter().zip(&roots).filter(|(source, _)| sources.len() == 1 || !source.is_ref_only()) {
         let mut tree = MountedTree::new(disk(root));

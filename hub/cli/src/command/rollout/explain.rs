@@ -98,7 +98,13 @@ fn unverified_steps(explanation: ExplanationRef<'_>) -> Vec<&str> {
 /// Formats a rollout explanation as lines of text, listing at most `most` Applications for each waiting reason.
 pub(crate) fn lines(rollout: RolloutRef<'_>, explanation: ExplanationRef<'_>, most: usize) -> Vec<String> {
     let (revision, phase) = (view::brief(rollout.spec().revision()), explanation.phase());
-    let change = if rollout.spec().cause() == RolloutCause::Spec { "spec edit at commit" } else { "commit" };
+    let change = if rollout.spec().cause() == RolloutCause::Spec {
+        "spec edit at commit"
+    } else if rollout.spec().cause() == RolloutCause::ClusterValues {
+        "new cluster values at commit"
+    } else {
+        "commit"
+    };
     let mut lines =
         vec![format!("{} of {} ({change} {revision}) is {phase}", rollout.qualified_name(), owner_text(rollout))];
     let why = explanation.wait().why();

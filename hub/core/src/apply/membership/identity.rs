@@ -2,6 +2,7 @@
 
 use windlass_formats::{json, time::Millis};
 use windlass_model::{
+    cluster_values::VALUES_FIELD,
     ids::{Digest, Incarnation, NamespacedName},
     resource::Kind,
     status::RECIPIENT,
@@ -242,11 +243,18 @@ impl Transaction {
             }
             SessionChange::Facts { cluster, facts } => {
                 let Some(record) = self.state.cluster(cluster).cloned() else { return };
+                let key = ObjectKey::new(Kind::Cluster, "", record.name.as_str());
+                let (facts, values) = self.state.split_values(&key, facts);
+                let has_values = self.state.has(Feature::ClusterValues);
                 if facts.to_string().len() <= FACTS_BYTES_MAX {
-                    let key = ObjectKey::new(Kind::Cluster, "", record.name.as_str());
-                    let (facts, recipient) = self.state.split_recipient(facts);
+                    let (facts, recipient) = self.state.split_recipient(&facts);
                     self.edit_status(&key, |status| {
                         json::set(status, &["facts"], facts);
+                        match values {
+                            Some(values) => json::set(status, &[VALUES_FIELD], values),
+                            None if has_values => drop(json::remove(status, &[VALUES_FIELD])),
+                            None => {}
+                        }
                         if let Some(recipient) = recipient {
                             json::set(status, &[RECIPIENT], recipient);
                         }

@@ -10,11 +10,15 @@ use windlass_hub_core::{
     command::{TargetChange, Withdrawal},
     state::{ObjectKey, ObjectRecord},
 };
-use windlass_model::{ids::StateRevision, resource::ApplicationSource};
+use windlass_model::{
+    cluster_values::PublishedValues,
+    ids::{NamespacedName, StateRevision},
+    resource::ApplicationSource,
+};
 use windlass_rollout::{Input, Inputs, PinnedRevision, Placement, ReleaseSpec, Sources, SyncRules, Version};
 
 use super::RECIPE_BYTES_MAX;
-use crate::planner::inputs;
+use crate::planner::{cluster_values, inputs};
 
 /// The maximum size of the sources in a version. A track has up to 13 versions, and must fit into one Raft log entry.
 const SOURCES_BYTES_MAX: usize = 8 * 1024;
@@ -84,6 +88,17 @@ impl ApplicationRender {
         let version = Version { inputs, ..Version::new(bundle.clone(), placement) };
         let version = Some(Arc::new(version.with_spec(Some(Arc::new(spec)))));
         Self { version, spec_inputs, ..Self::failed(record) }
+    }
+
+    /// Returns the result with the cluster values that it was rendered with as further inputs.
+    #[must_use]
+    pub fn with_values(mut self, application: &NamespacedName, values: Option<&PublishedValues>) -> Self {
+        if let Some((version, values)) = self.version.as_mut().zip(values) {
+            let (version, values) = (Arc::make_mut(version), cluster_values::inputs(application, values));
+            version.inputs = version.inputs.iter().chain(values.values().copied()).collect();
+            version.extension.cluster_values = values;
+        }
+        self
     }
 
     /// Returns the result with the revisions that the Application's sources resolved to.

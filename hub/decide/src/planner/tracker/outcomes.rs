@@ -51,6 +51,8 @@ pub(super) struct PlannedInputs<S: SourceTypes> {
     pub(super) read: Option<Box<[u64]>>,
     /// The metadata and spec at that time, or `None` if the result can change without a commit or an edit.
     pub(super) stable_head: Option<HeadId>,
+    /// The UID of the Cluster whose values the render read.
+    pub(super) values_of: Option<Box<str>>,
 }
 
 impl<S: SourceTypes> PlannedInputs<S> {
@@ -71,6 +73,7 @@ impl<S: SourceTypes> PlannedInputs<S> {
             sources,
             read,
             stable_head: None,
+            values_of: None,
         }
     }
 
@@ -173,22 +176,26 @@ impl<S: SourceTypes> PlanOutcome<S> {
         };
         // If signatures are required, every new commit must be verified, whichever files it changes.
         let read = read.filter(|_| !render.rules.requires_signatures());
-        let specified = render.sources.clone();
+        let (specified, values) = (render.sources.clone(), render.cluster_values.clone());
+        let values_of = render.cluster().filter(|_| values.is_some()).map(Box::from);
         let features = outcome.as_ref().map(|observed| observed.features.clone()).unwrap_or_default();
         let version = render.state_version;
         let mut change = render.finish(outcome);
         change
             .conditions
             .extend(poll_errors.into_iter().map(|error| Condition::new(conditions::COMPARISON_ERROR, error)));
-        let seen = (found != SourceResolution::Unread).then(|| PlannedInputs::new(&record, sources, read));
-        let result = ApplicationRender::of(&record, &change, &specified, files);
+        let seen = (found != SourceResolution::Unread)
+            .then(|| PlannedInputs { values_of, ..PlannedInputs::new(&record, sources, read) });
+        let result = ApplicationRender::of(&record, &change, &specified, files)
+            .with_values(&change.application, values.as_ref());
         windlass_hub_core::status::agent_features::add(&mut change, &features, version);
         Self::new(record, (change, found), seen, result)
     }
 
     /// Records that the render read nothing but the spec, the settings and files of its commits.
     pub fn mark_stable(&mut self) {
-        if let Some(seen) = self.seen.as_mut().filter(|seen| seen.read.is_some()) {
+        // The review finds values that changed while the render was running.
+        if let Some(seen) = self.seen.as_mut().filter(|seen| seen.read.is_some() && seen.values_of.is_none()) {
             seen.stable_head = Some(self.record.head_id());
         }
     }

@@ -1,7 +1,7 @@
 //! A hub with a planner, a rollout controller and one cluster for each Application. It works at every state version.
 //!
 //! A bundle's content such as `bad+2` lists the versions of its objects. It is unhealthy if the first one is `bad`.
-//! Commas separate the fields of one object.
+//! Commas separate the fields of one object. A last object such as `@x` comes from the cluster value `x` instead of a file.
 
 use std::{cell::Cell, collections::BTreeMap};
 
@@ -14,6 +14,7 @@ use windlass_hub_core::{
     rollouts::JoinRender,
 };
 use windlass_model::{
+    cluster_values::PublishedValues,
     ids::{Digest, Incarnation, NamespacedName, ReceiptSeq},
     manifest::ResourceKey,
     resource::{ApplicationSpec, Kind, ROLLOUT_POLICY_ANNOTATION, RolloutCause},
@@ -232,9 +233,13 @@ impl Site {
         for change in self.git.values() {
             let record = state.object(&ObjectKey::application(&change.application));
             let Some((record, target)) = record.zip(change.target.as_ref()) else { continue };
-            let files = self.files(target.digest);
+            let value = self.contents.get(&target.digest).and_then(|content| content.split_once("+@"));
+            let values = value.map(|(_, value)| PublishedValues::new([("key".to_owned(), value.to_owned())]));
+            let mut files = self.files(target.digest);
+            files.truncate(files.len() - usize::from(values.is_some()));
             let spec = serde_json::from_value::<ApplicationSpec>(record.spec().unwrap_or_default()).unwrap_or_default();
-            let render = ApplicationRender::of(record, change, spec.all_sources(), &files);
+            let render = ApplicationRender::of(record, change, spec.all_sources(), &files)
+                .with_values(&change.application, values.as_ref());
             self.renders.record(&change.application, record, render);
         }
     }

@@ -1,0 +1,148 @@
+//! Keeps a change of one cluster's values from restarting, holding or rolling back the rollouts of other clusters.
+//!
+//! - A change of values alone gets a rollout for its cluster, for which no other rollout waits.
+//! - It waits while the Application is in a rollout with other clusters, which a new rollout would replace.
+//! - A commit carries such a change along. If the Application then fails, it is rolled back alone.
+//!
+//! No rule here takes an Application out of its step, so a cluster cannot make a commit skip a gate.
+
+use std::collections::BTreeMap;
+
+use windlass_model::ids::NamespacedName;
+
+use super::{Pass, start::Changes};
+use crate::{Member, MemberState, OnFailure, Rollout, RolloutId, Scope, Stage, Track, Version};
+
+impl Version {
+    /// Returns whether both versions read a key of the same cluster, and got different values.
+    #[must_use]
+    pub fn has_other_values(&self, other: &Self) -> bool {
+        let mut values = self.extension.cluster_values.iter();
+        values.any(|(key, own)| other.extension.cluster_values.get(key).is_some_and(|other| other != own))
+            && self.placement.cluster == other.placement.cluster
+    }
+
+    /// Returns whether cluster values are the only inputs in which two versions differ.
+    pub(crate) fn differs_only_in_values(&self, other: &Self) -> bool {
+        let values = || self.extension.cluster_values.values().chain(other.extension.cluster_values.values());
+        self.has_other_values(other)
+            && self.inputs.difference(&other.inputs).iter().all(|input| values().any(|value| *value == input))
+    }
+}
+
+impl Track {
+    /// Returns the cluster whose values are the Application's only unfinished change.
+    fn cluster_with_new_values(&self) -> Option<&str> {
+        let (target, settled) = self.target.as_ref().zip(self.settled())?;
+        let running = &self.running()?.version;
+        let is_only = target.differs_only_in_values(&settled.version)
+            && (target.is_same(running) || target.differs_only_in_values(running));
+        is_only.then_some(target.placement.cluster.as_str())
+    }
+}
+
+impl Scope {
+    /// Returns the rollout of other clusters whose end an Application's new cluster values wait for.
+    #[must_use]
+    pub fn rollout_before_values(&self, application: &NamespacedName, track: &Track) -> Option<RolloutId> {
+        let target = track.target.as_ref().filter(|target| !target.extension.cluster_values.is_empty())?;
+        let is_for_values = match &self.member(track.last, application)?.version {
+            Some(version) => target.differs_only_in_values(version),
+            // The commit has not changed, so a missing value has probably arrived.
+            None => self.rollout(track.last)?.revision == target.bundle.revision,
+        };
+        if !is_for_values {
+            return None;
+        }
+        let mut awaited = None;
+        for (id, rollout) in self.rollouts().filter(|(_, rollout)| rollout.is_open()) {
+            let Some(member) = self.member(id, application) else { continue };
+            if is_stopped_by(rollout, member) {
+                // The new values may be the fix.
+                return None;
+            }
+            if self.has_other_cluster(id, &target.placement.cluster) {
+                awaited = Some(id);
+            }
+        }
+        awaited
+    }
+
+    fn has_other_cluster(&self, id: RolloutId, cluster: &str) -> bool {
+        self.members(id).any(|(_, member)| cluster_of(member).is_some_and(|own| own != cluster))
+    }
+
+    /// Returns whether a member has other cluster values than its Application had after its last completed rollout.
+    pub(crate) fn carries_values(&self, application: &NamespacedName, version: &Version) -> bool {
+        !version.extension.cluster_values.is_empty()
+            && self
+                .track(application)
+                .and_then(|it| it.settled())
+                .is_some_and(|it| version.has_other_values(&it.version))
+    }
+}
+
+impl Pass<'_> {
+    /// Starts one rollout for each cluster whose values are the only change of some seeds, and removes those seeds.
+    pub(super) fn start_value_rollouts(&mut self, seeds: &mut Vec<NamespacedName>, changes: &Changes) {
+        let mut groups: BTreeMap<(String, &str), Vec<NamespacedName>> = BTreeMap::new();
+        seeds.retain(|name| {
+            let cluster = self.scope.track(name).and_then(|track| track.cluster_with_new_values());
+            let Some((cluster, revision)) = cluster.zip(self.rendered_revision(name)) else { return true };
+            groups.entry((cluster.to_owned(), revision)).or_default().push(name.clone());
+            false
+        });
+        for ((_, revision), names) in groups {
+            self.start(names, changes, revision);
+        }
+    }
+
+    /// Returns whether the values of one cluster are the only change of all these Applications.
+    pub(super) fn is_value_change(&self, names: &[NamespacedName]) -> bool {
+        let mut clusters = names.iter().map(|name| self.scope.track(name)?.cluster_with_new_values());
+        clusters.next().flatten().is_some_and(|first| clusters.all(|cluster| cluster == Some(first)))
+    }
+
+    /// Keeps members that failed with new cluster values from counting against a rollout of other clusters.
+    pub(super) fn excuse_value_failures(&mut self, id: RolloutId, rollout: &Rollout) {
+        let is_new = |it: &Member| it.state == MemberState::Failed && it.has_counted_failure() && it.hold.is_none();
+        for (name, member) in self.members(id, is_new) {
+            let Some(version) = member.version.as_ref().filter(|it| self.scope.carries_values(&name, it)) else {
+                continue;
+            };
+            let cluster = version.placement.cluster.as_str();
+            if !self.scope.has_other_cluster(id, cluster) || self.is_commit_suspected(id, &member) {
+                continue;
+            }
+            self.edit_member(id, &name, |member| member.failure.iter_mut().for_each(|it| it.counted_in = None));
+            if rollout.rules(member.step).is_some_and(|rules| rules.on_failure == OnFailure::Rollback) {
+                self.roll_back_alone(id, &name, &member);
+            }
+        }
+    }
+
+    /// Returns whether a second cluster has failed with a shared change that no Application has verified. Otherwise a bad
+    /// commit could reach every cluster whose values have changed, one after the other.
+    fn is_commit_suspected(&self, id: RolloutId, failed: &Member) -> bool {
+        let members = || self.scope.members(id).map(|(_, member)| member);
+        let is_verified = |input| members().any(|it| it.state == MemberState::Verified && it.change.contains(input));
+        let shared = self.shared_inputs(id);
+        let mut untested = failed.changed_inputs().filter(|input| shared.contains(input) && !is_verified(*input));
+        untested.any(|input| {
+            members()
+                .any(|it| it.failure.is_some() && it.change.contains(input) && cluster_of(it) != cluster_of(failed))
+        })
+    }
+}
+
+fn cluster_of(member: &Member) -> Option<&str> {
+    member.version.as_ref().map(|version| version.placement.cluster.as_str())
+}
+
+/// Returns whether a rollout cannot continue, and a member that has not verified the change may be the reason.
+fn is_stopped_by(rollout: &Rollout, member: &Member) -> bool {
+    let is_stopped = matches!(rollout.stage, Stage::Halted(_)) || rollout.wait.is_blocked();
+    let is_missing = matches!(member.state, MemberState::Unrendered | MemberState::Quarantined);
+    (is_stopped && (member.failure.is_some() || (is_missing && member.selection.contains(&rollout.step))))
+        || (rollout.is_plain() && member.state == MemberState::Failed)
+}
