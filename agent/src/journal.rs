@@ -14,7 +14,7 @@ use windlass_model::{
     status::{HealthStatus, OperationPhase},
 };
 use windlass_protocol::{
-    checks::{CHECK_OUTSIDE_MAX, CHECK_RESULT_AGE_MAX, CheckLimits, CheckResult},
+    checks::{CHECK_RESULT_AGE_MAX, CheckLimits, CheckResult},
     message::{AssignmentReceipt, Detail, OperationReport, Receipt},
     site_status::{PAST_SYNCS_MAX, PastSync, SITE_RESULTS_MAX, SiteEvidence, SiteStatus},
 };
@@ -142,9 +142,10 @@ impl Journal {
             known.passed_for = known.passed_for.plus(gap.unwrap_or_default());
         }
         known.results.drain(..known.results.len().saturating_sub(SITE_RESULTS_MAX - 1));
+        let failures_max = result.failures_max();
         known.results.push((now, result));
         let outcomes = known.results.iter().rev().filter_map(|(_, result)| passes(result));
-        if outcomes.take_while(|passed| !passed).count() >= CHECK_OUTSIDE_MAX && known.passed_for > Millis(0) {
+        if outcomes.take_while(|passed| !passed).count() >= failures_max && known.passed_for > Millis(0) {
             (known.passed_for, self.has_news) = (Millis(0), true);
         }
     }

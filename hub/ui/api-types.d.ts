@@ -418,6 +418,8 @@ declare namespace Api {
     checks: CheckReport[];
     /** The decisions that are currently available, such as `approve`. */
     decisions: string[];
+    /** Whether the decision `verify` is available. */
+    verifiable?: boolean;
     /** The recommended action, if it is not one of the decisions. */
     advice?: string;
     pipeline?: PipelineStep[];
@@ -553,6 +555,8 @@ declare namespace Api {
     value: string;
     limits: string;
     state: "Failed" | "Outside" | "Waiting" | "Within";
+    /** Present if the check runs a Job. The name is empty until the Job is created. */
+    job?: { outcome: string; namespace: string; name: string };
   }
 
   // Settings, accounts and the audit log

@@ -1,4 +1,4 @@
-//! Rollout checks: Prometheus queries and HTTP probes that agents run in their clusters while a rollout step soaks.
+//! Rollout checks: Prometheus queries, HTTP probes and Jobs that agents run in their clusters while a step soaks.
 //!
 //! Agents only report the results. The hub compares them with the limits and decides what happens next.
 
@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
-use windlass_model::ids::Ordinal;
+use windlass_model::{ids::Ordinal, job_checks::JobOutcome, manifest::ResourceKey};
 
 /// The handshake capability of hubs that accept [`Receipt::Checked`](crate::message::Receipt::Checked).
 pub const CHECKS_CAPABILITY: &str = "checks";
@@ -23,8 +23,10 @@ pub const CHECK_OUTSIDE_MAX: usize = 3;
 pub const CHECK_RESULT_AGE_MAX: Millis = Millis(4 * CHECK_INTERVAL.0);
 /// The name of the default endpoint for queries.
 pub const PROMETHEUS: &str = "prometheus";
+/// The text before a template's name in [`CheckDefinition::path`]. An HTTP path begins with a slash instead.
+const JOB_PREFIX: &str = "job:";
 
-/// The definition of a check that an agent runs: a Prometheus query, or an HTTP path to probe.
+/// The definition of a check that an agent runs: a Prometheus query, an HTTP path to probe, or a Job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct CheckDefinition {
     /// The name of the check, which is unique within its step.
@@ -37,12 +39,27 @@ pub struct CheckDefinition {
     pub path: String,
 }
 
+impl CheckDefinition {
+    /// Returns a check that runs a Job template. The stored layout has no field for it, so the path names it. The check
+    /// has no endpoint, so an agent without Job checks never passes it.
+    #[must_use]
+    pub fn of_job(name: &str, template: &str) -> Self {
+        Self { name: name.to_owned(), path: format!("{JOB_PREFIX}{template}"), ..Self::default() }
+    }
+
+    /// Returns the name of the Job template, if the check runs one.
+    #[must_use]
+    pub fn job(&self) -> Option<&str> {
+        self.path.strip_prefix(JOB_PREFIX)
+    }
+}
+
 /// The checks that an agent must run for one Application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AssignedChecks {
     /// The key of the list of checks in [`ClusterRules::checks`](crate::rules::ClusterRules::checks). Many Applications
-    /// share one list.
+    /// share one list. If the list has a Job, the key also identifies the run: another key requests new Jobs.
     pub questions: String,
     /// The release ordinal that is being checked. The agent includes it in each result.
     pub ordinal: Ordinal,
@@ -78,6 +95,51 @@ pub enum CheckResult {
     NoData,
     /// The endpoint was unreachable or its response was unusable. Contains the error message.
     Unanswered(String),
+    /// The state of a Job. Only hubs from state version 8 on request Jobs.
+    Job(Box<JobResult>),
+}
+
+/// The state of the Job of one check. It is also stored as bincode, so no field may be added or skipped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobResult {
+    /// The [`AssignedChecks::questions`] that requested the Job.
+    pub run: String,
+    pub outcome: JobOutcome,
+    /// The reason for the outcome, which never quotes the Job's log.
+    pub message: String,
+    /// The namespace of the Job. Like the name, it is empty until the Job is created.
+    pub namespace: String,
+    pub name: String,
+}
+
+impl JobResult {
+    /// Returns a result without a Job, truncating the message to [`CHECK_MESSAGE_MAX`] characters.
+    #[must_use]
+    pub fn new(run: &str, outcome: JobOutcome, message: &str) -> Self {
+        let message = message.chars().take(CHECK_MESSAGE_MAX).collect();
+        Self { run: run.to_owned(), outcome, message, namespace: String::new(), name: String::new() }
+    }
+
+    /// Names the Job that was created.
+    #[must_use]
+    pub fn of_job(self, job: &ResourceKey) -> Self {
+        Self { namespace: job.namespace.clone(), name: job.name.clone(), ..self }
+    }
+}
+
+impl fmt::Display for JobResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let job = if self.name.is_empty() { "the Job".to_owned() } else { format!("Job {}", self.name) };
+        match self.outcome {
+            JobOutcome::Pending => write!(f, "{job} has not started"),
+            JobOutcome::Running => write!(f, "{job} is running"),
+            JobOutcome::Succeeded => write!(f, "{job} succeeded"),
+            JobOutcome::Failed => write!(f, "{job} failed"),
+            JobOutcome::Skipped => f.write_str("skipped"),
+            JobOutcome::NoResult => write!(f, "{job} has no result"),
+        }?;
+        if self.message.is_empty() { Ok(()) } else { write!(f, ": {}", self.message) }
+    }
 }
 
 impl CheckResult {
@@ -101,7 +163,14 @@ impl CheckResult {
             Self::Status(status) => Some((200..=299).contains(status)),
             Self::NoData => passes_without_data.then_some(true),
             Self::Unanswered(_) => None,
+            Self::Job(job) => job.outcome.passes(),
         }
+    }
+
+    /// Returns the number of consecutive failures like this one that fail a check. A Job runs only once.
+    #[must_use]
+    pub const fn failures_max(&self) -> usize {
+        if matches!(self, Self::Job(_)) { 1 } else { CHECK_OUTSIDE_MAX }
     }
 
     /// Returns whether the strings in the result are within [`CHECK_MESSAGE_MAX`].
@@ -111,6 +180,9 @@ impl CheckResult {
             Self::Values { lowest, highest } => lowest.len().max(highest.len()) <= CHECK_MESSAGE_MAX,
             Self::Status(_) | Self::NoData => true,
             Self::Unanswered(why) => why.chars().count() <= CHECK_MESSAGE_MAX,
+            Self::Job(job) => [&job.run, &job.message, &job.namespace, &job.name]
+                .iter()
+                .all(|text| text.chars().count() <= CHECK_MESSAGE_MAX),
         }
     }
 }
@@ -123,6 +195,7 @@ impl fmt::Display for CheckResult {
             Self::Status(status) => write!(f, "HTTP {status}"),
             Self::NoData => f.write_str("no data"),
             Self::Unanswered(why) => write!(f, "no answer: {why}"),
+            Self::Job(job) => write!(f, "{job}"),
         }
     }
 }

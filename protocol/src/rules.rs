@@ -164,6 +164,9 @@ pub struct ApplicationRules {
     /// The rollout checks to run while the Application's step soaks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub asked: Option<AssignedChecks>,
+    /// Those of them that run a Job, filled in from [`ClusterRules::checks`].
+    #[serde(skip)]
+    pub job_checks: Vec<CheckDefinition>,
     /// The limits of those checks, by name. They are set only for air-gapped sites.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub check_limits: BTreeMap<String, CheckLimits>,
@@ -380,7 +383,9 @@ impl ClusterRules {
         let rules = self.applications.get(&application.to_string()).filter(|rules| rules.uid == uid);
         let rules = rules.cloned().unwrap_or_default();
         let is_paused = self.hold.as_ref().is_some_and(|hold| hold.paused.contains(uid));
+        let checks = rules.asked.as_ref().and_then(|asked| self.checks.get(&asked.questions));
         ApplicationRules {
+            job_checks: checks.into_iter().flatten().filter(|check| check.job().is_some()).cloned().collect(),
             permitted: self.projects.get(&rules.project).cloned(),
             freeze: rules.freeze.map(|freeze| FreezeRules { stops_older_agents: false, ..freeze }),
             skip_reconcile: is_paused || rules.is_paused(),
@@ -493,6 +498,7 @@ mod tests {
                 permitted: None,
                 last: None,
                 asked: Some(AssignedChecks { questions: "q".repeat(12), ordinal: Ordinal(u64::MAX) }),
+                job_checks: Vec::new(),
                 check_limits: (0..10).map(|check| (format!("{check:0>20}"), limits.clone())).collect(),
                 way_back: Some(Digest::of(b"")),
                 user_rollback: Some(Digest::of(b"")),

@@ -41,6 +41,7 @@ mod helm_charts;
 mod hub_join;
 mod hub_problems;
 mod hub_settings;
+mod job_checks;
 mod kubectl;
 mod live_queries;
 mod metrics;

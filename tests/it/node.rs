@@ -48,6 +48,11 @@ fn the_in_cluster_agent_rolls_back_a_commit_that_crashes() -> Result<()> {
 }
 
 #[test]
+fn a_healthy_release_that_fails_its_smoke_test_is_rolled_back_at_the_canary() -> Result<()> {
+    run_on_node("job-check")
+}
+
+#[test]
 fn the_hubs_use_ipv6_and_given_secrets_and_are_restored_from_a_backup() -> Result<()> {
     run_on_node("hub-secrets")
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_model::{ids::Digest, manifest};
+use windlass_model::{ids::Digest, job_checks::JOB_TEMPLATE_ANNOTATION, manifest};
 
 use crate::{metadata::Metadata, order::Phase};
 
@@ -29,13 +29,17 @@ pub enum Role {
     Resource,
     /// A hook that runs in these phases.
     Hook(Vec<Phase>),
-    /// A manifest that is not applied, compared or pruned: a `Skip` hook, or a Helm test or rollback hook.
+    /// A manifest that is not applied, compared or pruned: a `Skip` hook, a Helm test or rollback hook, or the Job of a
+    /// rollout check.
     Skipped,
 }
 
 /// Returns whether a manifest is a resource, a hook or skipped, according to its annotations.
 #[must_use]
 pub fn role(manifest: &impl Metadata) -> Role {
+    if job_template(manifest).is_some() {
+        return Role::Skipped;
+    }
     if let Some(list) = manifest.control_annotation(HOOK_ANNOTATION) {
         return phases(list, argo_phase);
     }
@@ -44,6 +48,12 @@ pub fn role(manifest: &impl Metadata) -> Role {
         Some(list) if list.split(',').any(|hook| hook.trim() == "crd-install") => Role::Resource,
         Some(list) => phases(list, helm_phase),
     }
+}
+
+/// Returns the name of the template, if an object is the Job template of a rollout check or was created from one.
+pub(crate) fn job_template(object: &impl Metadata) -> Option<&str> {
+    let is_job = object.kind() == "Job" && object.group_version().0 == "batch";
+    is_job.then(|| object.control_annotation(JOB_TEMPLATE_ANNOTATION)).flatten()
 }
 
 fn phases(list: &str, phase: fn(&str) -> Option<Phase>) -> Role {

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::{Digest, Epoch, OperationId, Ordinal},
+    job_checks::JobOutcome,
     manifest::ResourceKey,
     postponed::PostponedPrune,
     status::HealthStatus,
@@ -113,6 +114,26 @@ pub struct ResumePoint {
     /// The start times of the latest syncs and rollbacks that users requested at the site, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub user_syncs: Vec<Millis>,
+    /// The runs of Job checks that belong to the current release or still have a Job, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub job_runs: Vec<JobRun>,
+}
+
+/// One run of a rollout check's Job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct JobRun {
+    /// The name of the check.
+    pub check: String,
+    pub job: SharedKey,
+    /// The identity of the release that the Job tests.
+    pub release: Digest,
+    /// Whether the Job has existed. It is never created again.
+    pub is_created: bool,
+    /// Whether a container of the Job has run.
+    pub has_started: bool,
+    /// The final outcome and its reason.
+    pub end: Option<(JobOutcome, String)>,
 }
 
 /// The destination namespace and its metadata in one release.

@@ -66,6 +66,8 @@ pub struct ResolvedBundle {
     pub hooks: Vec<(ResolvedManifest, Vec<Phase>)>,
     /// The manifests that are neither applied nor pruned.
     pub skipped: Vec<ResourceKey>,
+    /// The Job templates of rollout checks with their names. A template is `None` if the settings exclude Jobs.
+    pub job_templates: Vec<(String, Option<ResolvedManifest>)>,
     /// The workloads that a HorizontalPodAutoscaler in this bundle targets.
     pub autoscaled: BTreeSet<ResourceKey>,
     /// The kinds that CRDs in this bundle define.
@@ -205,6 +207,7 @@ fn resolve_manifest(
         let text = format!("Resource {}/{} {} is excluded in the settings", key.group, key.kind, key.name);
         placed.conditions.push(Condition::new(conditions::EXCLUDED_RESOURCE_WARNING, text));
         placed.skipped.push(key);
+        placed.job_templates.extend(hook::job_template(packed).map(|name| (name.to_owned(), None)));
         return None;
     }
     let warning = duplicate_key_warning(&key, &object);
@@ -228,7 +231,10 @@ fn resolve_manifest(
     };
     placed.conditions.extend(warning);
     match role {
-        Role::Skipped => placed.skipped.push(key),
+        Role::Skipped => {
+            placed.skipped.push(key);
+            placed.job_templates.extend(hook::job_template(packed).map(|name| (name.to_owned(), Some(item))));
+        }
         Role::Hook(phases) => placed.hooks.push((item, phases)),
         Role::Resource => return Some(item),
     }

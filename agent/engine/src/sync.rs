@@ -25,6 +25,7 @@
 //! | `observe` | `Observer` | API discovery, and requests for live objects |
 //! | `pods`, `endpoints` | `PodChecks` | the Pods of unhealthy workloads and of Services |
 //! | `restarts` | `RestartChecks` | containers that restart within a rollout's `minReady` |
+//! | `job_checks` | `JobChecks` | the Jobs that a rollout step runs as checks |
 //! | `health_history` | `HealthHistory` | the worst health since the last report |
 //! | `decide` | `Decisions` | when an operation starts or stops, and why none does |
 //! | `pruning` | `PruneGuard` | the resources that an automatic sync may prune |
@@ -60,6 +61,7 @@
 //! | a resource of a deleted Application | `deletion` | `next_removal` | `removal_request` |
 //! | a hook of an earlier run | `operation::hooks` | the hook's delete policy | `issue_hook` |
 //! | a finished or interrupted hook | `operation::hooks` | the hook's delete policy | `clean_up_hooks` |
+//! | the Job of an earlier check | `job_checks` | `request_for_live_job` | `JobChecks::poll` |
 //! | a resource that is recreated | `operation::issue` | `mode`, `may_recreate` | `issue_apply` |
 
 mod baseline_health;
@@ -76,6 +78,7 @@ mod freeze;
 mod health_history;
 mod hub_restore;
 mod inputs;
+mod job_checks;
 mod live_cache;
 mod lost_takeovers;
 mod managed;

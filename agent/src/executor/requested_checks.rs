@@ -16,15 +16,13 @@ pub(crate) struct CheckSubject {
 /// The checks that the hub currently requests, for each Application.
 pub(crate) type RequestedChecks = BTreeMap<CheckSubject, Vec<CheckDefinition>>;
 
-/// Returns the checks that the cluster rules request.
+/// Returns the queries and probes that the cluster rules request. The reconcilers run the Jobs.
 pub(crate) fn requested_checks(rules: &ClusterRules) -> RequestedChecks {
     let requested = rules.applications.iter().filter_map(|(name, own)| {
         let (assigned, (namespace, name)) = (own.asked.as_ref()?, name.split_once('/')?);
         let (application, uid) = (NamespacedName::new(namespace, name), own.uid.clone());
-        Some((
-            CheckSubject { application, uid, ordinal: assigned.ordinal },
-            rules.checks.get(&assigned.questions)?.clone(),
-        ))
+        let checks = rules.checks.get(&assigned.questions)?.iter().filter(|check| check.job().is_none());
+        Some((CheckSubject { application, uid, ordinal: assigned.ordinal }, checks.cloned().collect()))
     });
     requested.collect()
 }

@@ -55,6 +55,7 @@ impl Executor {
                 self.begin(key, action);
             }
             self.end_turn(key, now);
+            self.report_job_results(key, now);
         }
         self.wake_dependants();
         self.start_loading();
@@ -63,6 +64,14 @@ impl Executor {
                 self.report(key, now);
             }
             self.schedule(key);
+        }
+    }
+
+    fn report_job_results(&mut self, key: &Key, now: Millis) {
+        let results = self.slots.get_mut(key).map(|slot| slot.reconciler.take_job_results(now)).unwrap_or_default();
+        if !results.is_empty() {
+            self.shared.reporter().checked(results);
+            self.shared.reports.notify_one();
         }
     }
 

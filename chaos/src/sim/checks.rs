@@ -159,6 +159,7 @@ pub(crate) fn is_good(answer: &CheckResult) -> Option<bool> {
     match answer {
         CheckResult::Values { highest, .. } => Some(highest.parse().is_ok_and(|highest: f64| highest <= ERRORS_MAX)),
         CheckResult::Status(status) => Some((200..300).contains(status)),
+        CheckResult::Job(job) => job.outcome.passes(),
         CheckResult::NoData | CheckResult::Unanswered(_) => None,
     }
 }

@@ -34,7 +34,7 @@ const START_DELAY: Duration = Duration::from_millis(300);
 const WATCH_SECONDS: u64 = 300;
 
 /// The served resources: the API group, the plural name and the kind.
-const RESOURCES: [(&str, &str, &str); 9] = [
+const RESOURCES: [(&str, &str, &str); 10] = [
     ("", "namespaces", "Namespace"),
     ("", "configmaps", "ConfigMap"),
     ("", "persistentvolumeclaims", "PersistentVolumeClaim"),
@@ -43,6 +43,7 @@ const RESOURCES: [(&str, &str, &str); 9] = [
     ("", "events", "Event"),
     ("apps", "deployments", "Deployment"),
     ("apps", "replicasets", "ReplicaSet"),
+    ("batch", "jobs", "Job"),
     ("coordination.k8s.io", "leases", "Lease"),
 ];
 
@@ -121,7 +122,11 @@ impl Kubernetes {
 
     async fn run_controller(self, key: Key) {
         sleep(START_DELAY).await;
-        if key.plural == "pods" { self.store().finish_hook(&key) } else { self.store().update_deployment_status(&key) }
+        match key.plural.as_str() {
+            "pods" => self.store().finish_hook(&key),
+            "jobs" => self.store().finish_job(&key),
+            _ => self.store().update_deployment_status(&key),
+        }
     }
 
     /// Streams the changes after the request's `resourceVersion`.
@@ -176,7 +181,7 @@ async fn respond(
         Method::DELETE => cluster.store().delete(&key, &body, is_dry_run),
         _ => Err(Refusal::Invalid),
     };
-    if matches!(key.plural.as_str(), "deployments" | "pods") && !key.name.is_empty() {
+    if matches!(key.plural.as_str(), "deployments" | "jobs" | "pods") && !key.name.is_empty() {
         tokio::spawn(cluster.run_controller(key));
     }
     result.map_or_else(refuse, |object| Json(object).into_response())
@@ -203,7 +208,7 @@ fn discovery(path: &str) -> Option<Value> {
             return Some(json!({"major": "1", "minor": "33", "gitVersion": "v1.33.0", "platform": "simulated"}));
         }
         "/api" => &[""],
-        "/apis" => &["apps", "coordination.k8s.io"],
+        "/apis" => &["apps", "batch", "coordination.k8s.io"],
         _ => return None,
     };
     let items = groups.iter().map(|group| {

@@ -1,5 +1,6 @@
 //! Builds the files of the repository and the objects of the hub.
 
+mod smoke_test;
 mod stores;
 
 use std::{
@@ -74,6 +75,7 @@ impl Manifests {
             ("own", Some(deployment("own", "{{ .Values.own }}", 1))),
             ("claim", blueprint.has_claim.then(|| claim("data"))),
             ("hook", self.layout.has_hook.then(|| hook(&blueprint.web))),
+            ("smoke", Some(smoke_test::template())),
             ("settings", blueprint.settings.as_ref().map(|value| config_map("settings", value))),
             ("typo", (!blueprint.is_renderable).then(|| json!("{{ unknown }}"))),
         ];
@@ -170,7 +172,7 @@ impl Manifests {
         steps.extend(policy.has_canary.then(|| gated(json!({"name": "canary", "take": 1}))));
         steps.push(gated(json!({"name": "production"})));
         let mut spec = json!({"minReady": "1s", "deadline": format!("{}s", policy.deadline_seconds)});
-        let checks = policy.has_check.then(|| json!([{"name": "smoke", "endpoint": "shop", "path": "/healthz"}]));
+        let checks = smoke_test::checks(policy);
         merge(&mut spec, &json!({"checks": checks, "maxFailures": policy.max_failures}));
         merge(&mut spec, &policy.defaults);
         merge(

@@ -119,6 +119,8 @@ pub enum Feature {
     DeletionRecords,
     /// The stored status of an Application lists the agent features that its target needs.
     NeededAgentFeatures,
+    /// The checks of a RolloutPolicy can run Jobs.
+    JobChecks,
     /// The decision annotation of a Rollout can request the rollback of a step.
     StepRollbacks,
     /// Parents can contain themselves, and the settings for their routes and sync waves apply. A change of an Application's
@@ -227,6 +229,7 @@ impl Feature {
             | Self::NeededAgentFeatures
             | Self::IntervalsInDays
             | Self::WatchedComputedStatuses
+            | Self::JobChecks
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::ParentSettings

@@ -49,6 +49,7 @@ fn restriction(
         AgentFeature::ArgoCdComponents => (rules::argo_cd::is_skipped(state)
             && rules::argo_cd::runs_in(state, cluster))
         .then_some(SKIP_ARGO_CD_SETTING),
+        AgentFeature::JobChecks => crate::rollouts::needs_job_checks(state, application).then_some("Job checks"),
         // Withholding checks would block every gated rollout, including the one that upgrades the agents.
         AgentFeature::CompleteCheckResults => None,
         // No assignment needs these. The gateway refuses a user's request that needs a scope.
@@ -57,7 +58,6 @@ fn restriction(
         | AgentFeature::HubTime
         | AgentFeature::UserRollbacks
         | AgentFeature::WaveOperations
-        | AgentFeature::JobChecks
         | AgentFeature::ClusterValues
         | AgentFeature::SecretReferences
         | AgentFeature::SecretMirror => None,
@@ -148,6 +148,7 @@ pub(crate) fn conditions(
     let (name, mut found) = (&cluster.name, Vec::new());
     let restricting = [
         AgentFeature::ObserveMode,
+        AgentFeature::JobChecks,
         AgentFeature::ApplicationRules,
         AgentFeature::Dependencies,
         AgentFeature::Sops,

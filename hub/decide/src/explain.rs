@@ -42,7 +42,7 @@ pub struct Explanation {
     pub members: Vec<MemberReport>,
     /// The number of members that were omitted because of the size limit.
     pub more: usize,
-    /// The checks of the current step while it soaks, with the failing ones first.
+    /// The checks of the current step while it soaks, and the finished Jobs, with the failing ones first.
     pub checks: Vec<CheckReport>,
     /// The decisions that a user can currently make about the Rollout.
     pub decisions: Vec<Decision>,
@@ -99,6 +99,16 @@ pub struct CheckReport {
     /// The limits that the result must meet, such as `at most 0.01`.
     pub limits: String,
     pub state: CheckState,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobReport>,
+}
+
+/// The Job of a check. Its namespace and name are empty until it is created.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct JobReport {
+    pub outcome: windlass_model::job_checks::JobOutcome,
+    pub namespace: String,
+    pub name: String,
 }
 
 /// The progress of one step of a Rollout.

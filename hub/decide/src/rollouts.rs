@@ -13,6 +13,7 @@ mod evidence;
 mod explain;
 mod fleet;
 pub(crate) mod holds;
+mod jobs;
 mod messages;
 mod objects;
 mod orders;
@@ -32,6 +33,8 @@ pub(crate) use self::{
     controller::Preview,
     diff::diff_identity,
     explain::explain,
+    jobs::needs_job_checks,
+    messages::some,
     peers::scope_title,
     rule_limits::oversized_rules_message,
 };

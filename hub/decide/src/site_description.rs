@@ -99,6 +99,10 @@ pub fn describe(
     let mut images = BTreeMap::new();
     for (name, record) in state.assignments_of(cluster) {
         images.extend(listed_images(state, name).map(|listed| (name.to_string(), listed)));
+        let reruns = state.ledger().track(name).map(|(.., track)| track.extension.job_reruns);
+        if let Some(reruns) = reruns.filter(|reruns| *reruns > 0) {
+            put(&format!("the request to verify {name}"), json!(reruns));
+        }
         if awaits_prune(state, name, record) {
             put(&format!("the permission to prune in {name}"), json!(record.ordinal));
         }

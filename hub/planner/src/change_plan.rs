@@ -228,6 +228,9 @@ impl PlanRun {
             let Some(report) = report? else { continue };
             let key = ObjectKey::application(&report.name);
             builder.add_findings(&key, report.findings);
+            if let Some(templates) = report.job_templates {
+                builder.add_job_templates(&report.name, templates);
+            }
             if let Some((render, record)) = report.render.zip(stage.state.object(&key)) {
                 changed.extend(render.version().map(|_| report.name.clone()));
                 renders.record(&report.name, record, render);

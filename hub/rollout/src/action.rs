@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use windlass_model::{ids::NamespacedName, resource::Decision};
 
-use crate::{Member, MemberState, Outcome, Rollout, RolloutId, Scope, Stage, Wait};
+use crate::{FailureReason, Halt, Member, MemberState, Outcome, Rollout, RolloutId, Scope, Stage, Wait};
 
 /// An action that a user can request for a rollout. This enum is stored, so only append variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,13 +13,15 @@ pub enum Action {
     RollBackTo,
     /// Undoes the rollout in the step with this index and in all later steps.
     RollBackStep(usize),
+    /// Runs the Jobs of the current step again.
+    Verify,
 }
 
 /// The text that precedes the name of a step in the decision annotation.
 const STEP_PREFIX: &str = "rollback-step=";
 
 impl Action {
-    /// Returns the actions that have no argument.
+    /// Returns the actions of state version 7, which have no argument.
     pub fn all() -> impl Iterator<Item = Self> {
         Decision::ALL.into_iter().map(Self::Decide).chain([Self::RollBackTo])
     }
@@ -31,6 +33,7 @@ impl Action {
             Self::Decide(decision) => decision.as_str(),
             Self::RollBackTo => "rollback-to",
             Self::RollBackStep(_) => "rollback-step",
+            Self::Verify => "verify",
         }
     }
 
@@ -39,11 +42,12 @@ impl Action {
         Self::all().find(|action| action.as_str() == text)
     }
 
-    /// Does the same as [`Self::parse`], and also accepts the rollback of one of the rollout's steps.
+    /// Does the same as [`Self::parse`], and also accepts `verify` and the rollback of one of the rollout's steps.
     #[must_use]
     pub fn parse_for(text: &str, rollout: &Rollout) -> Option<Self> {
         match Self::step_in(text) {
             Some(name) => rollout.steps.iter().position(|step| step.name == name).map(Self::RollBackStep),
+            None if text == Self::Verify.as_str() => Some(Self::Verify),
             None => Self::parse(text),
         }
     }
@@ -92,6 +96,8 @@ pub enum Refusal {
     HistoryTooShort,
     /// No Application of the step runs the rollout's version.
     NotInStep,
+    /// No Application is being checked by a Job.
+    NoJobChecks,
 }
 
 /// Returns why a rollout does not accept an action now, or `None` if it does.
@@ -101,6 +107,7 @@ pub fn refusal(scope: &Scope, id: RolloutId, action: Action) -> Option<Refusal> 
     let decision = match action {
         Action::Decide(decision) => decision,
         Action::RollBackTo => return refusal_to_return(scope, id, rollout),
+        Action::Verify => return refusal_to_verify(scope, id, rollout),
         Action::RollBackStep(step) if !scope.steps_running(id).any(|it| it == step) => return Some(Refusal::NotInStep),
         Action::RollBackStep(step) => return refusal_to_roll_back(scope, id, rollout, step),
     };
@@ -157,6 +164,24 @@ impl Scope {
         running.map(|(_, member)| member.step)
     }
 
+    /// Returns the members whose agents are asked for the Jobs of a rollout's current step, except those that have
+    /// failed in another way than by a check.
+    pub fn members_with_jobs(&self, id: RolloutId) -> impl Iterator<Item = (&NamespacedName, &Member)> {
+        let has_jobs = |it: &Rollout| !it.is_finished() && it.rules(it.step).is_some_and(crate::Rules::has_job_checks);
+        let step = self.rollout(id).filter(|rollout| has_jobs(rollout)).map(|rollout| rollout.step);
+        step.into_iter().flat_map(move |step| {
+            let members = self.members(id).map(|(name, member)| (name, &**member));
+            members.filter(move |(name, member)| {
+                let is_checked = match member.state {
+                    MemberState::Updating | MemberState::Verified => true,
+                    MemberState::Failed => member.failure.as_ref().is_some_and(|it| it.reason == FailureReason::Check),
+                    _ => false,
+                };
+                is_checked && self.track(name).is_some_and(|track| track.guard.checks == Some((id, step)))
+            })
+        })
+    }
+
     /// Returns whether an Application runs the version that it received from a rollout.
     fn runs(&self, id: RolloutId, application: &NamespacedName, member: &Member) -> bool {
         let running = self.track(application).and_then(|track| track.running());
@@ -189,6 +214,18 @@ fn refusal_to_roll_back(scope: &Scope, id: RolloutId, rollout: &Rollout, first: 
         // Rolling back a change that no Application runs yet quarantines it. A first install has nothing to return to.
         _ if rollout.is_open() && members().any(|(_, member)| member.previous.is_some()) => None,
         _ => Some(Refusal::NothingToRollBack),
+    }
+}
+
+fn refusal_to_verify(scope: &Scope, id: RolloutId, rollout: &Rollout) -> Option<Refusal> {
+    match rollout.stage {
+        Stage::Ended(_) => Some(Refusal::Finished),
+        _ if scope.pause().is_some() => Some(Refusal::Paused),
+        Stage::Undoing(_) | Stage::Halted(Halt::Unrelated { .. }) => Some(Refusal::NotRunning),
+        Stage::Waiting => Some(Refusal::NoJobChecks),
+        Stage::Running | Stage::Halted(_) => {
+            (rollout.run.is_promoted || scope.members_with_jobs(id).next().is_none()).then_some(Refusal::NoJobChecks)
+        }
     }
 }
 

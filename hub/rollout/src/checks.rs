@@ -1,4 +1,4 @@
-//! The metric and HTTP checks of a step, and the evaluation of their results.
+//! The metric, HTTP and Job checks of a step, and the evaluation of their results.
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
@@ -37,6 +37,9 @@ pub struct CheckProgress<'a> {
 }
 
 impl CheckRules {
+    /// The text that takes the place of the limits of a Job check.
+    pub const JOB_LIMITS: &str = "Job succeeds";
+
     /// Compares a result with the limits. `apply` of state version 6 calls this, so its answers must not change.
     #[must_use]
     pub fn evaluate(&self, answer: &CheckResult) -> CheckOutcome {
@@ -50,6 +53,17 @@ impl CheckRules {
     /// Returns the state of the check. `results` are its results with their times, oldest first.
     #[must_use]
     pub fn progress<'a>(&self, results: &'a [(Millis, CheckResult)], now: Millis) -> CheckProgress<'a> {
+        if self.question.job().is_some() {
+            // A Job runs once, so its first failure is final and its success does not become stale.
+            let latest = results.last();
+            let state =
+                match latest.filter(|(_, it)| matches!(it, CheckResult::Job(_))).map(|(_, it)| self.evaluate(it)) {
+                    Some(CheckOutcome::Within) => CheckState::Within,
+                    Some(CheckOutcome::Outside) => CheckState::Failed,
+                    Some(CheckOutcome::Open) | None => CheckState::Waiting,
+                };
+            return CheckProgress { state, latest };
+        }
         // An inconclusive result neither ends nor extends a series of results outside the limits.
         let outcomes = results.iter().rev().map(|(_, result)| self.evaluate(result));
         let series = outcomes.take_while(|outcome| *outcome != CheckOutcome::Within);
@@ -72,6 +86,7 @@ impl CheckRules {
             (Some(min), Some(max)) => format!("{min} to {max}"),
             (Some(min), None) => format!("at least {min}"),
             (None, Some(max)) => format!("at most {max}"),
+            (None, None) if self.question.job().is_some() => Self::JOB_LIMITS.to_owned(),
             (None, None) => "HTTP 2xx".to_owned(),
         }
     }

@@ -8,6 +8,7 @@ use windlass_model::{
     resource::StepWindow,
     status::HealthStatus,
 };
+use windlass_protocol::checks::JobResult;
 
 use crate::{CheckRules, CheckState, JoinRender, PinnedRevision, Plan, Recipe, Render, RolloutId, SyncRules, Version};
 
@@ -72,6 +73,11 @@ pub trait Fleet {
 
     /// Returns the worst state of these checks for an Application's current release.
     fn checks(&self, application: &NamespacedName, checks: &[CheckRules]) -> CheckState;
+
+    /// Returns the latest result of each of these checks that runs a Job, by the name of the check.
+    fn job_results(&self, _application: &NamespacedName, _checks: &[CheckRules]) -> BTreeMap<String, JobResult> {
+        BTreeMap::new()
+    }
 
     /// Returns the agent's description of why an Application is not healthy, or its failing check. No rule reads it.
     fn detail(&self, application: &NamespacedName, checks: &[CheckRules]) -> String;
@@ -262,7 +268,7 @@ pub struct Comparison {
     pub good: Option<Digest>,
     pub failed: Digest,
     pub candidate: Digest,
-    /// Whether the sync failed. A changed hook may then be the fix, even if the failed change did not touch it.
+    /// Whether the sync or a Job check failed. A changed hook or Job may then be the fix, even if the failed change did not touch it.
     pub has_sync_failed: bool,
     /// Whether to compare fields instead of objects. A single field that is kept then counts as [`Repetition::All`].
     pub is_by_field: bool,

@@ -1,10 +1,11 @@
 //! The record of one Application in one rollout. All types here are stored by position, so only append enum variants.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::ids::Digest;
+use windlass_protocol::checks::JobResult;
 
 use crate::{Inputs, RolloutId, Version, VersionKey};
 
@@ -54,6 +55,9 @@ pub struct MemberExtension {
     /// Set if a user has rolled back the member's change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejection: Option<Rejection>,
+    /// The final results of the step's Job checks, by the name of the check. They are only for display.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: BTreeMap<String, JobResult>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ mod failures;
 mod guards;
 mod holds;
 mod idle_steps;
+mod jobs;
 mod joining;
 mod observe;
 mod ordering;
@@ -163,6 +164,7 @@ impl<'a> Pass<'a> {
         self.record_commits();
         self.note_manual_rollbacks();
         self.observe_members();
+        self.record_job_results();
         self.handle_requests();
         self.update_removals();
         if self.scope.pause().is_none() {

@@ -33,6 +33,11 @@ impl Rules {
         self.max_update.is_some_and(|most| most.of(1) == 0)
     }
 
+    #[must_use]
+    pub fn has_job_checks(&self) -> bool {
+        self.checks.iter().any(|check| check.question.job().is_some())
+    }
+
     /// Returns whether a deletion needs a user. A step that updates nothing automatically deletes nothing automatically.
     #[must_use]
     pub fn needs_approval_to_delete(&self) -> bool {

@@ -70,6 +70,13 @@ pub struct TrackExtension {
     /// Whether the scope's rollouts are from before the Application's hold, and have yet to be ended.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_outdated_rollouts: bool,
+    /// The number of times that a user has requested new Jobs for the Application's checks.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub job_reruns: u32,
+}
+
+const fn is_zero(count: &u32) -> bool {
+    *count == 0
 }
 
 /// A version that an Application has received.

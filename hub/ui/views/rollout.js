@@ -1,6 +1,6 @@
 // The rollout view: its steps, the reasons why it is waiting, and buttons for the decisions that the hub currently accepts.
 
-import { navigate, pageOf } from "../lib/address.js";
+import { navigate, pageOf, param, setParams } from "../lib/address.js";
 import * as api from "../lib/api.js";
 import { cellsOf } from "../lib/cells.js";
 import { confirm } from "../lib/dialog.js";
@@ -24,11 +24,12 @@ import {
   tags,
   time,
 } from "../lib/parts.js";
-import { may } from "../lib/rights.js";
+import { may, mayApp } from "../lib/rights.js";
 import { asArray, displayPhaseOf, isFinished, revisionsOf, toneOf } from "../lib/status.js";
 import { define, every, View } from "../lib/view.js";
 import { count, countdown, formatMessage, messageOf, number, shortenShas } from "../lib/words.js";
 import { commits } from "./commit.js";
+import { logs } from "./logs.js";
 import { pendingChanges, pipeline } from "./rollout-changes.js";
 
 /** The maximum number of members that are listed by name for one waiting reason. */
@@ -42,6 +43,7 @@ const STATE_LABELS = {
   Proven: "Verified",
   Returned: "RolledBack",
   NotUpdated: "Not updated",
+  NoResult: "No result",
   Within: "Within limits",
   Outside: "Outside limits",
 };
@@ -58,6 +60,11 @@ const DECISIONS = {
   ],
   resume: ["Resume", "override", "The rollout will continue from where it was paused.", "primary"],
   retry: ["Retry", "override", "A new rollout will deploy the same revision again, starting from the first step."],
+  verify: [
+    "Verify again",
+    "override",
+    "The Applications in this step will run their Job checks again, and the soak will restart. If a check has stopped the rollout, it will continue.",
+  ],
   promote: [
     "Promote",
     "override",
@@ -196,7 +203,8 @@ function decisions(found, explanation) {
     };
     const text = (commit && `This applies to revision ${commit}. `) + stepText + effect + (decision === "skip" ? leftOut(explanation) : "");
     const openDialog = () => confirm(label, `the rollout of ${found.object.spec?.owner?.name}`, text, decide, look === "danger");
-    const isOffered = asArray(explanation.decisions).includes(decision) && !(decision === "pause" && isFinished(found));
+    const isAccepted = decision === "verify" ? explanation.verifiable : asArray(explanation.decisions).includes(decision);
+    const isOffered = isAccepted && !(decision === "pause" && isFinished(found));
     return isOffered && may(permission, "rollouts", found) && button(label, openDialog, look);
   });
 }
@@ -311,12 +319,35 @@ function checks(all) {
       table(all, [
         ["Check", (one) => one.check],
         ["Application", (one) => link("applications", applicationOf(one))],
-        ["Value", (one) => one.value || "no result yet", "prose"],
+        ["Value", (one) => [one.value || "no result yet", logButton(one)], "prose"],
         ["Limits", (one) => one.limits],
-        ["State", (one) => stateBadge(one.state)],
+        ["State", (one) => stateBadge(one.job?.outcome ?? one.state)],
       ]),
+      all.filter((one) => jobId(one) === param("job")).map(jobLog),
     )
   );
+}
+
+/** Returns the value of the query parameter that shows the log of a check's Job. @param {Api.CheckReport} check */
+const jobId = (check) => `${check.application}/${check.check}`;
+
+/** Returns the Application of a check, if the check has a Job whose log the user may read. @param {Api.CheckReport} check */
+function applicationWithLog(check) {
+  const app = check.job?.name ? live.applications.find(applicationOf(check)) : undefined;
+  return app && mayApp("get", app, "logs") ? app : undefined;
+}
+
+/** @param {Api.CheckReport} check */
+function logButton(check) {
+  const isShown = jobId(check) === param("job");
+  const toggle = () => setParams({ job: isShown ? "" : jobId(check), pod: "", container: "" });
+  return applicationWithLog(check) && h("div", {}, button(isShown ? "Hide log" : "Show log", toggle));
+}
+
+/** @param {Api.CheckReport} check */
+function jobLog(check) {
+  const [app, job] = [applicationWithLog(check), check.job];
+  return app && job && logs({ app, query: { group: "batch", kind: "Job", namespace: job.namespace, resourceName: job.name } });
 }
 
 /**

@@ -23,6 +23,7 @@ pub mod cluster_values;
 pub mod deletion_cause;
 pub mod ids;
 pub mod images;
+pub mod job_checks;
 pub mod jsonnet;
 pub mod live_object;
 pub mod manifest;

@@ -133,7 +133,8 @@ impl Deleter<'_> {
             return DeletionStep::Operate;
         }
         // An apply that is still in flight could recreate a deleted resource.
-        if running.is_none() && self.schedule.in_flight().any(|purpose| matches!(purpose, Purpose::Task { .. })) {
+        let may_create = |purpose: &Purpose| matches!(purpose, Purpose::Task { .. } | Purpose::CheckJob(..));
+        if running.is_none() && self.schedule.in_flight().any(may_create) {
             return DeletionStep::Wait;
         }
         if let Some(obstacle) = dependencies::deletion_obstacle(self.inputs, self.record).filter(|_| running.is_none())

@@ -1,6 +1,7 @@
 //! Connects the parts of the state machine: runs them in order on each poll, and passes each outcome to its part.
 
 mod events;
+mod jobs;
 mod queries;
 mod site;
 
@@ -15,6 +16,7 @@ use super::{
     deletion::{Deleter, Deletion, DeletionStep},
     health_history::HealthHistory,
     inputs::Inputs,
+    job_checks::JobChecks,
     live_cache::LiveCache,
     observe::{DueHooks, NeededObjects, Observer, Scan},
     operation::{OperationStep, Operations, Runner},
@@ -52,6 +54,7 @@ pub struct Reconciler {
     observer: Observer,
     pods: PodChecks,
     restarts: RestartChecks,
+    jobs: JobChecks,
     history: HealthHistory,
     decisions: Decisions,
     pruning: PruneGuard,
@@ -80,6 +83,7 @@ impl Reconciler {
             observer: Observer::default(),
             pods: PodChecks::default(),
             restarts: RestartChecks::default(),
+            jobs: JobChecks::default(),
             history: HealthHistory::default(),
             decisions: Decisions::default(),
             pruning: PruneGuard::default(),
@@ -244,6 +248,10 @@ impl Reconciler {
             Purpose::Restarts(key) => {
                 self.restarts.settle(view_of!(self), &mut self.record, &key, pod_list::parse(&outcome).as_deref(), now);
             }
+            Purpose::CheckJob(key, request) => {
+                let context = self.inputs.assessment(&self.operations);
+                self.jobs.settle((&key, request), outcome, &mut self.record, &mut self.cache, &context);
+            }
             Purpose::InspectPods(key) => {
                 if let Some(pods) = pod_list::parse(&outcome) {
                     self.pods.settle(&self.cache, &mut self.schedule, &key, &pods, now);
@@ -304,11 +312,15 @@ impl Reconciler {
     }
 
     fn needed_objects(&self) -> NeededObjects {
-        NeededObjects::collect(view_of!(self), DueHooks::of(&self.record), self.operations.task_objects())
+        let jobs = self.record.job_runs.iter().map(|run| (&run.job, "v1"));
+        NeededObjects::collect(view_of!(self), DueHooks::of(&self.record), self.operations.task_objects().chain(jobs))
     }
 
-    /// Returns the next request for Pods. These requests start only when nothing else can be done.
+    /// Returns the next request for Pods or for the Job of a check. These requests start only when nothing else can be done.
     fn poll_pods(&mut self, now: Millis) -> Option<Action> {
+        if let Some(action) = self.poll_jobs(now) {
+            return Some(action);
+        }
         let restarts = self.restarts.poll(view_of!(self), &mut self.record, &mut self.schedule, now);
         restarts.or_else(|| self.pods.poll(&self.inputs, &self.cache, &mut self.schedule, now))
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use windlass_formats::{backoff::Backoff, time::Millis};
 use windlass_model::manifest::ResourceKey;
 
+use super::job_checks::JobRequest;
 use crate::{
     action::{Action, ActionId, Failure, FailureReason, Outcome, Work},
     discovery::GroupKind,
@@ -37,6 +38,8 @@ pub(super) enum Purpose {
     InspectPods(ResourceKey),
     /// Listing the Pods of a workload that the release started.
     Restarts(ResourceKey),
+    /// A request about the Job of a rollout check.
+    CheckJob(ResourceKey, JobRequest),
 }
 
 /// The actions that a reconciler has started, and the time at which it must be polled again.

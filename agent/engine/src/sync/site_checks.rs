@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_protocol::checks::{CHECK_OUTSIDE_MAX, CheckLimits, CheckResult};
+use windlass_protocol::checks::{CheckLimits, CheckResult};
 
 /// The results of the checks since the release last became healthy.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ impl SiteChecks {
         let Some(passes) = passes else { return };
         let outside = self.outside.entry(check.to_owned()).or_default();
         *outside = if passes { 0 } else { outside.saturating_add(1) };
-        if *outside >= CHECK_OUTSIDE_MAX && self.failure.is_none() {
+        if *outside >= result.failures_max() && self.failure.is_none() {
             self.failure = Some(format!("check {check} failed: {result}"));
         }
     }

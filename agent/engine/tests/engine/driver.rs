@@ -304,6 +304,8 @@ impl Driver {
                 let tracked = live.is_none_or(|live| tracking::tracked_by(live).is_none_or(|name| name == "shop"));
                 assert!(tracked, "deletes {key} of another application");
             }
+            // The Job of a check is created outside an operation.
+            Work::Apply(apply) if point.job_runs.iter().any(|run| *run.job == apply.key) => {}
             Work::Apply(apply) if apply.key.kind != "Namespace" && apply.dry_run == DryRun::No => {
                 assert!(point.running.is_some(), "applies {} without an operation on the disk", apply.key);
                 let known = point.inventory.iter().any(|item| *item.key == apply.key);

@@ -16,6 +16,7 @@ mod full_disk;
 mod health;
 mod hooks;
 mod hub_restore;
+mod job_checks;
 mod lifecycle;
 mod local_hold;
 mod lost_checkpoint;

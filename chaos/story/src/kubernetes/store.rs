@@ -172,6 +172,17 @@ impl Store {
         self.commit(key, "MODIFIED", merged(pod, &json!({"status": {"phase": phase}})));
     }
 
+    /// Ends a new Job, which fails if its namespace runs an image that is broken for users.
+    pub(super) fn finish_job(&mut self, key: &Key) {
+        let Some(job) = self.get(key).ok().filter(|job| job.get("status").is_none()) else { return };
+        let has_failed = self
+            .objects
+            .iter()
+            .any(|(other, object)| other.namespace == key.namespace && text(object, IMAGE).ends_with(BROKEN_FOR_USERS));
+        let condition = json!({"type": if has_failed { "Failed" } else { "Complete" }, "status": "True"});
+        self.commit(key, "MODIFIED", merged(job, &json!({"status": {"conditions": [condition]}})));
+    }
+
     /// Returns the result of the cluster's check.
     pub(super) fn serves_users(&self) -> bool {
         !self.objects.values().any(|object| text(object, IMAGE).ends_with(BROKEN_FOR_USERS))

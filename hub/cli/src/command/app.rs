@@ -11,7 +11,7 @@ pub(super) mod diff;
 mod get;
 mod history;
 mod local;
-mod logs;
+pub(super) mod logs;
 mod manifests;
 mod operation;
 mod outcome;

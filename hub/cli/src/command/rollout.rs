@@ -5,6 +5,7 @@ mod decide;
 pub(crate) mod diff;
 mod explain;
 mod history;
+mod jobs;
 mod labels;
 mod rollback;
 mod show;
@@ -38,6 +39,8 @@ pub(crate) enum Rollout {
     #[command(visible_alias = "ls")]
     List(show::ListRollouts),
     /// Show a rollout with its Applications, and the revisions that run and wait in each step
+    ///
+    /// Also shows the results of its checks and, if you may read logs, the end of the logs of up to three Jobs.
     Get(show::Get),
     /// Explain what a rollout is waiting for and how to continue it
     ///
@@ -96,6 +99,11 @@ pub(crate) enum Rollout {
     Abort(RolloutName),
     /// Restart a failed, rolled-back or aborted rollout from its first step
     Retry(RolloutName),
+    /// Run the Job checks of a rollout's current step again
+    ///
+    /// Each Application that the step is checking gets new Jobs, and the soak starts again. A rollout that has stopped
+    /// because a Job failed or had no result continues. After a rollback, use `windlass rollout retry` instead.
+    Verify(RolloutName),
 }
 
 #[derive(Debug, Args)]
@@ -133,6 +141,7 @@ pub(crate) async fn run(client: &Client, command: Rollout, output: &mut Output) 
         Rollout::Rollback(options) => rollback::run(client, options, output).await,
         Rollout::Abort(of) => decide::run(client, &of, Decision::Abort, output).await,
         Rollout::Retry(of) => decide::run(client, &of, Decision::Retry, output).await,
+        Rollout::Verify(of) => jobs::verify(client, &of, output).await,
     }
 }
 

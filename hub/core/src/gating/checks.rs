@@ -1,4 +1,4 @@
-//! Parses the metric and HTTP checks of a rollout step, and evaluates their results.
+//! Parses the metric, HTTP and Job checks of a rollout step, and evaluates their results.
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,7 @@ use super::{
     problems::{ProblemKind, Problems},
     promql,
 };
+use crate::{State, feature::Feature};
 
 /// The maximum number of checks per step. Each agent in the step runs all of them every 15 seconds.
 const CHECKS_MAX: usize = 10;
@@ -18,6 +19,8 @@ const CHECKS_MAX: usize = 10;
 const NAME_MAX: usize = 63;
 /// The maximum length of a query or path. Agents keep these in memory for all their Applications.
 const TEXT_MAX: usize = 2_048;
+/// A field name that no check has, and that sorts like `job`.
+const UNKNOWN_JOB_FIELD: &str = "job\u{1}";
 
 /// Parses the checks of a step and appends validation errors to `problems`.
 pub(super) fn read_checks(path: &str, checks: &[PolicyCheck], problems: &mut Problems) -> Vec<CheckRules> {
@@ -34,7 +37,11 @@ pub(super) fn read_checks(path: &str, checks: &[PolicyCheck], problems: &mut Pro
             let message = format!("Duplicate value: {:?}: another check of the step has this name", check.name);
             problems.push(FieldError::new(format!("{path}.name"), message));
         }
-        read.push(read_one(&path, check, problems));
+        read.push(if check.job.is_empty() {
+            read_one(&path, check, problems)
+        } else {
+            read_job(&path, check, problems)
+        });
     }
     read
 }
@@ -42,7 +49,7 @@ pub(super) fn read_checks(path: &str, checks: &[PolicyCheck], problems: &mut Pro
 fn read_one(path: &str, check: &PolicyCheck, problems: &mut Problems) -> CheckRules {
     use ProblemKind::{InvalidValue, MissingField};
 
-    let PolicyCheck { name, query, min, max, endpoint, path: http_path, no_data } = check;
+    let PolicyCheck { name, query, min, max, endpoint, path: http_path, no_data, job: _ } = check;
     let has_limit = !min.is_null() || !max.is_null();
     let [least, most] = [("min", min), ("max", max)].map(|(field, value)| bound(path, field, value, problems));
     let mut refuse = |kind: ProblemKind, field: &str, message: &str| {
@@ -95,6 +102,44 @@ fn read_one(path: &str, check: &PolicyCheck, problems: &mut Problems) -> CheckRu
         path: http_path.clone(),
     };
     CheckRules { question, min: least, max: most, passes_without_data: *no_data == Some(NoData::Pass) }
+}
+
+fn read_job(path: &str, check: &PolicyCheck, problems: &mut Problems) -> CheckRules {
+    let PolicyCheck { name, job, .. } = check;
+    if name.is_empty() {
+        problems.push_kind(ProblemKind::MissingField, FieldError::new(format!("{path}.name"), "Required value"));
+    }
+    for (field, _) in [("name", name), ("job", job)].iter().filter(|(_, name)| name.len() > NAME_MAX) {
+        let message = "Too long: the names of checks and Job templates have at most 63 characters";
+        problems.push(FieldError::new(format!("{path}.{field}"), message));
+    }
+    if *check != (PolicyCheck { name: name.clone(), job: job.clone(), ..PolicyCheck::default() }) {
+        let message = "Invalid value: a check with a job has no query, path, endpoint, min, max or noData";
+        problems.push(FieldError::new(format!("{path}.job"), message));
+    }
+    CheckRules { question: CheckDefinition::of_job(name, job), min: None, max: None, passes_without_data: false }
+}
+
+/// Returns `spec` with the field `job` of its checks made unknown, or `None` if the state version supports it. Until
+/// then, this hub must read a policy like the older hubs.
+pub(super) fn without_jobs(state: &State, spec: &Value) -> Option<Value> {
+    let hide = |step: &mut Value| {
+        let checks = step.get_mut("checks").and_then(Value::as_array_mut).into_iter().flatten();
+        for check in checks.filter_map(Value::as_object_mut) {
+            if let Some(job) = check.remove("job") {
+                check.insert(UNKNOWN_JOB_FIELD.to_owned(), job);
+            }
+        }
+    };
+    let mut spec = (!state.has(Feature::JobChecks)).then(|| spec.clone())?;
+    spec.get_mut("steps").and_then(Value::as_array_mut).into_iter().flatten().for_each(hide);
+    hide(&mut spec);
+    Some(spec)
+}
+
+/// Restores the field name in an error about the result of [`without_jobs`].
+pub(super) fn with_job_field(error: FieldError) -> FieldError {
+    FieldError::new(error.path.replace(UNKNOWN_JOB_FIELD, "job"), error.message)
 }
 
 /// Parses a `min` or `max` limit, which may be written as a number or a string.
@@ -183,6 +228,9 @@ mod tests {
         check(json!([{"name": "a", "path": "/"}]), "[0].endpoint");
         check(json!([{"name": "a", "endpoint": "a", "path": "x"}]), "[0].path");
         check(json!([{"name": "a", "endpoint": "a", "path": "/", "max": 1}]), "[0].path");
+        check(json!([{"job": "smoke"}]), "[0].name");
+        check(json!([{"name": "a", "job": "smoke", "endpoint": "a"}]), "[0].job");
+        check(json!([{"name": "a", "job": "x".repeat(64)}]), "[0].job");
         let twice = json!({"name": "a", "query": "a", "max": 1});
         check(json!([twice, twice]), "[1].name");
         check(Value::Array(vec![twice; 11]), "");

@@ -191,6 +191,8 @@ fn policy_of(
     let spec = value.get("spec").unwrap_or(&Value::Null);
     let hidden = crate::legacy::without_new_fields(state, spec);
     let spec = hidden.as_ref().unwrap_or(spec);
+    let without_jobs = super::checks::without_jobs(state, spec);
+    let spec = without_jobs.as_ref().unwrap_or(spec);
     let has_own = spec.get("steps").and_then(Value::as_array).is_some_and(|steps| !steps.is_empty());
     let read = match rolling {
         Some(_) if has_own => {
@@ -201,7 +203,7 @@ fn policy_of(
         None if lacks_steps && !has_own => return Err(no_steps()),
         None => Policy::read(spec),
     };
-    let read = read.map_err(crate::legacy::with_field_names);
+    let read = read.map_err(crate::legacy::with_field_names).map_err(super::checks::with_job_field);
     read.map_err(|error| blocked_until_edited(format!("RolloutPolicy {name}: {error}"), &key))
 }
 

@@ -282,7 +282,7 @@ fn closest_field(path: &str) -> Option<&'static str> {
              unreachable onFailure checks"
         }
         "window" => "schedule duration timeZone",
-        "checks" => "name query min max endpoint path noData",
+        "checks" => "name query min max endpoint path noData job",
         "clusters" | "applications" => "matchLabels matchExpressions",
         _ => return None,
     };

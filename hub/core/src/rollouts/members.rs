@@ -56,10 +56,17 @@ pub fn requested_checks(state: &State, application: &NamespacedName) -> Option<(
         return state.requested_checks(application);
     }
     let (_, scope, track) = state.ledger().track(application)?;
-    let (rollout, step) = track.guard.checks?;
-    let checks = &scope.rollout(rollout)?.rules(step)?.checks;
-    let checks: Vec<CheckDefinition> = checks.iter().map(|check| check.question.clone()).collect();
+    let (id, step) = track.guard.checks?;
+    let rollout = scope.rollout(id)?;
+    let rules = rollout.rules(step)?;
+    let checks: Vec<CheckDefinition> = rules.checks.iter().map(|check| check.question.clone()).collect();
     // The checks contain only strings, so serialization cannot fail.
-    let digest = Digest::of(&serde_json::to_vec(&checks).unwrap_or_default());
+    let mut identity = serde_json::to_vec(&checks).unwrap_or_default();
+    if rules.has_job_checks() {
+        // Agents run the Jobs once for each identifier, so it must be the same on every leader and in every version.
+        let name = rollout.name.as_ref().map(ToString::to_string).unwrap_or_default();
+        identity.extend(format!("{name} {} {step} {}", id.0, track.extension.job_reruns).bytes());
+    }
+    let digest = Digest::of(&identity);
     Some((AssignedChecks { questions: digest.short(), ordinal: state.assignment(application)?.ordinal }, checks))
 }

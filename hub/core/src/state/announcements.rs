@@ -17,10 +17,11 @@ use super::{ObjectKey, ObjectRecord, State};
 use crate::{app_of_apps, dependencies::Dependant, feature::Feature};
 
 /// The agent features whose absence an Application's conditions report.
-const REPORTED_FEATURES: [AgentFeature; 7] = [
+const REPORTED_FEATURES: [AgentFeature; 8] = [
     AgentFeature::ApplicationRules,
     AgentFeature::ClusterValues,
     AgentFeature::CompleteCheckResults,
+    AgentFeature::JobChecks,
     AgentFeature::ObserveMode,
     AgentFeature::Dependencies,
     AgentFeature::Sops,

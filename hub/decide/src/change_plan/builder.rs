@@ -51,6 +51,8 @@ pub struct PlanBuilder {
     problems: BTreeMap<ProblemType, BTreeMap<String, PlanProblem>>,
     /// The resources that Applications gain, each with its cluster.
     created: BTreeSet<(String, ResourceKey)>,
+    /// The names of the Job templates that each Application with new manifests can run.
+    pub(super) job_templates: BTreeMap<NamespacedName, BTreeSet<String>>,
     listed_resources: usize,
     diff_bytes: usize,
 }
@@ -60,6 +62,11 @@ impl PlanBuilder {
     #[must_use]
     pub fn new(header: ChangePlan) -> Self {
         Self { plan: header, ..Self::default() }
+    }
+
+    /// Records the Job templates of an Application. Call this before [`Self::add_rollouts`].
+    pub fn add_job_templates(&mut self, application: &NamespacedName, templates: BTreeSet<String>) {
+        self.job_templates.insert(application.clone(), templates);
     }
 
     pub fn add_findings(&mut self, object: &ObjectKey, findings: Vec<Finding>) {

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectKey, State, gating::PolicyIndex, rollouts::ScopeId, state::Owner};
-use windlass_model::{ids::NamespacedName, windows::Calendar};
+use windlass_model::{ids::NamespacedName, job_checks::JOB_TEMPLATE_ANNOTATION, windows::Calendar};
 use windlass_rollout::{Comparison, IdleReason, MemberState, PeerState, Repetition, Rollout, RolloutId, Scope, Step};
 
 use super::{ApplicationAction, Finding, PlanBuilder, PlanRollout, PlanStep, ProblemType};
 use crate::{
     planner::Renders,
     removal_gate::RemovalGate,
-    rollouts::{Controller, Preview, scope_title},
+    rollouts::{Controller, Preview, scope_title, some},
     step_coverage::unordered_set_warning,
     wording,
 };
@@ -73,6 +73,24 @@ fn new_rollouts<'a>(state: &State, id: &ScopeId, scope: &'a Scope) -> Vec<(Rollo
 }
 
 impl PlanBuilder {
+    /// Warns once for each Job check that changed Applications of its step would skip.
+    fn warn_of_skipped_jobs(&mut self, change: &PlannedChange<'_>, owner: &ObjectKey, scope: &Scope, id: RolloutId) {
+        let steps = scope.rollout(id).into_iter().flat_map(|rollout| rollout.steps.iter().enumerate());
+        for (index, step) in steps {
+            for (check, job) in step.rules.checks.iter().filter_map(|it| Some((&it.question.name, it.question.job()?)))
+            {
+                let members = scope.members(id).filter(|(name, it)| it.step == index && change.changed.contains(*name));
+                let has_job = |name: &NamespacedName| self.job_templates.get(name).is_none_or(|it| it.contains(job));
+                let Some(names) = some(members.map(|(name, _)| name).filter(|name| !has_job(name))) else { continue };
+                let message = format!(
+                    "step {} skips the check {check} on {names}, for lack of a Job annotated {JOB_TEMPLATE_ANNOTATION}: {job}",
+                    step.name
+                );
+                self.warn(owner, message);
+            }
+        }
+    }
+
     /// Runs the rollout rules on the draft.
     pub fn add_rollouts(&mut self, change: &PlannedChange<'_>) {
         let (draft, mut assigned) = (change.draft, BTreeMap::new());
@@ -94,6 +112,7 @@ impl PlanBuilder {
             for (number, rollout) in new_rollouts(draft, id, scope) {
                 let steps = describe_steps(change, &preview, (id, number), &mut assigned);
                 self.add_rollout(id, rollout, steps);
+                self.warn_of_skipped_jobs(change, &owner, scope, number);
             }
         }
         self.warn_of_restraints(change);

@@ -170,6 +170,7 @@ impl GatedExplainer<'_> {
         });
         let mut reports: Vec<CheckReport> = pairs
             .map(|(application, checked, rules)| CheckReport {
+                job: None,
                 check: rules.question.name.clone(),
                 application: application.to_string(),
                 value: checked.answer.as_ref().map(ToString::to_string).unwrap_or_default(),

@@ -54,6 +54,9 @@ impl<'a> RolloutView<'a> {
             _ if self.pause().is_some() => Advice::Command,
             Stage::Waiting | Stage::Running => self.advice_for_step(examined),
             Stage::Halted(Halt::Unrelated { .. }) => manual("end the outage, and then retry the rollout"),
+            Stage::Halted(Halt::ChecksStalled) if self.can_verify() => {
+                manual("repair the check, and then run `windlass rollout verify`")
+            }
             Stage::Halted(Halt::ChecksStalled) => {
                 manual("repair the check or its endpoint, and then retry the rollout")
             }

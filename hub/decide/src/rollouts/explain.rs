@@ -14,10 +14,11 @@ use super::{
     RolloutView,
     applications::{condition, quarantine_reason},
     fleet::check_progress,
+    jobs,
     messages::{failing_check, reported},
 };
 use crate::explain::{
-    CheckReport, Explanation, MEMBERS_MAX, MemberExplainer, MemberProgress, MemberReport, PipelineStep,
+    CheckReport, Explanation, JobReport, MEMBERS_MAX, MemberExplainer, MemberProgress, MemberReport, PipelineStep,
     RunningRevision, StepReport, StepState, WaitingRevision,
 };
 
@@ -288,19 +289,29 @@ fn gates(rules: &Rules, size: usize) -> String {
 }
 
 fn checks(view: &RolloutView<'_>) -> Vec<CheckReport> {
-    let Some(rules) = view.rollout.rules(view.rollout.step) else { return Vec::new() };
+    let checks = view.rollout.rules(view.rollout.step).map(|rules| rules.checks.as_slice()).unwrap_or_default();
     let is_checked =
         |name| view.scope.track(name).is_some_and(|track| track.guard.checks == Some((view.id, view.rollout.step)));
-    let reports = view.members().filter(|(name, _)| is_checked(name)).flat_map(|(name, _)| {
-        check_progress(view.state, name, &rules.checks).map(move |(check, progress)| CheckReport {
-            check: check.question.name.clone(),
-            application: name.to_string(),
-            value: progress.latest.map(|(_, result)| result.to_string()).unwrap_or_default(),
-            limits: check.limits(),
-            state: progress.state,
-        })
-    });
-    let mut reports: Vec<CheckReport> = reports.collect();
+    let mut reports: Vec<CheckReport> = Vec::new();
+    for (name, member) in view.members() {
+        let mut recorded = jobs::recorded_reports(name, member);
+        for (check, progress) in check_progress(view.state, name, if is_checked(name) { checks } else { &[] }) {
+            let is_other = |report: &CheckReport| report.check != check.question.name;
+            if progress.latest.is_none() && !recorded.iter().all(is_other) {
+                continue;
+            }
+            recorded.retain(is_other);
+            reports.push(CheckReport {
+                check: check.question.name.clone(),
+                application: name.to_string(),
+                value: progress.latest.map(|(_, result)| result.to_string()).unwrap_or_default(),
+                limits: check.limits(),
+                state: progress.state,
+                job: progress.latest.and_then(|(_, result)| JobReport::of(result)),
+            });
+        }
+        reports.append(&mut recorded);
+    }
     reports.sort_by_key(|report| report.state);
     reports.truncate(MEMBERS_MAX);
     reports

@@ -24,7 +24,10 @@ use windlass_model::{
     status::{HealthStatus, SyncStatus},
     windows::{CHANGES_MAX, Calendar, Moment, Windows},
 };
-use windlass_protocol::message::{AssignmentPolicy, BundleRef};
+use windlass_protocol::{
+    checks::JobResult,
+    message::{AssignmentPolicy, BundleRef},
+};
 use windlass_rollout::{
     CheckProgress, CheckRules, CheckState, Comparison, Cursor, DependencyState, Facts, Fleet, JoinRender, Link, Order,
     PinnedRevision, Plan, Recipe, Render, Repetition, Report, Restrained, RolloutId, Scope, ScopeId, SyncRules, Track,
@@ -374,14 +377,18 @@ pub(super) fn check_progress<'a>(
     // An app-of-apps Application has no agent to run checks. Its child Applications have their own.
     let has_agent = state.assignment(application).is_some_and(|record| record.cluster != app_of_apps::CLUSTER);
     let site = state.site_evidence(application);
-    checks.iter().filter(move |_| has_agent).map(move |check| {
-        if let Some(site) = site {
-            let results = site.checks.get(&check.question.name).map(|check| check.results.as_slice());
-            return (check, check.progress(results.unwrap_or_default(), site.observed_for));
-        }
-        let results = observation.and_then(|observation| observation.results.get(&check.question.name));
-        (check, check.progress(results.map(Vec::as_slice).unwrap_or_default(), state.meta().now))
-    })
+    let progress = checks.iter().filter(|_| has_agent).map(|check| {
+        let name = &check.question.name;
+        let (results, now) = match site {
+            Some(site) => (site.checks.get(name).map(|check| &check.results), site.observed_for),
+            None => (observation.and_then(|observation| observation.results.get(name)), state.meta().now),
+        };
+        let results = super::jobs::of_current_run(state, application, results.map(Vec::as_slice).unwrap_or_default());
+        (check, check.progress(results, now))
+    });
+    // Collecting ends the borrow of `application`.
+    let progress: Vec<_> = progress.collect();
+    progress.into_iter()
 }
 
 impl Fleet for HubFleet<'_> {
@@ -485,6 +492,10 @@ impl Fleet for HubFleet<'_> {
     fn checks(&self, application: &NamespacedName, checks: &[CheckRules]) -> CheckState {
         let states = check_progress(self.hub.state, application, checks).map(|(_, progress)| progress.state);
         states.min().unwrap_or(CheckState::Within)
+    }
+
+    fn job_results(&self, application: &NamespacedName, checks: &[CheckRules]) -> BTreeMap<String, JobResult> {
+        super::jobs::job_results(self.hub.state, application, checks)
     }
 
     fn detail(&self, application: &NamespacedName, checks: &[CheckRules]) -> String {

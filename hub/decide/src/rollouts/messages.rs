@@ -38,7 +38,11 @@ impl RolloutView<'_> {
     /// Adds the notes about hooks that have not run and steps that test nothing, unless the rollout was stopped.
     pub(super) fn with_hooks(&self, wait: Wait) -> Wait {
         let wait = if self.rollout.is_open() { wait.and(&self.unverified_hooks()) } else { wait };
-        if self.rollout.is_open() || self.rollout.has_succeeded() { wait.and(&self.idle_steps_message()) } else { wait }
+        if self.rollout.is_open() || self.rollout.has_succeeded() {
+            wait.and(&self.idle_steps_message()).and(&self.skipped_jobs())
+        } else {
+            wait
+        }
     }
 
     pub(super) fn fix(&self) -> String {
@@ -70,7 +74,7 @@ impl RolloutView<'_> {
     fn wait_of_stage(&self) -> Wait {
         match &self.rollout.stage {
             Stage::Waiting | Stage::Running => self.wait_of_step(),
-            Stage::Halted(halt) => self.halt(*halt),
+            Stage::Halted(halt) => self.offer_verify(self.halt(*halt)),
             Stage::Undoing(cause) => match self.some(|member| member.state == MemberState::RollbackFailed) {
                 Some(names) => {
                     let why = format!(
@@ -490,7 +494,7 @@ const fn alone(cause: &Cause) -> &'static str {
 }
 
 /// Formats Applications as "NAME" or "NAME and N more", or returns `None` if there are none.
-pub(super) fn some<'a>(mut names: impl Iterator<Item = &'a NamespacedName>) -> Option<String> {
+pub(crate) fn some<'a>(mut names: impl Iterator<Item = &'a NamespacedName>) -> Option<String> {
     let first = names.next()?;
     Some(match names.count() {
         0 => first.to_string(),
@@ -517,6 +521,7 @@ pub(super) fn failing_check(state: &State, application: &NamespacedName, checks:
     Some(match progress.latest {
         None => format!("check {name} has no result yet"),
         Some((_, CheckResult::Unanswered(why))) => format!("check {name} could not be evaluated: {why}"),
+        Some((_, CheckResult::Job(job))) => format!("check {name}: {job}"),
         Some((_, CheckResult::NoData)) => format!("check {name} has no data"),
         Some((at, _)) if progress.state == CheckState::Waiting => {
             format!("check {name} has had no usable result for {} s", state.meta().now.since(*at).as_secs())

@@ -31,6 +31,9 @@ pub struct Outlook {
     pub advice: Option<String>,
     /// The number of Applications that are rolling back or have been rolled back.
     pub undone: usize,
+    /// Whether the rollout accepts `rollout verify` now.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub verifiable: bool,
 }
 
 impl RolloutView<'_> {
@@ -45,6 +48,7 @@ impl RolloutView<'_> {
             automatic: advice == Advice::Nothing && self.held().is_none(),
             advice: if let Advice::Manual(text) = advice { Some(text) } else { None },
             undone: self.count(&[MemberState::RollingBack, MemberState::RolledBack]),
+            verifiable: self.can_verify(),
         }
     }
 

@@ -17,10 +17,13 @@ impl RolloutView<'_> {
             (_, Some(_)) if !self.state.has(Feature::StepRollbacks) => Err(format!(
                 "cannot roll back a step of rollout {name} until all hubs are upgraded; roll back the whole rollout instead"
             )),
+            (Some(Action::Verify), _) if !self.state.has(Feature::JobChecks) => {
+                Err(format!("cannot verify rollout {name} until all hubs are upgraded"))
+            }
             (Some(action), _) => Ok(action),
             (None, Some(step)) => Err(format!("cannot roll back rollout {name}: it has no step {step:?}")),
             (None, None) => {
-                let valid = Action::all().map(Action::as_str).collect::<Vec<_>>().join(", ");
+                let valid = Action::all().chain([Action::Verify]).map(Action::as_str).collect::<Vec<_>>().join(", ");
                 let step = Action::text_for_step("STEP");
                 Err(format!("metadata.annotations.{DECISION_ANNOTATION}: {text:?}: must be one of {valid}, {step}"))
             }
@@ -49,6 +52,7 @@ impl RolloutView<'_> {
                 "none of the updated Applications has an earlier revision to return to".to_owned()
             }
             Refusal::NotInStep => "no Application of that step runs the rollout's revision".to_owned(),
+            Refusal::NoJobChecks => "no Application of its current step is being checked by a Job".to_owned(),
             Refusal::Undone => "that rollout was itself rolled back; choose an earlier rollout".to_owned(),
             Refusal::NoLaterRollout => "no later rollout has updated an Application".to_owned(),
             Refusal::HistoryTooShort => format!(
@@ -61,6 +65,7 @@ impl RolloutView<'_> {
             Action::Decide(Decision::Emergency) => "expedite",
             Action::Decide(decision) => decision.as_str(),
             Action::RollBackTo => "roll back to",
+            Action::Verify => "verify",
         };
         format!("cannot {verb} rollout {}: {why}", self.name)
     }

@@ -11,6 +11,7 @@ mod evidence;
 mod freezes;
 mod holds;
 mod idleness;
+mod jobs;
 mod order;
 mod placement;
 mod removals;

@@ -114,7 +114,10 @@ fn shared(fleet: &Fleet<'_>, findings: &mut Findings) {
     for application in &fleet.applications {
         // Report one finding per conflicting Application.
         let mut others: BTreeMap<&str, (&Application<'_>, Vec<ResourceKey>, bool)> = BTreeMap::new();
-        for (key, object, _) in application.objects() {
+        // The Jobs of a check's template get names of their own.
+        let applied =
+            application.objects().filter(|(_, it, _)| windlass_model::job_checks::template_name(it).is_none());
+        for (key, object, _) in applied {
             let place = (application.cluster(), key.clone());
             let Some((owner, theirs)) = owners.get(&place).copied() else {
                 owners.insert(place, (application, object));

@@ -1,6 +1,6 @@
 //! Renders one Application for a plan, and compares the result with the manifests that the hub has.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use serde_json::{Value, json};
 use windlass_decide::{
@@ -15,6 +15,7 @@ use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps, application
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
+    job_checks,
     resource::IN_CLUSTER_NAME,
     sources,
     status::conditions,
@@ -48,6 +49,11 @@ pub(super) struct Comparison {
 }
 
 impl Comparison {
+    fn job_templates(&self) -> BTreeSet<String> {
+        let manifests = self.after.iter().filter(|_| !self.is_synced_by_hub());
+        manifests.filter_map(job_checks::template_name).map(str::to_owned).collect()
+    }
+
     pub(super) fn is_synced_by_hub(&self) -> bool {
         self.from.iter().chain(&self.to).any(|version| version.placement.cluster == app_of_apps::CLUSTER)
     }
@@ -71,6 +77,8 @@ pub(super) struct ApplicationReport {
     pub(super) change: Option<ApplicationChange>,
     /// The new manifests, if a quarantine may have to compare them.
     pub(super) candidate: Option<(Digest, Vec<Value>)>,
+    /// The names of the Job templates that an agent could run, if the manifests change.
+    pub(super) job_templates: Option<BTreeSet<String>>,
 }
 
 /// The result of rendering an Application on one side.
@@ -117,12 +125,13 @@ impl PlanRun {
         }
         let candidate = comparison.as_ref().filter(|_| running::has_own_quarantine(&self.live.state, &name));
         let candidate = candidate.and_then(|it| Some((it.to.as_ref()?.bundle.digest, it.after.clone())));
+        let job_templates = comparison.as_ref().map(Comparison::job_templates);
         let is_same_object = is_same_record(&self.live.state, &stage.state, &key);
         let change = match comparison {
             None if is_same_object => None,
             comparison => off_thread(move || self.describe(&stage.state, &key, comparison, is_same_object)).await?,
         };
-        Ok(Some(ApplicationReport { name, findings, render, change, candidate }))
+        Ok(Some(ApplicationReport { name, findings, render, change, candidate, job_templates }))
     }
 
     pub(super) async fn evaluate(self: &Arc<Self>, stage: &PlanState, name: &NamespacedName) -> Evaluation {

@@ -174,6 +174,9 @@ impl Pass<'_> {
         // A sync option such as `CreateNamespace=true` may fix a failed sync. No other rule fixes failed manifests.
         let relaxed = candidate.rules().zip(failed.rules()).map(|(new, old)| new.relaxations(old)).unwrap_or_default();
         let may_fix_sync = has_sync_failed && relaxed.iter().any(|it| matches!(it, Relaxation::SyncOption { .. }));
+        // Like a hook, the Job of a failed check may itself have been the fault.
+        let has_sync_failed =
+            has_sync_failed || member.extension.jobs.values().any(|job| job.outcome.passes() == Some(false));
         let (failed, candidate) = (failed.bundle.digest, candidate.bundle.digest);
         let objects = self.compare(Comparison { good, failed, candidate, has_sync_failed, is_by_field: false });
         if is_placed_alike && !may_fix_sync { objects } else { objects.min(Repetition::Part) }

@@ -69,6 +69,7 @@ impl Pass<'_> {
                     self.end(id, Outcome::Retried);
                 }
             }
+            Action::Verify => self.verify_again(id, rollout),
             Action::Decide(Decision::Skip) => self.skip(id, rollout),
             Action::Decide(Decision::Abort) => self.abort(id, rollout, by),
             Action::Decide(Decision::Emergency) => self.merge_steps(id, rollout),
@@ -113,14 +114,8 @@ impl Pass<'_> {
             }
         }
         if matches!(rollout.stage, Stage::Halted(_)) {
-            // The user accepts the change. Applications that were rolled back on their own stay quarantined.
-            let is_back = |member: &Member| matches!(member.state, MemberState::RollingBack | MemberState::RolledBack);
-            for (name, _) in self.members(id, |member| member.hold.is_some() && !is_back(member)) {
-                self.edit_member(id, &name, |member| member.hold = None);
-            }
-            let has_hold = self.scope.members(id).any(|(_, it)| it.hold.is_some() || it.extension.rejection.is_some());
-            self.edit_rollout(id, |rollout| rollout.quarantine = has_hold.then(Inputs::default));
-            self.quarantines.get_mut().clear();
+            // The user accepts the change.
+            self.lift_failure_holds(id);
         }
         // A rollout that halted before its step started must still pass that step's gates.
         let has_started = rollout.stage == Stage::Running
@@ -130,6 +125,17 @@ impl Pass<'_> {
             (rollout.stage, rollout.wait) = (if has_started { Stage::Running } else { Stage::Waiting }, Wait::Updating);
             (rollout.run.is_skipped, rollout.run.stalled_since) = (has_started, None);
         });
+    }
+
+    /// Ends the quarantine of a rollout that continues. Applications that were rolled back on their own stay quarantined.
+    pub(super) fn lift_failure_holds(&mut self, id: RolloutId) {
+        let is_back = |member: &Member| matches!(member.state, MemberState::RollingBack | MemberState::RolledBack);
+        for (name, _) in self.members(id, |member| member.hold.is_some() && !is_back(member)) {
+            self.edit_member(id, &name, |member| member.hold = None);
+        }
+        let has_hold = self.scope.members(id).any(|(_, it)| it.hold.is_some() || it.extension.rejection.is_some());
+        self.edit_rollout(id, |rollout| rollout.quarantine = has_hold.then(Inputs::default));
+        self.quarantines.get_mut().clear();
     }
 
     /// Ends a rollout without a rollback. The Applications that do not have its change get it only with a newer one.

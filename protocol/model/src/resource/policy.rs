@@ -64,13 +64,13 @@ pub struct PolicyStep {
     /// The action to take when more than `max_failures` Applications fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<OnFailure>,
-    /// The Prometheus queries and HTTP probes that must pass while the step soaks.
+    /// The Prometheus queries, HTTP probes and Jobs that must pass while the step soaks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checks: Option<Vec<PolicyCheck>>,
 }
 
-/// A check that agents run in their clusters during a soak: a Prometheus query with limits, or an HTTP path that must
-/// return 2xx.
+/// A check that agents run in their clusters during a soak: a Prometheus query with limits, an HTTP path that must
+/// return 2xx, or a Job that must succeed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicyCheck {
@@ -94,6 +94,9 @@ pub struct PolicyCheck {
     /// The treatment of a query that returns no data.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub no_data: Option<NoData>,
+    /// The name of a Job template in the Application's manifests.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub job: String,
 }
 
 /// The treatment of a check whose query returns no data.

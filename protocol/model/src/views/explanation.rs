@@ -1,7 +1,10 @@
 //! The view of a Rollout's `explanation` subresource.
 
 use super::{OpenEnum, view};
-use crate::resource::{CheckState, Decision, MemberProgress, RolloutPhase, StepState, WaitingFor};
+use crate::{
+    job_checks::JobOutcome,
+    resource::{CheckState, Decision, MemberProgress, RolloutPhase, StepState, WaitingFor},
+};
 
 view! {
     /// The `status` of a RolloutExplanation: the progress of a rollout, and the reasons why it is waiting.
@@ -28,7 +31,9 @@ view! {
         members: Vec<MemberReportRef<'a>> = "members",
         /// Returns the number of members that the hub omitted because of a size limit.
         omitted_members: u64 = "more",
-        /// Returns the checks of the current step while it soaks.
+        /// Returns whether the rollout accepts `rollout verify` now.
+        can_verify: bool = "verifiable",
+        /// Returns the checks of the current step while it soaks, and the Jobs that have finished.
         checks: Vec<CheckReportRef<'a>> = "checks",
         /// Returns the decisions that the rollout accepts now.
         decisions: Vec<OpenEnum<'a, Decision>> = "decisions",
@@ -100,6 +105,16 @@ view! {
         value: &'a str = "value",
         limits: &'a str = "limits",
         state: OpenEnum<'a, CheckState> = "state",
+        job: JobReportRef<'a> = "job",
+    }
+}
+
+view! {
+    /// The Job of a check. All fields are missing for other checks, and the name is empty until the Job is created.
+    pub struct JobReportRef<'a> {
+        outcome: OpenEnum<'a, JobOutcome> = "outcome",
+        namespace: &'a str = "namespace",
+        name: &'a str = "name",
     }
 }
 

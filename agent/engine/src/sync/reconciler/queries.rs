@@ -80,12 +80,13 @@ impl Reconciler {
         is_read.then_some(false)
     }
 
-    /// Returns whether the released bundle contains this key, as a resource or as a hook.
+    /// Returns whether the released bundle contains this key, as a resource or as a hook, or a check created it.
     #[must_use]
     pub fn has_own(&self, key: &ResourceKey) -> bool {
         let released =
             self.inputs.assignment.released.as_ref().and_then(|bundle| self.bundles.comparison(bundle.digest));
         released.is_some_and(|comparison| comparison.has(key))
+            || self.record.job_runs.iter().any(|run| *run.job == *key)
     }
 
     /// Returns whether this Application desires, manages or tracks the object, and so needs its watch events.

@@ -69,7 +69,7 @@ pub(crate) struct Logs {
     timestamps: bool,
 }
 
-pub(super) async fn run(client: &Client, options: Logs, output: &mut Output) -> Result<()> {
+pub(crate) async fn run(client: &Client, options: Logs, output: &mut Output) -> Result<()> {
     let address = format!("{}/logs?{}", app_path(&client.qualified(&options.name)), options.query());
     let mut parts = client.stream(&address).await?.into_data_stream();
     let mut rest: Vec<u8> = Vec::new();
@@ -103,6 +103,19 @@ pub(super) async fn run(client: &Client, options: Logs, output: &mut Output) -> 
 }
 
 impl Logs {
+    /// Selects the last lines of each Pod of an Application's Job.
+    pub(crate) fn of_job(application: &str, (namespace, name): (&str, &str), lines: u64) -> Self {
+        Self {
+            name: application.to_owned(),
+            group: Some("batch".to_owned()),
+            kind: Some("Job".to_owned()),
+            resource_namespace: Some(namespace.to_owned()),
+            resource: Some(name.to_owned()),
+            tail: Some(lines),
+            ..Self::default()
+        }
+    }
+
     fn query(&self) -> String {
         let number = |number: Option<u64>| number.map(|number| number.to_string());
         let flag = |flag: bool| flag.then(|| "true".to_owned());

@@ -171,7 +171,7 @@ pub(super) fn steps(explanation: ExplanationRef<'_>) -> Table {
     table
 }
 
-/// Returns a table of the current step's metric and HTTP checks, with at most `most` rows per state, and the number of
+/// Returns a table of the rollout's checks, with at most `most` rows per state, and the number of
 /// omitted rows.
 pub(super) fn checks(explanation: ExplanationRef<'_>, most: usize) -> (Option<Table>, usize) {
     let mut table = Table::new(&["CHECK", "APPLICATION", "VALUE", "LIMITS", "STATE"]);
@@ -183,12 +183,13 @@ pub(super) fn checks(explanation: ExplanationRef<'_>, most: usize) -> (Option<Ta
             continue;
         }
         *count += 1;
+        let outcome = check.job().outcome();
         table.row([
             check.check(),
             check.application(),
             check.value(),
             check.limits(),
-            labels::check_state(check.state()),
+            if outcome.is_missing() { labels::check_state(check.state()) } else { outcome.as_str() },
         ]);
     }
     ((!shown.is_empty()).then_some(table), left)

@@ -221,7 +221,8 @@ async fn page(client: &Client, rollout: RolloutRef<'_>, output: &mut Output) -> 
         output.line("")?;
         output.table(&pipeline)?;
     }
-    members(client, rollout, explanation, output).await
+    members(client, rollout, explanation, output).await?;
+    super::jobs::print_logs(client, explanation, output).await
 }
 
 /// Returns a table of the revisions that run in each step, that are being rolled out to it, and that wait for it.

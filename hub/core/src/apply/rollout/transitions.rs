@@ -170,11 +170,13 @@ impl Transaction {
                 let guard =
                     known.and_then(|scope| scope.track(name)).map(|track| track.guard.clone()).unwrap_or_default();
                 let user_rollback = known.and_then(|scope| scope.track(name)?.user_rollback());
+                let reruns = known.and_then(|scope| scope.track(name)).map(|track| track.extension.job_reruns);
+                let has_new_jobs = reruns.unwrap_or_default() != track.extension.job_reruns;
                 if guard.checks != track.guard.checks {
                     self.edit_observation(name, |observation| observation.results.clear());
                 }
                 let is_stored = self.update_assignment(scope, name, track, *deploy);
-                if guard != track.guard || user_rollback != track.user_rollback() {
+                if guard != track.guard || has_new_jobs || user_rollback != track.user_rollback() {
                     self.mark_rules_changed(name);
                 }
                 if !is_stored {

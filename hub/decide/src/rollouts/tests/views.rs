@@ -10,6 +10,7 @@ use windlass_hub_core::{
     state::{TriedOutcome, TriedRecord},
 };
 use windlass_model::{
+    job_checks::JobOutcome,
     resource::{Kind, RolloutPhase},
     site::{CONNECT_EVERY_ANNOTATION, CONNECT_SCHEDULE_ANNOTATION},
     status::HealthStatus,
@@ -17,7 +18,7 @@ use windlass_model::{
 };
 use windlass_protocol::{message::Receipt, site_status::REPORT_DEADLINE_ANNOTATION};
 
-use super::{APPROVAL, CANARY, Site, air_gap, app, scopes, site};
+use super::{APPROVAL, CANARY, Site, air_gap, app, jobs, scopes, site};
 use crate::rollouts::{DiffBuilder, PendingChange, RolloutView, changed_resources};
 
 /// Appends the paths of the fields that no sample has, or that a sample has with an unexpected value.
@@ -74,6 +75,9 @@ fn situations() -> Vec<Site> {
     site.work(200);
     let tried = TriedRecord { uid: "a".to_owned(), revision: "broken".to_owned(), outcome: TriedOutcome::Failed };
     site.hub.apply(Command::Tried { tried: vec![(app("a"), tried)] }).unwrap();
+    sites.push(site);
+    let mut site = jobs::checked("pause");
+    jobs::report(&mut site, JobOutcome::Running);
     sites.push(site);
     let mut site = scopes::project_site();
     for name in ["a", "b", "c", "d"] {

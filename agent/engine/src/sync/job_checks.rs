@@ -1,0 +1,328 @@
+//! Runs the Jobs of a rollout step's checks, from the templates of the released bundle.
+//!
+//! Invariants:
+//! - A run is one release, step and `rollout verify`. The name of its Job follows from those, so a restart finds the Job
+//!   instead of creating another, even without a checkpoint. The record keeps the outcome after the Job is gone.
+//! - Only a Job that completed passes. One that could not start, or that disappeared, has no result.
+//! - Only recorded Jobs are deleted: when a later run replaces them, or when their release is replaced before they end.
+//!   Kubernetes deletes the others through `ttlSecondsAfterFinished`, which leaves time to read their logs.
+
+mod job;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use windlass_formats::{backoff::Backoff, time::Millis};
+use windlass_model::{
+    deletion_cause::{DeletionCause, DeletionOrigin, DeletionReason},
+    ids::Digest,
+    job_checks::JobOutcome,
+    manifest::ResourceKey,
+    status::HealthStatus,
+};
+use windlass_protocol::checks::{CHECK_INTERVAL, JobResult};
+
+use self::job::{JobEnd, RequestedJob};
+use super::{
+    freeze,
+    health_history::HealthHistory,
+    inputs::Inputs,
+    live_cache::{AssessmentContext, CacheLookup, LiveCache},
+    placement, pod_list,
+    record::Record,
+    schedule::{Purpose, Schedule},
+    view::View,
+};
+use crate::{
+    action::{Action, Failure, FailureReason, Outcome, Propagation, Work},
+    discovery::GroupKind,
+    metadata::Metadata as _,
+    packed::Packed,
+    resume::JobRun,
+    scope::SharedKey,
+    tracking::Owner,
+};
+
+/// The delays between the requests for one Job.
+const RETRY: Backoff = Backoff::doubling(Millis::from_secs(1), CHECK_INTERVAL);
+
+/// The state of the Jobs that is not stored.
+#[derive(Debug, Default)]
+pub(super) struct JobChecks {
+    attempts: BTreeMap<SharedKey, Attempts>,
+    /// The results that the caller has last taken, and the time at which they are repeated.
+    reported: (Vec<(String, JobResult)>, Millis),
+}
+
+/// The requests that were made for one Job.
+#[derive(Debug, Default)]
+struct Attempts {
+    count: u32,
+    retry_at: Millis,
+    /// The reason why the Job could not be created, or why its Pod has not started.
+    problem: String,
+}
+
+/// A request about one Job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum JobRequest {
+    Create,
+    /// Lists the Pods of a Job that has not started.
+    Pods,
+    /// Lists the Pods of a failed Job, which show whether it ever ran.
+    LastPods,
+    Delete,
+}
+
+/// Returns whether the Application has anything to do with Job checks.
+pub(super) fn is_used(inputs: &Inputs, record: &Record) -> bool {
+    !inputs.rules.job_checks.is_empty() || !record.job_runs.is_empty()
+}
+
+/// Returns whether a request for a Job is in flight.
+pub(super) fn is_busy(schedule: &Schedule) -> bool {
+    schedule.in_flight().any(|purpose| matches!(purpose, Purpose::CheckJob(..)))
+}
+
+/// Records new runs and the progress of their Jobs, and forgets old ones. Returns whether the record has changed.
+pub(super) fn update_runs(view: View<'_>, record: &mut Record, history: &HealthHistory) -> bool {
+    let (requested, release) = (job::requested(view, record), job::release(view.inputs));
+    let mut runs = record.job_runs.clone();
+    runs.iter_mut().for_each(|run| follow(view.cache, run));
+    for (check, job) in requested.iter().filter_map(|(check, job)| Some((check, job.as_ref().ok()?))) {
+        let is_new = job.template.denied.is_none() && runs.iter().all(|run| *run.job != job.key);
+        if is_new && start_obstacle(view, record, history).is_none() {
+            let (check, job) = ((*check).to_owned(), Arc::new(job.key.clone()));
+            runs.push(JobRun { check, job, release, is_created: false, has_started: false, end: None });
+        }
+    }
+    let is_needed = |run: &&JobRun| {
+        let may_exist = match view.cache.find(&run.job) {
+            CacheLookup::Live(live) => live.owner == Owner::Ours,
+            CacheLookup::Absent => false,
+            CacheLookup::Unknown => run.is_created || view.cache.error(&GroupKind::of(&run.job)).is_none(),
+        };
+        // The hub stops requesting the checks while the Application is unhealthy, and the outcome must outlast that.
+        let may_be_requested = run.is_created && run.release == release && !is_replaced(&runs, run);
+        may_exist || may_be_requested || find(&requested, run).is_some()
+    };
+    let runs: Vec<JobRun> = runs.iter().filter(is_needed).cloned().collect();
+    let is_changed = runs != record.job_runs;
+    if is_changed {
+        record.edit().job_runs = runs;
+    }
+    is_changed
+}
+
+impl JobChecks {
+    /// Returns the next request for a recorded Job. The record must be saved, and no other request may be in flight.
+    pub(super) fn poll(
+        &mut self,
+        view: View<'_>,
+        record: &Record,
+        history: &HealthHistory,
+        schedule: &mut Schedule,
+        now: Millis,
+    ) -> Option<Action> {
+        self.attempts.retain(|key, _| record.job_runs.iter().any(|run| run.job == *key));
+        let (requested, release) = (job::requested(view, record), job::release(view.inputs));
+        for run in &record.job_runs {
+            let job = find(&requested, run);
+            let next = match view.cache.find(&run.job) {
+                CacheLookup::Live(live) if live.owner == Owner::Ours && !live.object.is_terminating() => {
+                    request_for_live_job(view.inputs, record, (run, &live.object), job, release)
+                }
+                CacheLookup::Absent if !run.is_created && start_obstacle(view, record, history).is_none() => job
+                    .filter(|job| job.template.denied.is_none())
+                    .map(|job| (job.creation(view.inputs, record), JobRequest::Create)),
+                CacheLookup::Live(_) | CacheLookup::Absent | CacheLookup::Unknown => None,
+            };
+            let Some((work, request)) = next else { continue };
+            let attempts = self.attempts.entry(Arc::clone(&run.job)).or_default();
+            if now < attempts.retry_at {
+                schedule.wake(attempts.retry_at);
+                continue;
+            }
+            attempts.retry_at = now.plus(RETRY.delay(attempts.count));
+            attempts.count = attempts.count.saturating_add(1);
+            return Some(schedule.start(work, Purpose::CheckJob(ResourceKey::clone(&run.job), request)));
+        }
+        None
+    }
+
+    /// Processes the outcome of a request.
+    pub(super) fn settle(
+        &mut self,
+        (key, request): (&ResourceKey, JobRequest),
+        outcome: Outcome<Packed>,
+        record: &mut Record,
+        cache: &mut LiveCache,
+        context: &AssessmentContext<'_>,
+    ) {
+        let Some(mut run) = record.job_runs.iter().find(|run| *run.job == *key).cloned() else { return };
+        let attempts = self.attempts.entry(Arc::clone(&run.job)).or_default();
+        match (request, outcome) {
+            (JobRequest::Create, Outcome::Applied(object)) => {
+                cache.insert(object, context);
+                (run.is_created, *attempts) = (true, Attempts::default());
+            }
+            (JobRequest::Create, Outcome::Failed(Failure { reason: FailureReason::AlreadyExists, .. }))
+            | (JobRequest::Delete, Outcome::Gone) => cache.invalidate(key),
+            (JobRequest::Create, Outcome::Failed(failure)) => attempts.problem = failure.message,
+            (JobRequest::Create | JobRequest::Delete, _)
+            | (_, Outcome::Failed(Failure { reason: FailureReason::Unavailable, .. })) => {}
+            (JobRequest::Pods | JobRequest::LastPods, outcome) => {
+                // An agent that may not list Pods relies on the status of the Job.
+                let pods = pod_list::parse(&outcome).unwrap_or_default();
+                run.has_started |= pods.iter().any(|pod| job::has_started(pod));
+                attempts.problem = job::pod_problem(&pods).unwrap_or_default();
+                if request == JobRequest::LastPods
+                    && let Some(JobEnd::Failed { is_timeout, message }) = cache.object(key).and_then(job::end)
+                {
+                    // Kubernetes deletes the Pods of a Job that reaches its deadline, or its limit of restarts.
+                    let has_run = run.has_started || (pods.is_empty() && !is_timeout);
+                    let outcome = if has_run { JobOutcome::Failed } else { JobOutcome::NoResult };
+                    let cause = if attempts.problem.is_empty() { &message } else { &attempts.problem };
+                    let prefix = if has_run { "" } else { "it could not start: " };
+                    run.end = Some((outcome, format!("{prefix}{cause}")));
+                }
+            }
+        }
+        record.update(|point| {
+            let known = point.job_runs.iter_mut().find(|known| known.job == run.job);
+            known.is_some_and(|known| std::mem::replace(known, run) != *known)
+        });
+    }
+
+    /// Returns the result of each requested check if one has changed, or if they must be repeated. A hub forgets the
+    /// results of an Application that was briefly unhealthy.
+    pub(super) fn take_results(
+        &mut self,
+        view: View<'_>,
+        record: &Record,
+        history: &HealthHistory,
+        schedule: &mut Schedule,
+        now: Millis,
+    ) -> Vec<(String, JobResult)> {
+        let run = view.inputs.rules.asked.as_ref().map_or("", |asked| asked.questions.as_str());
+        let describe = |(check, job): (&str, Result<RequestedJob<'_>, (JobOutcome, String)>)| {
+            let result = match job {
+                Ok(job) => self.result(view, record, history, (run, &job)),
+                Err((outcome, message)) => JobResult::new(run, outcome, &message),
+            };
+            (check.to_owned(), result)
+        };
+        let results: Vec<(String, JobResult)> = job::requested(view, record).into_iter().map(describe).collect();
+        let is_due = results != self.reported.0 || now >= self.reported.1;
+        if is_due {
+            self.reported = (results.clone(), now.plus(CHECK_INTERVAL));
+        }
+        if !results.is_empty() {
+            schedule.wake(self.reported.1);
+        }
+        if is_due { results } else { Vec::new() }
+    }
+
+    fn result(
+        &self,
+        view: View<'_>,
+        record: &Record,
+        history: &HealthHistory,
+        (run, job): (&str, &RequestedJob<'_>),
+    ) -> JobResult {
+        let problem = self.attempts.get(&job.key).map_or("", |attempts| attempts.problem.as_str());
+        if let Some(known) = record.job_runs.iter().find(|known| *known.job == job.key && known.is_created) {
+            let (outcome, message) = match &known.end {
+                Some((outcome, message)) => (*outcome, message.as_str()),
+                None if known.has_started => (JobOutcome::Running, ""),
+                None if problem.is_empty() => (JobOutcome::Pending, "no Pod has started yet"),
+                None => (JobOutcome::Pending, problem),
+            };
+            return JobResult::new(run, outcome, message).of_job(&job.key);
+        }
+        let is_taken = view.cache.get(&job.key).is_some_and(|live| live.owner != Owner::Ours);
+        let errors = [
+            job.template.denied.as_deref(),
+            view.cache.error(&GroupKind::of(&job.key)),
+            is_taken.then_some("another Job has its name"),
+            Some(problem).filter(|problem| !problem.is_empty()),
+        ];
+        match errors.into_iter().flatten().next() {
+            Some(error) => JobResult::new(run, JobOutcome::NoResult, error),
+            None => JobResult::new(run, JobOutcome::Pending, start_obstacle(view, record, history).unwrap_or_default()),
+        }
+    }
+}
+
+fn request_for_live_job(
+    inputs: &Inputs,
+    record: &Record,
+    (run, live): (&JobRun, &Packed),
+    requested: Option<&RequestedJob<'_>>,
+    release: Digest,
+) -> Option<(Work, JobRequest)> {
+    let (key, uid) = (ResourceKey::clone(&run.job), live.uid().to_owned());
+    let end = job::end(live);
+    let is_obsolete = is_replaced(&record.job_runs, run) || (end.is_none() && run.release != release);
+    if requested.is_none() && is_obsolete {
+        let may_delete = write_obstacle(inputs).is_none() && inputs.assignment.policy.permitted.check_key(&key).is_ok();
+        let cause = Box::new(DeletionCause::new(DeletionReason::HookCleanup, DeletionOrigin::default()));
+        let work = Work::Delete { key, version: None, uid: Some(uid), propagation: Propagation::Background, cause };
+        return may_delete.then_some((work, JobRequest::Delete));
+    }
+    let request = match end {
+        Some(JobEnd::Failed { .. }) if run.end.is_none() => JobRequest::LastPods,
+        None if requested.is_some() && !run.has_started => JobRequest::Pods,
+        Some(JobEnd::Failed { .. } | JobEnd::Complete) | None => return None,
+    };
+    Some((Work::Pods { owner: key, uid, selector: String::new() }, request))
+}
+
+/// Updates a run from its live Job. A failure is recorded only once the Pods have been read.
+fn follow(cache: &LiveCache, run: &mut JobRun) {
+    match cache.find(&run.job) {
+        _ if run.end.is_some() => {}
+        CacheLookup::Live(live) if live.owner == Owner::Ours => {
+            run.is_created = true;
+            if job::end(&live.object) == Some(JobEnd::Complete) {
+                run.end = Some((JobOutcome::Succeeded, String::new()));
+            }
+        }
+        CacheLookup::Live(_) | CacheLookup::Absent if run.is_created => {
+            run.end = Some((JobOutcome::NoResult, "it was deleted before its result was read".to_owned()));
+        }
+        CacheLookup::Live(_) | CacheLookup::Absent | CacheLookup::Unknown => {}
+    }
+}
+
+fn find<'a, 'b>(requested: &'a [job::CheckRequest<'b>], run: &JobRun) -> Option<&'a RequestedJob<'b>> {
+    requested.iter().filter_map(|(_, job)| job.as_ref().ok()).find(|job| job.key == *run.job)
+}
+
+/// Returns whether the same check has a later run.
+fn is_replaced(runs: &[JobRun], run: &JobRun) -> bool {
+    runs.iter().rfind(|other| other.check == run.check).is_some_and(|last| last.job != run.job)
+}
+
+/// Returns why the agent may neither create nor delete a Job now.
+fn write_obstacle(inputs: &Inputs) -> Option<&'static str> {
+    let rules = &inputs.rules;
+    let obstacles = [
+        (rules.observes, "the cluster is in observe mode"),
+        (rules.skip_reconcile, "reconciliation is paused"),
+        (rules.freeze.is_some(), freeze::FROZEN),
+        (rules.is_withheld, "the hub holds the Application"),
+        (rules.held, "the Application is being deleted"),
+        (inputs.is_on_hold, "updates are on hold at the site"),
+    ];
+    obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
+}
+
+/// Returns why no Job may start now. A Job that tested an unfinished release would give a false result.
+fn start_obstacle(view: View<'_>, record: &Record, history: &HealthHistory) -> Option<&'static str> {
+    write_obstacle(view.inputs).or_else(|| {
+        let released = view.inputs.assignment.released.as_ref().map(|bundle| bundle.digest);
+        let is_applied = record.running.is_none() && placement::reported_applied(view.inputs, record) == released;
+        let health = || history.release_health(view, record).map(|release| release.health).or_else(|| view.health());
+        (!is_applied || health() != Some(HealthStatus::Healthy)).then_some("the release is not synced and healthy yet")
+    })
+}

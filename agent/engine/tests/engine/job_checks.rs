@@ -1,0 +1,158 @@
+//! Tests of the Jobs that a rollout step runs as checks.
+
+use serde_json::{Value, json};
+use windlass_engine::{Propagation, sync::SiteRollbackProgress};
+use windlass_formats::time::Millis;
+use windlass_model::{
+    job_checks::{JOB_TEMPLATE_ANNOTATION, JobOutcome},
+    manifest::ResourceKey,
+    permitted::KindPattern,
+    status::{HealthStatus, SyncStatus},
+};
+use windlass_protocol::{
+    checks::{AssignedChecks, CheckDefinition, CheckLimits, CheckResult},
+    message::{Cascade, Receipt},
+    rules::{ApplicationRules, FreezeRules, SiteRules},
+};
+
+use crate::driver::*;
+
+const MINUTE: Millis = Millis(60_000);
+
+fn manifests(web: &str, test: &str) -> [Value; 2] {
+    let metadata = json!({"name": "smoke", "annotations": {JOB_TEMPLATE_ANNOTATION: "smoke"}});
+    let pod = json!({"restartPolicy": "Never", "containers": [{"name": "main", "image": test}]});
+    let job =
+        json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": {"template": {"spec": pod}}});
+    [deployment("web", web), job]
+}
+
+fn rules(driver: &Driver, run: &str) -> ApplicationRules {
+    ApplicationRules {
+        asked: Some(AssignedChecks { questions: run.to_owned(), ordinal: driver.assignment.ordinal }),
+        job_checks: vec![CheckDefinition::of_job("test", "smoke")],
+        ..ApplicationRules::default()
+    }
+}
+
+/// Runs the reconciler with these rules, and returns the outcome that it then reports.
+fn outcome_with(driver: &mut Driver, rules: ApplicationRules) -> Option<JobOutcome> {
+    driver.reconciler.handle_rules(rules);
+    driver.run(MINUTE);
+    match driver.reconciler.take_job_results(driver.now).pop()? {
+        Receipt::Checked { answer: CheckResult::Job(job), .. } => Some(job.outcome),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn outcome(driver: &mut Driver, run: &str) -> Option<JobOutcome> {
+    let rules = rules(driver, run);
+    outcome_with(driver, rules)
+}
+
+fn released(web: &str, test: &str) -> Driver {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&manifests(web, test));
+    driver.run(MINUTE);
+    driver
+}
+
+fn jobs(driver: &Driver) -> Vec<ResourceKey> {
+    driver.cluster.iter().filter(|(key, _)| key.kind == "Job").map(|(key, _)| key.clone()).collect()
+}
+
+fn created(driver: &Driver) -> usize {
+    driver.log.iter().filter(|line| line.starts_with("apply batch/Job")).count()
+}
+
+#[test]
+fn a_job_runs_once_for_each_run_and_is_cleaned_up() {
+    let mut driver = released("ok:1", "ok:1");
+    assert_eq!(created(&driver), 0, "a sync does not apply the template");
+    assert_eq!(outcome(&mut driver, "first"), Some(JobOutcome::Succeeded));
+    assert_eq!(outcome_with(&mut driver, ApplicationRules::default()), None);
+    driver.restart();
+    assert_eq!(outcome(&mut driver, "first"), Some(JobOutcome::Succeeded));
+    driver.disk = None;
+    driver.restart();
+    assert_eq!((outcome(&mut driver, "first"), created(&driver)), (Some(JobOutcome::Succeeded), 1));
+    assert_eq!(outcome(&mut driver, "second"), Some(JobOutcome::Succeeded));
+    assert_eq!((created(&driver), jobs(&driver).len()), (2, 1));
+    driver.run(Millis::from_secs(90_000));
+    assert_eq!(outcome(&mut driver, "second"), Some(JobOutcome::Succeeded));
+    assert_eq!((created(&driver), jobs(&driver).len()), (2, 0));
+}
+
+#[test]
+fn a_crash_at_any_action_creates_one_job() {
+    for action in 1..=8 {
+        for is_performed in [false, true] {
+            let mut driver = released("ok:1", "ok:1");
+            driver.crash_at = Some((driver.actions + action, is_performed));
+            outcome(&mut driver, "first");
+            driver.crash_at = None;
+            assert_eq!((outcome(&mut driver, "first"), created(&driver)), (Some(JobOutcome::Succeeded), 1), "{action}");
+        }
+    }
+}
+
+#[test]
+fn a_failed_job_leaves_the_application_healthy_and_is_deleted_with_it() {
+    let mut driver = released("ok:1", "bad:1");
+    assert_eq!(outcome(&mut driver, "first"), Some(JobOutcome::Failed));
+    driver.assert_state(SyncStatus::Synced, HealthStatus::Healthy);
+    driver.release(&[deployment("web", "ok:0")]);
+    driver.run(MINUTE);
+    assert_eq!(jobs(&driver).len(), 1, "its log outlasts a rollback");
+    driver.reconciler.end(Cascade::Background);
+    driver.run(MINUTE);
+    assert!(jobs(&driver).is_empty());
+}
+
+#[test]
+fn a_job_that_cannot_start_or_disappears_never_passes() {
+    let mut driver = released("ok:1", "missing:1");
+    assert_eq!(outcome(&mut driver, "first"), Some(JobOutcome::Pending));
+    let job = jobs(&driver).remove(0);
+    driver.cluster.delete(&job, None, Propagation::Background).unwrap();
+    assert_eq!((outcome(&mut driver, "first"), created(&driver)), (Some(JobOutcome::NoResult), 1));
+    assert_eq!(outcome(&mut driver, "second"), Some(JobOutcome::Pending));
+    driver.release(&manifests("ok:2", "ok:1"));
+    driver.run(MINUTE);
+    assert!(jobs(&driver).is_empty(), "the unfinished Job of a replaced release is deleted");
+}
+
+#[test]
+fn no_job_starts_without_health_permission_or_a_template() {
+    let mut unhealthy = released("bad:1", "ok:1");
+    assert_eq!((outcome(&mut unhealthy, "first"), created(&unhealthy)), (Some(JobOutcome::Pending), 0));
+
+    let mut driver = released("ok:1", "ok:1");
+    let frozen = ApplicationRules { freeze: Some(FreezeRules::default()), ..rules(&driver, "first") };
+    assert_eq!(outcome_with(&mut driver, frozen), Some(JobOutcome::Pending));
+    let observed = ApplicationRules { observes: true, ..rules(&driver, "first") };
+    assert_eq!(outcome_with(&mut driver, observed), Some(JobOutcome::Pending));
+    let kind = KindPattern { group: "batch".to_owned(), kind: "Job".to_owned() };
+    driver.assignment.policy.permitted.namespace_deny.push(kind);
+    driver.assign();
+    assert_eq!(outcome(&mut driver, "first"), Some(JobOutcome::NoResult));
+    driver.release(&[deployment("web", "ok:2")]);
+    assert_eq!((outcome(&mut driver, "first"), created(&driver)), (Some(JobOutcome::Skipped), 0));
+}
+
+#[test]
+fn a_site_rolls_back_a_release_whose_job_fails() {
+    for (test, expected) in [("ok:1", None), ("bad:1", Some(SiteRollbackProgress::Applied))] {
+        let site = Some(SiteRules { rolls_back: true, deadline: Millis(10 * MINUTE.0), soak: Millis(0) });
+        let mut driver = Driver::new(Some(ALL));
+        driver.reconciler.handle_rules(ApplicationRules { site, ..ApplicationRules::default() });
+        let way_back = Some(driver.release(&manifests("ok:1", "ok:1")));
+        driver.run(MINUTE);
+        driver.release(&manifests("ok:2", test));
+        let check_limits = [("test".to_owned(), CheckLimits::default())].into();
+        let rules = ApplicationRules { site, way_back, check_limits, keeps_data: true, ..rules(&driver, "first") };
+        outcome_with(&mut driver, rules);
+        driver.run(MINUTE);
+        assert_eq!((driver.reconciler.site_rollback().unwrap().progress, created(&driver)), (expected, 1));
+    }
+}

@@ -1,0 +1,117 @@
+//! The results of Job checks, and the messages about them.
+
+use std::collections::BTreeMap;
+
+use windlass_formats::time::Millis;
+use windlass_hub_core::{
+    app_of_apps,
+    rollouts::requested_checks,
+    state::{ObjectKey, State, Wait},
+};
+use windlass_model::{ids::NamespacedName, job_checks::JobOutcome};
+use windlass_protocol::checks::{CheckResult, JobResult};
+use windlass_rollout::{Action, CheckRules, CheckState, Member, refusal};
+
+use super::{RolloutView, fleet::check_progress, messages::some};
+use crate::explain::{CheckReport, JobReport};
+
+/// Returns the results of a check, or none if they are those of an earlier step or precede a `rollout verify`.
+pub(super) fn of_current_run<'a>(
+    state: &State,
+    application: &NamespacedName,
+    results: &'a [(Millis, CheckResult)],
+) -> &'a [(Millis, CheckResult)] {
+    let Some((_, CheckResult::Job(job))) = results.last() else { return results };
+    let is_current = requested_checks(state, application).is_some_and(|(asked, _)| asked.questions == job.run);
+    if is_current { results } else { &[] }
+}
+
+/// Returns the latest result of each Job check that has one, by the name of the check.
+pub(super) fn job_results(
+    state: &State,
+    application: &NamespacedName,
+    checks: &[CheckRules],
+) -> BTreeMap<String, JobResult> {
+    if state.assignment(application).is_some_and(|record| record.cluster == app_of_apps::CLUSTER) {
+        let skipped = JobResult::new("", JobOutcome::Skipped, "the hub syncs this Application, and runs no Jobs");
+        let jobs = checks.iter().filter(|check| check.question.job().is_some());
+        return jobs.map(|check| (check.question.name.clone(), skipped.clone())).collect();
+    }
+    let results = check_progress(state, application, checks).filter_map(|(check, progress)| match progress.latest? {
+        (_, CheckResult::Job(job)) => Some((check.question.name.clone(), JobResult::clone(job))),
+        _ => None,
+    });
+    results.collect()
+}
+
+/// Returns whether an Application's running version was released by a step with a Job check. An agent that cannot run
+/// the Job would deploy a version that is never tested.
+pub(crate) fn needs_job_checks(state: &State, application: &NamespacedName) -> bool {
+    let released = || {
+        let (_, scope, track) = state.ledger().track(application)?;
+        let (member, running) = scope.member(track.reached, application).zip(track.running())?;
+        let is_checked = scope.rollout(track.reached)?.rules(member.step)?.has_job_checks();
+        Some(is_checked && member.deploys(&running.version) && !track.is_rolled_back)
+    };
+    released() == Some(true) && state.object(&ObjectKey::application(application)).is_some_and(|it| !it.deleting)
+}
+
+impl JobReport {
+    pub(super) fn of(result: &CheckResult) -> Option<Self> {
+        let CheckResult::Job(job) = result else { return None };
+        Some(Self { outcome: job.outcome, namespace: job.namespace.clone(), name: job.name.clone() })
+    }
+}
+
+/// Returns the reports of the Jobs that a member has finished.
+pub(super) fn recorded_reports(application: &NamespacedName, member: &Member) -> Vec<CheckReport> {
+    let report = |(check, job): (&String, &JobResult)| {
+        let state = if job.outcome == JobOutcome::Failed { CheckState::Failed } else { CheckState::Within };
+        let result = CheckResult::Job(Box::new(job.clone()));
+        CheckReport {
+            check: check.clone(),
+            application: application.to_string(),
+            value: result.to_string(),
+            limits: CheckRules::JOB_LIMITS.to_owned(),
+            state,
+            job: JobReport::of(&result),
+        }
+    };
+    member.extension.jobs.iter().map(report).collect()
+}
+
+impl RolloutView<'_> {
+    pub(super) fn can_verify(&self) -> bool {
+        refusal(self.scope, self.id, Action::Verify).is_none()
+    }
+
+    /// Suggests `rollout verify` if a Job has not passed, and the rollout accepts the command.
+    pub(super) fn offer_verify(&self, wait: Wait) -> Wait {
+        let checks = self.rollout.rules(self.rollout.step).map(|rules| rules.checks.as_slice()).unwrap_or_default();
+        let has_open_job = self.scope.members_with_jobs(self.id).any(|(name, _)| {
+            let mut progress = check_progress(self.state, name, checks);
+            progress.any(|(check, progress)| check.question.job().is_some() && progress.state != CheckState::Within)
+        });
+        if !has_open_job || !self.can_verify() {
+            return wait;
+        }
+        wait.or(format!("windlass rollout verify {}", self.name), "runs the step's Jobs again")
+    }
+
+    /// Returns the note about the Applications that have passed a Job check without running a Job.
+    pub(super) fn skipped_jobs(&self) -> Wait {
+        let mut skipped = BTreeMap::<&str, Vec<&NamespacedName>>::new();
+        for (name, member) in self.members() {
+            for (check, _) in member.extension.jobs.iter().filter(|(_, job)| job.outcome == JobOutcome::Skipped) {
+                skipped.entry(check).or_default().push(name);
+            }
+        }
+        let notes = skipped.into_iter().filter_map(|(check, names)| {
+            Some(Wait::new(format!(
+                "check {check} was skipped on {}, for lack of a Job to run",
+                some(names.into_iter())?
+            )))
+        });
+        notes.fold(Wait::default(), |all, note| all.and(&note))
+    }
+}
