@@ -136,6 +136,11 @@ impl Journal {
         };
         let now = entry.evidence.observed_for;
         let known = entry.evidence.checks.entry(check.to_owned()).or_default();
+        // The soak starts again with the Job that `rollout verify` requests.
+        if matches!((known.results.last(), &result), (Some((_, CheckResult::Job(old))), CheckResult::Job(new)) if old.run != new.run)
+        {
+            (known.passed_for, known.results) = Default::default();
+        }
         let last_pass = known.results.last().filter(|(_, last)| passes(last) == Some(true));
         let gap = last_pass.map(|(at, _)| now.since(*at)).filter(|gap| *gap < CHECK_RESULT_AGE_MAX);
         if passes(&result) == Some(true) {
