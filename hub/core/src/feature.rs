@@ -161,6 +161,7 @@ impl Feature {
         version >= self.since()
     }
 
+    #[expect(clippy::too_many_lines, reason = "a table with one line for each feature")]
     const fn since(self) -> u32 {
         match self {
             Self::Policies
