@@ -43,7 +43,7 @@ use crate::{
 };
 
 /// The delays between the requests for one Job.
-const RETRY: Backoff = Backoff::doubling(Millis::from_secs(1), CHECK_INTERVAL);
+const RETRY: Backoff<Millis> = Backoff::doubling(Millis::from_secs(1), CHECK_INTERVAL);
 
 /// The state of the Jobs that is not stored.
 #[derive(Debug, Default)]
