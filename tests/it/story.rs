@@ -52,6 +52,12 @@ fn random_play_breaks_no_promise() -> Result<()> {
 }
 
 #[test]
+fn cluster_values_reach_their_cluster_in_a_story() -> Result<()> {
+    ensure!(play_story(1, &["cluster-value"], Duration::ZERO)?.played.contains("cluster-value"));
+    Ok(())
+}
+
+#[test]
 fn an_unsigned_chart_is_never_deployed_in_a_story() -> Result<()> {
     ensure!(play_story(1, &["unsigned-chart"], Duration::ZERO)?.played.contains("unsigned-chart"));
     Ok(())

@@ -1,6 +1,7 @@
 //! The build environment: the Application and cluster details that are available during rendering.
 
 mod capabilities;
+mod cluster_values;
 mod recorded;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -8,9 +9,9 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde_json::Value;
 use windlass_model::jsonnet::Evaluator;
 
-pub(crate) use self::recorded::RecordedEnvironment;
-pub use self::{capabilities::ClusterCapabilities, recorded::EnvironmentReads};
-use crate::{cluster_values::ClusterValues, corrections::Corrections, helm::Randomness, sops::SopsOptions};
+pub use self::{capabilities::ClusterCapabilities, cluster_values::ClusterValues, recorded::EnvironmentReads};
+pub(crate) use self::{cluster_values::check_images, recorded::RecordedEnvironment};
+use crate::{corrections::Corrections, helm::Randomness, sops::SopsOptions};
 
 /// The Application details, destination cluster details and hub settings that affect rendering.
 #[derive(Debug, Clone, Default)]

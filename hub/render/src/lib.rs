@@ -9,7 +9,6 @@
 //! - [`kustomize_build`] and [`helm_template`] reproduce `kustomize build` and `helm template` byte for byte.
 
 mod build_options;
-mod cluster_values;
 mod corrections;
 mod dependencies;
 mod detect;
@@ -35,13 +34,12 @@ mod tree;
 pub use windlass_template::go::TimeAndSeed;
 
 pub use crate::{
-    cluster_values::ClusterValues,
     corrections::Corrections,
     dependencies::{ChartDependency, ChartOrigin},
     detect::SourceType,
     directory::{contains_manifests, list_items, parse_yaml_manifests},
     encoding::decode_manifest_file,
-    environment::{BuildEnvironment, ClusterCapabilities, EnvironmentReads},
+    environment::{BuildEnvironment, ClusterCapabilities, ClusterValues, EnvironmentReads},
     error::{Problem, ProblemKind, RenderError},
     helm::{
         ArchiveError, ArchiveLimits, ChartDocument, ChartLocation, HelmOptions, HelmValues, HelmWarnings, Randomness,

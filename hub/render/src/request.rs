@@ -6,10 +6,10 @@ use serde_json::Value;
 use windlass_model::resource::ApplicationSource;
 
 use crate::{
-    build_options, cluster_values,
+    build_options,
     detect::{self, SourceType},
     directory,
-    environment::{BuildEnvironment, EnvironmentReads, RecordedEnvironment},
+    environment::{BuildEnvironment, EnvironmentReads, RecordedEnvironment, check_images},
     error::{Problem, ProblemKind, RenderError},
     helm,
     kustomize::build_adjusted,
@@ -74,7 +74,7 @@ pub struct RenderedSource {
 /// The source cannot be rendered. The error contains all problems that could be found in one pass.
 pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     let rendered = render_source(request)?;
-    cluster_values::check_images(request, &rendered.manifests)?;
+    check_images(request, &rendered.manifests)?;
     Ok(rendered)
 }
 

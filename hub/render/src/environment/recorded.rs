@@ -9,9 +9,8 @@ use std::{cell::Cell, collections::BTreeMap, ops::BitOr};
 use serde::{Deserialize, Serialize};
 use windlass_model::{ids::Digest, jsonnet::Evaluator, resource::ApplicationSource};
 
-use super::{BuildEnvironment, expand_with};
+use super::{BuildEnvironment, ClusterValues, expand_with};
 use crate::{
-    cluster_values::ClusterValues,
     corrections::{Correction, Corrections},
     helm::Randomness,
     sops::SopsOptions,

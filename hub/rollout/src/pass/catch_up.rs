@@ -88,7 +88,9 @@ impl Pass<'_> {
 /// dependency are left out, because it may need their place.
 fn updating_by_step(scope: &Scope, fleet: &dyn Fleet) -> BTreeMap<String, usize> {
     let mut updating: BTreeMap<String, usize> = BTreeMap::new();
-    for (id, rollout) in scope.rollouts().filter(|(_, it)| !it.is_finished() || it.has_late_members) {
+    // One cluster's values must not delay another cluster.
+    let rollouts = scope.rollouts().filter(|(_, it)| !it.extension.is_for_values);
+    for (id, rollout) in rollouts.filter(|(_, it)| !it.is_finished() || it.has_late_members) {
         let members = scope.members(id).filter(|(_, member)| member.is_late || !rollout.is_finished());
         let updating_members = members.filter(|(_, member)| member.state == MemberState::Updating);
         for (_, member) in updating_members.filter(|(name, _)| !fleet.dependency_state(name).delays_sync()) {

@@ -13,9 +13,9 @@ use windlass_model::{
     resource::ApplicationSource,
 };
 
+use super::BuildEnvironment;
 use crate::{
     detect::SourceType,
-    environment::BuildEnvironment,
     error::{Problem, RenderError},
     request::{Request, render_source},
 };
