@@ -74,7 +74,7 @@ pub struct RenderedSource {
 /// The source cannot be rendered. The error contains all problems that could be found in one pass.
 pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
     let rendered = render_source(request)?;
-    check_images(request, &rendered.manifests)?;
+    check_images(request, &rendered)?;
     Ok(rendered)
 }
 

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::json::{self, Json};
 use windlass_model::{
     cluster_values::{PublishedValues, ValueReferences},
-    manifest,
+    images, manifest,
     resource::ApplicationSource,
 };
 
@@ -17,7 +17,7 @@ use super::BuildEnvironment;
 use crate::{
     detect::SourceType,
     error::{Problem, RenderError},
-    request::{Request, render_source},
+    request::{RenderedSource, Request, render_source},
 };
 
 const FIELD: &str = "spec.source.clusterValues";
@@ -152,31 +152,58 @@ impl Substitution<'_> {
 }
 
 /// Refuses manifests in which an air-gapped site chooses an image, because an export would fetch it with the
-/// credentials of the hub's operator. A second render with other values tells a choice from a coincidence.
-pub(crate) fn check_images(request: &Request<'_>, manifests: &[Value]) -> Result<(), Problem> {
+/// credentials of the hub's operator.
+///
+/// A template can encode a value in any way, so searching the names for it is no test. Instead, every image must also result
+/// from two sets of stand-ins, which keep only the punctuation of the site's values.
+pub(crate) fn check_images(request: &Request<'_>, rendered: &RenderedSource) -> Result<(), Problem> {
     let ClusterValues { published, is_air_gapped } = &request.environment.cluster_values;
     if !is_air_gapped || request.source.cluster_values.is_none() {
         return Ok(());
     }
-    let images = manifest::images(manifests);
-    let text = images.join(" ").to_ascii_lowercase();
-    for (suspect, _) in published.iter().filter(|(_, value)| text.contains(&value.to_ascii_lowercase())) {
-        let change = |(key, value): (&str, &str)| {
-            (key.to_owned(), if key == suspect { format!("{value}0") } else { value.to_owned() })
-        };
-        let cluster_values =
-            ClusterValues { published: PublishedValues::new(published.iter().map(change)), is_air_gapped: true };
+    let exported = exported_images(rendered);
+    if exported.is_empty() {
+        return Ok(());
+    }
+    let mut source = request.source.clone();
+    if rendered.source_type == SourceType::Helm {
+        // A schema can list the permitted values, which a stand-in is not among.
+        let helm = source.helm.get_or_insert(Json(Value::Null));
+        json::set(&mut helm.0, &["skipSchemaValidation"], Value::Bool(true));
+    }
+    let refuse = |message: String| Problem::field(message).in_field(FIELD);
+    for fill in [('a', '1'), ('b', '2')] {
+        let stand_ins = published.iter().map(|(key, value)| (key.to_owned(), stand_in(value, fill)));
+        let cluster_values = ClusterValues { published: PublishedValues::new(stand_ins), is_air_gapped: true };
         let environment = BuildEnvironment { cluster_values, ..request.environment.clone() };
-        let probe = render_source(&Request { environment: &environment, ..*request });
-        if !probe.is_ok_and(|probe| manifest::images(&probe.manifests) == images) {
-            let message = format!(
-                "the cluster value {suspect:?} is part of an image name, which an air-gapped site may not choose; \
-                 name the image in Git"
-            );
-            return Err(Problem::field(message).in_field(FIELD));
+        let probe = render_source(&Request { source: &source, environment: &environment, ..*request });
+        let probe = probe.map_err(|error| {
+            refuse(format!(
+                "cannot check that the air-gapped site chooses no image, because the source does not render with other \
+                 values: {error}"
+            ))
+        })?;
+        if let Some(image) = exported.difference(&exported_images(&probe)).next() {
+            return Err(refuse(format!(
+                "the image {image:?} depends on a cluster value, which an air-gapped site may not choose; name the image in Git"
+            )));
         }
     }
     Ok(())
+}
+
+fn exported_images(rendered: &RenderedSource) -> BTreeSet<String> {
+    rendered.manifests.iter().flat_map(images::find).collect()
+}
+
+/// Returns a value of the same shape, so that a template which splits or parses it still renders.
+fn stand_in(value: &str, (letter, digit): (char, char)) -> String {
+    let replace = |own: char| match own {
+        '0'..='9' => digit,
+        'a'..='z' | 'A'..='Z' => letter,
+        _ => own,
+    };
+    value.chars().map(replace).collect()
 }
 
 #[cfg(test)]
@@ -246,8 +273,27 @@ mod tests {
         let with = |image: &str, is_air_gapped: bool| {
             rendered(&[("a.yaml", &POD.replace("IMAGE", image))], &json!({"substitute": ["ZONE"]}), is_air_gapped)
         };
-        assert!(with("${ZONE}.example/web", true).unwrap_err().contains("part of an image name"));
+        assert!(with("${ZONE}.example/web", true).unwrap_err().contains("depends on a cluster value"));
         with("${ZONE}.example/web", false).unwrap();
         with("prometheus", true).unwrap();
+        let listed = "{apiVersion: v1, kind: Pod, metadata: {name: a, annotations: {windlass.io/images: '${ZONE}'}}}";
+        rendered(&[("a.yaml", listed)], &json!({"substitute": ["ZONE"]}), true).unwrap_err();
+    }
+
+    #[test]
+    fn cluster_values_choose_no_image_through_a_template_function() {
+        let with = |image: &str| {
+            let pod = POD.replace("IMAGE", image);
+            let chart = [
+                ("Chart.yaml", "{apiVersion: v2, name: a, version: 1.0.0}"),
+                ("values.schema.json", r#"{"properties": {"zone": {"enum": ["eu"]}}}"#),
+                ("templates/a.yaml", pod.as_str()),
+            ];
+            rendered(&chart, &json!({"helm": [{"key": "ZONE", "parameter": "zone"}]}), true)
+        };
+        for image in ["{{ sha256sum .Values.zone }}", "{{ trunc 1 .Values.zone }}.example/web"] {
+            assert!(with(image).unwrap_err().contains("depends on a cluster value"), "{image}");
+        }
+        with("web").unwrap();
     }
 }
