@@ -1,6 +1,7 @@
 //! References from a Secret in the manifests to keys of other Secrets in its namespace. Only an agent resolves them.
 //!
-//! They are an annotation and not placeholders, so a manifest that was not resolved contains no false value.
+//! In a bundle, each referring key has a value that Kubernetes rejects. An agent without this feature, such as one that was
+//! downgraded with the bundle on its disk, therefore writes no false value and removes no key.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -16,6 +17,8 @@ pub const ALLOW_ANNOTATION: &str = "windlass.io/allow-references";
 /// The maximum number of references in the manifests of one Application. The agent polls each source.
 pub const REFERENCES_MAX: usize = 256;
 
+/// The value of a referring key until an agent has resolved it. It is not valid base64.
+const UNRESOLVED: &str = "(from another Secret)";
 /// The maximum length of the name of a Secret, and of a key.
 const NAME_BYTES_MAX: usize = 253;
 
@@ -68,8 +71,9 @@ impl SecretReference {
         let (mut references, mut keys) = (Vec::new(), BTreeSet::new());
         for (index, entry) in entries.iter().enumerate() {
             let reference = Self::parse(entry).ok_or(ReferenceError::Entry(index + 1))?;
-            let has_key = |field: &str| json::at(resource, &[field, reference.key.as_str()]).is_some();
-            if has_key("data") || has_key("stringData") || !keys.insert(reference.key.clone()) {
+            let value = |field: &str| json::at(resource, &[field, reference.key.as_str()]);
+            let is_set = value("data").is_some_and(|it| *it != UNRESOLVED) || value("stringData").is_some();
+            if is_set || !keys.insert(reference.key.clone()) {
                 return Err(ReferenceError::SetTwice(reference.key));
             }
             if reference.source == manifest::name(resource) {
@@ -102,6 +106,15 @@ impl SecretReference {
 impl fmt::Display for SecretReference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}={}/{}", self.key, self.source, self.source_key)
+    }
+}
+
+/// Adds the referring keys to the rendered manifests, so that they cannot be applied unresolved and diffs show every key.
+pub fn reserve_keys(manifests: &mut [Value]) {
+    for secret in manifests {
+        for reference in SecretReference::of(secret).unwrap_or_default() {
+            json::set(secret, &["data", reference.key.as_str()], Value::from(UNRESOLVED));
+        }
     }
 }
 
@@ -141,6 +154,19 @@ mod tests {
         for entry in ["a", "a=rds", "=rds/b", "a=rds/", "a=/b", "a=other/rds/b", "a=../b", "a=rds?x/b", "a=Rds/b"] {
             assert_eq!(read("Secret", entry), Err(ReferenceError::Entry(1)), "{entry}");
         }
+    }
+
+    #[test]
+    fn an_unresolved_secret_reference_is_not_a_valid_value() {
+        use base64::{Engine as _, engine::general_purpose::STANDARD};
+
+        let metadata = json!({"name": "db", "annotations": {REFERENCES_ANNOTATION: "a=rds/b"}});
+        let plain = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "plain"}});
+        let mut manifests = [json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata}), plain.clone()];
+        reserve_keys(&mut manifests);
+        STANDARD.decode(manifests[0]["data"]["a"].as_str().unwrap()).unwrap_err();
+        assert_eq!(SecretReference::of(&manifests[0]).unwrap().len(), 1);
+        assert_eq!(manifests[1], plain);
     }
 
     #[test]

@@ -123,6 +123,7 @@ impl Work {
         let namespace = self.parts.first().map_or("", |part| &part.environment.app_namespace);
         warnings.extend(settings::manifest_warnings(&manifests));
         warnings.extend(windlass_model::job_checks::hide_templates(&mut manifests));
+        windlass_model::secret_references::reserve_keys(&mut manifests);
         if let Some(routes) = &self.routes {
             warnings.extend(routes.mark(&mut manifests));
             let state = (self.renderer.surroundings.now.0)();
