@@ -119,6 +119,8 @@ pub enum Feature {
     DeletionRecords,
     /// The stored status of an Application lists the agent features that its target needs.
     NeededAgentFeatures,
+    /// Every hub that can become the leader verifies the signatures of charts.
+    ChartSignatures,
     /// The checks of a RolloutPolicy can run Jobs.
     JobChecks,
     /// The decision annotation of a Rollout can request the rollback of a step.
@@ -231,6 +233,7 @@ impl Feature {
             | Self::IntervalsInDays
             | Self::WatchedComputedStatuses
             | Self::JobChecks
+            | Self::ChartSignatures
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::ParentSettings

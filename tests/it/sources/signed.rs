@@ -95,8 +95,7 @@ impl Publisher {
     async fn refuses(&self, words: &str) -> Result<()> {
         wait_until(WAIT_DEADLINE, words.to_owned(), async || {
             let status = self.site.status()?;
-            let is_refusal =
-                |it: &Value| it["reason"] == "UnverifiedSignature" && it["message"].to_string().contains(words);
+            let is_refusal = |it: &Value| it["type"] == "ComparisonError" && it["message"].to_string().contains(words);
             ensure!(status["conditions"].as_array().is_some_and(|all| all.iter().any(is_refusal)), "{status}");
             Ok(Some(()))
         })
@@ -138,7 +137,7 @@ fn only_charts_that_cosign_accepts_are_deployed() -> Result<()> {
         publisher.sign("web:3.0.0", "own", BUNDLE)?;
         wait_until(WAIT_DEADLINE, "the new signature", async || {
             let shown = site.windlass("app get web --refresh -o json")?.expect_success()?;
-            ensure!(!shown.contains("UnverifiedSignature"), "{shown}");
+            ensure!(!shown.contains("ComparisonError"), "{shown}");
             Ok(Some(()))
         })
         .await?;

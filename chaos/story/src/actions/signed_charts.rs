@@ -73,7 +73,9 @@ fn watch(world: &mut World, path: &str, version: &str) -> Result<()> {
         let running = map.map(|it| text(it, "/data/version").to_owned()).unwrap_or_default();
         let application = world.runtime.block_on(world.hub.get(path)).unwrap_or_default();
         let is_refused = UNSIGNED.contains(&version)
-            && items(&application, "/status/conditions").iter().any(|it| text(it, "/reason") == "UnverifiedSignature");
+            && items(&application, "/status/conditions")
+                .iter()
+                .any(|it| text(it, "/message").contains("cannot be verified"));
         if running == version || is_refused || start.elapsed() > EFFECT_WAIT {
             break running;
         }

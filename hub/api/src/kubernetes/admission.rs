@@ -120,6 +120,7 @@ pub(crate) fn check(
     errors.extend(unsupported_observe_mode(state, key, value));
     errors.extend(unsupported_termination(state, key, value, old));
     errors.extend(unsupported_cluster_values(state, key, value));
+    errors.extend(unsupported_chart_signatures(state, key, value, old));
     errors.extend(invalid_bandwidth(key, value, old));
     errors.extend(invalid_connection_schedule(state, key, value, old));
     if !errors.is_empty() {
@@ -220,6 +221,23 @@ fn unsupported_termination(state: &State, key: &ObjectKey, new: &Value, old: Opt
                    version 8; wait for the wave, or upgrade all hubs first";
     (is_requested && state.has_unstoppable_wave(&key.name))
         .then(|| FieldError::new("status.operationState.phase", message))
+}
+
+/// Returns an error for new rules for chart signatures while an older hub is a member, because as the leader it would
+/// deploy unsigned charts.
+fn unsupported_chart_signatures(
+    state: &State,
+    key: &ObjectKey,
+    value: &Value,
+    old: Option<&Value>,
+) -> Option<FieldError> {
+    use windlass_model::chart_signatures::ANNOTATION;
+
+    let has_rules = |project: &Value| manifest::annotation(project, ANNOTATION).is_some();
+    let is_added = key.kind == Kind::AppProject && has_rules(value) && !old.is_some_and(has_rules);
+    let message = "Forbidden: signed charts need state version 8; upgrade all hubs first";
+    (is_added && !state.has(Feature::ChartSignatures))
+        .then(|| FieldError::new(format!("metadata.annotations.{ANNOTATION}"), message))
 }
 
 /// Returns an error for a use of cluster values while an older hub is a member, because that hub would render without them.

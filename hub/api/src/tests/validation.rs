@@ -3,7 +3,7 @@
 use http::header;
 use serde_json::{Value, json};
 use windlass_formats::json;
-use windlass_hub_core::{Command, ObjectKey, command::Write};
+use windlass_hub_core::{Command, ObjectKey, STATE_VERSION, command::Write};
 use windlass_model::resource::Kind;
 
 use super::fixture::*;
@@ -121,4 +121,16 @@ async fn existing_errors_do_not_block_other_changes() {
     assert_eq!(worse.code, 422, "{}", worse.body);
     let fixed = hub.merge(&path, &json!({"spec": {"source": {"path": "p"}}})).await;
     assert_eq!((fixed.code, &fixed.body["spec"]["source"]["path"]), (200, &json!("p")), "{}", fixed.body);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chart_signatures_are_refused_while_an_older_hub_could_lead() {
+    const PROJECTS: &str = "/apis/argoproj.io/v1alpha1/namespaces/argocd/appprojects";
+    let hub = Hub::start().await;
+    let annotations = json!({"windlass.io/chart-signatures": "[{repos: [h], unsigned: true}]"});
+    let project = json!({"metadata": {"name": "shop", "annotations": annotations}, "spec": {}});
+    let refused = hub.post(PROJECTS, &project).await;
+    assert!(refused.failure().contains("upgrade all hubs first"), "{}", refused.failure());
+    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
+    hub.create(PROJECTS, &project).await;
 }

@@ -213,7 +213,7 @@ mod tests {
     use super::*;
     use crate::{Limits, MemoryTree, render};
 
-    const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{image: 'IMAGE'}]}}";
+    const POD: &str = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec: {containers: [{image: 'IMAGE'}]}";
 
     fn rendered(files: &[(&str, &str)], references: &Value, is_air_gapped: bool) -> Result<Value, String> {
         let mut tree = MemoryTree::default();
@@ -276,7 +276,7 @@ mod tests {
         assert!(with("${ZONE}.example/web", true).unwrap_err().contains("depends on a cluster value"));
         with("${ZONE}.example/web", false).unwrap();
         with("prometheus", true).unwrap();
-        let listed = "{apiVersion: v1, kind: Pod, metadata: {name: a, annotations: {windlass.io/images: '${ZONE}'}}}";
+        let listed = "apiVersion: v1\nkind: Pod\nmetadata: {name: a, annotations: {windlass.io/images: '${ZONE}'}}";
         rendered(&[("a.yaml", listed)], &json!({"substitute": ["ZONE"]}), true).unwrap_err();
     }
 
