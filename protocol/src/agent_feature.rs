@@ -1,7 +1,7 @@
 //! Agent features that some Applications depend on, and how a hub detects which of them an agent lacks.
 
 use serde_json::Value;
-use windlass_model::{resource::OBSERVE_CAPABILITY, secret_references, sops::FILES_FIELD};
+use windlass_model::{job_checks, resource::OBSERVE_CAPABILITY, secret_references, sops::FILES_FIELD};
 
 use crate::{
     ask::{MIRROR_CAPABILITY, SCOPE_CAPABILITY},
@@ -125,23 +125,31 @@ impl AgentFeature {
         Self::ALL.into_iter().filter(|feature| !is_offered(*feature)).collect()
     }
 
+    /// Returns the features that these manifests use.
+    #[must_use]
+    pub fn used_by(manifests: &[Value]) -> Vec<Self> {
+        let is_used = |feature: &Self| feature.manifest_test().is_some_and(|test| manifests.iter().any(test));
+        Self::ALL.into_iter().filter(is_used).collect()
+    }
+
     /// Returns the features without which an agent would apply these manifests wrongly.
     #[must_use]
     pub fn needed_by(manifests: &[Value]) -> Vec<Self> {
-        let is_needed = |feature: &Self| feature.manifest_test().is_some_and(|test| manifests.iter().any(test));
-        Self::ALL.into_iter().filter(is_needed).collect()
+        Self::used_by(manifests).into_iter().filter(|feature| feature.is_needed_by_manifests()).collect()
     }
 
-    /// Returns whether [`Self::needed_by`] can return this feature.
+    /// Returns whether [`Self::needed_by`] can return this feature. Every agent skips a Job template, so only a step that
+    /// runs it needs [`Self::JobChecks`].
     #[must_use]
     pub fn is_needed_by_manifests(self) -> bool {
-        self.manifest_test().is_some()
+        self != Self::JobChecks && self.manifest_test().is_some()
     }
 
-    /// Returns the function that tells whether a manifest needs this feature.
+    /// Returns the function that tells whether a manifest uses this feature.
     fn manifest_test(self) -> Option<fn(&Value) -> bool> {
         match self {
             Self::Sops => Some(|manifest| manifest.get(FILES_FIELD).is_some()),
+            Self::JobChecks => Some(|manifest| job_checks::template_name(manifest).is_some()),
             Self::SecretReferences => Some(secret_references::has_references),
             _ => None,
         }
@@ -206,6 +214,14 @@ mod tests {
         };
         assert!(lacks(json!({"agentVersion": "1"})));
         assert!(!lacks(json!({"agentVersion": "1", VERIFIED_RELEASES_FACT: true})) && !lacks(json!({})));
+    }
+
+    #[test]
+    fn a_job_template_uses_job_checks_but_does_not_need_them() {
+        let metadata = json!({"annotations": {job_checks::JOB_TEMPLATE_ANNOTATION: "smoke"}});
+        let manifests = [json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata})];
+        assert_eq!(AgentFeature::used_by(&manifests), [AgentFeature::JobChecks]);
+        assert_eq!(AgentFeature::needed_by(&manifests), []);
     }
 
     #[test]

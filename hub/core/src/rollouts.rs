@@ -13,7 +13,10 @@ pub use windlass_rollout::{
 
 pub(crate) use self::records::{RolloutState, needed_bundles};
 pub use self::{
-    members::{is_rolling_out, keep_placement, placement, requested_checks, requested_placement},
+    members::{
+        is_rolling_out, keep_placement, placement, released_agent_features, requested_checks, requested_placement,
+        skips_job_checks,
+    },
     records::{MIGRATED_INPUTS_END, NOT_COMPARED, Observation, PendingTransition, RolloutObject, TransitionPart},
 };
 use crate::state::{ObjectKey, Owner, State};

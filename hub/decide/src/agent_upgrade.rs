@@ -134,6 +134,16 @@ pub fn missing_for_manifests(state: &State, cluster: &str) -> Vec<AgentFeature> 
     AgentFeature::OF_VERIFIED_RELEASES.into_iter().filter(is_missing).collect()
 }
 
+/// Returns the message that rejects a sync of manifests which the hub would withhold from the named Cluster's agent.
+#[must_use]
+pub fn sync_rejection(cluster: &str, missing: &[AgentFeature], manifests: &[serde_json::Value]) -> Option<String> {
+    let feature = AgentFeature::needed_by(manifests).into_iter().find(|feature| missing.contains(feature))?;
+    Some(format!(
+        "cannot sync: the manifests need the feature {}, which the agent of cluster {cluster} lacks; upgrade the agent",
+        feature.name()
+    ))
+}
+
 /// Returns the conditions of an Application whose agent lacks a feature that it uses. `assigned` is the cluster that runs it.
 pub(crate) fn conditions(
     state: &State,
@@ -163,9 +173,13 @@ pub(crate) fn conditions(
         found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
     }
     if found.is_empty()
+        && [AgentFeature::Sops, AgentFeature::SecretReferences].into_iter().any(lacks)
         && let Some(record) = state.object(&ObjectKey::application(application))
     {
-        let lacked = record.needed_agent_features().into_iter().find(|it| lacks(*it));
+        // A rollout can release or restore another bundle than the target.
+        let released = windlass_hub_core::rollouts::released_agent_features(state, application);
+        let mut used = record.used_agent_features().into_iter().chain(released);
+        let lacked = used.find(|it| it.is_needed_by_manifests() && lacks(*it));
         found.extend(lacked.map(|it| Condition::new(conditions::AGENT_UPGRADE_REQUIRED, withheld_message(name, it))));
     }
     if found.is_empty()

@@ -1,13 +1,19 @@
 //! The placement, progress and checks of one Application in the ledger.
 
-use windlass_model::ids::{Digest, NamespacedName};
-use windlass_protocol::checks::{AssignedChecks, CheckDefinition};
+use windlass_model::{
+    ids::{Digest, NamespacedName},
+    resource::Kind,
+};
+use windlass_protocol::{
+    agent_feature::AgentFeature,
+    checks::{AssignedChecks, CheckDefinition},
+};
 use windlass_rollout::{Placement, Scope, Track};
 
 use crate::{
     app_of_apps,
     command::TargetChange,
-    state::{AssignmentRecord, State},
+    state::{AssignmentRecord, ObjectKey, State},
 };
 
 pub fn placement(record: &AssignmentRecord) -> Placement {
@@ -50,6 +56,31 @@ pub fn is_rolling_out(scope: &Scope, track: &Track) -> bool {
         || scope.rollout(track.last).is_some_and(|it| !it.is_finished())
 }
 
+/// Returns the agent features that the released bundle of a gated Application uses.
+#[must_use]
+pub fn released_agent_features(state: &State, application: &NamespacedName) -> Vec<AgentFeature> {
+    let Some(running) = state.ledger().track(application).and_then(|(.., track)| track.running()) else {
+        return Vec::new();
+    };
+    let target = state.assignment(application).and_then(|record| record.target.as_ref());
+    let is_target = target.is_some_and(|target| target.digest == running.version.bundle.digest);
+    // A version from before the upgrade lists none, but the status lists those of the target.
+    let object = state.object(&ObjectKey::application(application)).filter(|_| is_target);
+    let mut features = object.map(|object| object.used_agent_features()).unwrap_or_default();
+    features.extend(running.version.extension.agent_features.iter().filter_map(|name| AgentFeature::from_name(name)));
+    features
+}
+
+/// Returns whether the hub skips an Application's Job checks itself: the release has no template, and the agent is too old
+/// to report that.
+#[must_use]
+pub fn skips_job_checks(state: &State, application: &NamespacedName) -> bool {
+    let cluster = state.assignment(application).and_then(|record| state.cluster(&record.cluster));
+    let object = cluster.and_then(|cluster| state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str())));
+    object.is_some_and(|object| object.lacks_agent_feature(AgentFeature::JobChecks))
+        && !released_agent_features(state, application).contains(&AgentFeature::JobChecks)
+}
+
 /// Returns the checks that an Application's agent must currently run, and an identifier for this set of checks.
 pub fn requested_checks(state: &State, application: &NamespacedName) -> Option<(AssignedChecks, Vec<CheckDefinition>)> {
     if state.has_legacy_rollouts() {
@@ -59,10 +90,13 @@ pub fn requested_checks(state: &State, application: &NamespacedName) -> Option<(
     let (id, step) = track.guard.checks?;
     let rollout = scope.rollout(id)?;
     let rules = rollout.rules(step)?;
-    let checks: Vec<CheckDefinition> = rules.checks.iter().map(|check| check.question.clone()).collect();
+    let mut checks: Vec<CheckDefinition> = rules.checks.iter().map(|check| check.question.clone()).collect();
+    if rules.has_job_checks() && skips_job_checks(state, application) {
+        checks.retain(|check| check.job().is_none());
+    }
     // The checks contain only strings, so serialization cannot fail.
     let mut identity = serde_json::to_vec(&checks).unwrap_or_default();
-    if rules.has_job_checks() {
+    if checks.iter().any(|check| check.job().is_some()) {
         // Agents run the Jobs once for each identifier, so it must be the same on every leader and in every version.
         let name = rollout.name.as_ref().map(ToString::to_string).unwrap_or_default();
         identity.extend(format!("{name} {} {step} {}", id.0, track.extension.job_reruns).bytes());

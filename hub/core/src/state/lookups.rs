@@ -196,9 +196,9 @@ impl ObjectRecord {
             && feature.is_missing_in(&self.value())
     }
 
-    /// Returns the agent features that the target bundle of an Application needs.
+    /// Returns the agent features that the target bundle of an Application uses.
     #[must_use]
-    pub fn needed_agent_features(&self) -> Vec<AgentFeature> {
+    pub fn used_agent_features(&self) -> Vec<AgentFeature> {
         let has_any = self.any_status_text().is_some_and(|status| may_contain(status, agent_features::FIELD));
         if has_any { agent_features::stored(&self.brief_status()) } else { Vec::new() }
     }

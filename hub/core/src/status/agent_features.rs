@@ -1,4 +1,4 @@
-//! Records in an Application's stored status which agent features its target bundle needs. The API does not show the list.
+//! Records in an Application's stored status which agent features its target bundle uses. The API does not show the list.
 //!
 //! The layout of a planned change is fixed, so the list travels in it as a condition that is never stored as one.
 
@@ -14,7 +14,7 @@ pub(crate) const FIELD: &str = "agentFeatures";
 /// The place of the names, separated by commas, below `status`.
 const PATH: [&str; 2] = ["summary", FIELD];
 
-/// Adds the features that its target needs to a change. `version` is the state version.
+/// Adds the features that its target uses to a change. `version` is the state version.
 pub fn add(change: &mut TargetChange, features: &[AgentFeature], version: u32) {
     if !features.is_empty() && change.target.is_some() && Feature::NeededAgentFeatures.is_in(version) {
         let names: Vec<&str> = features.iter().map(|feature| feature.name()).collect();

@@ -139,7 +139,7 @@ pub struct RenderedSources {
     pub kinds: Vec<(String, String, String)>,
     /// Whether the hub or the agent applies the manifests, if the destination is `in-cluster`.
     pub shares: ApplyTargets,
-    /// The features that an agent needs in order to apply the manifests.
+    /// The agent features that the manifests use.
     pub features: Vec<AgentFeature>,
     /// Problems that did not prevent rendering. They become `SourceWarning` conditions.
     pub warnings: Vec<String>,

@@ -2,6 +2,7 @@
 
 use windlass_hub_core::{
     legacy,
+    rollouts::skips_job_checks,
     state::{AssignmentRecord, State},
 };
 use windlass_model::{ids::NamespacedName, status::HealthStatus};
@@ -30,7 +31,8 @@ pub(crate) fn add_agent_rules(
         rules.user_rollback = track.user_rollback();
         let step = guard.checks.filter(|_| state.air_gap(cluster).is_some());
         let step = step.and_then(|(rollout, step)| scope.rollout(rollout)?.rules(step));
-        for check in step.into_iter().flat_map(|step| &step.checks) {
+        let checks = step.into_iter().flat_map(|step| &step.checks);
+        for check in checks.filter(|check| check.question.job().is_none() || !skips_job_checks(state, application)) {
             let (min, max, passes_without_data) = (check.min.clone(), check.max.clone(), check.passes_without_data);
             rules.check_limits.insert(check.question.name.clone(), CheckLimits { min, max, passes_without_data });
         }

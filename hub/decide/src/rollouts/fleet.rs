@@ -377,7 +377,10 @@ pub(super) fn check_progress<'a>(
     // An app-of-apps Application has no agent to run checks. Its child Applications have their own.
     let has_agent = state.assignment(application).is_some_and(|record| record.cluster != app_of_apps::CLUSTER);
     let site = state.site_evidence(application);
-    let progress = checks.iter().filter(|_| has_agent).map(|check| {
+    let is_skipped = |check: &CheckRules| {
+        check.question.job().is_some() && windlass_hub_core::rollouts::skips_job_checks(state, application)
+    };
+    let progress = checks.iter().filter(|check| has_agent && !is_skipped(check)).map(|check| {
         let name = &check.question.name;
         let (results, now) = match site {
             Some(site) => (site.checks.get(name).map(|check| &check.results), site.observed_for),

@@ -1,7 +1,10 @@
 //! The facts and messages about rollout members on air-gapped clusters.
 
 use windlass_formats::time::Millis;
-use windlass_hub_core::state::{AssignmentRecord, State, Wait, has_sync_failed};
+use windlass_hub_core::{
+    rollouts::requested_checks,
+    state::{AssignmentRecord, State, Wait, has_sync_failed},
+};
 use windlass_model::{ids::NamespacedName, resource::Decision, status::HealthStatus};
 use windlass_protocol::site_status::REPORT_DEADLINE_ANNOTATION;
 use windlass_rollout::{Member, MemberState, SiteFacts, Wait as Reason};
@@ -18,11 +21,17 @@ pub(super) fn site_facts(state: &State, name: &NamespacedName, record: &Assignme
         SiteFacts { deadline: site.report_deadline(), reported_at: site.reported_at, ..SiteFacts::default() };
     // The measurements describe the previous attempt until a requested sync has finished.
     let evidence = state.site_evidence(name).filter(|_| record.operation.is_none());
+    // The hub can skip every check of the step, so that the site measures none.
+    let has_no_checks = || requested_checks(state, name).is_some_and(|(_, checks)| checks.is_empty());
     Some(evidence.map_or(unmeasured, |evidence| SiteFacts {
         healthy_for: evidence.healthy_for,
         unhealthy_for: evidence.unhealthy_for,
         degraded_for: evidence.degraded_for,
-        checked_for: evidence.checks.values().map(|check| check.passed_for).min().unwrap_or_default(),
+        checked_for: match evidence.checks.values().map(|check| check.passed_for).min() {
+            Some(passed_for) => passed_for,
+            None if has_no_checks() => evidence.healthy_for,
+            None => Millis(0),
+        },
         ..unmeasured
     }))
 }

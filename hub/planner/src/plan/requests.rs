@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use windlass_decide::{
+    agent_upgrade,
     planner::{
         self, PendingRequest, PreparedApplication, RenderableApplication,
         requests::{self, GitWait, RequestedSync, SyncSource},
@@ -169,6 +170,11 @@ impl Planner {
             }
             Err(message) => Err(message),
         };
+        let requested = match &resolved {
+            Ok(ResolvedOperation::Begin(operation, _)) => operation.bundle.as_ref().map(|bundle| bundle.digest),
+            Ok(ResolvedOperation::Later) | Err(_) => None,
+        };
+        let resolved = Box::pin(self.agent_rejection(&application, requested)).await.map_or(resolved, Err);
         let state = self.replica.state();
         let asks = |record: &Arc<ObjectRecord>| record.uid == uid && planner::may_have_request(record);
         if !state.object(&ObjectKey::application(&application)).is_some_and(asks) {
@@ -197,6 +203,18 @@ impl Planner {
         };
         self.propose("operation", command).await;
         RequestOutcome::Done
+    }
+
+    /// Returns the message that rejects a sync of a bundle which the agent is too old for. No condition would explain why
+    /// such a sync never starts, because the conditions describe the target.
+    async fn agent_rejection(&self, application: &NamespacedName, bundle: Option<Digest>) -> Option<String> {
+        let (bundle, state) = (bundle?, self.replica.state());
+        let cluster = state.cluster(&state.assignment(application)?.cluster)?.name.clone();
+        let missing = agent_upgrade::missing_for_manifests(&state, &cluster);
+        if missing.is_empty() {
+            return None;
+        }
+        agent_upgrade::sync_rejection(&cluster, &missing, &self.renderer.manifests(&bundle).await.ok()?)
     }
 
     /// Rejects a sync that would apply other manifests than those that its user reviewed.

@@ -276,7 +276,7 @@ pub(super) fn observe(
         images: manifest::images(manifests),
         kinds: manifests.iter().map(kind).collect(),
         shares: ApplyTargets::of(manifests, namespace, (renderer.surroundings.now.0)().control_namespace()),
-        features: AgentFeature::needed_by(manifests),
+        features: AgentFeature::used_by(manifests),
         warnings,
     }
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use windlass_generate::GeneratorRun;
 use windlass_hub_core::{
     command::{TargetChange, Withdrawal},
+    feature::Feature,
     state::{ObjectKey, ObjectRecord},
 };
 use windlass_model::{
@@ -15,6 +16,7 @@ use windlass_model::{
     ids::{NamespacedName, StateRevision},
     resource::ApplicationSource,
 };
+use windlass_protocol::agent_feature::AgentFeature;
 use windlass_rollout::{Input, Inputs, PinnedRevision, Placement, ReleaseSpec, Sources, SyncRules, Version};
 
 use super::RECIPE_BYTES_MAX;
@@ -97,6 +99,18 @@ impl ApplicationRender {
             let (version, values) = (Arc::make_mut(version), cluster_values::inputs(application, values));
             version.inputs = version.inputs.iter().chain(values.values().copied()).collect();
             version.extension.cluster_values = values;
+        }
+        self
+    }
+
+    /// Returns the result with the agent features that its manifests use, if this state version can store them.
+    #[must_use]
+    pub fn with_features(mut self, features: &[AgentFeature], state_version: u32) -> Self {
+        let recorded = features.iter().filter(|feature| AgentFeature::OF_VERIFIED_RELEASES.contains(feature));
+        let names: Vec<String> = recorded.map(|feature| feature.name().to_owned()).collect();
+        let is_stored = !names.is_empty() && Feature::NeededAgentFeatures.is_in(state_version);
+        if let Some(version) = self.version.as_mut().filter(|_| is_stored) {
+            Arc::make_mut(version).extension.agent_features = names;
         }
         self
     }

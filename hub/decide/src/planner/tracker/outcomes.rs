@@ -187,7 +187,8 @@ impl<S: SourceTypes> PlanOutcome<S> {
         let seen = (found != SourceResolution::Unread)
             .then(|| PlannedInputs { values_of, ..PlannedInputs::new(&record, sources, read) });
         let result = ApplicationRender::of(&record, &change, &specified, files)
-            .with_values(&change.application, values.as_ref());
+            .with_values(&change.application, values.as_ref())
+            .with_features(&features, version);
         windlass_hub_core::status::agent_features::add(&mut change, &features, version);
         Self::new(record, (change, found), seen, result)
     }

@@ -1,6 +1,7 @@
 //! Tests of steps whose checks run Jobs.
 
-use windlass_model::{job_checks::JobOutcome, manifest::ResourceKey};
+use serde_json::json;
+use windlass_model::{job_checks::JobOutcome, manifest::ResourceKey, status::conditions};
 use windlass_protocol::{
     checks::{CheckResult, JobResult},
     message::Receipt,
@@ -9,10 +10,14 @@ use windlass_protocol::{
 use super::{CANARY, Site, app, site};
 use crate::rollouts::{RolloutView, needs_job_checks};
 
+fn with_job_check(on_failure: &str) -> Site {
+    let gates = format!(r#""onFailure": "{on_failure}", "checks": [{{"name": "test", "job": "smoke"}}]"#);
+    site(&CANARY.replace(r#""soak": "60s""#, &gates))
+}
+
 /// Returns a site whose canary is healthy with `v2`, and is asked for a Job.
 pub(super) fn checked(on_failure: &str) -> Site {
-    let gates = format!(r#""onFailure": "{on_failure}", "checks": [{{"name": "test", "job": "smoke"}}]"#);
-    let mut site = site(&CANARY.replace(r#""soak": "60s""#, &gates));
+    let mut site = with_job_check(on_failure);
     site.commit("v2");
     site.work(60);
     assert_eq!(site.runs(), "v2 v1 v1 v1");
@@ -77,9 +82,35 @@ fn verify_requests_new_jobs_and_continues_a_stopped_rollout() {
 }
 
 #[test]
-fn only_a_release_of_a_step_with_a_job_needs_the_agent_feature() {
-    let mut site = checked("rollback");
+fn only_a_template_in_a_step_with_a_job_needs_the_agent_feature() {
+    assert!(!needs_job_checks(checked("rollback").state(), &app("a")));
+    let mut site = with_job_check("rollback");
+    site.commit("v2+job");
+    site.work(60);
     assert_eq!(["a", "b"].map(|name| needs_job_checks(site.state(), &app(name))), [true, false]);
     report(&mut site, JobOutcome::Failed);
     assert!(!needs_job_checks(site.state(), &app("a")), "a rollback is never withheld");
+}
+
+#[test]
+fn an_older_agent_skips_the_check_only_without_a_template() {
+    for (content, is_skipped) in [("v2", true), ("v2+job", false)] {
+        let mut site = with_job_check("rollback");
+        site.report_facts("a", json!({"missingFeatures": ["job-checks"]}));
+        site.commit(content);
+        site.work(120);
+        assert_eq!(site.content("b") == content, is_skipped, "{content}");
+        assert_eq!(site.message().contains("check test was skipped on argocd/a"), is_skipped, "{content}");
+    }
+}
+
+#[test]
+fn a_withheld_release_with_a_secret_reference_is_reported_although_the_target_has_none() {
+    let mut site = site(CANARY);
+    site.commit("v2+reference");
+    site.work(300);
+    site.report_facts("b", json!({"missingFeatures": ["secret-references"]}));
+    site.commit("v3");
+    assert_eq!(site.content("b"), "v2+reference");
+    assert!(site.condition("b", conditions::AGENT_UPGRADE_REQUIRED).contains("secret-references"));
 }

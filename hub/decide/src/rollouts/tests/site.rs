@@ -2,6 +2,7 @@
 //!
 //! A bundle's content such as `bad+2` lists the versions of its objects. It is unhealthy if the first one is `bad`.
 //! Commas separate the fields of one object. A last object such as `@x` comes from the cluster value `x` instead of a file.
+//! An object `job` is a Job template, and `reference` is a Secret with references.
 
 use std::{cell::Cell, collections::BTreeMap};
 
@@ -20,7 +21,10 @@ use windlass_model::{
     resource::{ApplicationSpec, Kind, ROLLOUT_POLICY_ANNOTATION, RolloutCause},
     status::{HealthStatus, OperationPhase, SyncStatus},
 };
-use windlass_protocol::message::{AssignmentReceipt, BundleRef, OperationReport, Receipt, ResourceRef};
+use windlass_protocol::{
+    agent_feature::AgentFeature,
+    message::{AssignmentReceipt, BundleRef, OperationReport, Receipt, ResourceRef},
+};
 use windlass_rollout::Input;
 
 use crate::{
@@ -167,6 +171,12 @@ impl Site {
         self.git.insert(name.to_owned(), change);
     }
 
+    /// Replaces the facts of a cluster, as its agent does.
+    pub(crate) fn report_facts(&mut self, name: &str, facts: Value) {
+        let facts = SessionChange::Facts { cluster: name.to_owned(), facts: windlass_formats::json::Json(facts) };
+        self.hub.apply(Command::Batch { hub: 1, sessions: vec![facts], receipts: Vec::new() }).unwrap();
+    }
+
     /// Connects a cluster, or disconnects it for longer than its heartbeat timeout.
     pub(crate) fn set_reachable(&mut self, name: &str, is_reachable: bool) {
         let (cluster, incarnation) = (name.to_owned(), Incarnation(1));
@@ -238,8 +248,15 @@ impl Site {
             let mut files = self.files(target.digest);
             files.truncate(files.len() - usize::from(values.is_some()));
             let spec = serde_json::from_value::<ApplicationSpec>(record.spec().unwrap_or_default()).unwrap_or_default();
+            let objects = self.contents.get(&target.digest).into_iter().flat_map(|content| content.split('+'));
+            let features = objects.filter_map(|object| match object {
+                "job" => Some(AgentFeature::JobChecks),
+                "reference" => Some(AgentFeature::SecretReferences),
+                _ => None,
+            });
             let render = ApplicationRender::of(record, change, spec.all_sources(), &files)
-                .with_values(&change.application, values.as_ref());
+                .with_values(&change.application, values.as_ref())
+                .with_features(&features.collect::<Vec<_>>(), state.meta().version);
             self.renders.record(&change.application, record, render);
         }
     }
