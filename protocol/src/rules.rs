@@ -167,6 +167,10 @@ pub struct ApplicationRules {
     /// Those of them that run a Job, filled in from [`ClusterRules::checks`].
     #[serde(skip)]
     pub job_checks: Vec<CheckDefinition>,
+    /// The outcomes that the hub has recorded for those Jobs, by [`windlass_model::job_checks::run_id`]. An agent that has
+    /// lost its checkpoint would otherwise repeat a Job that Kubernetes has cleaned up.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub finished_jobs: BTreeMap<String, windlass_model::job_checks::JobOutcome>,
     /// The limits of those checks, by name. They are set only for air-gapped sites.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub check_limits: BTreeMap<String, CheckLimits>,
@@ -499,6 +503,8 @@ mod tests {
                 last: None,
                 asked: Some(AssignedChecks { questions: "q".repeat(12), ordinal: Ordinal(u64::MAX) }),
                 job_checks: Vec::new(),
+                // It is not set together with the larger `deletion_origin`.
+                finished_jobs: BTreeMap::new(),
                 check_limits: (0..10).map(|check| (format!("{check:0>20}"), limits.clone())).collect(),
                 way_back: Some(Digest::of(b"")),
                 user_rollback: Some(Digest::of(b"")),

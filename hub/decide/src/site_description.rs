@@ -131,6 +131,7 @@ fn other_rules(rules: &ApplicationRules) -> Option<ApplicationRules> {
         freeze: None,
         deletion_approved: None,
         asked: None,
+        finished_jobs: BTreeMap::new(),
         check_limits: BTreeMap::new(),
         way_back: None,
         user_rollback: None,

@@ -42,6 +42,12 @@ pub fn template_name(object: &Value) -> Option<&str> {
     is_job.then(|| manifest::annotation(object, JOB_TEMPLATE_ANNOTATION)).flatten()
 }
 
+/// Returns the end of a Job's name, which identifies its release, step and check.
+#[must_use]
+pub fn run_id(job: &str) -> &str {
+    job.rsplit('-').next().unwrap_or_default()
+}
+
 /// Marks the Job templates as skipped hooks, so that not even an agent without Job checks applies them. Returns a
 /// warning for the first other resource with the annotation.
 pub fn hide_templates(manifests: &mut [Value]) -> Option<String> {

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - A run is one release, step and `rollout verify`. The name of its Job follows from those, so a restart finds the Job
-//!   instead of creating another, even without a checkpoint. The record keeps the outcome after the Job is gone.
+//!   instead of creating another, even without a checkpoint. The record and the hub keep the outcome after the Job is gone.
 //! - Only a Job that completed passes. One that could not start, or that disappeared, has no result.
 //! - Only recorded Jobs are deleted: when a later run replaces them, or when their release is replaced before they end.
 //!   Kubernetes deletes the others through `ttlSecondsAfterFinished`, which leaves time to read their logs.
@@ -15,7 +15,7 @@ use windlass_formats::{backoff::Backoff, time::Millis};
 use windlass_model::{
     deletion_cause::{DeletionCause, DeletionOrigin, DeletionReason},
     ids::Digest,
-    job_checks::JobOutcome,
+    job_checks::{JobOutcome, run_id},
     manifest::ResourceKey,
     status::HealthStatus,
 };
@@ -90,9 +90,10 @@ pub(super) fn update_runs(view: View<'_>, record: &mut Record, history: &HealthH
     runs.iter_mut().for_each(|run| follow(view.cache, run));
     for (check, job) in requested.iter().filter_map(|(check, job)| Some((check, job.as_ref().ok()?))) {
         let is_new = job.template.denied.is_none() && runs.iter().all(|run| *run.job != job.key);
-        if is_new && start_obstacle(view, record, history).is_none() {
-            let (check, job) = ((*check).to_owned(), Arc::new(job.key.clone()));
-            runs.push(JobRun { check, job, release, is_created: false, has_started: false, end: None });
+        let end = view.inputs.rules.finished_jobs.get(run_id(&job.key.name)).map(|outcome| (*outcome, String::new()));
+        if is_new && (end.is_some() || start_obstacle(view, record, history).is_none()) {
+            let (check, job, has_run) = ((*check).to_owned(), Arc::new(job.key.clone()), end.is_some());
+            runs.push(JobRun { check, job, release, is_created: has_run, has_started: has_run, end });
         }
     }
     let is_needed = |run: &&JobRun| {

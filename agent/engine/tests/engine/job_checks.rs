@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use windlass_engine::{Propagation, sync::SiteRollbackProgress};
 use windlass_formats::time::Millis;
 use windlass_model::{
-    job_checks::{JOB_TEMPLATE_ANNOTATION, JobOutcome},
+    job_checks::{JOB_TEMPLATE_ANNOTATION, JobOutcome, run_id},
     manifest::ResourceKey,
     permitted::KindPattern,
     status::{HealthStatus, SyncStatus},
@@ -81,6 +81,19 @@ fn a_job_runs_once_for_each_run_and_is_cleaned_up() {
     driver.run(Millis::from_secs(90_000));
     assert_eq!(outcome(&mut driver, "second"), Some(JobOutcome::Succeeded));
     assert_eq!((created(&driver), jobs(&driver).len()), (2, 0));
+}
+
+#[test]
+fn a_job_that_the_hub_has_recorded_is_not_repeated_without_a_checkpoint() {
+    let mut driver = released("ok:1", "ok:1");
+    assert_eq!(outcome(&mut driver, "first"), Some(JobOutcome::Succeeded));
+    let job = jobs(&driver).remove(0);
+    driver.cluster.delete(&job, None, Propagation::Background).unwrap();
+    let finished_jobs = [(run_id(&job.name).to_owned(), JobOutcome::Succeeded)].into();
+    let rules = ApplicationRules { finished_jobs, ..rules(&driver, "first") };
+    driver.disk = None;
+    driver.restart();
+    assert_eq!((outcome_with(&mut driver, rules), created(&driver)), (Some(JobOutcome::Succeeded), 1));
 }
 
 #[test]

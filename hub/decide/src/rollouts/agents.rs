@@ -5,7 +5,7 @@ use windlass_hub_core::{
     rollouts::skips_job_checks,
     state::{AssignmentRecord, State},
 };
-use windlass_model::{ids::NamespacedName, status::HealthStatus};
+use windlass_model::{ids::NamespacedName, job_checks::run_id, status::HealthStatus};
 use windlass_protocol::{
     checks::CheckLimits,
     rules::{ApplicationRules, SiteRules},
@@ -29,6 +29,10 @@ pub(crate) fn add_agent_rules(
         let guard = &track.guard;
         (rules.way_back, rules.keeps_data, rules.min_ready) = (guard.way_back, guard.keeps_data, guard.min_ready);
         rules.user_rollback = track.user_rollback();
+        let member = guard.checks.and_then(|(rollout, _)| scope.member(rollout, application));
+        let jobs = member.into_iter().flat_map(|member| member.extension.jobs.values());
+        let jobs = jobs.filter(|job| !job.name.is_empty());
+        rules.finished_jobs = jobs.map(|job| (run_id(&job.name).to_owned(), job.outcome)).collect();
         let step = guard.checks.filter(|_| state.air_gap(cluster).is_some());
         let step = step.and_then(|(rollout, step)| scope.rollout(rollout)?.rules(step));
         let checks = step.into_iter().flat_map(|step| &step.checks);

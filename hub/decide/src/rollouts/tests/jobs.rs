@@ -70,6 +70,7 @@ fn verify_requests_new_jobs_and_continues_a_stopped_rollout() {
     let first = run(&site);
     report(&mut site, JobOutcome::Failed);
     assert_eq!(site.phase(), "Degraded");
+    assert_eq!(site.rules("a").finished_jobs.get("1"), Some(&JobOutcome::Failed));
     assert!(site.message().contains("windlass rollout verify NAME"), "{}", site.message());
     site.decide("verify");
     site.work(10);
