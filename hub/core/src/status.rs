@@ -1,6 +1,7 @@
 //! Computes the `status` of Applications, ApplicationSets and Rollouts, in Argo CD's format.
 
 pub mod agent_features;
+pub mod cluster_values;
 pub mod operation;
 pub mod reconciled_at;
 pub mod sources;
@@ -136,7 +137,7 @@ fn update_application(
 /// Writes the planner's conditions, source type and images into an Application's `status`.
 pub fn apply_planned_change(status: &mut Value, change: &TargetChange, version: u32, now: &str) {
     if Feature::ComparisonReasons.is_in(version) {
-        let conditions: Vec<Condition> = agent_features::conditions(change).cloned().collect();
+        let conditions: Vec<Condition> = planned_conditions(change).cloned().collect();
         set_conditions_with_reasons(status, &conditions, now);
     } else {
         set_conditions(status, &change.conditions, now);
@@ -145,7 +146,14 @@ pub fn apply_planned_change(status: &mut Value, change: &TargetChange, version: 
     if change.target.is_some() {
         json::set(status, &["summary"], json!({"images": change.images}));
         agent_features::write(status, change);
+        cluster_values::write(status, change);
     }
+}
+
+/// Returns the conditions of a change, without those that only carry other data.
+pub fn planned_conditions(change: &TargetChange) -> impl Iterator<Item = &Condition> {
+    let carriers = [agent_features::CARRIER, cluster_values::CARRIER];
+    change.conditions.iter().filter(move |condition| !carriers.contains(&condition.kind.as_str()))
 }
 
 /// Like [`set_conditions`], but stores a condition whose type is the code of a [`ComparisonReason`] as a

@@ -46,7 +46,6 @@ pub mod tracker;
 mod tried;
 pub mod turns;
 
-pub(crate) use self::repeats::{keeps_any_field, repeats};
 pub use self::{
     admission::{Admission, AdmissionResult, resource_denial},
     application_index::ApplicationIndex,
@@ -67,5 +66,9 @@ pub use self::{
     revision_sweep::RevisionSweep,
     routes::{ApplicationRoutes, Rerouted},
     tried::{SourceResolution, refreshed_revision, tried},
+};
+pub(crate) use self::{
+    cluster_values::has_new_or_missing_values,
+    repeats::{keeps_any_field, repeats},
 };
 pub use crate::legacy::{Comparison, begin, comparisons};

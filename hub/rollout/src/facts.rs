@@ -124,6 +124,11 @@ pub trait Fleet {
         None
     }
 
+    /// Returns whether an Application lacks a cluster value, or has other values than its running version.
+    fn has_new_or_missing_values(&self, _application: &NamespacedName) -> bool {
+        false
+    }
+
     /// Returns the revision at which an Application could not be rendered, if it is known.
     fn failed_revision(&self, _application: &NamespacedName) -> Option<&str> {
         None

@@ -9,7 +9,7 @@ use windlass_protocol::agent_feature::AgentFeature;
 
 use crate::{command::TargetChange, feature::Feature};
 
-const CARRIER: &str = "NeededAgentFeatures";
+pub(super) const CARRIER: &str = "NeededAgentFeatures";
 pub(crate) const FIELD: &str = "agentFeatures";
 /// The place of the names, separated by commas, below `status`.
 const PATH: [&str; 2] = ["summary", FIELD];
@@ -20,11 +20,6 @@ pub fn add(change: &mut TargetChange, features: &[AgentFeature], version: u32) {
         let names: Vec<&str> = features.iter().map(|feature| feature.name()).collect();
         change.conditions.push(Condition::new(CARRIER, names.join(",")));
     }
-}
-
-/// Returns the conditions of a change that are stored as conditions.
-pub fn conditions(change: &TargetChange) -> impl Iterator<Item = &Condition> {
-    change.conditions.iter().filter(|condition| condition.kind != CARRIER)
 }
 
 fn planned(change: &TargetChange) -> &str {

@@ -130,6 +130,7 @@ pub(crate) fn record_report(
         let mut entry = result.clone();
         json::set(&mut entry, &["deployStartedAt"], json!(times.started_at.rfc3339()));
         json::set(&mut entry, &["initiatedBy"], operation.get("initiatedBy").cloned().unwrap_or_default());
+        super::cluster_values::mark_entry(status, &mut entry, report.bundle);
         append_history(status, value, entry, now);
         let known = standing.stored.zip(standing.assignment);
         if known.is_some_and(|((state, name), record)| state.lacks_sources(name, record, report.bundle)) {

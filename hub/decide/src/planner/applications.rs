@@ -19,7 +19,7 @@ use windlass_hub_core::{
 use windlass_hub_core::{
     applications::{has_no_status, source_parameters},
     operations::retry,
-    status::agent_features,
+    status::{agent_features, planned_conditions},
 };
 use windlass_model::{
     application_status::ApplicationStatus,
@@ -577,9 +577,7 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
     }
     let known = ApplicationStatus::new(&status).conditions();
     let known = known.map(|it| (it.stored_reason().map_or_else(|| it.kind(), |reason| reason.code()), it.message()));
-    if !known
-        .eq(agent_features::conditions(change).map(|condition| (condition.kind.as_str(), condition.message.as_str())))
-    {
+    if !known.eq(planned_conditions(change).map(|condition| (condition.kind.as_str(), condition.message.as_str()))) {
         return true;
     }
     let source_type = windlass_hub_core::status::sources::types(&status);

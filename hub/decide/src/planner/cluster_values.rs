@@ -8,21 +8,16 @@ use std::{
     sync::Arc,
 };
 
-use serde_json::Value;
-use windlass_formats::json;
 use windlass_hub_core::{
     feature::Feature,
-    state::{ObjectRecord, State},
+    state::{ObjectKey, ObjectRecord, State},
 };
 use windlass_model::{
-    application_status::ApplicationStatus,
     cluster_values::{PublishedValues, ValueProblem, ValueReferences},
     ids::NamespacedName,
-    resource::{ApplicationSource, Kind},
+    resource::{ApplicationSource, ApplicationSpec, Kind, parse},
 };
-use windlass_rollout::{Input, Version};
-
-use super::restored_release::parse_sources;
+use windlass_rollout::Input;
 
 /// The most keys that one Application can use. Each is recorded in all its versions, which share one Raft log entry.
 const KEYS_MAX: usize = 64;
@@ -66,30 +61,23 @@ pub(super) fn inputs(application: &NamespacedName, values: &PublishedValues) -> 
     values.iter().map(|(key, value)| (key.to_owned(), input(key, value))).collect()
 }
 
-/// Returns the message that rejects a rollback to a history entry which does not identify its values.
-pub(super) fn unknown_values_message(
-    state: &State,
-    (name, application): (&NamespacedName, &Value),
-    entry: &Value,
-) -> Option<String> {
-    let (sources, revision) = (parse_sources(entry), json::text(entry, &["revision"]));
-    if keys(&sources).is_empty() {
-        return None;
-    }
-    let advice = if let Some((.., track)) = state.ledger().track(name) {
-        let versions = track.history.iter().map(|entry| &*entry.version);
-        let versions: Vec<&Version> = versions.filter(|version| version.bundle.revision == revision).collect();
-        let is_ambiguous = versions.iter().any(|one| versions.iter().any(|other| one.has_other_values(other)));
-        is_ambiguous.then_some("Use `windlass rollout rollback`")
-    } else {
-        // The entry would be rendered with the current values, so the rollback would change nothing.
-        let newest = ApplicationStatus::of(application).history().last().filter(|newest| *newest != entry)?;
-        let is_current = json::text(newest, &["revision"]) == revision && parse_sources(newest) == sources;
-        is_current.then_some("Restore the earlier values in the cluster's ConfigMap")
-    }?;
-    Some(format!(
-        "cannot roll back to history ID {}: revision {revision} was deployed more than once, and the history does not \
-         record cluster values. {advice}",
-        entry.get("id").unwrap_or(&Value::Null)
-    ))
+/// Returns whether sources refer to any value.
+pub(super) fn are_used(sources: &[ApplicationSource]) -> bool {
+    !keys(sources).is_empty()
+}
+
+/// Returns whether an Application lacks a value that it refers to, or has other values than its running version.
+pub(crate) fn has_new_or_missing_values(state: &State, name: &NamespacedName) -> bool {
+    let Some(record) = state.object(&ObjectKey::application(name)).filter(|it| it.uses_cluster_values()) else {
+        return false;
+    };
+    let cluster = state.assignment(name).and_then(|assignment| state.cluster(&assignment.cluster));
+    let cluster = cluster.and_then(|cluster| state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str())));
+    let Some(cluster) = cluster else { return false };
+    let spec = parse::<ApplicationSpec>("spec", &record.spec().unwrap_or_default());
+    let spec = spec.map(|parsed| parsed.value).unwrap_or_default();
+    let (used, current) = (keys(spec.all_sources()), inputs(name, &cluster.published_values()));
+    let running = state.ledger().track(name).and_then(|(.., track)| track.running());
+    let deployed = |key: &str| running.and_then(|entry| entry.version.extension.cluster_values.get(key));
+    used.into_iter().any(|key| current.get(key).is_none_or(|value| deployed(key).is_some_and(|old| old != value)))
 }

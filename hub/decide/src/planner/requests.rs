@@ -9,6 +9,7 @@ use windlass_hub_core::{
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     restraint::Restraint,
     state::{ObjectRecord, State},
+    status::cluster_values::of_entry,
     status_inputs::StatusInputs,
 };
 use windlass_model::{
@@ -158,7 +159,7 @@ pub struct RequestedSync {
     /// The Application with the sources and the rendering rules that the sync uses.
     pub render: Box<RenderableApplication>,
     pub sync: SyncOperation,
-    /// Whether the sources and the rendering rules are those that the planner uses.
+    /// Whether the sources, the cluster values and the rendering rules are those that the planner uses.
     is_as_planned: bool,
 }
 
@@ -201,7 +202,14 @@ impl RequestedSync {
         }
         let earlier_version = rollback_version(state, &application, asked);
         render.state_version = earlier_version.unwrap_or(render.state_version);
-        Ok(Self { render, sync, is_as_planned: other.is_none() && earlier_version.is_none() })
+        let entry = restored_entry(&application, asked).filter(|_| render.cluster_values.is_some());
+        let values = entry.zip(render.cluster()).and_then(|(entry, cluster)| of_entry(&application, entry, cluster));
+        let values = values.filter(|values| Some(values) != render.cluster_values.as_ref());
+        let is_as_planned = other.is_none() && earlier_version.is_none() && values.is_none();
+        if values.is_some() {
+            render.cluster_values = values;
+        }
+        Ok(Self { render, sync, is_as_planned })
     }
 
     /// Returns the origin of the manifests. `revision` is the requested one, and `is_followed` is whether it equals the

@@ -5,7 +5,10 @@
 
 use serde_json::Value;
 use windlass_formats::json;
-use windlass_hub_core::state::{AssignmentRecord, ObjectRecord, State};
+use windlass_hub_core::{
+    state::{AssignmentRecord, ObjectRecord, State},
+    status::cluster_values::{has_deployed, of_entry},
+};
 use windlass_model::{
     application_status::{ApplicationStatus, has_unverified_source},
     ids::NamespacedName,
@@ -16,7 +19,7 @@ use windlass_model::{
 use windlass_protocol::message::{BundleRef, Operation};
 use windlass_rollout::{Sources, Track, Version};
 
-use super::{cluster_values::unknown_values_message, inputs, rerendering::restored_entry};
+use super::{cluster_values, inputs, rerendering::restored_entry};
 
 /// Makes the rollback of a gated Application, or the approval of its prune, use the recorded release. The request and its render are built from
 /// the current spec, whose destination and sync options may be waiting for a rollout.
@@ -65,6 +68,30 @@ pub fn restore_release(
     Ok(Operation { bundle: recorded.or(operation.bundle), ..operation })
 }
 
+/// Returns the message that rejects a rollback to an entry for which neither the cluster values nor the release is known.
+fn unknown_values_message(
+    state: &State,
+    (name, application): (&NamespacedName, &Value),
+    entry: &Value,
+) -> Option<String> {
+    let assignment = state.assignment(name).filter(|_| cluster_values::are_used(&parse_sources(entry)))?;
+    let mut releases = state.ledger().track(name).into_iter().flat_map(|(.., track)| &track.history);
+    let is_known = of_entry(application, entry, &assignment.cluster).is_some()
+        || releases.any(|it| has_deployed(entry, it.version.bundle.digest) && is_in_place(&it.version, assignment));
+    (!is_known).then(|| {
+        format!(
+            "cannot roll back to history ID {}: the hub does not have the cluster values that it was deployed with. To deploy \
+             its revision with the current values, run `windlass app sync {name} --revision {}`",
+            entry.get("id").unwrap_or(&Value::Null),
+            json::text(entry, &["revision"])
+        )
+    })
+}
+
+fn is_in_place(version: &Version, assignment: &AssignmentRecord) -> bool {
+    (&version.placement.cluster, &version.placement.namespace) == (&assignment.cluster, &assignment.namespace)
+}
+
 /// A request to restore one entry of an Application's `status.history`.
 struct Rollback<'a> {
     name: &'a NamespacedName,
@@ -82,7 +109,13 @@ impl Rollback<'_> {
     /// entry's sources, or `None` if that is the target.
     fn bundle(&self, rendered: Option<&BundleRef>) -> Result<Option<BundleRef>, String> {
         let sources = parse_sources(self.entry);
-        if let Some(version) = self.versions().find(|it| self.is_at_revision(it) && self.is_from(it, &sources)) {
+        let has_values = cluster_values::are_used(&sources);
+        let is_deployed = |version: &Version| match has_values {
+            // Several releases can have the same revision and sources.
+            true => has_deployed(self.entry, version.bundle.digest) && is_in_place(version, self.assignment),
+            false => self.is_at_revision(version) && self.is_from(version, &sources),
+        };
+        if let Some(version) = self.versions().find(|it| is_deployed(it)) {
             return Ok(Some(version.bundle.clone()));
         }
         let rendered = rendered.or(self.assignment.target.as_ref());
@@ -119,9 +152,7 @@ impl Rollback<'_> {
     }
 
     fn is_at_revision(&self, version: &Version) -> bool {
-        let (placement, assignment) = (&version.placement, self.assignment);
-        version.bundle.revision == self.revision
-            && (&placement.cluster, &placement.namespace) == (&assignment.cluster, &assignment.namespace)
+        version.bundle.revision == self.revision && is_in_place(version, self.assignment)
     }
 
     /// Returns whether these sources are known to have rendered a version.

@@ -560,6 +560,10 @@ impl Fleet for HubFleet<'_> {
         (id != self.scope && track.uid == self.applications.get(application)?.uid).then_some((scope, track))
     }
 
+    fn has_new_or_missing_values(&self, application: &NamespacedName) -> bool {
+        crate::planner::has_new_or_missing_values(self.hub.state, application)
+    }
+
     fn failed_revision(&self, application: &NamespacedName) -> Option<&str> {
         let tried = self.hub.state.tried(application)?;
         (tried.outcome == TriedOutcome::Failed && !tried.revision.is_empty()).then_some(tried.revision.as_str())

@@ -44,6 +44,7 @@ impl Pass<'_> {
 
     fn too_few(&self, id: RolloutId, rollout: &Rollout, has_later: bool) -> Option<Unverified> {
         let (mut verified, mut silent, mut unrendered, mut has_candidate) = (0, 0, 0, false);
+        let mut excused = 0;
         for (name, member) in self.scope.members(id) {
             match member.state {
                 MemberState::Waiting if member.step > rollout.step && member.selection.contains(&rollout.step) => {
@@ -54,6 +55,8 @@ impl Pass<'_> {
                 }
                 _ if member.step != rollout.step => {}
                 MemberState::Verified => verified += 1,
+                // Like an unreachable cluster, a cluster's values are no evidence against the change.
+                MemberState::Unrendered if has_later && self.fleet.has_new_or_missing_values(name) => excused += 1,
                 MemberState::Unrendered => unrendered += usize::from(has_later),
                 MemberState::Deferred => silent += 1,
                 // Deleting an Application is no evidence for the change.
@@ -66,9 +69,9 @@ impl Pass<'_> {
         let is_canary = |member: &Member| member.step < rollout.step && origin(member.step) == origin(rollout.step);
         let draws = rollout.steps.get(rollout.step).and_then(|step| step.take).is_some_and(|take| take.of(1) > 0)
             && !self.scope.members(id).any(|(_, member)| is_canary(member));
-        let is_unverified = verified == 0 && (silent > 0 || (draws && has_candidate));
+        let is_unverified = verified == 0 && (silent + excused > 0 || (draws && has_candidate));
         let is_minority = unrendered > verified + silent || (rollout.is_plain() && silent > verified);
-        let of = (verified + silent + unrendered).max(usize::from(draws));
+        let of = (verified + silent + excused + unrendered).max(usize::from(draws));
         (is_unverified || is_minority).then_some(Unverified::TooFew { verified, of })
     }
 

@@ -190,6 +190,7 @@ impl<S: SourceTypes> PlanOutcome<S> {
             .with_values(&change.application, values.as_ref())
             .with_features(&features, version);
         windlass_hub_core::status::agent_features::add(&mut change, &features, version);
+        windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref());
         Self::new(record, (change, found), seen, result)
     }
 

@@ -1,8 +1,16 @@
 //! Tests that the values of one cluster leave the rollouts of other clusters alone. `v1+@x` is `v1` with the value `x`.
 
-use windlass_model::status::conditions;
+use serde_json::Value;
+use windlass_model::{
+    resource::{ApplicationOperation, HISTORY_ID_INFO},
+    status::conditions,
+};
 
 use super::*;
+use crate::planner::{
+    ApplicationRender, Applications,
+    requests::{RequestedSync, restore_release},
+};
 
 fn site_with_values() -> Site {
     let mut site = site(CANARY);
@@ -75,4 +83,73 @@ fn cluster_values_do_not_let_a_commit_skip_its_canary() {
     site.run();
     site.work(300);
     assert_eq!(site.runs(), "v2+@x v2+@x v2+@x v2+@x");
+}
+
+fn refer_to_values(site: &mut Site, name: &str) {
+    let source = json!({"repoURL": "https://git/shop", "path": ".", "clusterValues": {"substitute": ["key"]}});
+    site.edit(Kind::Application, name, |value| value["spec"]["source"] = source);
+}
+
+#[test]
+fn missing_cluster_values_do_not_hold_a_step_that_has_other_evidence() {
+    for (uses_values, runs) in [(true, "v2 v1 v1 v2"), (false, "v2 v1 v1 v1")] {
+        let mut site = site(CANARY);
+        for name in ["b", "c"] {
+            site.edit(Kind::Application, name, |value| value["metadata"]["labels"]["ring"] = json!("canary"));
+            if uses_values {
+                refer_to_values(&mut site, name);
+            }
+        }
+        site.push(&["a", "d"], "v2");
+        for name in ["b", "c"].map(app) {
+            let record = site.hub.state.object(&ObjectKey::application(&name)).unwrap();
+            site.renders.record(&name, record, ApplicationRender::failed(record));
+        }
+        site.run();
+        site.work(300);
+        assert_eq!(site.runs(), runs);
+    }
+}
+
+/// Returns the request to roll `b` back to its last but one deployment.
+fn rollback(site: &Site) -> ApplicationOperation {
+    let history = site.hub.object("b").unwrap()["status"]["history"].take();
+    let entry: &Value = history.as_array().unwrap().iter().nth_back(1).unwrap();
+    let sync = json!({"revision": entry["revision"], "source": entry["source"]});
+    let info = json!([{"name": HISTORY_ID_INFO, "value": entry["id"].to_string()}]);
+    serde_json::from_value(json!({"sync": sync, "info": info})).unwrap()
+}
+
+#[test]
+fn a_rollback_renders_with_the_cluster_values_of_its_history_entry() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    refer_to_values(&mut site, "b");
+    site.commit("v1+@x");
+    site.work(20);
+    change_values(&mut site, &["b"], "v1");
+    site.work(20);
+    let (state, name) = (site.state(), app("b"));
+    let record = state.object(&ObjectKey::application(&name)).unwrap();
+    let requested =
+        RequestedSync::prepare(state, &Applications::new(state), (&name, record), &rollback(&site)).unwrap();
+    assert_eq!(requested.render.cluster_values.as_ref().unwrap().get("key"), Ok("x"));
+
+    let mut shown = record.value();
+    crate::status::add_computed_conditions(&mut shown, &state.status_inputs(&name, "b"), site.hub.clock);
+    assert!(shown["status"]["clusterValues"].is_null() && !shown["status"]["history"].to_string().contains("bundle"));
+}
+
+#[test]
+fn a_gated_rollback_restores_the_release_with_the_earlier_cluster_values() {
+    let mut site = site_with_values();
+    refer_to_values(&mut site, "b");
+    site.commit("v2+@x");
+    site.work(300);
+    change_values(&mut site, &["b"], "v2");
+    site.work(300);
+    let (state, name) = (site.state(), app("b"));
+    let record = state.object(&ObjectKey::application(&name)).unwrap();
+    let operation = Site::operation(None, false);
+    let restored = restore_release(state, (&name, record), &rollback(&site), operation).unwrap();
+    assert_eq!(restored.bundle, Some(bundle("v2+@x")));
 }

@@ -226,7 +226,9 @@ impl Site {
         let mut commands = Vec::new();
         for change in self.git.values().filter(|change| change.target.is_some()) {
             let Some(record) = state.object(&ObjectKey::application(&change.application)) else { continue };
-            let Some(planned) = planner::change_to_propose(&state, record, change.clone()) else { continue };
+            let (mut change, values) = (change.clone(), change.target.as_ref().and_then(|it| self.values(it.digest)));
+            windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref());
+            let Some(planned) = planner::change_to_propose(&state, record, change) else { continue };
             let name = |owner: &ObjectKey| format!("{uid}-{}", owner.name.name);
             commands.extend(plans.add(record, planned, |owner| (app(&name(owner)), name(owner))));
         }
@@ -243,8 +245,7 @@ impl Site {
         for change in self.git.values() {
             let record = state.object(&ObjectKey::application(&change.application));
             let Some((record, target)) = record.zip(change.target.as_ref()) else { continue };
-            let value = self.contents.get(&target.digest).and_then(|content| content.split_once("+@"));
-            let values = value.map(|(_, value)| PublishedValues::new([("key".to_owned(), value.to_owned())]));
+            let values = self.values(target.digest);
             let mut files = self.files(target.digest);
             files.truncate(files.len() - usize::from(values.is_some()));
             let spec = serde_json::from_value::<ApplicationSpec>(record.spec().unwrap_or_default()).unwrap_or_default();
@@ -259,6 +260,12 @@ impl Site {
                 .with_features(&features.collect::<Vec<_>>(), state.meta().version);
             self.renders.record(&change.application, record, render);
         }
+    }
+
+    /// Returns the cluster values that a bundle was rendered with.
+    fn values(&self, bundle: Digest) -> Option<PublishedValues> {
+        let (_, value) = self.contents.get(&bundle)?.split_once("+@")?;
+        Some(PublishedValues::new([("key".to_owned(), value.to_owned())]))
     }
 
     /// Returns the inputs of a bundle, one for each of its objects.

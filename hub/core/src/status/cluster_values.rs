@@ -1,0 +1,68 @@
+//! Records in an Application's stored status the cluster values with which its latest bundles were rendered, so that a
+//! rollback can restore them. The API does not show the records.
+//!
+//! The layout of a planned change is fixed, so the values travel in it as a condition that is never stored as one.
+
+use serde_json::{Value, json};
+use windlass_formats::json;
+use windlass_model::{cluster_values::PublishedValues, ids::Digest, status::Condition};
+
+use crate::command::TargetChange;
+
+pub(super) const CARRIER: &str = "RenderedClusterValues";
+/// The field of a status with the records, oldest first.
+const FIELD: &str = "clusterValues";
+/// The field of a record, and of a history entry, with the digest of its bundle.
+const BUNDLE: &str = "bundle";
+/// The number of records. It exceeds the default length of the history, because not every target is deployed.
+const RECORDS_MAX: usize = 16;
+
+/// Adds the values with which its target was rendered to a change. Only state version 8 renders with values.
+pub fn add(change: &mut TargetChange, values: Option<&PublishedValues>) {
+    if let Some(values) = values.filter(|_| change.target.is_some()) {
+        change.conditions.push(Condition::new(CARRIER, values.to_json().to_string()));
+    }
+}
+
+/// Makes the values of a change the newest record of a `status`.
+pub(super) fn write(status: &mut Value, change: &TargetChange) {
+    let carried = change.conditions.iter().find(|condition| condition.kind == CARRIER);
+    let Some((carried, target)) = carried.zip(change.target.as_ref()) else { return };
+    let (bundle, values) =
+        (target.digest.to_string(), serde_json::from_str::<Value>(&carried.message).unwrap_or_default());
+    let mut all = status.get(FIELD).and_then(Value::as_array).cloned().unwrap_or_default();
+    all.retain(|record| json::text(record, &[BUNDLE]) != bundle);
+    all.drain(..all.len().saturating_sub(RECORDS_MAX - 1));
+    all.push(json!({BUNDLE: bundle, "cluster": change.cluster, "values": values}));
+    json::set(status, &[FIELD], Value::Array(all));
+}
+
+/// Names the bundle in a new history entry of an Application with values, whose revision and sources do not identify it.
+pub(super) fn mark_entry(status: &Value, entry: &mut Value, bundle: Digest) {
+    if status.get(FIELD).is_some() {
+        json::set(entry, &[BUNDLE], Value::from(bundle.to_string()));
+    }
+}
+
+/// Returns whether a history entry names this bundle.
+#[must_use]
+pub fn has_deployed(entry: &Value, bundle: Digest) -> bool {
+    json::text(entry, &[BUNDLE]) == bundle.to_string()
+}
+
+/// Returns the values with which a history entry was deployed, if they are known and came from the Cluster with this UID.
+#[must_use]
+pub fn of_entry(application: &Value, entry: &Value, cluster: &str) -> Option<PublishedValues> {
+    let (all, bundle) = (json::at(application, &["status", FIELD])?.as_array()?, entry.get(BUNDLE)?);
+    let record = all.iter().find(|it| it.get(BUNDLE) == Some(bundle) && json::text(it, &["cluster"]) == cluster)?;
+    record.get("values").map(PublishedValues::parse)
+}
+
+/// Removes the records from an Application that is about to be shown.
+pub fn hide(application: &mut Value) {
+    if json::remove(application, &["status", FIELD]).is_some() {
+        for entry in application.pointer_mut("/status/history").and_then(Value::as_array_mut).into_iter().flatten() {
+            json::remove(entry, &[BUNDLE]);
+        }
+    }
+}
