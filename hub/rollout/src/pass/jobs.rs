@@ -11,7 +11,14 @@ impl Pass<'_> {
         let scope = self.scope.clone();
         for (id, rollout) in scope.rollouts() {
             let checks = rollout.rules(rollout.step).map(|rules| rules.checks.as_slice()).unwrap_or_default();
-            for (name, member) in scope.members_with_jobs(id) {
+            if rollout.is_finished() || checks.iter().all(|check| check.question.job().is_none()) {
+                continue;
+            }
+            // A member whose checks the hub skips can pass its step before its agent is asked for any.
+            let members =
+                scope.members(id).filter(|(_, it)| it.step == rollout.step && it.state == MemberState::Verified);
+            let others = scope.members_with_jobs(id).filter(|(_, it)| it.state != MemberState::Verified);
+            for (name, member) in members.map(|(name, it)| (name, &**it)).chain(others) {
                 let mut results = self.fleet.job_results(name, checks);
                 results.retain(|check, result| {
                     result.outcome.passes().is_some() && member.extension.jobs.get(check) != Some(&*result)

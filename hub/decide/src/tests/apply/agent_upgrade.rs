@@ -258,3 +258,11 @@ fn manifests_with_secret_references_ask_for_an_upgrade_of_an_older_agent() {
     hub.target("shop", "shop", "v2", true).unwrap();
     assert_eq!(upgrade_messages(&hub, "shop").len(), 0);
 }
+
+#[test]
+fn a_sync_with_a_secret_reference_is_rejected_for_an_older_agent() {
+    let manifests = [json!({"metadata": {"annotations": {"windlass.io/secret-references": "a=b/c"}}})];
+    let rejection = |missing| crate::agent_upgrade::sync_rejection("east", &[missing], &manifests);
+    assert!(rejection(AgentFeature::SecretReferences).unwrap().contains("secret-references"));
+    assert_eq!(rejection(AgentFeature::JobChecks), None);
+}
