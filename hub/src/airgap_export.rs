@@ -147,7 +147,7 @@ impl Exporter {
         let mut parts = desired::delta_with_deletions(&state, &uid, Epoch::ZERO, Generation::ZERO);
         let missing = agent_upgrade::missing_for_manifests(&state, name);
         let others = self.features.applications(&self.bundles, &missing, &parts).await;
-        agent_upgrade::withhold_with(&state, &uid, &missing, &others, &mut parts);
+        agent_upgrade::withhold_from_export(&state, &uid, &missing, &others, &mut parts);
         let assignments: Vec<Assignment> =
             parts.iter_mut().flat_map(|part| std::mem::take(&mut part.assignments)).collect();
         let desired = Delta { assignments, ..parts.pop().unwrap_or_default() };

@@ -104,6 +104,27 @@ pub fn withhold_with(
     true
 }
 
+/// Does the same as [`withhold_with`] for an export. Its generation stays at or above that of the previous export, because a site
+/// refuses an older state, and would then get no update of any Application.
+pub fn withhold_from_export(
+    state: &State,
+    cluster: &str,
+    missing: &[AgentFeature],
+    others: &BTreeSet<NamespacedName>,
+    parts: &mut [Delta],
+) {
+    if !withhold_with(state, cluster, missing, others, parts) {
+        return;
+    }
+    let Some(record) = state.cluster(cluster) else { return };
+    let exported = state.air_gap(cluster).and_then(|site| site.export).filter(|it| it.epoch == state.meta().epoch);
+    let delivered =
+        exported.map_or(Generation::ZERO, |it| it.generation).max(record.acknowledged).min(record.generation);
+    for part in parts {
+        part.to = part.to.max(delivered);
+    }
+}
+
 /// Returns the cluster whose agent has to delete an Application, if that deletion can be withheld.
 fn deleting_cluster<'a>(state: &'a State, application: &NamespacedName) -> Option<&'a ClusterRecord> {
     let object = state.object(&ObjectKey::application(application)).filter(|object| object.deleting)?;

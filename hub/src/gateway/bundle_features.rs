@@ -36,8 +36,9 @@ impl BundleFeatures {
             used.extend(all.into_iter().flatten().map(|bundle| (assignment.application.clone(), bundle.digest)));
         }
         for (application, digest) in used {
-            let needed = self.needed(bundles, digest).await;
-            if needed.is_none_or(|needed| needed.iter().any(|feature| missing.contains(feature))) {
+            // Only SOPS makes an unreadable bundle dangerous. Kubernetes rejects a Secret whose references are unresolved.
+            let needed = self.needed(bundles, digest).await.unwrap_or_else(|| vec![AgentFeature::Sops]);
+            if needed.iter().any(|feature| missing.contains(feature)) {
                 found.insert(application);
             }
         }
@@ -53,7 +54,7 @@ impl BundleFeatures {
         let found = match bundles.manifests(&digest).await {
             Ok(manifests) => AgentFeature::needed_by(&manifests),
             Err(error) => {
-                tracing::warn!(bundle = %digest.short(), %error, "cannot check which agent features manifests need; withholding them from an older agent");
+                tracing::warn!(bundle = %digest.short(), %error, "cannot check which agent features manifests need; withholding them from an agent without SOPS");
                 return None;
             }
         };

@@ -229,3 +229,18 @@ fn the_running_revision_is_named_after_the_hub_has_forgotten_its_bundle() {
         assert!(message.contains(expected), "{message}");
     }
 }
+
+#[test]
+fn an_export_that_withholds_an_application_is_not_older_than_the_previous_one() {
+    let mut site = air_gapped(site(CANARY), "1h");
+    export(&mut site, "a");
+    let exported = site.state().cluster("a").unwrap().generation;
+    let generation = |site: &Site| {
+        let mut parts = crate::desired::delta(site.state(), "a", site.state().meta().epoch, Default::default());
+        crate::agent_upgrade::withhold_from_export(site.state(), "a", &[], &[app("a")].into(), &mut parts);
+        parts.last().unwrap().to
+    };
+    assert_eq!(generation(&site), exported);
+    site.commit("v2");
+    assert!((exported..site.state().cluster("a").unwrap().generation).contains(&generation(&site)));
+}
