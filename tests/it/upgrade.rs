@@ -58,7 +58,14 @@ fn an_agent_of_the_release_syncs_prunes_and_heals() -> Result<()> {
         let facts = &fleet.hub.look.get("clusters", "", "east").await?["status"]["facts"];
         ensure!(
             facts["missingFeatures"]
-                == json!(["user-rollbacks", "wave-operations", "argo-cd-components", "job-checks", "cluster-values", "secret-references"]),
+                == json!([
+                    "user-rollbacks",
+                    "wave-operations",
+                    "argo-cd-components",
+                    "job-checks",
+                    "cluster-values",
+                    "secret-references"
+                ]),
             "{facts}"
         );
         Ok(())
