@@ -145,6 +145,7 @@ struct File {
     providers: ProviderSettings,
     plugins: PluginSettings,
     outgoing: OutgoingFile,
+    key_groups: KeyGroupsFile,
     metrics: metrics::MetricsFile,
 }
 
@@ -152,6 +153,12 @@ struct File {
 #[serde(deny_unknown_fields, default)]
 struct OutgoingFile {
     private_networks: Option<Vec<String>>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct KeyGroupsFile {
+    confirm_after_restart: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -224,6 +231,8 @@ pub struct Config {
     pub git_wait: Duration,
     /// Whether `file://` repositories are allowed. Disable this on a multi-tenant hub.
     pub git_local: bool,
+    /// Whether only a user's confirmation verifies a member of a key group after a restart. Use the same value on all hubs.
+    pub confirm_key_groups: bool,
     /// The settings for ApplicationSet generators that call SCM providers.
     pub providers: ProviderSettings,
     /// The sockets and addresses of config management plugins.
@@ -341,6 +350,7 @@ impl Config {
             git_jitter: file.git.jitter_seconds.map_or(POLL_JITTER, Duration::from_secs),
             git_wait: Duration::from_secs(file.git.wait_seconds.unwrap_or(30).max(1)),
             git_local: file.git.local.unwrap_or(true),
+            confirm_key_groups: file.key_groups.confirm_after_restart,
             providers: file.providers,
             plugins: file.plugins,
             addresses: addresses(file.outgoing)?,
@@ -447,6 +457,8 @@ mod tests {
         check("data = '/x'\n[raft]\nheartbeat_milliseconds = 1", &none, Err("raft.heartbeat_milliseconds"));
         check("data = '/x'\n[outgoing]\nprivate_networks = ['10.0.0.0/8', '::1']", &none, Ok("10.0.0.0/8"));
         check("data = '/x'\n[outgoing]\nprivate_networks = ['lan']", &none, Err("outgoing.private_networks"));
+        check("data = '/x'", &none, Ok("confirm_key_groups: false"));
+        check("data = '/x'\n[key_groups]\nconfirm_after_restart = true", &none, Ok("confirm_key_groups: true"));
         check("data = '/x'\nagent_certificate_seconds = 5", &none, Err("agent_certificate_seconds"));
     }
 

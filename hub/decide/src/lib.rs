@@ -35,6 +35,7 @@
 //! | which steps of a policy select no Application, and which sets nothing orders | `step_coverage.rs` |
 //! | which problems the hubs have, and when a hub hands over | `fitness.rs`, `fitness/handover.rs` |
 //! | what resuming a held object would change, and whether it must wait | `recovery.rs`; `planner/sets/held.rs` for ApplicationSets |
+//! | which evidence a member of a key group needs to get keys after a restart | `key_groups.rs` |
 //! | whether a manual sync is refused | `rollouts/applications.rs` |
 
 pub mod access;
@@ -49,6 +50,7 @@ pub mod event_objects;
 pub mod explain;
 pub mod fitness;
 pub mod freezes;
+pub mod key_groups;
 mod legacy;
 pub mod parameters;
 pub mod planner;

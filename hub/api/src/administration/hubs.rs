@@ -58,9 +58,13 @@ impl ApiServer {
                 "keyId": self.context.sealer.key_id().map(|key| key.to_string()).ok(),
             },
         });
+        if self.context.confirm_key_groups {
+            windlass_formats::json::set(&mut answer, &["status", "confirmsKeyGroups"], json!(true));
+        }
         if request.query.flag("keyGroups") {
             let groups = Box::pin(self.verified_groups(request)).await?;
-            windlass_formats::json::set(&mut answer, &["status", "verifiedKeyGroups"], json!(groups));
+            windlass_formats::json::set(&mut answer, &["status", "verifiedKeyGroups"], json!(groups.for_rotation));
+            windlass_formats::json::set(&mut answer, &["status", "restorableKeyGroups"], json!(groups.for_restoration));
         }
         Ok(response::json(StatusCode::OK, &answer))
     }

@@ -4,6 +4,8 @@
 //! A whole group is verified once all members have connected since then, because a member that received a removal makes the
 //! group unconfirmed when it connects. A removed member can hide its removal, so that takes two members. Air-gapped sites
 //! learn of a removal too late to reveal it.
+//!
+//! This module gathers the evidence. [`CopyWrite::required_evidence`] decides which of it a write needs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,6 +15,7 @@ use std::{
 
 use serde_json::Value;
 use tokio::sync::OnceCell;
+use windlass_decide::key_groups::{CopyWrite, RequiredEvidence, StoredCopy};
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
     ObjectKey, Rejection, State,
@@ -31,6 +34,10 @@ use crate::server::entry::{ApiRequest, ApiServer};
 
 /// The query parameter with which a user confirms that the Cluster of a write is still a member.
 const CONFIRMATION_PARAMETER: &str = "confirmMember";
+/// The query parameter with which a client reports that its key file has a key that the hub's record of the group lacks.
+const RESTORATION_PARAMETER: &str = "restoredKeys";
+/// The maximum number of attempts to list the inherited copies at the start. They take at least ten minutes.
+const LISTING_ATTEMPTS_MAX: u32 = 2_400;
 /// The uptime until which a request waits for members to connect. By then, the hubs have also ended the sessions that they
 /// found in their stored state, which takes two checks, 5 s apart.
 const SESSIONS_CHECKED_AFTER: Millis = Millis::from_secs(15);
@@ -47,6 +54,14 @@ pub(crate) struct GroupEvidence {
     connected: Mutex<BTreeSet<String>>,
 }
 
+/// The names of the groups whose members get newer keys without a confirmation.
+#[derive(Debug, Default)]
+pub(crate) struct VerifiedGroups {
+    pub(crate) for_rotation: Vec<String>,
+    /// The groups for which that also applies to a key file that is ahead of the hub.
+    pub(crate) for_restoration: Vec<String>,
+}
+
 impl GroupEvidence {
     fn connected(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.connected.lock().unwrap_or_else(PoisonError::into_inner)
@@ -55,6 +70,14 @@ impl GroupEvidence {
     /// Returns whether a copy of keys may be older than the hub's start.
     fn is_inherited(&self, copy: &GroupMembership) -> bool {
         self.inherited.get().is_none_or(|copies| copies.contains(&Digest::of(copy.wrapped.as_bytes())))
+    }
+
+    fn classify(&self, copy: Option<&GroupMembership>) -> StoredCopy {
+        match copy {
+            None => StoredCopy::Absent,
+            Some(copy) if self.is_inherited(copy) => StoredCopy::Inherited,
+            Some(_) => StoredCopy::Fresh,
+        }
     }
 }
 
@@ -94,7 +117,7 @@ fn refusal(group: &str, cluster: &str) -> CommandError {
 
 /// Lists the inherited copies as soon as the hub has a majority, so that later writes through other hubs count as new.
 pub(crate) async fn list_copies_at_start(server: Weak<ApiServer>) {
-    loop {
+    for _ in 0..LISTING_ATTEMPTS_MAX {
         let Some(running) = server.upgrade() else { return };
         if running.catch_up_on_copies().await.is_ok() {
             return;
@@ -102,6 +125,11 @@ pub(crate) async fn list_copies_at_start(server: Weak<ApiServer>) {
         drop(running);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+    tracing::warn!(
+        attempts = LISTING_ATTEMPTS_MAX,
+        "failed to list the members of key groups, because this hub has had no majority since its start; it treats every \
+         member as unverified that gets its keys before this hub's next key group request"
+    );
 }
 
 impl ApiServer {
@@ -120,7 +148,7 @@ impl ApiServer {
         Ok(())
     }
 
-    /// Rejects a write that gives an unverified member a newer key without the user's confirmation.
+    /// Rejects a write of a member's keys that lacks the required evidence.
     pub(crate) async fn check_group_keys(&self, request: &ApiRequest, write: &Write) -> Result<(), CommandError> {
         let Write::Replace { key, part: Part::Main, body, .. } = write else { return Ok(()) };
         let (replica, cluster) = (&self.context.replica, key.name.name.as_str());
@@ -140,14 +168,25 @@ impl ApiServer {
             return Ok(());
         }
         let stored = copies_of(&replica.state(), cluster);
-        for (group, old) in &stored {
-            let added = copies.get(group).map_or(0, |new| new.generation.saturating_sub(old.generation));
-            // A second added key may come from a rotation that the hub has lost, which no member needs to have received.
-            if added > 0 && self.key_groups.is_inherited(old) && (added > 1 || !self.await_members(group).await) {
+        let is_restored = request.query.flag(RESTORATION_PARAMETER);
+        for (group, new) in &copies {
+            let old = stored.get(group);
+            let added_keys = new.generation.saturating_sub(old.map_or(0, |old| old.generation));
+            let change = CopyWrite { stored: self.key_groups.classify(old), added_keys, is_restored };
+            if old != Some(new) && !self.has_evidence(group, change).await {
                 return Err(refusal(group, cluster));
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the hub accepts a write without the user's confirmation.
+    async fn has_evidence(&self, group: &str, write: CopyWrite) -> bool {
+        match write.required_evidence(self.context.confirm_key_groups) {
+            RequiredEvidence::Nothing => true,
+            RequiredEvidence::Connections => Box::pin(self.await_members(group)).await,
+            RequiredEvidence::Confirmation => false,
+        }
     }
 
     /// Rejects the empty entry with which an earlier CLI's `restore` would confirm a member that no user has added again.
@@ -171,11 +210,10 @@ impl ApiServer {
         copies_of(state, cluster).get(group).is_some_and(|copy| self.key_groups.is_inherited(copy))
     }
 
-    /// Returns the names of the groups whose members get newer keys without a confirmation. A caller that may not read all
-    /// ConfigMaps gets none.
-    pub(crate) async fn verified_groups(&self, request: &ApiRequest) -> Result<Vec<String>, CommandError> {
+    /// Returns the verified groups. A caller that may not read all ConfigMaps gets none.
+    pub(crate) async fn verified_groups(&self, request: &ApiRequest) -> Result<VerifiedGroups, CommandError> {
         if request.has_partial_access(Kind::ConfigMap) {
-            return Ok(Vec::new());
+            return Ok(VerifiedGroups::default());
         }
         self.catch_up_on_copies().await?;
         let state = self.context.replica.state();
@@ -183,11 +221,15 @@ impl ApiServer {
             .objects(Kind::ConfigMap, Some(state.control_namespace()))
             .filter_map(|(key, _)| key.name.name.strip_prefix(GROUP_RECORD_PREFIX).map(str::to_owned))
             .collect();
-        let mut verified = Vec::new();
+        let mut verified = VerifiedGroups::default();
         for group in groups {
             let is_old = listed_members(&state, &group).iter().any(|it| self.has_inherited_copy(&state, it, &group));
-            if !is_old || self.await_members(&group).await {
-                verified.push(group);
+            let rotation = CopyWrite::rotation(if is_old { StoredCopy::Inherited } else { StoredCopy::Fresh });
+            if self.has_evidence(&group, CopyWrite { is_restored: true, ..rotation }).await {
+                verified.for_restoration.push(group.clone());
+            }
+            if self.has_evidence(&group, rotation).await {
+                verified.for_rotation.push(group);
             }
         }
         Ok(verified)

@@ -26,6 +26,8 @@ pub struct ApiContext {
     pub addresses: Addresses,
     /// The URL of the Dex server that the hub serves at `/api/dex`.
     pub dex_server: Option<String>,
+    /// Whether only a user's confirmation verifies a member of a key group after the hub's start.
+    pub confirm_key_groups: bool,
 }
 
 impl fmt::Debug for ApiContext {

@@ -97,6 +97,7 @@ impl Hub {
         windlass_hub_state::trust::write_private(&operator_key_file, "09".repeat(32).as_bytes()).unwrap();
         let context = ApiContext {
             dex_server: None,
+            confirm_key_groups: false,
             fitness: Fitness::new(replica.clone(), Arc::clone(&sealer), Millis::default),
             replica: replica.clone(),
             sealer,

@@ -67,3 +67,34 @@ async fn an_earlier_cli_confirms_only_a_member_that_it_adds() {
     assert_eq!(give_keys(&hub, "west", 1).await.code, 200);
     assert_eq!(set_entry(&hub, "west", "").await, 200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connected_members_do_not_verify_restored_keys() {
+    let hub = restarted_with(&["east", "west"]).await;
+    let restorable = async || hub.get("/hub/status?keyGroups=true").await.body["status"]["restorableKeyGroups"].take();
+    assert_eq!((verified(&hub).await, restorable().await), (json!(["prod"]), json!([])));
+    for member in ["east", "west"] {
+        assert_eq!(give_keys(&hub, &format!("{member}?restoredKeys=true"), 3).await.code, 403);
+        assert_eq!(give_keys(&hub, &format!("{member}?confirmMember=true"), 3).await.code, 200);
+    }
+    assert_eq!(restorable().await, json!(["prod"]));
+    assert_eq!(give_keys(&hub, "west?restoredKeys=true", 4).await.code, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_the_setting_only_a_confirmation_verifies_a_member() {
+    let mut hub = restarted_with(&["east", "west"]).await;
+    hub.context.confirm_key_groups = true;
+    hub.router = ApiServer::new(hub.context.clone()).router();
+    assert_eq!(hub.get("/hub/status").await.body["status"]["confirmsKeyGroups"], true);
+    for member in ["east", "west"] {
+        assert_eq!(verified(&hub).await, json!([]));
+        assert_eq!(give_keys(&hub, member, 3).await.code, 403);
+        assert_eq!(give_keys(&hub, member, 1).await.code, 403, "an import must not make the copy fresh");
+        let labelled = json!({"metadata": {"labels": {"env": "prod"}}});
+        assert_eq!(hub.merge(&format!("{CLUSTERS}/{member}"), &labelled).await.code, 200);
+        assert_eq!(give_keys(&hub, &format!("{member}?confirmMember=true"), 3).await.code, 200);
+    }
+    assert_eq!(verified(&hub).await, json!(["prod"]));
+    assert_eq!(give_keys(&hub, "west", 4).await.code, 200);
+}

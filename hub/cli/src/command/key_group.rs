@@ -36,12 +36,15 @@ use windlass_model::{
 };
 use windlass_sops::{GROUP_FINGERPRINTS, fingerprint};
 
-pub(super) use self::entitlement::{is_key_group, keep_membership};
 use self::{
     audience::Audience,
     entitlement::{HubEpoch, generation, holder, holder_key, is_unconfirmed, roster},
     key_file::GroupKeys,
     verification::{MemberConfirmation, VerifiedGroups, Voucher},
+};
+pub(super) use self::{
+    entitlement::{is_key_group, keep_membership},
+    verification::revert_warning,
 };
 use super::{
     cluster::recipients::{ClusterSelection, print_rule, recipient_of},
@@ -243,10 +246,12 @@ async fn rotate(
     output: &mut Output,
 ) -> Result<()> {
     let (group, name) = (&options.group, &options.group.name);
-    let is_verified = VerifiedGroups::fetch(client).await?.include(name);
+    let verified = VerifiedGroups::fetch(client).await?;
     let mut keys = options.keys(client).await?;
     let audience = Box::pin(Audience::of(client, group, &keys)).await?;
-    let unconfirmed = &audience.unconfirmed;
+    let is_ahead = audience.record.as_ref().is_none_or(|record| keys.generation() > generation(record));
+    let hub = if is_ahead { Voucher::LaggingHub } else { Voucher::Hub };
+    let (is_verified, unconfirmed) = (verified.include(name, hub), &audience.unconfirmed);
     ensure!(
         unconfirmed.is_empty(),
         "the key was not rotated, because these members predate a restore, a reverted hub or an import of the group, so they may \
@@ -261,7 +266,7 @@ async fn rotate(
         }
         return Ok(());
     }
-    let voucher = if is_verified { Voucher::Hub } else { confirmation.require(name, &audience.holders(), output)? };
+    let voucher = if is_verified { hub } else { confirmation.require(name, &audience.holders(), output)? };
     keys.rotate(roster(&audience.holders()))?;
     keys.save(&options.key_file)?;
     group.distribute(client, (&keys, KeyOrigin::Generated), (audience, voucher), output).await?;
@@ -381,9 +386,6 @@ impl GroupName {
     ) -> Result<()> {
         let holders = audience.holders();
         let Audience { record, entitled, skipped, kept, .. } = audience;
-        // If the hub has missed a rotation, the user's key file has selected the members.
-        let is_behind = record.as_ref().is_some_and(|record| keys.generation().saturating_sub(generation(record)) > 1);
-        let voucher = if is_behind { Voucher::User } else { voucher };
         let outdated = entitled.into_iter().filter(|(_, membership)| membership.generation < keys.generation());
         let outdated: Vec<Value> = outdated.map(|(cluster, _)| cluster).collect();
         let name = &self.name;
@@ -488,7 +490,7 @@ async fn remove(
         "A removed cluster may have kept the keys and the decrypted values. Run `windlass key-group rotate {name}`, then change \
          the secrets in the group's files."
     ));
-    if needs_witness {
+    if needs_witness && !verification::is_confirmation_required(client).await {
         witnesses::await_one(client, name, &group.get(client).await?, output).await?;
     }
     Ok(())
@@ -501,7 +503,7 @@ fn expose(record: &Value, removed: &[&str]) -> Result<()> {
 
 async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Result<()> {
     let Restore { group, from, identity, confirmation } = options;
-    let is_verified = VerifiedGroups::fetch(client).await?.include(&group.group.name);
+    let is_verified = VerifiedGroups::fetch(client).await?.include(&group.group.name, Voucher::LaggingHub);
     let mut keys = match from.as_ref().zip(identity.as_ref()) {
         None => GroupKeys::read(&group.key_file)?,
         Some((backup, identity)) => {
@@ -522,7 +524,7 @@ async fn restore(client: &Client, options: &Restore, output: &mut Output) -> Res
     let audience = Box::pin(Audience::of(client, &group.group, &keys)).await?;
     let sends_keys = audience.entitled.iter().any(|(_, membership)| membership.generation < keys.generation());
     let voucher = if is_verified || !sends_keys {
-        Voucher::Hub
+        Voucher::LaggingHub
     } else {
         confirmation.require(&group.group.name, &audience.holders(), output)?
     };
@@ -569,12 +571,12 @@ async fn list(client: &Client, output: &mut Output) -> Result<()> {
             "RotationDue"
         } else if clusters.iter().any(|cluster| is_unconfirmed(record, cluster)) {
             "Unconfirmed"
-        } else if verified.as_ref().is_some_and(|groups| groups.include(name)) {
+        } else if verified.as_ref().is_some_and(|groups| groups.include(name, Voucher::Hub)) {
             "Ready"
         } else {
             "Unverified"
         };
-        if witnesses::is_missing(record, &clusters) {
+        if witnesses::is_missing(record, &clusters) && !verification::is_confirmation_required(client).await {
             output.print_message(format!("warning: {}", witnesses::missing_message(name)));
         }
         table.row([name, &generation(record).to_string(), status, &members.collect::<Vec<_>>().join(", ")]);

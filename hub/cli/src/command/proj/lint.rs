@@ -26,6 +26,7 @@ use windlass_model::{
 use super::exposure;
 use crate::{
     client::{Client, Query, path},
+    command::key_group::revert_warning,
     failure::Failure,
     manifest::Depth,
     output::{Document, Output, Table},
@@ -86,6 +87,9 @@ pub(super) async fn run(client: &Client, options: Lint, output: &mut Output) -> 
         let denied = exposure::denied_sets(name, &sets, &applications).into_iter();
         found.extend(denied.map(|(set, message)| [name.to_owned(), set, message]));
         print_warnings((project, &spec), &applications, control, output);
+    }
+    if let Some(warning) = Box::pin(revert_warning(client, control)).await {
+        output.print_message(warning);
     }
     if let Some(format) = options.output {
         let items =
