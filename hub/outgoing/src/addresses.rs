@@ -100,9 +100,9 @@ impl Addresses {
     }
 
     /// Checks the host of a URL that is requested through a proxy. The proxy may choose any address of a name, so all
-    /// must be allowed. Returns one of them, or `None` if the host is no name that the hub can resolve.
-    pub(crate) async fn check_proxied(&self, url: &Url) -> Result<Option<IpAddr>, String> {
-        let Some(host) = url.domain() else { return self.check_host(url).map(|()| None) };
+    /// must be allowed.
+    pub(crate) async fn check_proxied(&self, url: &Url) -> Result<(), String> {
+        let Some(host) = url.domain() else { return self.check_host(url) };
         let name = host.trim_end_matches('.');
         if METADATA_NAMES.contains(&name) || (name.starts_with("instance-data.") && name.ends_with(".internal")) {
             return Err(format!("requests to {name} are not allowed: it is a cloud metadata service"));
@@ -110,9 +110,7 @@ impl Addresses {
         let is_local = name == "localhost" || name.ends_with(".localhost");
         let found = if is_local { vec![IpAddr::V4(Ipv4Addr::LOCALHOST)] } else { self.resolve_briefly(host).await };
         let reason = found.iter().find_map(|address| self.refusal(*address));
-        // Not every proxy has IPv6.
-        let preferred = found.into_iter().min_by_key(IpAddr::is_ipv6);
-        reason.map_or(Ok(preferred), |reason| Err(format!("{name}: {reason}")))
+        reason.map_or(Ok(()), |reason| Err(format!("{name}: {reason}")))
     }
 
     /// Returns the addresses of `host`, or none if it cannot be resolved in time.

@@ -15,7 +15,7 @@ use tokio::{sync::Notify, time::timeout};
 
 use crate::{
     Cause, Connection, Failure, Purpose, Reply, Request, Response, TimeLimit,
-    proxied::proxied_url,
+    proxied::check_proxied_request,
     response::Timer,
     throttle::{Account, Pauses},
 };
@@ -136,24 +136,22 @@ impl Client {
             self.shared.pauses.check(url, account)?;
         }
         let connection = self.connections.as_ref().map(|connections| connections(url)).unwrap_or_default();
-        let mut headers = headers.clone();
-        let target = match &self.shared.purpose {
-            Purpose::Tenant(addresses) if connection.is_proxied(url, |name| std::env::var(name).ok()) => {
-                Box::pin(proxied_url(addresses, &connection, url, &mut headers)).await?
-            }
-            _ => url.clone(),
-        };
-        let mut builder = self.pool(connection)?.request(method.clone(), target);
+        if let Purpose::Tenant(addresses) = &self.shared.purpose
+            && connection.is_proxied(url, |name| std::env::var(name).ok())
+        {
+            Box::pin(check_proxied_request(addresses, &connection, url, headers)).await?;
+        }
+        let mut builder = self.pool(connection)?.request(method.clone(), url.clone());
         if body.as_bytes().is_none_or(|bytes| !bytes.is_empty()) {
             builder = builder.body(body);
         } else if [Method::POST, Method::PUT, Method::PATCH].contains(method) {
             builder = builder.header(header::CONTENT_LENGTH, 0);
         }
-        Box::pin(builder.headers(headers).send()).await.map_err(|error| Failure::of_connection(&error, url))
+        Box::pin(builder.headers(headers.clone()).send()).await.map_err(|error| Failure::of_connection(&error, url))
     }
 
     async fn receive(&self, sent: reqwest::Response, request: Request, timer: Timer) -> Response {
-        let mut response = Box::pin(Response::receive(sent, request.url.host_str(), &request.secrets, timer)).await;
+        let mut response = Box::pin(Response::receive(sent, &request.secrets, timer)).await;
         if let (Some(account), Some(failure)) = (self.account, response.failure.as_deref_mut()) {
             self.shared.pauses.record(&request.url, account, failure);
         }

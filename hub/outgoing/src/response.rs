@@ -69,15 +69,9 @@ impl fmt::Debug for Response {
 }
 
 impl Response {
-    /// Starts to read the response of `host`, which a proxy may have been given as an address.
-    pub(crate) async fn receive(
-        inner: reqwest::Response,
-        host: Option<&str>,
-        secrets: &[String],
-        timer: Timer,
-    ) -> Self {
-        let mut url = Box::new(inner.url().clone());
-        let _ = url.set_host(host);
+    /// Starts to read a response.
+    pub(crate) async fn receive(inner: reqwest::Response, secrets: &[String], timer: Timer) -> Self {
+        let url = Box::new(inner.url().clone());
         let timer = if matches!(timer.limit, TimeLimit::Total(_)) { timer } else { Timer::start(timer.limit) };
         let mut response = Self { inner: Box::new(inner), url, timer, error_body: None, failure: None };
         if !response.status().is_success() {

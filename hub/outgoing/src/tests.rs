@@ -320,17 +320,19 @@ async fn the_address_rules_apply_to_names_behind_a_proxy() {
     })
     .await;
     let connection = Connection { proxy: Some((proxy.url.clone(), String::new())), ..Connection::default() };
-    let client = Client::new(Purpose::Tenant(with_records())).with_connection(connection);
+    let client = Client::new(Purpose::Tenant(with_records())).with_connection(connection.clone());
     for host in ["private.test", "mixed.test", "link-local.test"] {
         let request = Request::get(format!("http://{host}/").parse().unwrap());
         assert_eq!(client.send(request).await.unwrap_err().cause, Cause::Address, "{host}");
         let refusal = with_records().tunnel(&proxy.url, host, 22).await.unwrap_err();
         assert!(refusal.to_string().contains("not allowed"), "{refusal}");
     }
+    let named = || Request::get("http://public.test:81/".parse().unwrap());
+    assert_eq!(client.send(named()).await.unwrap_err().cause, Cause::Address);
     assert!(proxy.requests().is_empty());
-    let response = client.send(Request::get("http://public.test:81/".parse().unwrap())).await.unwrap();
-    assert_eq!(response.url().as_str(), "http://public.test:81/");
-    assert_eq!(proxy.requests(), ["GET http://192.0.2.1:81/ - "]);
+    let client = client.with_connection(Connection { is_host_trusted: true, ..connection });
+    client.send(named()).await.unwrap();
+    assert_eq!(proxy.requests(), ["GET http://public.test:81/ - "]);
     let moved = Request::get("http://public.test/moved".parse().unwrap());
     assert_eq!(client.send(moved).await.unwrap_err().cause, Cause::Address);
     assert_eq!(proxy.requests().len(), 2);
@@ -343,22 +345,25 @@ async fn a_proxy_gets_a_tenants_host_name_only_with_verified_tls() {
         (with_records(), Connection::default(), Connection::trusting(Trust::Unverified));
     let trusted = Connection { is_host_trusted: true, ..unverified.clone() };
     for (connection, url, expected) in [
-        (&verified, "http://public.test:81/a", Ok(("http://192.0.2.1:81/a", Some("public.test:81")))),
-        (&verified, "http://unknown.test/", Err(Cause::Connection)),
-        (&verified, "https://unknown.test/", Ok(("https://unknown.test/", None))),
-        (&unverified, "https://public.test/", Err(Cause::Address)),
-        (&unverified, "https://192.0.2.1/", Ok(("https://192.0.2.1/", None))),
-        (&trusted, "http://unknown.test/", Ok(("http://unknown.test/", None))),
-        (&trusted, "https://public.test/", Ok(("https://public.test/", None))),
-        (&verified, "https://private.test/", Err(Cause::Address)),
-        (&trusted, "https://private.test/", Ok(("https://private.test/", None))),
-        (&trusted, "https://link-local.test/", Err(Cause::Address)),
+        (&verified, "http://public.test:81/a", [false, false]),
+        (&verified, "http://unknown.test/", [false, false]),
+        (&verified, "http://192.0.2.1/", [true, false]),
+        (&verified, "https://unknown.test/", [true, true]),
+        (&unverified, "https://public.test/", [false, false]),
+        (&unverified, "https://192.0.2.1/", [true, false]),
+        (&trusted, "http://unknown.test/", [true, true]),
+        (&trusted, "https://public.test/", [true, true]),
+        (&verified, "https://private.test/", [false, false]),
+        (&trusted, "https://private.test/", [true, true]),
+        (&trusted, "https://link-local.test/", [false, false]),
     ] {
-        let (given, mut headers) = (url.parse().unwrap(), HeaderMap::new());
-        let target = proxied::proxied_url(&addresses, connection, &given, &mut headers).await;
-        let host = headers.get("host").map(|host| host.to_str().unwrap());
-        let found = target.as_ref().map(|target| (target.as_str(), host)).map_err(|failure| failure.cause.clone());
-        assert_eq!(found, expected, "{url}");
+        let (given, mut named): (Url, _) = (url.parse().unwrap(), HeaderMap::new());
+        named.insert("host", "other.test".parse().unwrap());
+        for (headers, is_allowed) in [HeaderMap::new(), named].iter().zip(expected) {
+            let checked = proxied::check_proxied_request(&addresses, connection, &given, headers).await;
+            let cause = checked.err().map(|failure| failure.cause);
+            assert_eq!(cause, (!is_allowed).then_some(Cause::Address), "{url} {headers:?}");
+        }
     }
 }
 
