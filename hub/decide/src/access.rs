@@ -23,6 +23,7 @@ mod list_filter;
 mod need;
 mod objects;
 mod older_authors;
+mod older_writers;
 mod ownership;
 mod pattern;
 mod plans;

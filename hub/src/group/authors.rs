@@ -4,12 +4,17 @@ use std::{sync::Arc, time::Duration};
 
 use tokio_util::sync::CancellationToken;
 use windlass_decide::access::resolve_older_authors;
-use windlass_hub_core::{Command, ObjectRecord, feature::Feature};
+use windlass_hub_core::{
+    Command, ObjectRecord, State,
+    app_of_apps::{AUTHOR_ANNOTATION, Author},
+    feature::Feature,
+};
 use windlass_hub_state::{
     replica::{CommandError, Replica},
     sealing::Sealer,
     wake::{Input, Wakeup},
 };
+use windlass_model::resource::Kind;
 
 /// The pause after a failed write.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -74,7 +79,23 @@ async fn store_limits(replica: &Replica, sealer: &Sealer, batch: usize) -> Resul
             result = Err(error);
         }
     }
+    if result.is_ok() {
+        log_restricted_secrets(&replica.state());
+    }
     result
+}
+
+/// Logs each Secret whose connection options are not trusted, with the command that approves them.
+fn log_restricted_secrets(state: &State) {
+    let namespace = state.control_namespace();
+    for (key, _) in state.objects(Kind::Secret, Some(namespace)).filter(|(_, it)| Author::Restricted.has_written(it)) {
+        let name = &key.name.name;
+        tracing::warn!(
+            "the proxy, TLS options and plain HTTP of the Secret {name} are not trusted, because its writer is not known \
+             to be an administrator. Review it, then run `kubectl -n {namespace} annotate secret {name} \
+             {AUTHOR_ANNOTATION}-`"
+        );
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //!
 //! Other Secrets can change after a write, so the Secret also records a restricted author, which the hub checks at each use.
 
-use std::cell::OnceCell;
+use std::{cell::OnceCell, sync::Arc};
 
 use serde_json::Value;
 use windlass_formats::json;
@@ -23,8 +23,11 @@ use super::{
     authors::possible_users,
     gate::with_texts,
     grants::ProjectGrant,
+    identity::Identity,
     need::{Permission, Resource},
     objects::{Authorizer, Verb},
+    older_writers::WriteHistory,
+    policy::Policy,
     rights::Rights,
 };
 
@@ -95,6 +98,10 @@ impl RepositoryRoute {
         Self::of_any_secret(secret).filter(|route| route.is_global)
     }
 
+    fn is_default(&self) -> bool {
+        self.proxy.is_empty() && !self.insecure.contains(&true) && !self.is_plain_http()
+    }
+
     fn is_plain_http(&self) -> bool {
         self.scopes.iter().any(|scope| scope.canonical_url().starts_with("http://"))
     }
@@ -129,8 +136,7 @@ impl Rights {
         } else if is_stored {
             old.and_then(Author::of)
         } else {
-            let is_default = route.proxy.is_empty() && !route.insecure.contains(&true) && !route.is_plain_http();
-            (!is_default).then_some(Author::Restricted)
+            (!route.is_default()).then_some(Author::Restricted)
         };
         match author {
             Some(author) => author.mark(new),
@@ -144,23 +150,42 @@ impl Rights {
 pub struct RouteAuthors {
     /// The users who may not choose every route. Reading the policy is slow, and rarely needed.
     restricted: OnceCell<Vec<Rights>>,
+    policy: OnceCell<Arc<Policy>>,
+    history: OnceCell<WriteHistory>,
 }
 
 impl RouteAuthors {
-    /// Returns whether a principal who may not choose every route has chosen that of a Secret, or could have. `secret`
-    /// includes its values.
+    /// Returns whether a Secret has a proxy, insecure TLS or plain HTTP, and a writer who is not shown to be allowed to
+    /// choose every route. `secret` includes its values.
     pub fn is_restricted(&self, state: &State, key: &ObjectKey, secret: &Value) -> bool {
         let Some(author) = Author::of(secret) else { return false };
         if author == Author::Restricted {
             return true;
         }
+        let secret = with_texts(key, secret);
+        if RepositoryRoute::of_any_secret(&secret).is_some_and(|route| route.is_default()) {
+            return false;
+        }
+        let project = json::text(&secret, &["stringData", "project"]).trim();
+        let history = self.history.get_or_init(|| WriteHistory::read(state));
+        let Some(writers) = history.writers(state, key, project) else { return true };
+        let policy = self.policy.get_or_init(|| Arc::new(Policy::of(state)));
+        writers.iter().any(|writer| {
+            // The audit log has no groups, so a user whom the policy does not name may be any of its users.
+            let is_unrestricted =
+                Rights::new(Arc::clone(policy), &Identity::named(writer.name, Vec::new())).may_choose_routes();
+            !is_unrestricted && (!writer.has_same_policy || self.has_restricted_writer(state, key, &secret))
+        })
+    }
+
+    /// Returns whether the current policy lets a user who may not choose every route write a Secret.
+    fn has_restricted_writer(&self, state: &State, key: &ObjectKey, secret: &Value) -> bool {
         let users = self
             .restricted
             .get_or_init(|| possible_users(state).into_iter().filter(|rights| !rights.may_choose_routes()).collect());
-        let secret = with_texts(key, secret);
         users.iter().any(|rights| {
             let authorizer = rights.authorizer(state);
-            [Verb::Create, Verb::Update].into_iter().any(|verb| rights.have(&authorizer.on(verb, key, &secret)))
+            [Verb::Create, Verb::Update].into_iter().any(|verb| rights.have(&authorizer.on(verb, key, secret)))
         })
     }
 }

@@ -114,7 +114,8 @@ fn refusal(subject: Option<&str>, status: StatusCode) -> String {
         (Some(subject), 401) => format!("the server refuses the credentials of {subject}"),
         (None, 401) => "the server requires credentials, but none are configured for this repository, or the \
                         project's sourceRepos does not permit it, or a Secret with the annotation \
-                        windlass.io/author has a proxy or TLS options that could reveal them; some servers also \
+                        windlass.io/author has a proxy or TLS options that could reveal them (an administrator \
+                        approves it with `kubectl annotate secret NAME windlass.io/author-`); some servers also \
                         respond this way if the repository does not exist"
             .to_owned(),
         (Some(subject), status) => format!("the server denied access to {subject} (HTTP {status})"),

@@ -133,7 +133,7 @@ fn an_older_route_is_restricted_if_a_restricted_author_wrote_it_or_could_have() 
         ("user:ann", "create", true),
         ("user:ann", "*", false),
         ("hub", "create", true),
-        ("hub", "get", false),
+        ("hub", "get", true),
         ("application:argocd/root", "get", true),
     ] {
         let csv = format!("p, ann, repositories, {action}, *, allow");
@@ -147,5 +147,40 @@ fn an_older_route_is_restricted_if_a_restricted_author_wrote_it_or_could_have() 
         resolve_authors(&mut hub, &|_| Some(stored.clone()));
         let author = Author::of(&hub.stored_version(&manifest).unwrap());
         assert_eq!(author, is_restricted.then_some(Author::Restricted), "{subject} {action}");
+    }
+}
+
+#[test]
+fn an_older_route_is_trusted_only_if_its_writer_is_shown_to_be_unrestricted() {
+    let manifest = repository(&json!({"url": URL, "proxy": PROXY}));
+    let policy = |rule: &str| {
+        let csv = format!("g, admins, role:admin\ng, bob, role:admin\n{rule}");
+        config_map("argocd-rbac-cm", &json!({"policy.csv": csv}))
+    };
+    for (writer, later_editor, proxy, is_restricted) in [
+        ("user:ann", Some("user:admin"), PROXY, true),
+        ("user:ann", Some("user:admin"), "", false),
+        ("user:bob", Some("user:admin"), PROXY, false),
+        ("user:sso:eve", None, PROXY, false),
+        ("user:sso:eve", Some("user:sso:eve"), PROXY, false),
+        ("user:sso:eve", Some("user:admin"), PROXY, true),
+    ] {
+        let rule = if later_editor.is_some() { "p, ann, repositories, create, *, allow" } else { "" };
+        let mut hub = Hub::with_root(7, &[shop(), policy(rule)]);
+        let (key, body) = (key_of(&manifest), manifest.to_string());
+        let create = Write::Create { key: key.clone(), uid: "secret".to_owned(), body, sealed: None };
+        let body = policy("").to_string();
+        let revoke = Write::Replace { key: key_of(&policy("")), part: Part::Main, body, sealed: None };
+        for (subject, write) in [(Some(writer), create), (later_editor, revoke)] {
+            let Some(subject) = subject else { continue };
+            let mut envelope = hub.envelope(Command::Write { writes: vec![write] }, Vec::new());
+            envelope.subject = subject.to_owned();
+            hub.state.apply(&envelope).result.unwrap();
+        }
+        hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+        let mut stored = hub.stored_version(&manifest).unwrap();
+        json::set(&mut stored, &["stringData"], json!({"url": URL, "proxy": proxy}));
+        let found = RouteAuthors::default().is_restricted(&hub.state, &key, &stored);
+        assert_eq!(found, is_restricted, "{writer} {later_editor:?} {proxy}");
     }
 }
