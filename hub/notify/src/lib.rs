@@ -47,7 +47,7 @@ pub use self::{
     event::{EventSubject, FleetEvent, FreezeInfo, RolloutInfo},
     incident::IncidentSubject,
     keys::{KEYS_MAX, Keys, NOTIFIED_ANNOTATION, forget_outage},
-    notification::{Notification, SNAPSHOT_BYTES_MAX},
+    notification::{INCIDENTS_UNWATCHED, Notification, SNAPSHOT_BYTES_MAX},
     problem::{NameKind, Problem, ProblemKind},
     render::{PrepareError, Prepared},
     repository::{AppDetails, CommitMetadata, LookupError, NoRepository, Repository},

@@ -12,7 +12,7 @@ use windlass_template::{
 };
 
 use crate::{
-    notification::Notification,
+    notification::{INCIDENTS_UNWATCHED, Notification},
     problem::ProblemKind,
     repository::Repository,
     services::{self, Delivery, IncidentAction, Message, Rendered, Renderer, Service, ServiceKind, Template},
@@ -84,6 +84,9 @@ impl Settings {
             let state = if incident.action == IncidentAction::Open { "is open" } else { "has ended" };
             return Ok(prepared(Message::plain(format!("The incident {} {state}.", incident.key))));
         }
+        if notification.trigger == INCIDENTS_UNWATCHED && notification.templates.is_empty() {
+            return Ok(prepared(unwatched_incidents(service.kind(), self.installation())));
+        }
         let found = self.find_templates(&notification.templates).map_err(PrepareError::Settings)?;
         let is_built_in = !found.is_empty() && found.iter().all(|template| template.is_built_in);
         let mut renderer = GoRenderer::new(self, notification, &destination, now, repository)?;
@@ -101,10 +104,15 @@ impl Settings {
                 .map_err(|error| renderer.explain(&error))?;
         }
         message.use_defaults = found.iter().any(|template| template.is_built_in);
-        message.shares_status = message.use_defaults
-            && service.kind() == ServiceKind::Github
-            && self.context.get("statusPrefix").is_none_or(String::is_empty);
+        message.shares_status = service.kind() == ServiceKind::Github && !self.owns_status_label(&message);
         Ok(prepared(message))
+    }
+
+    /// Returns whether the label of a commit status starts with a `statusPrefix` that is the name of this installation.
+    fn owns_status_label(&self, message: &Message) -> bool {
+        let label = message.part.get("status").and_then(|status| status.get("label")?.as_str()).unwrap_or_default();
+        let prefix = self.context.get("statusPrefix").filter(|prefix| prefix.as_str() == self.installation());
+        prefix.is_some_and(|prefix| label.starts_with(&format!("{prefix}/")))
     }
 
     /// Renders all parts of a notification's templates, without a service.
@@ -126,6 +134,22 @@ impl Settings {
 
 fn templates<'a>(found: &[&'a TemplateSetting]) -> Vec<&'a Template> {
     found.iter().map(|setting| &setting.template).collect()
+}
+
+/// Returns the alert about the incidents of a lost history. Its key is fixed, so that the service merges repetitions.
+fn unwatched_incidents(kind: ServiceKind, installation: &str) -> Message {
+    let key = format!("{installation}/{INCIDENTS_UNWATCHED}");
+    let close = "Close those whose problem has ended, and then this alert.";
+    let (part, ending) = match kind {
+        ServiceKind::PagerDuty => (json!({"dedupKey": key}), close),
+        ServiceKind::Opsgenie => (json!({"alias": key, "priority": "P5"}), close),
+        _ => (json!({}), "They expire within 24 hours."),
+    };
+    let text = format!(
+        "Windlass {installation} was restored or reverted: check its open incidents.\nThe hubs no longer watch the \
+         incidents of Applications, clusters, freezes and subscriptions that were lost. {ending}"
+    );
+    Message { part: part.as_object().cloned().unwrap_or_default(), ..Message::plain(text) }
 }
 
 /// Returns the body that a webhook receives from the built-in templates.

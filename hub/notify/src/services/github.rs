@@ -159,8 +159,9 @@ impl Github {
             return Err(Failure::permanent("cannot determine the commit; set github.revisionPath"));
         }
         // Installations that deploy one commit can share a label.
-        let installation = delivery.message.labels.get(INSTALLATION).filter(|_| delivery.message.use_defaults);
-        let prefix = installation.map(|name| format!("[{name}] ")).unwrap_or_default();
+        let installation = delivery.message.labels.get(INSTALLATION);
+        let named = installation.filter(|_| delivery.message.use_defaults);
+        let prefix = named.map(|name| format!("[{name}] ")).unwrap_or_default();
         let description = truncate(&format!("{prefix}{}", delivery.message.text), DESCRIPTION_CHARS_MAX);
         let check_run = part.get("checkRun").map(|check_run| check_run_body(check_run, revision)).transpose()?;
         let mut api = Api::authenticate(&self.app, repository, transport).await?;

@@ -9,6 +9,8 @@ use crate::{INSTALLATION, StringMap};
 /// The longest key that is used as it is. PagerDuty accepts at most 255 characters, and longer keys are hashed.
 const KEY_BYTES_MAX: usize = 200;
 const PAGERDUTY_KEY_CHARS_MAX: usize = 255;
+const RESOLUTION_NOTE: &str = "Windlass resolves this incident when its problem ends. If the hubs are restored from a \
+    backup that is older than the incident, check the problem and close the incident manually.";
 
 /// A notification for one service. It can be stored as JSON, but not with bincode.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,6 +155,14 @@ impl Message {
         let own = self.part.non_empty(name).map(str::to_owned);
         let installation = self.labels.get(INSTALLATION).map(|name| format!("{name}/")).unwrap_or_default();
         own.or_else(|| self.incident.as_ref().map(|incident| shorten_key(&format!("{installation}{}", incident.key))))
+    }
+
+    /// Returns the details of an alert. Those of an incident have a note, because a restore can lose the settings of its
+    /// service, after which nothing else reaches its reader.
+    pub(super) fn details(&self) -> StringMap {
+        let mut details = self.labels.clone();
+        details.extend(self.incident.as_ref().map(|_| ("resolution".to_owned(), RESOLUTION_NOTE.to_owned())));
+        details
     }
 
     /// Returns the first line of the text that is not blank.

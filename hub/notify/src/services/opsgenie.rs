@@ -97,7 +97,7 @@ fn alert(delivery: &Delivery<'_>, alias: Option<&str>) -> Result<Value, Failure>
     if part.is_empty() && message.use_defaults && message.severity != Severity::Error {
         alert.insert("priority".to_owned(), if message.severity == Severity::Warning { "P4" } else { "P5" }.into());
     }
-    for (name, value) in &message.labels {
+    for (name, value) in &message.details() {
         if let Some(details) = alert.entry("details").or_insert_with(|| json!({})).as_object_mut() {
             details.entry(name.as_str()).or_insert_with(|| value.as_str().into());
         }

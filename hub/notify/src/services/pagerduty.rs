@@ -75,7 +75,7 @@ fn payload(message: &Message) -> Result<Map<String, Value>, Failure> {
     for name in ["component", "group", "class"] {
         payload.extend(message.part.non_empty(name).map(|value| (name.to_owned(), value.into())));
     }
-    let mut details = message.labels.clone();
+    let mut details = message.details();
     if message.part.non_empty("summary").is_none() {
         details.insert("message".to_owned(), truncate(&message.text, DETAILS_CHARS_MAX));
     }

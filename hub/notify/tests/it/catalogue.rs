@@ -215,8 +215,12 @@ fn the_current_commit_status_is_sent_once_more_after_an_upgrade() {
 }
 
 #[test]
-fn a_label_is_shared_unless_it_has_a_prefix() {
-    for (data, is_shared) in [(&[GITHUB][..], true), (&[GITHUB, ("context", "statusPrefix: live")][..], false)] {
+fn a_label_is_shared_unless_its_prefix_is_the_installation() {
+    for (data, is_shared) in [
+        (&[GITHUB][..], true),
+        (&[GITHUB, ("context", "{statusPrefix: cd, installation: live}")][..], true),
+        (&[GITHUB, ("context", "{statusPrefix: live, installation: live}")][..], false),
+    ] {
         let mut timeline = Timeline::new(settings(data)).subscribe("on-deployed.github", "");
         let sent = timeline.evaluate(healthy()).notifications.remove(0);
         let message = timeline.central.prepare(&sent, NOW, Arc::new(NoRepository)).unwrap().message;

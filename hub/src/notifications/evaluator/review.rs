@@ -3,8 +3,8 @@
 //! Each possible incident is recorded as open, so it is resolved as soon as its problem is known to be absent. The
 //! services ignore the end of an unknown incident. Chat, mail and webhooks have no incidents, and get nothing.
 //!
-//! The keys of lost objects are unknown, and the credentials of a service cannot list them. Each service that keeps its
-//! incidents for ever therefore gets a failed delivery, which tells users where to look.
+//! The keys of lost objects are unknown, and the credentials of a service cannot list them. Each recipient therefore gets
+//! an alert that tells users where to look, and each service that keeps its incidents for ever is listed as failed.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,12 +15,14 @@ use windlass_hub_core::{
     notifications::{Destination, IncidentRecord, IncidentReview, MessageHeader, Subject},
 };
 use windlass_model::resource::Kind;
-use windlass_notify::{CONFIG_MAP, EventSubject, FleetEvent, Notification, Repository, services::ServiceKind};
+use windlass_notify::{
+    CONFIG_MAP, EventSubject, FleetEvent, INCIDENTS_UNWATCHED, Notification, Repository, services::ServiceKind,
+};
 
-use super::{Evaluator, Inputs, destination};
+use super::{About, Evaluator, Inputs, destination};
 use crate::notifications::{
     fleet,
-    outbox::{INCIDENTS_LOST, Outbox},
+    outbox::{INCIDENTS_LOST, NoRoom, Outbox},
 };
 
 /// The time that agents get to replace the restored statuses, and that Git gets to bring back newer Applications.
@@ -29,6 +31,8 @@ const REVIEW_DELAY: Millis = Millis::from_secs(300);
 const REVIEW_BATCH: usize = 20;
 /// The maximum number of services of one namespace whose lost incidents are reported.
 const REPORTED_SERVICES_MAX: usize = 50;
+/// The maximum number of recipients of one namespace that get an alert about them. They fit into one batch.
+const ALERTED_RECIPIENTS_MAX: usize = 400;
 
 impl Evaluator {
     pub(super) fn review_incidents(&mut self, inputs: &Inputs, outbox: &mut Outbox) {
@@ -49,13 +53,43 @@ impl Evaluator {
             for opening in &openings {
                 self.suspect(inputs, &subject, opening, outbox);
             }
-            if outbox.is_full() {
+            if outbox.is_full() || !self.alert_recipients(&inputs.state, &subject, outbox) {
                 break;
             }
             self.report_lost_incidents(&inputs.state, &subject, outbox);
             review.after = Some(subject);
         }
         outbox.set_review((!is_finished).then_some(review));
+    }
+
+    /// Queues an alert for each recipient that can have a lost incident, if the subject is their ConfigMap. Returns `false`
+    /// if the remaining ones need the next batch.
+    fn alert_recipients(&self, state: &State, subject: &Subject, outbox: &mut Outbox) -> bool {
+        let Subject::Object(key) = subject else { return true };
+        let Some(record) = state.object(key).filter(|_| key.kind == Kind::ConfigMap) else { return true };
+        let tenant = (key.name.namespace != state.control_namespace()).then(|| key.name.namespace.clone());
+        let scope = Destination { tenant, ..Destination::default() };
+        let Some(settings) = self.settings.of(&scope) else { return true };
+        let mut endpoints = BTreeSet::new();
+        for name in settings.service_names() {
+            let all = settings.service(name).map(|service| service.incident_endpoints("")).unwrap_or_default();
+            for (recipient, endpoint) in all {
+                if endpoints.len() >= ALERTED_RECIPIENTS_MAX || !endpoints.insert(endpoint) {
+                    continue;
+                }
+                let written = windlass_notify::Destination { service: name.to_owned(), recipient };
+                let alert =
+                    Notification::unwatched_incidents(scope.tenant.clone(), written, subject.to_string(), outbox.wall);
+                let to = destination(&alert);
+                let is_queued = outbox.records().queue(&to).any(|(_, it)| it.header.trigger == INCIDENTS_UNWATCHED);
+                let about = About { subject, uid: &record.uid, project: "" };
+                // A full queue must not stop the review. The incidents themselves have a note about restores.
+                if !is_queued && self.try_enqueue(about, &alert, outbox) == Err(NoRoom::Batch) {
+                    return false;
+                }
+            }
+        }
+        true
     }
 
     /// Lists a failed delivery for each service that can keep a lost incident, if the subject is their ConfigMap.

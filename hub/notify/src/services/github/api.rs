@@ -63,8 +63,12 @@ impl<'a, T: Transport> Api<'a, T> {
         Ok(())
     }
 
+    pub(super) async fn read(&mut self, path: &str) -> Result<Value, Failure> {
+        self.call(Request::new("GET", format!("{}/{path}", self.repository_url), String::new())).await
+    }
+
     pub(super) async fn list(&mut self, path: &str) -> Result<Vec<Value>, Failure> {
-        match self.call(Request::new("GET", format!("{}/{path}", self.repository_url), String::new())).await? {
+        match self.read(path).await? {
             Value::Array(items) => Ok(items),
             _ => Err(Failure::permanent("GitHub's response is not a list; check enterpriseBaseURL")),
         }

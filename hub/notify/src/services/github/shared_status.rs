@@ -1,8 +1,9 @@
-//! Sets a commit status whose label other installations may also use, without hiding their problems.
+//! Sets a commit status whose label other installations may also use, without hiding their failures.
 //!
-//! GitHub shows only the newest status of a label, but lists all. Each description starts with its installation, so the
-//! list contains the newest state of every installation. The status that is sent has the worst of these states. If that
-//! is not the sender's own, the description records both: `[staging] (success here, failure in production) ...`.
+//! GitHub shows only the newest status of a label. An installation therefore also sets each failure under
+//! `LABEL (INSTALLATION)`, which nothing else writes, and which stays until that installation succeeds. The shared label,
+//! which branch protection reads, repeats such a failure. A failure that an earlier Windlass version or another tool has
+//! set exists only under the shared label, so it is never replaced.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +14,7 @@ use super::{DESCRIPTION_CHARS_MAX, api::Api};
 use crate::services::{
     exchange::{Failure, Transport},
     fields::Fields as _,
-    message::truncate,
+    message::{hash, truncate},
 };
 
 /// The number of statuses in one page, which is the most that GitHub allows.
@@ -22,40 +23,17 @@ const PAGE_STATUSES: usize = 100;
 const PAGES_MAX: usize = 40;
 /// The number of pages that count as one write, which keeps all requests below GitHub's 5,000 in an hour.
 const PAGES_PER_WRITE: usize = 6;
-/// The maximum number of writes in one attempt, while other installations keep changing their states.
+/// The maximum number of writes of the shared label in one attempt, while other installations keep changing it.
 const WRITES_MAX: usize = 3;
-/// The longest name of an installation in a description. It leaves room for the installation's own state.
+/// The longest name of an installation in a description or a label.
 const NAME_CHARS_MAX: usize = 100;
-/// The text after an installation's own state, in the description of a status that has another's.
-const HERE: &str = " here, ";
+/// The longest label that leaves room for that name. GitHub accepts 255 characters.
+const LABEL_CHARS_MAX: usize = 150;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum CommitState {
-    Success,
-    Pending,
-    Failure,
-}
+const ADVICE: &str = "give this installation its own labels: set statusPrefix in context to the value of installation";
 
-impl CommitState {
-    fn parse(text: &str) -> Self {
-        match text {
-            "success" => Self::Success,
-            "pending" => Self::Pending,
-            _ => Self::Failure,
-        }
-    }
-
-    const fn as_str(self) -> &'static str {
-        match self {
-            Self::Success => "success",
-            Self::Pending => "pending",
-            Self::Failure => "failure",
-        }
-    }
-}
-
-/// The newest state of each installation, by its name.
-type InstallationStates = BTreeMap<String, CommitState>;
+/// The newest status of each label, by that label in lower case.
+type NewestStatuses = BTreeMap<String, Value>;
 
 /// The status of one installation.
 #[derive(Clone, Copy)]
@@ -67,83 +45,151 @@ pub(super) struct SharedStatus<'a> {
     pub(super) text: &'a str,
 }
 
-impl SharedStatus<'_> {
+impl<'a> SharedStatus<'a> {
     pub(super) async fn send(self, api: &mut Api<'_, impl Transport>) -> Result<(), Failure> {
         let path = format!("statuses/{}", percent::encode_path(self.revision));
-        if self.state() == CommitState::Failure {
-            api.write("POST", &path, &self.body(&InstallationStates::new())).await?;
+        let found = self.read_newest(api).await?;
+        let (is_known, mut newest) = (found.is_some(), found.unwrap_or_default());
+        let (own_label, is_failed) = (self.label_of(&self.name()), is_failure(self.status));
+        let is_foreign = self.foreign_failure(&newest).is_some();
+        let has_failed = newest.get(&own_label.to_lowercase()).is_some_and(is_failure);
+        let ends_failure = self.status.text("state") == "success" && (has_failed || is_foreign || !is_known);
+        if (is_failed || ends_failure) && !api.has_delivered("ownStatus") {
+            api.note_extra_write();
+            api.deliver("ownStatus", "POST", &path, &self.own_body(&own_label)).await?;
+        }
+        if is_foreign {
             return Ok(());
         }
-        let mut others = self.read_others(api, PAGES_MAX).await?;
+        if !is_known && !is_failed {
+            return Err(Failure::permanent(format!(
+                "the commit has a failure among too many labels to search, so {} is unchanged; {ADVICE}",
+                self.label()
+            )));
+        }
         for earlier_writes in 0..WRITES_MAX {
             if earlier_writes > 0 {
                 api.note_extra_write();
             }
-            let body = self.body(&others);
+            let body = self.shared_body(&newest);
             api.write("POST", &path, &body).await?;
             // Another installation can write between the read and the write. The last writer sees both statuses.
-            let newest = self.read_others(api, 1).await?;
-            others.extend(newest);
-            if self.body(&others).text("state") == body.text("state") {
+            newest.extend(self.read_recent(api).await?);
+            if self.shared_body(&newest) == body {
                 return Ok(());
             }
         }
-        Err(Failure::temporary("other installations keep changing the commit status; set statusPrefix in context"))
-    }
-
-    fn state(self) -> CommitState {
-        CommitState::parse(self.status.text("state"))
+        Err(Failure::temporary(format!("other installations keep changing the commit status; {ADVICE}")))
     }
 
     fn name(self) -> String {
         truncate(&self.installation.replace(']', ")"), NAME_CHARS_MAX)
     }
 
-    fn body(self, others: &InstallationStates) -> Value {
-        let own = self.state();
-        let (state, remark) = match others.iter().filter(|(_, state)| **state > own).max_by_key(|(_, state)| **state) {
-            Some((name, worse)) => (worse.as_str(), format!("({}{HERE}{} in {name}) ", own.as_str(), worse.as_str())),
-            None => (self.status.text("state"), String::new()),
-        };
+    fn label(self) -> &'a str {
+        self.status.non_empty("label").unwrap_or("default")
+    }
+
+    /// Returns the label that only the installation `name` writes.
+    fn label_of(self, name: &str) -> String {
+        let label = self.label();
+        let label = if label.chars().count() > LABEL_CHARS_MAX { hash(label) } else { label.to_owned() };
+        format!("{label} ({name})")
+    }
+
+    fn own_body(self, label: &str) -> Value {
         json!({
-            "state": state,
-            "description": truncate(&format!("[{}] {remark}{}", self.name(), self.text), DESCRIPTION_CHARS_MAX),
-            "context": self.status.text("label"),
+            "state": self.status.text("state"),
+            "description": truncate(&format!("[{}] {}", self.name(), self.text), DESCRIPTION_CHARS_MAX),
+            "context": label,
             "target_url": self.status.text("targetURL"),
         })
     }
 
-    /// Returns the states that other installations have set under the label, in the newest pages of the list.
-    async fn read_others(self, api: &mut Api<'_, impl Transport>, pages: usize) -> Result<InstallationStates, Failure> {
-        let (commit, label) = (percent::encode_path(self.revision), self.status.text("label"));
-        let mut states = InstallationStates::new();
-        for page in 1..=pages {
+    /// Returns the status for the shared label: a failure of another writer, or else this installation's status.
+    fn shared_body(self, newest: &NewestStatuses) -> Value {
+        let is_of_other = |status: &&Value| {
+            sender(status).is_some_and(|name| {
+                name != self.name() && status.text("context").to_lowercase() == self.label_of(name).to_lowercase()
+            })
+        };
+        let of_other = newest.values().filter(|status| is_failure(status)).find(is_of_other);
+        let Some(failure) = self.foreign_failure(newest).or_else(|| of_other.filter(|_| !is_failure(self.status)))
+        else {
+            return self.own_body(self.label());
+        };
+        json!({
+            "state": failure.text("state"),
+            "description": failure.text("description"),
+            "context": self.label(),
+            "target_url": failure.text("target_url"),
+        })
+    }
+
+    /// Returns the failure under the shared label, if it is another writer's and has no label of its own.
+    fn foreign_failure(self, newest: &NewestStatuses) -> Option<&Value> {
+        let shown = newest.get(&self.label().to_lowercase()).filter(|status| is_failure(status))?;
+        let is_recorded = sender(shown)
+            .is_some_and(|name| name == self.name() || newest.contains_key(&self.label_of(name).to_lowercase()));
+        // The link to an Application identifies the statuses that this installation has set before its upgrade.
+        let link = without_query(self.status.text("targetURL"));
+        let is_own = link.contains("/applications/") && link == without_query(shown.text("target_url"));
+        (!is_recorded && !is_own).then_some(shown)
+    }
+
+    /// Returns the newest statuses, which are empty if none is a failure. Returns `None` if there are too many.
+    async fn read_newest(self, api: &mut Api<'_, impl Transport>) -> Result<Option<NewestStatuses>, Failure> {
+        let commit = percent::encode_path(self.revision);
+        let mut all: BTreeMap<String, Value> = BTreeMap::new();
+        for page in 1..=PAGES_MAX {
             if page > 1 && page % PAGES_PER_WRITE == 1 {
                 api.note_extra_write();
             }
-            let path = format!("commits/{commit}/statuses?per_page={PAGE_STATUSES}&page={page}");
-            let statuses = match api.list(&path).await {
-                Ok(statuses) => statuses,
-                // The permission to write includes this request, so the write reports the cause.
-                Err(Failure::Permanent { .. }) => break,
-                Err(failure) => return Err(failure),
-            };
-            let of_label = statuses.iter().filter(|status| status.text("context").eq_ignore_ascii_case(label));
-            for (name, state) in of_label.filter_map(parse_sender) {
-                states.entry(name).or_insert(state);
+            let combined = api.read(&format!("commits/{commit}/status?per_page={PAGE_STATUSES}&page={page}")).await?;
+            if matches!(combined.text("state"), "success" | "pending") {
+                return Ok(Some(NewestStatuses::new()));
+            }
+            let total = combined.get("total_count").and_then(Value::as_u64).ok_or_else(|| {
+                Failure::permanent("GitHub's response is not the status of a commit; check enterpriseBaseURL")
+            })?;
+            let total = usize::try_from(total).unwrap_or(usize::MAX);
+            if total > PAGES_MAX * PAGE_STATUSES {
+                return Ok(None);
+            }
+            let statuses = combined.list("statuses");
+            all.extend(statuses.iter().map(|status| (status.text("context").to_owned(), status.clone())));
+            if all.len() >= total {
+                return Ok(Some(all.into_iter().map(|(label, status)| (label.to_lowercase(), status)).collect()));
             }
             if statuses.len() < PAGE_STATUSES {
                 break;
             }
         }
-        states.remove(&self.name());
-        Ok(states)
+        // A write has moved a status to a page that was already read.
+        Err(Failure::temporary("the statuses of the commit have changed while the hub was reading them"))
+    }
+
+    /// Returns the newest statuses in the last page of the commit's history, without this installation's.
+    async fn read_recent(self, api: &mut Api<'_, impl Transport>) -> Result<NewestStatuses, Failure> {
+        let path = format!("commits/{}/statuses?per_page={PAGE_STATUSES}", percent::encode_path(self.revision));
+        let (name, oldest_first) = (self.name(), api.list(&path).await?.into_iter().rev());
+        let mut newest = NewestStatuses::new();
+        for status in oldest_first.filter(|status| sender(status) != Some(name.as_str())) {
+            newest.insert(status.text("context").to_lowercase(), status);
+        }
+        Ok(newest)
     }
 }
 
-/// Returns the installation that has sent a status, and its own state. Earlier Windlass versions do not name it.
-fn parse_sender(status: &Value) -> Option<(String, CommitState)> {
-    let (name, text) = status.text("description").strip_prefix('[')?.split_once("] ")?;
-    let own = text.strip_prefix('(').and_then(|remark| remark.split_once(HERE));
-    Some((name.to_owned(), CommitState::parse(own.map_or_else(|| status.text("state"), |(state, _)| state))))
+fn is_failure(status: &Value) -> bool {
+    matches!(status.text("state"), "failure" | "error")
+}
+
+/// Returns the installation that has sent a status. Earlier Windlass versions do not name it.
+fn sender(status: &Value) -> Option<&str> {
+    Some(status.text("description").strip_prefix('[')?.split_once("] ")?.0)
+}
+
+fn without_query(url: &str) -> &str {
+    url.split_once('?').map_or(url, |(place, _)| place)
 }

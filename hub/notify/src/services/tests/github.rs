@@ -174,64 +174,90 @@ fn a_retry_finds_the_deployment_whose_response_was_lost() {
     assert_eq!(recorder.calls(), expected);
 }
 
-/// Returns a status of the installation `test` under the shared label `cd`.
+/// Returns a status of the installation `test` under the shared label `cd`, from a user's own template.
 fn shared_status(state: &str) -> Message {
-    let template = json!({"message": "up", "github": {"status": {"state": state, "label": "cd"}}});
+    let status = json!({"state": state, "label": "cd", "targetURL": "https://test/applications/shop"});
+    let template = json!({"message": "up", "github": {"status": status}});
     let labels = [("installation".to_owned(), "test".to_owned())].into();
-    Message { labels, use_defaults: true, shares_status: true, ..message(&github(), template, &app()) }
+    Message { labels, shares_status: true, ..message(&github(), template, &app()) }
 }
 
-fn listed(state: &str, description: &str) -> Value {
-    json!({"context": "cd", "state": state, "description": description})
+fn listed(label: &str, state: &str, description: &str) -> Value {
+    json!({"context": label, "state": state, "description": description})
 }
 
-/// Sends a shared status, and returns the state and the description of each write. `lists` are the responses to the
-/// reads, which alternate with the writes.
-fn send_shared(state: &str, lists: &[Value]) -> Vec<String> {
-    let responses: Vec<(u16, Value)> = lists.iter().flat_map(|list| [(200, list.clone()), (201, json!({}))]).collect();
-    let mut recorder = Recorder::replying(&responses);
-    assert_eq!(recorder.send(&github(), "", &shared_status(state), None), SENT);
-    let writes = recorder.requests.iter().filter(|request| request.method == "POST");
+/// Returns the combined status of a commit that has a failure.
+fn combined(statuses: &[Value]) -> Value {
+    json!({"state": "failure", "total_count": statuses.len(), "statuses": statuses})
+}
+
+/// Sends a shared status, and returns the outcome with the label, the state and the description of each write. After
+/// `responses`, GitHub responds with empty lists.
+fn send_shared(state: &str, responses: &[Value]) -> (Outcome, Vec<String>) {
+    let all = responses.iter().cloned().chain(vec![json!([]); 4]);
+    let mut recorder = Recorder::replying(&all.map(|body| (200, body)).collect::<Vec<(u16, Value)>>());
+    let outcome = recorder.send(&github(), "", &shared_status(state), None);
     let describe = |request: &Request| {
         let body: Value = serde_json::from_str(&request.body).unwrap();
-        format!("{} {}", body["state"].as_str().unwrap(), body["description"].as_str().unwrap())
+        ["context", "state", "description"].map(|name| body[name].as_str().unwrap()).join(" ")
     };
-    writes.map(describe).collect()
+    (outcome, recorder.requests.iter().filter(|request| request.method == "POST").map(describe).collect())
 }
 
 #[test]
-fn a_shared_label_has_the_worst_state_of_all_installations() {
-    let (green, red) = ("success [test] up", "failure [test] (success here, failure in live) up");
-    let failed = listed("failure", "[live] down");
-    let recovered = listed("failure", "[live] (success here, failure in test) up");
-    for (newest_first, expected) in [
-        (json!([]), green),
-        (json!([failed]), red),
-        (json!([listed("success", "from an earlier version"), failed]), red),
-        (json!([listed("pending", "[live] syncing")]), "pending [test] (success here, pending in live) up"),
-        (json!([recovered, listed("failure", "[test] down"), failed]), green),
-        (json!([listed("error", "from an earlier version")]), green),
-        (json!([{"context": "other", "state": "failure", "description": "[live] down"}]), green),
+fn a_failure_has_its_own_label_and_no_success_replaces_that_of_another_writer() {
+    let (green, own_green) = ("cd success [test] up", "cd (test) success [test] up");
+    let (red, own_red) = ("cd failure [test] up", "cd (test) failure [test] up");
+    let (live, own) = (listed("cd (live)", "failure", "[live] down"), listed("cd (test)", "failure", "[test] down"));
+    let unnamed = listed("cd", "error", "from an earlier version");
+    let own_unnamed = json!({"context": "cd", "state": "failure", "target_url": "https://test/applications/shop?a"});
+    let recovered = [listed("cd", "failure", "[live] down"), listed("cd (live)", "success", "[live] up")];
+    for (state, before, expected) in [
+        ("success", json!({"state": "pending", "total_count": 9_000}), vec![green]),
+        ("failure", json!({"state": "success"}), vec![own_red, red]),
+        ("success", combined(&[live.clone(), listed("cd", "success", "earlier")]), vec!["cd failure [live] down"]),
+        ("success", combined(&[live, own.clone()]), vec![own_green, "cd failure [live] down"]),
+        ("success", combined(&[own, listed("cd", "failure", "[test] down")]), vec![own_green, green]),
+        ("success", combined(&recovered), vec![green]),
+        ("success", combined(std::slice::from_ref(&unnamed)), vec![own_green]),
+        ("failure", combined(&[unnamed]), vec![own_red]),
+        ("success", combined(&[own_unnamed]), vec![green]),
+        ("success", combined(&[listed("ci (live)", "failure", "[live] down")]), vec![green]),
     ] {
-        assert_eq!(send_shared("success", &[newest_first.clone(), newest_first]), [expected]);
+        let (outcome, writes) = send_shared(state, std::slice::from_ref(&before));
+        assert_eq!(outcome, SENT, "{before}");
+        assert_eq!(writes, expected, "{before}");
     }
-    assert_eq!(send_shared("failure", &[]), ["failure [test] up"]);
 }
 
 #[test]
 fn a_failure_that_arrives_between_the_read_and_the_write_is_shown_again() {
-    let raced = json!([listed("success", "[test] up"), listed("failure", "[live] down")]);
-    let expected = ["success [test] up", "failure [test] (success here, failure in live) up"];
-    assert_eq!(send_shared("success", &[json!([]), raced.clone(), raced]), expected);
+    for (label, description) in [("cd (live)", "[live] down"), ("cd", "down")] {
+        let raced = json!([listed("cd", "success", "[test] up"), listed(label, "failure", description)]);
+        let (outcome, writes) = send_shared("success", &[json!({"state": "success"}), json!({}), raced]);
+        assert_eq!(outcome, SENT);
+        assert_eq!(writes, ["cd success [test] up".to_owned(), format!("cd failure {description}")]);
+    }
+}
+
+#[test]
+fn a_search_that_cannot_finish_sets_no_success_under_the_shared_label() {
+    let (outcome, writes) = send_shared("success", &[json!({"state": "failure", "total_count": 4_001})]);
+    assert_fails(&outcome, "statusPrefix");
+    assert_eq!(writes, ["cd (test) success [test] up"]);
+    let (outcome, writes) = send_shared("success", &[json!({"state": "failure", "total_count": 1, "statuses": []})]);
+    assert!(matches!(outcome, Outcome::Retry { .. }) && writes.is_empty(), "{outcome:?}");
 }
 
 #[test]
 fn a_failure_is_found_on_a_late_page_and_the_pages_count_against_the_limits() {
-    let mut responses = vec![(200, json!(vec![json!({"context": "other"}); 100])); 6];
-    responses.extend([(200, json!([listed("failure", "[live] down")])), (502, json!({}))]);
+    let mut all: Vec<Value> = (0..600).map(|number| listed(&format!("other/{number}"), "success", "")).collect();
+    all.push(listed("cd (live)", "failure", "[live] down"));
+    let page = |statuses: &[Value]| (200, json!({"state": "failure", "total_count": 601, "statuses": statuses}));
+    let responses: Vec<(u16, Value)> = all.chunks(100).map(page).chain([(502, json!({}))]).collect();
     let mut recorder = Recorder::replying(&responses);
     assert!(matches!(recorder.send(&github(), "", &shared_status("success"), None), Outcome::Retry { .. }));
-    assert_eq!(recorder.calls()[6], format!("GET {REPOSITORY}/commits/c0ffee/statuses?per_page=100&page=7"));
+    assert_eq!(recorder.calls()[6], format!("GET {REPOSITORY}/commits/c0ffee/status?per_page=100&page=7"));
     assert_eq!(recorder.json(7)["state"], "failure");
     assert_eq!(take_extra_writes(&mut recorder.parts), 1);
     assert!(recorder.parts.is_empty());

@@ -44,6 +44,7 @@ fn opsgenie_closes_the_alert_that_it_created() {
         [alerts.to_owned(), format!("{alerts}/disconnected%2Feast/close?identifierType=alias")]
     );
     assert_eq!(recorder.json(0)["alias"], "disconnected/east");
+    assert!(recorder.json(0)["details"]["resolution"].as_str().unwrap().contains("restored"));
     assert_eq!(recorder.header(1, "authorization"), Some("GenieKey key"));
 }
 

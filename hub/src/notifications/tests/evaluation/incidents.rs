@@ -433,7 +433,7 @@ fn a_restore_opens_the_incident_of_a_restored_freeze_again() {
     world.change_leader();
     world.hub.apply(HoldCommand::Begin.into());
     world.work(12, 100);
-    assert_eq!(world.services.pages.len(), 1);
+    assert_eq!(world.services.pages.iter().filter(|key| key.contains("freeze/")).count(), 1);
 }
 
 #[test]
@@ -508,7 +508,8 @@ fn a_restore_names_the_services_that_may_have_incidents_of_lost_objects() {
     let [report] = listed.as_slice() else { panic!("{listed:?}") };
     assert_eq!(report.destination.service, "pagerdutyv2");
     assert!(report.header.error.contains("\"t-1/\""), "{report:?}");
-    assert!(world.services.pages.iter().any(|key| key.starts_with("\"t-1/")));
+    assert!(world.services.pages.contains("\"t-1/incidents-unwatched\""), "{:?}", world.services.pages);
+    assert!(world.services.alerts.iter().any(|labels| labels.contains("\"alertname\":\"windlass\"")));
 
     let mut outbox = Outbox::new(world.hub.state.notifications(), world.hub.now, WALL);
     let mut other = report.header.clone();
