@@ -14,6 +14,7 @@ use windlass_engine::{Metadata as _, Packed};
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::Digest,
+    secret_references::remove_reserved_keys,
     sops::{FIELDS_ANNOTATION, KeySource, SopsPolicy},
 };
 use windlass_protocol::{message::Assignment, rules::ClusterRules};
@@ -159,11 +160,38 @@ fn resolve(
         if !is_encrypted(&manifest) {
             return Ok(manifest);
         }
-        resolver.resolve(manifest.parse(), &context.namespace).map(|resolved| Packed::of(&resolved)).map_err(|error| {
+        let mut resource = manifest.parse();
+        remove_reserved_keys(&mut resource);
+        resolver.resolve(resource, &context.namespace).map(|resolved| Packed::of(&resolved)).map_err(|error| {
             let lacks_key = matches!(error, ResourceError::File(FileError { error: SopsError::NoKey(_), .. }));
             let (kind, name) = (manifest.kind(), manifest.name());
             format!("cannot decrypt {kind} '{name}': {error}{}", if lacks_key { unavailable } else { "" })
         })
     };
     manifests.into_iter().map(resolve).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use windlass_model::secret_references::{REFERENCES_ANNOTATION, reserve_keys};
+
+    use super::*;
+
+    #[test]
+    fn an_agent_without_secret_references_cannot_load_a_bundle_that_has_one() {
+        let metadata = json!({"name": "db", "annotations": {REFERENCES_ANNOTATION: "a=rds/b"}});
+        let mut manifests =
+            [json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": {"c": "ZA=="}})];
+        reserve_keys(&mut manifests);
+        let (packed, context) = (Packed::of(&manifests[0]), DecryptionContext::default());
+
+        // An older agent passes the manifest to the resolver as it is.
+        assert!(is_encrypted(&packed));
+        let older = Resolver::new(&context.policy, &[]).resolve(packed.parse(), "shop");
+        assert!(matches!(older, Err(ResourceError::Embedded(_))));
+
+        let loaded = resolve(vec![packed], &context, &[], "").unwrap();
+        assert_eq!(loaded[0].parse()["data"], json!({"c": "ZA=="}));
+    }
 }

@@ -1,6 +1,6 @@
 //! Finds the assignments whose manifests need a feature that an agent lacks, such as SOPS. That agent must not receive them.
 //!
-//! The hub's state does not suffice: a rollback or a requested sync can name any earlier bundle.
+//! The hub's state does not suffice: it has no record of the bundles from before state version 8.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +36,7 @@ impl BundleFeatures {
             used.extend(all.into_iter().flatten().map(|bundle| (assignment.application.clone(), bundle.digest)));
         }
         for (application, digest) in used {
-            // Only SOPS makes an unreadable bundle dangerous. Kubernetes rejects a Secret whose references are unresolved.
+            // Only SOPS makes an unreadable bundle dangerous. An older agent cannot load one that has references.
             let needed = self.needed(bundles, digest).await.unwrap_or_else(|| vec![AgentFeature::Sops]);
             if needed.iter().any(|feature| missing.contains(feature)) {
                 found.insert(application);

@@ -1,14 +1,14 @@
 //! References from a Secret in the manifests to keys of other Secrets in its namespace. Only an agent resolves them.
 //!
-//! In a bundle, each referring key has a value that Kubernetes rejects. An agent without this feature, such as one that was
-//! downgraded with the bundle on its disk, therefore writes no false value and removes no key.
+//! In a bundle, each referring key is a SOPS value that cannot be decrypted. An agent without this feature, such as one that
+//! was downgraded with the bundle on its disk, therefore fails to load the whole bundle. It applies and prunes nothing from it.
 
 use std::{collections::BTreeSet, fmt};
 
 use serde_json::Value;
 use windlass_formats::json;
 
-use crate::{manifest, secrets::annotation_names};
+use crate::{manifest, secrets::annotation_names, sops::FIELDS_ANNOTATION};
 
 /// The annotation of a Secret that lists its references, each as `KEY=SECRET/KEY`.
 pub const REFERENCES_ANNOTATION: &str = "windlass.io/secret-references";
@@ -17,8 +17,8 @@ pub const ALLOW_ANNOTATION: &str = "windlass.io/allow-references";
 /// The maximum number of references in the manifests of one Application. The agent polls each source.
 pub const REFERENCES_MAX: usize = 256;
 
-/// The value of a referring key until an agent has resolved it. It is not valid base64.
-const UNRESOLVED: &str = "(from another Secret)";
+/// The value of a referring key until an agent has resolved it. It has the prefix of a SOPS value, and is not valid base64.
+const UNRESOLVED: &str = "windlass-sops:from-another-secret";
 /// The maximum length of the name of a Secret, and of a key.
 const NAME_BYTES_MAX: usize = 253;
 
@@ -114,7 +114,18 @@ pub fn reserve_keys(manifests: &mut [Value]) {
     for secret in manifests {
         for reference in SecretReference::of(secret).unwrap_or_default() {
             json::set(secret, &["data", reference.key.as_str()], Value::from(UNRESOLVED));
+            if manifest::annotation(secret, FIELDS_ANNOTATION).is_none() {
+                json::set(secret, &["metadata", "annotations", FIELDS_ANNOTATION], Value::from("data"));
+            }
         }
+    }
+}
+
+/// Removes the keys that [`reserve_keys`] has added, so that the Secret's SOPS values can be decrypted. The caller must
+/// resolve the references afterwards.
+pub fn remove_reserved_keys(secret: &mut Value) {
+    for reference in SecretReference::of(secret).unwrap_or_default() {
+        json::remove(secret, &["data", reference.key.as_str()]);
     }
 }
 

@@ -7,7 +7,8 @@ use windlass_engine::{DryRun, Packed};
 use windlass_model::{
     manifest::TRACKING_ANNOTATION,
     permitted::Permitted,
-    secret_references::{ALLOW_ANNOTATION, REFERENCES_ANNOTATION},
+    secret_references::{ALLOW_ANNOTATION, REFERENCES_ANNOTATION, reserve_keys},
+    secrets::mask,
 };
 use windlass_protocol::rules::SyncIdentity;
 
@@ -95,4 +96,17 @@ async fn without_its_source_a_reference_keeps_only_its_own_last_value() {
     for other in [restarted("bank", REFERENCE), restarted("web", "password=old/password")] {
         assert!(resolve(&other, "").await.unwrap_err().contains("does not exist"));
     }
+}
+
+#[tokio::test]
+async fn a_preview_of_a_secret_reference_equals_the_resolved_manifest() {
+    let mut rendered = [secret("shop", "db", &json!({REFERENCES_ANNOTATION: REFERENCE}))];
+    reserve_keys(&mut rendered);
+    let [mut previewed] = rendered;
+    let reader = reader("rds", &json!({ALLOW_ANNOTATION: "shop"}));
+    let (resolved, _) = reader.resolve(vec![Packed::of(&previewed)]).await.unwrap();
+    let mut desired = resolved[0].parse();
+    mask(&mut previewed, &[]);
+    mask(&mut desired, &[]);
+    assert_eq!(previewed, desired);
 }
