@@ -375,7 +375,15 @@ impl RolloutView<'_> {
         let failed = some(failed.map(|(name, _)| name)).map(|names| format!("; {names} failed"));
         let missing = Some(self.missing_evidence(|member| member.step == self.rollout.step).why);
         let missing = missing.filter(|why| !why.is_empty()).map(|why| format!("; {why}"));
-        let hints: String = hints.chain(failed).chain(missing).collect();
+        let blocked = self.members().filter(|(name, member)| {
+            member.step == self.rollout.step
+                && member.state == MemberState::Unrendered
+                && crate::planner::has_new_or_missing_values(self.state, name)
+        });
+        let blocked = some(blocked.map(|(name, _)| name)).map(|names| {
+            format!("; a cluster value of {names} is missing or new: check the ConfigMap windlass-values")
+        });
+        let hints: String = hints.chain(blocked).chain(failed).chain(missing).collect();
         let draws = self.rollout.steps.get(self.rollout.step).is_some_and(|step| step.take.is_some());
         if hints.is_empty() && draws {
             "; every Application that could be the canary is disconnected, paused or blocked by a sync window"

@@ -84,7 +84,8 @@ impl<'a> Pass<'a> {
                 continue;
             }
             if (track.runs(target) && self.is_abandoned(name, track, &fixed))
-                || last.is_some_and(|it| self.is_awaited(track, it))
+                || (last.is_some_and(|it| self.is_awaited(track, it))
+                    && self.scope.rollout_before_values(name, track).is_none())
             {
                 seeds.push((true, name.clone()));
                 continue;
