@@ -224,7 +224,7 @@ impl Transaction {
             Command::Deletion { command } => self.deletion_command(command).map(done),
             Command::Freeze { command } => self.freeze_command(command).map(done),
             Command::Operate { application, uid, operation } => {
-                self.operate(application, uid, operation, subject).map(done)
+                self.operate_with_notes(application, uid, operation, subject).map(done)
             }
             Command::RefuseOperation { application, uid, message } => {
                 self.refuse_operation(application, uid, message).map(done)

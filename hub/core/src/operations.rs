@@ -18,6 +18,21 @@ use windlass_protocol::{
 
 use crate::{applications::has_automated_sync, state::ObjectRecord};
 
+/// The start of the sync options in which the planner describes an operation's bundle. A user's request cannot set them.
+const NOTE_PREFIX: &str = "windlass.io/bundle-";
+
+/// Adds a fact about its bundle to an operation. The state machine removes it before it stores the operation.
+pub(crate) fn add_note(operation: &mut Operation, name: &str, text: &str) {
+    operation.sync_options.push(format!("{NOTE_PREFIX}{name}={text}"));
+}
+
+/// Removes and returns the text that [`add_note`] has added under this name.
+pub(crate) fn take_note(operation: &mut Operation, name: &str) -> Option<String> {
+    let prefix = format!("{NOTE_PREFIX}{name}=");
+    let index = operation.sync_options.iter().position(|option| option.starts_with(&prefix))?;
+    operation.sync_options.remove(index).strip_prefix(&prefix).map(str::to_owned)
+}
+
 /// Returns whether an automated Application has a pending request for a full sync to another revision. That is a
 /// rollback, so the newest revision must not be deployed in the meantime.
 #[must_use]
@@ -57,6 +72,7 @@ pub fn operation(asked: &ApplicationOperation, bundle: Option<BundleRef>) -> Ope
         name: resource.name,
     });
     let mut sync_options = sync.sync_options;
+    sync_options.retain(|option| !option.starts_with(NOTE_PREFIX));
     sync_options.extend(applies_only.then(|| APPLY_ONLY_OPTION.to_owned()));
     // As in Argo CD, a manual sync is not retried unless the request says so.
     let once = RetryPolicy { limit: 0, ..RetryPolicy::default() };

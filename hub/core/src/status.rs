@@ -135,7 +135,13 @@ fn update_application(
 }
 
 /// Writes the planner's conditions, source type and images into an Application's `status`.
-pub fn apply_planned_change(status: &mut Value, change: &TargetChange, version: u32, now: &str) {
+pub fn apply_planned_change(
+    status: &mut Value,
+    change: &TargetChange,
+    assignment: Option<&crate::state::AssignmentRecord>,
+    version: u32,
+    now: &str,
+) {
     if Feature::ComparisonReasons.is_in(version) {
         let conditions: Vec<Condition> = planned_conditions(change).cloned().collect();
         set_conditions_with_reasons(status, &conditions, now);
@@ -145,7 +151,7 @@ pub fn apply_planned_change(status: &mut Value, change: &TargetChange, version: 
     sources::set_types(status, &change.source_type, version);
     if change.target.is_some() {
         json::set(status, &["summary"], json!({"images": change.images}));
-        agent_features::write(status, change);
+        agent_features::write(status, change, assignment);
         cluster_values::write(status, change);
     }
 }

@@ -64,6 +64,25 @@ fn restriction(
     }
 }
 
+/// Returns a missing feature that one of the bundles needs which an Application's agent would load. Both the withholding and
+/// the condition follow from it.
+fn lacked_by_manifests(
+    state: &State,
+    application: &NamespacedName,
+    is_missing: impl Fn(AgentFeature) -> bool,
+) -> Option<AgentFeature> {
+    if ![AgentFeature::Sops, AgentFeature::SecretReferences].into_iter().any(&is_missing) {
+        return None;
+    }
+    let (object, record) = state.object(&ObjectKey::application(application)).zip(state.on_agent(application))?;
+    let requested = record.operation.as_ref().filter(|_| !record.has_ended()).and_then(|it| it.bundle.as_ref());
+    let bundles = [record.target.as_ref(), record.released.as_ref(), requested];
+    let mut used = object.agent_features_of(bundles.into_iter().flatten().map(|bundle| bundle.digest));
+    // A rollout can release a bundle that was never the target.
+    used.extend(windlass_hub_core::rollouts::released_agent_features(state, application));
+    used.into_iter().find(|feature| feature.is_needed_by_manifests() && is_missing(*feature))
+}
+
 /// Removes the assignments and tombstones that need a `missing` agent feature from a delta for the cluster with this
 /// UID. Returns whether any were removed.
 ///
@@ -73,6 +92,7 @@ pub fn withhold(state: &State, cluster: &str, missing: &[AgentFeature], parts: &
 }
 
 /// Does the same as [`withhold`], and also removes the Applications in `others`, whose manifests need a missing feature.
+/// That covers bundles from before the state recorded their features.
 /// Their deletions are not withheld, because the agent deletes with the manifests that it has.
 pub fn withhold_with(
     state: &State,
@@ -84,10 +104,15 @@ pub fn withhold_with(
     let Some(record) = state.cluster(cluster) else { return false };
     let is_restricted =
         |name: &NamespacedName| missing.iter().any(|feature| restriction(state, cluster, name, *feature).is_some());
+    let is_unusable = |name: &NamespacedName| {
+        others.contains(name)
+            || (lacked_by_manifests(state, name, |feature| missing.contains(&feature)).is_some()
+                && state.on_agent(name).is_some_and(|it| it.cluster == cluster))
+    };
     let mut withheld: Vec<Generation> = Vec::new();
     for part in parts.iter_mut() {
         for assignment in
-            part.assignments.extract_if(.., |it| others.contains(&it.application) || is_restricted(&it.application))
+            part.assignments.extract_if(.., |it| is_unusable(&it.application) || is_restricted(&it.application))
         {
             // An assignment that is only sent for its deletion is covered by its tombstone.
             let assigned = state.on_agent(&assignment.application).filter(|it| it.cluster == cluster);
@@ -193,14 +218,8 @@ pub(crate) fn conditions(
         );
         found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
     }
-    if found.is_empty()
-        && [AgentFeature::Sops, AgentFeature::SecretReferences].into_iter().any(lacks)
-        && let Some(record) = state.object(&ObjectKey::application(application))
-    {
-        // A rollout can release or restore another bundle than the target.
-        let released = windlass_hub_core::rollouts::released_agent_features(state, application);
-        let mut used = record.used_agent_features().into_iter().chain(released);
-        let lacked = used.find(|it| it.is_needed_by_manifests() && lacks(*it));
+    if found.is_empty() {
+        let lacked = lacked_by_manifests(state, application, lacks);
         found.extend(lacked.map(|it| Condition::new(conditions::AGENT_UPGRADE_REQUIRED, withheld_message(name, it))));
     }
     if found.is_empty()

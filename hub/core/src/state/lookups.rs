@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, value::RawValue};
 use windlass_model::{
+    ids::Digest,
     resource::{ClusterMode, Kind},
     status::{OperationPhase, SyncStatus, conditions},
 };
@@ -201,6 +202,13 @@ impl ObjectRecord {
     pub fn used_agent_features(&self) -> Vec<AgentFeature> {
         let has_any = self.any_status_text().is_some_and(|status| may_contain(status, agent_features::FIELD));
         if has_any { agent_features::stored(&self.brief_status()) } else { Vec::new() }
+    }
+
+    /// Returns the agent features of those of these bundles that an agent cannot apply without one.
+    #[must_use]
+    pub fn agent_features_of(&self, bundles: impl Iterator<Item = Digest>) -> Vec<AgentFeature> {
+        let has_any = self.any_status_text().is_some_and(|status| may_contain(status, agent_features::BUNDLES_FIELD));
+        if has_any { agent_features::recorded(&self.brief_status(), bundles) } else { Vec::new() }
     }
 
     /// Returns whether the operation in the status of an Application has the phase Failed or Error.

@@ -1,13 +1,17 @@
 //! Records in an Application's stored status the cluster values with which its latest bundles were rendered, so that a
 //! rollback can restore them. The API does not show the records.
 //!
-//! The layout of a planned change is fixed, so the values travel in it as a condition that is never stored as one.
+//! The values travel in commands in the same way as [agent features](super::agent_features).
 
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_model::{cluster_values::PublishedValues, ids::Digest, status::Condition};
+use windlass_protocol::message::Operation;
 
-use crate::command::TargetChange;
+use crate::{
+    command::TargetChange,
+    operations::{add_note, take_note},
+};
 
 pub(super) const CARRIER: &str = "RenderedClusterValues";
 /// The field of a status with the records, oldest first.
@@ -28,12 +32,26 @@ pub fn add(change: &mut TargetChange, values: Option<&PublishedValues>) {
 pub(super) fn write(status: &mut Value, change: &TargetChange) {
     let carried = change.conditions.iter().find(|condition| condition.kind == CARRIER);
     let Some((carried, target)) = carried.zip(change.target.as_ref()) else { return };
-    let (bundle, values) =
-        (target.digest.to_string(), serde_json::from_str::<Value>(&carried.message).unwrap_or_default());
+    record(status, target.digest, change.cluster.as_deref().unwrap_or_default(), &carried.message);
+}
+
+/// Adds the values with which its bundle was rendered to an operation.
+pub fn add_to_operation(operation: &mut Operation, values: &PublishedValues) {
+    add_note(operation, CARRIER, &values.to_json().to_string());
+}
+
+/// Removes the values from an operation, and returns them for [`record`].
+pub(crate) fn take(operation: &mut Operation) -> Option<String> {
+    take_note(operation, CARRIER)
+}
+
+/// Makes `values`, which are JSON and come from the Cluster with the UID `cluster`, the newest record of a `status`.
+pub(crate) fn record(status: &mut Value, bundle: Digest, cluster: &str, values: &str) {
+    let (bundle, values) = (bundle.to_string(), serde_json::from_str::<Value>(values).unwrap_or_default());
     let mut all = status.get(FIELD).and_then(Value::as_array).cloned().unwrap_or_default();
     all.retain(|record| json::text(record, &[BUNDLE]) != bundle);
     all.drain(..all.len().saturating_sub(RECORDS_MAX - 1));
-    all.push(json!({BUNDLE: bundle, "cluster": change.cluster, "values": values}));
+    all.push(json!({BUNDLE: bundle, "cluster": cluster, "values": values}));
     json::set(status, &[FIELD], Value::Array(all));
 }
 

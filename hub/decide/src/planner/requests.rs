@@ -9,12 +9,12 @@ use windlass_hub_core::{
     cluster_modes::{observe::ObservedCluster, pause::PausedCluster},
     restraint::Restraint,
     state::{ObjectRecord, State},
-    status::cluster_values::of_entry,
+    status::cluster_values::{add_to_operation, of_entry},
     status_inputs::StatusInputs,
 };
 use windlass_model::{
     application_status::ApplicationStatus,
-    ids::NamespacedName,
+    ids::{Digest, NamespacedName},
     repository_url::RepositoryUrl,
     resource::{
         APPROVE_PRUNE_OPTION, ApplicationOperation, ApplicationSource, RetryStrategy, SKIP_RECONCILE_ANNOTATION,
@@ -23,7 +23,7 @@ use windlass_model::{
     status::{Condition, conditions},
     windows::{CHANGES_MAX, HORIZON, Moment},
 };
-use windlass_protocol::message::BundleRef;
+use windlass_protocol::message::{BundleRef, Operation};
 
 pub use super::restored_release::restore_release;
 use super::{
@@ -225,6 +225,32 @@ impl RequestedSync {
             (true, _) => SyncSource::Shown,
             (false, true) => SyncSource::Newest,
         }
+    }
+
+    /// Adds the cluster values to an operation that applies `rendered`, the result of [`Self::render`], so that a rollback can
+    /// restore them.
+    ///
+    /// # Errors
+    /// Rejects the sync if it would take the values of one cluster to another.
+    pub fn add_values(
+        &self,
+        status: &StatusInputs<'_>,
+        rendered: Digest,
+        operation: &mut Operation,
+    ) -> Result<(), String> {
+        let is_applied = operation.bundle.as_ref().is_some_and(|bundle| bundle.digest == rendered);
+        let Some(values) = self.render.cluster_values.as_ref().filter(|_| is_applied) else { return Ok(()) };
+        if status.assignment.is_some_and(|record| Some(record.cluster.as_str()) != self.render.cluster()) {
+            return Err(
+                "cannot sync another revision: the Application uses cluster values, and has not moved to its new \
+                        destination cluster yet; wait for the move, or undo the edit of the destination"
+                    .to_owned(),
+            );
+        }
+        if !operation.dry_run {
+            add_to_operation(operation, values);
+        }
+        Ok(())
     }
 
     /// Returns the newest bundle if this is a dry run or a selective sync and the newest commit was rolled back

@@ -18,6 +18,7 @@ use windlass_decide::{
 };
 use windlass_hub_core::{
     Command, ObjectKey, ObjectRecord, State, changes::sync_request::is_rollback, operations::operation,
+    status::agent_features, status_inputs::StatusInputs,
 };
 use windlass_hub_state::{calendar, repositories::Repositories};
 use windlass_model::{
@@ -25,7 +26,10 @@ use windlass_model::{
     resource::ApplicationOperation,
     sources,
 };
-use windlass_protocol::message::{BundleRef, Operation};
+use windlass_protocol::{
+    agent_feature::AgentFeature,
+    message::{BundleRef, Operation},
+};
 use windlass_source::{CommitId, RefState};
 
 use super::{
@@ -65,6 +69,21 @@ enum ResolvedOperation {
     Begin(Box<Operation>, Option<Vec<CommitId>>),
     /// The sync must wait for a Git poll, or for its result to be planned.
     Later,
+}
+
+impl ResolvedOperation {
+    /// Returns the operation with the cluster values of the bundle that was rendered for it.
+    fn with_values(
+        mut self,
+        sync: &RequestedSync,
+        status: &StatusInputs<'_>,
+        rendered: Digest,
+    ) -> Result<Self, String> {
+        if let Self::Begin(operation, _) = &mut self {
+            sync.add_values(status, rendered, operation)?;
+        }
+        Ok(self)
+    }
 }
 
 impl WaitingRequests {
@@ -170,11 +189,13 @@ impl Planner {
             }
             Err(message) => Err(message),
         };
-        let requested = match &resolved {
-            Ok(ResolvedOperation::Begin(operation, _)) => operation.bundle.as_ref().map(|bundle| bundle.digest),
-            Ok(ResolvedOperation::Later) | Err(_) => None,
+        let resolved = match resolved {
+            Ok(ResolvedOperation::Begin(mut operation, commits)) => {
+                let checked = Box::pin(self.check_agent_features(&application, &mut operation)).await;
+                checked.map(|()| ResolvedOperation::Begin(operation, commits))
+            }
+            other => other,
         };
-        let resolved = Box::pin(self.agent_rejection(&application, requested)).await.map_or(resolved, Err);
         let state = self.replica.state();
         let asks = |record: &Arc<ObjectRecord>| record.uid == uid && planner::may_have_request(record);
         if !state.object(&ObjectKey::application(&application)).is_some_and(asks) {
@@ -205,16 +226,23 @@ impl Planner {
         RequestOutcome::Done
     }
 
-    /// Returns the message that rejects a sync of a bundle which the agent is too old for. No condition would explain why
-    /// such a sync never starts, because the conditions describe the target.
-    async fn agent_rejection(&self, application: &NamespacedName, bundle: Option<Digest>) -> Option<String> {
-        let (bundle, state) = (bundle?, self.replica.state());
-        let cluster = state.cluster(&state.assignment(application)?.cluster)?.name.clone();
-        let missing = agent_upgrade::missing_for_manifests(&state, &cluster);
-        if missing.is_empty() {
-            return None;
+    /// Rejects a sync of a bundle which the agent is too old for. Otherwise adds the features that the bundle needs to the
+    /// operation, because the agent may be downgraded later.
+    async fn check_agent_features(
+        &self,
+        application: &NamespacedName,
+        operation: &mut Operation,
+    ) -> Result<(), String> {
+        let Some(bundle) = operation.bundle.as_ref().map(|bundle| bundle.digest) else { return Ok(()) };
+        // A sync must not depend on this hub's copy of the bundle. The gateway checks the manifests again.
+        let Ok(manifests) = self.renderer.manifests(&bundle).await else { return Ok(()) };
+        let state = self.replica.state();
+        if let Some(cluster) = state.assignment(application).and_then(|record| state.cluster(&record.cluster)) {
+            let missing = agent_upgrade::missing_for_manifests(&state, &cluster.name);
+            agent_upgrade::sync_rejection(&cluster.name, &missing, &manifests).map_or(Ok(()), Err)?;
         }
-        agent_upgrade::sync_rejection(&cluster, &missing, &self.renderer.manifests(&bundle).await.ok()?)
+        agent_features::add_to_operation(operation, &AgentFeature::needed_by(&manifests), state.meta().version);
+        Ok(())
     }
 
     /// Rejects a sync that would apply other manifests than those that its user reviewed.
@@ -283,7 +311,8 @@ impl Planner {
                 match self.bundle_at(render, &named, commits, repositories).await? {
                     Some(bundle) => {
                         self.admit_revision(render, record, asked, &bundle)?;
-                        begin(Some(bundle), None)
+                        let digest = bundle.digest;
+                        begin(Some(bundle), None)?.with_values(&requested, &status, digest)
                     }
                     None => later(),
                 }

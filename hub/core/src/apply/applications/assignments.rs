@@ -277,8 +277,9 @@ impl Transaction {
     fn note_conditions(&mut self, change: &TargetChange) {
         let now = self.wall.rfc3339();
         let version = self.state.meta.version;
+        let assignment = self.state.assignment(&change.application).cloned();
         self.edit_status(&ObjectKey::application(&change.application), |value| {
-            status::apply_planned_change(value, change, version, &now)
+            status::apply_planned_change(value, change, assignment.as_deref(), version, &now)
         });
     }
 
@@ -353,7 +354,8 @@ impl Transaction {
     fn current_status<'a>(&mut self, application: &NamespacedName, record: &'a ObjectRecord) -> PartialStatus<'a> {
         let mut status = partial_status(record);
         if let Some(change) = self.planned.remove(application) {
-            status::apply_planned_change(&mut status.value, &change, self.state.meta.version, &self.wall.rfc3339());
+            let (assignment, version) = (self.state.assignment(application).map(|it| &**it), self.state.meta.version);
+            status::apply_planned_change(&mut status.value, &change, assignment, version, &self.wall.rfc3339());
         }
         let mut reported = self.reported.remove(application).unwrap_or_default();
         let is_answer = |one: &OperationUpdate| one.report.id.is_some() && one.report.phase.is_final();

@@ -16,7 +16,10 @@ use crate::{
     effect::Effect,
     feature::Feature,
     state::{AssignmentRecord, ObjectKey},
-    status::operation::{self, OperationStart},
+    status::{
+        agent_features, cluster_values,
+        operation::{self, OperationStart},
+    },
 };
 
 /// The subject of the commands that the planner proposes.
@@ -98,6 +101,34 @@ impl Transaction {
         self.terminate_part(application, uid, &operation);
         record.operation = Some(operation);
         self.put_assignment(application, record);
+        Ok(())
+    }
+
+    /// Does the same as [`Self::operate`], and records the agent features and cluster values of the operation's bundle.
+    pub(in crate::apply) fn operate_with_notes(
+        &mut self,
+        application: &NamespacedName,
+        uid: &str,
+        operation: &Operation,
+        subject: &str,
+    ) -> Result<(), Rejection> {
+        if !self.state.has(Feature::NeededAgentFeatures) {
+            return self.operate(application, uid, operation, subject);
+        }
+        let mut operation = operation.clone();
+        let (features, values) = (agent_features::take(&mut operation), cluster_values::take(&mut operation));
+        self.operate(application, uid, &operation, subject)?;
+        let record = self.state.assignment(application).filter(|_| features.is_some() || values.is_some()).cloned();
+        if let Some((record, bundle)) = record.zip(operation.bundle) {
+            self.edit_status(&ObjectKey::application(application), |status| {
+                if let Some(names) = features {
+                    agent_features::record(status, bundle.digest, &names, Some(&*record));
+                }
+                if let Some(values) = values {
+                    cluster_values::record(status, bundle.digest, &record.cluster, &values);
+                }
+            });
+        }
         Ok(())
     }
 

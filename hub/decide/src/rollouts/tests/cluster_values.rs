@@ -1,7 +1,9 @@
 //! Tests that the values of one cluster leave the rollouts of other clusters alone. `v1+@x` is `v1` with the value `x`.
 
 use serde_json::Value;
+use windlass_hub_core::status::cluster_values::of_entry;
 use windlass_model::{
+    cluster_values::PublishedValues,
     resource::{ApplicationOperation, HISTORY_ID_INFO},
     status::conditions,
 };
@@ -111,6 +113,39 @@ fn missing_cluster_values_do_not_hold_a_step_that_has_other_evidence() {
     }
 }
 
+fn fail_to_render(site: &mut Site, names: &[&str]) {
+    for name in names.iter().copied().map(app) {
+        let record = site.hub.state.object(&ObjectKey::application(&name)).unwrap();
+        site.renders.record(&name, record, ApplicationRender::failed(record));
+    }
+    site.run();
+    site.work(300);
+}
+
+#[test]
+fn a_step_that_waits_for_cluster_values_names_them() {
+    let mut site = site(CANARY);
+    refer_to_values(&mut site, "a");
+    site.push(&["b", "c", "d"], "v2");
+    fail_to_render(&mut site, &["a"]);
+    assert_eq!(site.runs(), "v1 v1 v1 v1");
+    assert!(site.message().contains("a cluster value of argocd/a is missing or new"), "{}", site.message());
+}
+
+#[test]
+fn cluster_values_that_arrive_do_not_restart_a_rollout_that_another_cluster_blocks() {
+    let mut site = site_with_values();
+    site.push(&["b", "c"], "v2+@x");
+    fail_to_render(&mut site, &["a", "d"]);
+    let blocked = site.newest();
+    site.push(&["d"], "v2+@x");
+    fail_to_render(&mut site, &["a"]);
+    assert_eq!((site.newest(), site.runs().as_str()), (blocked, "v1+@x v1+@x v1+@x v1+@x"));
+    site.commit("v2+@x");
+    site.work(300);
+    assert_eq!(site.runs(), "v2+@x v2+@x v2+@x v2+@x");
+}
+
 /// Returns the request to roll `b` back to its last but one deployment.
 fn rollback(site: &Site) -> ApplicationOperation {
     let history = site.hub.object("b").unwrap()["status"]["history"].take();
@@ -137,6 +172,35 @@ fn a_rollback_renders_with_the_cluster_values_of_its_history_entry() {
     let mut shown = record.value();
     crate::status::add_computed_conditions(&mut shown, &state.status_inputs(&name, "b"), site.hub.clock);
     assert!(shown["status"]["clusterValues"].is_null() && !shown["status"]["history"].to_string().contains("bundle"));
+}
+
+#[test]
+fn a_sync_to_another_revision_records_its_cluster_values() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    refer_to_values(&mut site, "b");
+    site.commit("v1+@x");
+    site.work(20);
+    let (state, name, other) = (site.state().clone(), app("b"), bundle("v0+@z"));
+    let record = state.object(&ObjectKey::application(&name)).unwrap();
+    let asked = ApplicationOperation::default();
+    let mut sync = RequestedSync::prepare(&state, &Applications::new(&state), (&name, record), &asked).unwrap();
+    let values = PublishedValues::new([("key".to_owned(), "z".to_owned())]);
+    sync.render.cluster_values = Some(values.clone());
+    let mut operation = Site::operation(Some("v0+@z"), false);
+    sync.add_values(&state.status_inputs(&name, "b"), other.digest, &mut operation).unwrap();
+    assert_eq!(site.operate("b", operation), None);
+
+    let assignment = site.state().assignment(&name).unwrap();
+    assert_eq!(assignment.operation.as_ref().unwrap().sync_options, [""; 0]);
+    let entry = json!({"bundle": other.digest.to_string()});
+    assert_eq!(of_entry(&site.hub.object("b").unwrap(), &entry, &assignment.cluster), Some(values));
+}
+
+#[test]
+fn a_request_cannot_supply_cluster_values() {
+    let forged = "windlass.io/bundle-RenderedClusterValues={}".to_owned();
+    let asked: ApplicationOperation = serde_json::from_value(json!({"sync": {"syncOptions": [&forged]}})).unwrap();
+    assert!(!windlass_hub_core::operations::operation(&asked, None).sync_options.contains(&forged));
 }
 
 #[test]

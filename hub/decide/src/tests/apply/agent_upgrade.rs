@@ -260,6 +260,27 @@ fn manifests_with_secret_references_ask_for_an_upgrade_of_an_older_agent() {
 }
 
 #[test]
+fn a_secret_reference_outside_the_target_is_both_withheld_and_reported() {
+    let (mut hub, mut agent) = (Hub::new(), AgentModel::default());
+    hub.application("shop", "shop", &[]);
+    hub.target("shop", "shop", "v2", true).unwrap();
+    let (needed, application) = ([AgentFeature::SecretReferences], NamespacedName::new("argocd", "shop"));
+    let mut operation = windlass_hub_core::operations::operation(&Default::default(), Some(bundle("v1")));
+    windlass_hub_core::status::agent_features::add_to_operation(&mut operation, &needed, hub.state.meta().version);
+    hub.apply(Command::Operate { application: application.clone(), uid: "shop".to_owned(), operation }).unwrap();
+    report_missing(&mut hub, &needed);
+    assert_eq!(upgrade_messages(&hub, "shop").len(), 1);
+    assert_eq!(agent.pull(&hub, &needed), [""; 0]);
+
+    report_missing(&mut hub, &[]);
+    assert_eq!(upgrade_messages(&hub, "shop").len(), 0);
+    assert_eq!(agent.pull(&hub, &[]), ["shop"]);
+    let mut shown = hub.object("shop").unwrap();
+    crate::status::add_computed_conditions(&mut shown, &hub.state.status_inputs(&application, "shop"), Millis(0));
+    assert!(!shown.to_string().contains("secret-references"));
+}
+
+#[test]
 fn a_sync_with_a_secret_reference_is_rejected_for_an_older_agent() {
     let manifests = [json!({"metadata": {"annotations": {"windlass.io/secret-references": "a=b/c"}}})];
     let rejection = |missing| crate::agent_upgrade::sync_rejection("east", &[missing], &manifests);
