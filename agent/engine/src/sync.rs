@@ -45,6 +45,7 @@
 //! | `lost_takeovers` | resources that a rollout may have taken over before the checkpoint was lost |
 //! | `baseline_health` | resources that were already unhealthy before a rollout |
 //! | `deletion_cause` | the commit or user, and the approvals, behind each deletion |
+//! | `argo_cd` | the refusal of every request that would change a skipped Argo CD |
 //! | `freeze` | the syncs, prunes and deletions that a freeze blocks |
 //! | `site_request` | the syncs and confirmations that a user requests at an air-gapped site |
 //! | `dependencies` | waiting for other Applications |
@@ -64,6 +65,7 @@
 //! | the Job of an earlier check | `job_checks` | `request_for_live_job` | `JobChecks::poll` |
 //! | a resource that is recreated | `operation::issue` | `mode`, `may_recreate` | `issue_apply` |
 
+mod argo_cd;
 mod baseline_health;
 mod bundles;
 mod compare;

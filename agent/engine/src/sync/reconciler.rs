@@ -11,6 +11,7 @@ use windlass_formats::time::Millis;
 use windlass_protocol::message::Assignment;
 
 use super::{
+    argo_cd,
     bundles::Bundles,
     decide::{Decider, Decisions},
     deletion::{Deleter, Deletion, DeletionStep},
@@ -97,6 +98,19 @@ impl Reconciler {
 
     /// Returns the next action that may start now. Call this repeatedly until it returns `None`.
     pub fn poll_action(&mut self, now: Millis) -> Option<Action> {
+        for _ in 0..TURNS_MAX {
+            let action = self.next_action(now)?;
+            let Some(failure) = argo_cd::refusal(view_of!(self), &self.record, &action.work) else {
+                return Some(action);
+            };
+            self.handle_packed_outcome(action.id, Outcome::Failed(failure), now);
+        }
+        self.schedule.wake(now);
+        None
+    }
+
+    /// Returns the next action that a part requests.
+    fn next_action(&mut self, now: Millis) -> Option<Action> {
         self.begin_poll(now);
         // Other Applications need even a skipped Application's manifests to decide whether they may prune.
         self.runner().note_postponed_baselines();

@@ -20,7 +20,7 @@ use crate::{
     packed::Packed,
     resume::Cause,
     retries,
-    sync::{baseline_health, deletion_cause, live_cache::Live, schedule::Purpose, view::view_of},
+    sync::{argo_cd, baseline_health, deletion_cause, live_cache::Live, schedule::Purpose, view::view_of},
     tracking,
 };
 
@@ -29,6 +29,13 @@ impl Runner<'_> {
     /// from an earlier run is deleted first if the policy requires it.
     pub(super) fn issue_hook(&mut self, task: &mut Task, manifest: &Packed, run: &str, now: Millis) -> Option<Work> {
         let Apply { manifest: prepared, validation, .. } = self.issue_apply(task, manifest);
+        // The request would be refused. A failed delete hook would block the deletion, and no commit could replace it.
+        if argo_cd::is_skipped_by_hub(view_of!(self), self.record, &task.key, &prepared)
+            || (!task.phase.is_of_sync() && self.cache.is_of_argo_cd(&task.key))
+        {
+            (task.state, task.message) = (TaskState::Skipped, format!("ignored: {}", argo_cd::KEPT));
+            return None;
+        }
         let write = |mode| Some(Work::Apply(new_apply(&task.key, prepared.clone(), mode, validation)));
         let Some(live) = self.cache.object(&task.key) else { return write(ApplyMode::Create) };
         if live.control_annotation(hook::RUN_ANNOTATION) == Some(run) {
