@@ -1,7 +1,7 @@
 //! Derives the phase of a parent's operation from the state of its agent's wave.
 //!
-//! Invariant: the operation has succeeded only if the agent has applied the wave, and a terminated one has ended only if the
-//! agent can no longer deploy it.
+//! Invariant: the operation has succeeded only if the agent has applied the wave and run every hook, and a terminated one has
+//! ended only if the agent can no longer deploy it.
 
 use windlass_engine::{StatusView, resume::StopReason};
 use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
@@ -13,6 +13,8 @@ use super::{GROUP, KIND};
 const WAITS: &str = "waiting for the agent of the Cluster named in-cluster";
 const NOT_APPLIED: &str =
     "the agent of the Cluster named in-cluster has not applied its resources, and automated sync is off: sync again";
+/// The start of the message of a sync whose hooks have not run. It is stored, and is the only record of that result.
+const INCOMPLETE: &str = "the resources were applied, but";
 const REMOVED: &str = "the Cluster named in-cluster was removed before its agent reported the result of the sync";
 
 /// The way in which an agent can learn of a termination.
@@ -107,17 +109,25 @@ pub(super) fn has_sent_wave(view: &StatusView) -> bool {
     lines.any(|line| !matches!(line.status.as_str(), "" | "SyncFailed"))
 }
 
-/// Replaces the message of a successful `operation` with the warning about `skipped` hooks. A committed message is final,
-/// because a later report of the agent may no longer show whether the hooks have run.
-pub(super) fn qualify_success(operation: &mut OperationReport, skipped: Option<&str>, history: OperationHistory<'_>) {
+/// Fails a successful `operation` whose agent has `skipped` hooks. Returns whether hooks of the last sync have not run.
+///
+/// A committed result is final, because a later report of the agent may no longer show whether the hooks have run.
+pub(super) fn require_hooks(
+    operation: &mut OperationReport,
+    skipped: Option<&str>,
+    history: OperationHistory<'_>,
+) -> bool {
     if operation.phase != OperationPhase::Succeeded || !history.has_sent {
-        return;
+        return skipped.is_some();
     }
-    if let Some(shown) = history.shown.filter(|it| it.phase == OperationPhase::Succeeded) {
-        operation.message.clone_from(&shown.message);
-    } else if let Some(warning) = skipped {
-        operation.message = format!("synced, but {warning}");
-    }
+    let message = match (history.shown, skipped) {
+        (Some(shown), _) if shown.phase == OperationPhase::Succeeded => return false,
+        (Some(shown), _) if shown.message.starts_with(INCOMPLETE) => shown.message.clone(),
+        (_, Some(warning)) => format!("{INCOMPLETE} {warning}"),
+        (_, None) => return false,
+    };
+    set(operation, OperationPhase::Failed, &message);
+    true
 }
 
 /// Corrects the hub's `operation` when no agent has a wave. If it has sent one, the Cluster has been removed since.

@@ -28,7 +28,9 @@ fn merge_operation(
     match part.filter(|(part, _)| part.released.is_some()) {
         Some((part, wave)) => {
             phase::follow_wave(operation, (part, wave, AgentLink::of(state, part)), history);
-            phase::qualify_success(operation, skipped, history);
+            // Rollouts and dependants wait for the applied bundle.
+            let lacks_hooks = phase::require_hooks(operation, skipped, history);
+            view.applied.take_if(|_| lacks_hooks);
         }
         None => {
             phase::follow_removal(operation, history);
@@ -100,7 +102,9 @@ impl AgentWaves {
         let record = state.parent(&view.application).filter(|record| record.uid == view.uid);
         let part = record.and_then(|record| record.part.as_ref()).map(|part| (part, self.wave_state(part)));
         let skipped = part.and_then(|(part, _)| self.hook_record(part).warning());
-        if !is_dry {
+        if is_dry {
+            view.applied.take_if(|_| skipped.is_some());
+        } else {
             merge_operation(view, &state, part, skipped.as_deref());
         }
         // A self-heal can hide a skipped hook from the record, so the condition lasts as long as the older agent does.

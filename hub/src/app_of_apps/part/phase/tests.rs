@@ -137,7 +137,7 @@ fn only_a_successful_sync_shows_that_an_older_agent_has_run_its_hooks() {
 }
 
 #[test]
-fn a_success_names_the_hooks_of_each_wave_without_a_reported_sync() {
+fn a_sync_fails_and_names_the_hooks_of_each_wave_without_a_reported_sync() {
     let hook = serde_json::json!({"kind": "Job", "metadata": {"generateName": "migrate-"}});
     let names = hooks::list_names(std::iter::once(&hook));
     let earlier = report(Succeeded, 20);
@@ -161,10 +161,16 @@ fn a_success_names_the_hooks_of_each_wave_without_a_reported_sync() {
         assert_eq!(finished.clone().start_wave(Some(&part), "", &[]), HookRecord::default());
         finished.start_wave(Some(&part), "", &[names.as_str()]).write(&mut part.policy.sync_options);
         let mut own = report(Succeeded, 50);
-        qualify_success(&mut own, HookRecord::of(&part).warning().as_deref(), SENT);
+        let skipped = HookRecord::of(&part).warning();
+        assert_eq!(require_hooks(&mut own, skipped.as_deref(), SENT), !has_run);
+        assert_eq!(own.phase, if has_run { Succeeded } else { Failed });
+        // A self-heal of the hub's own objects does not make the bundle count as applied.
+        let healing = OperationHistory { has_sent: false, shown: None };
+        assert_eq!(require_hooks(&mut report(Succeeded, 60), skipped.as_deref(), healing), !has_run);
         assert_eq!(own.message.contains("skipped the hooks Job/migrate-: upgrade"), !has_run);
         let mut later = report(Succeeded, 50);
-        qualify_success(&mut later, None, OperationHistory { shown: Some(&own), ..SENT });
+        let changed = has_run.then_some("a later report hides the sync");
+        assert_eq!(require_hooks(&mut later, changed, OperationHistory { shown: Some(&own), ..SENT }), !has_run);
         assert_eq!(later, own);
     }
 }
