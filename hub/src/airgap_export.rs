@@ -20,11 +20,7 @@ use tokio::sync::{Semaphore, mpsc};
 use windlass_airgap::export::{
     BlobEntry, ExportOrder, ExportRequest, FORMAT_VERSION, Frame, INDEX_BYTES_MAX, PackError, SiteIndex, reads_format,
 };
-use windlass_decide::{
-    agent_upgrade, desired,
-    rules::{CommonRules, argo_cd},
-    site_description,
-};
+use windlass_decide::{agent_upgrade, desired, rules::CommonRules, site_description};
 use windlass_encryption::Recipient;
 use windlass_formats::json;
 use windlass_hub_api::BackendError;
@@ -190,7 +186,6 @@ impl Exporter {
             ))
         })?;
         check_kit(&site, &request)?;
-        check_argo_cd_is_spared(&site)?;
         if request.generation.is_some_and(|generation| generation != site.desired.to) {
             return Err(BackendError::Invalid(format!(
                 "the desired state of cluster {name:?} changed while its images were pulled: run the export again"
@@ -407,18 +402,4 @@ fn check_kit(site: &ExportedSite, request: &ExportRequest) -> Result<(), Backend
         )));
     }
     Ok(())
-}
-
-/// Refuses an export for an older agent next to a skipped Argo CD. Such an agent reports no snapshot.
-fn check_argo_cd_is_spared(site: &ExportedSite) -> Result<(), BackendError> {
-    let is_current = site.state.site_delivery(&site.uid).is_some_and(|it| it.snapshot.is_some())
-        || site.state.pending_kit(&site.uid).is_some();
-    if is_current || argo_cd::spared_namespace(&site.state, &site.uid).is_none() {
-        return Ok(());
-    }
-    Err(BackendError::Invalid(format!(
-        "the agent of cluster {:?} may delete the components that windlass.skipArgoCDComponents leaves to Argo CD: \
-         upgrade the agent, and import a new report",
-        site.name
-    )))
 }

@@ -60,7 +60,8 @@ pub enum AgentFeature {
 
 impl AgentFeature {
     /// The features that [`VERIFIED_RELEASES_FACT`] stands for.
-    pub const OF_VERIFIED_RELEASES: [Self; 3] = [Self::JobChecks, Self::ClusterValues, Self::SecretReferences];
+    pub const OF_VERIFIED_RELEASES: [Self; 4] =
+        [Self::ArgoCdComponents, Self::JobChecks, Self::ClusterValues, Self::SecretReferences];
     const ALL: [Self; 15] = [
         Self::ApplicationRules,
         Self::CompleteCheckResults,

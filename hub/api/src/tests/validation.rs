@@ -134,3 +134,14 @@ async fn chart_signatures_are_refused_while_an_older_hub_could_lead() {
     hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
     hub.create(PROJECTS, &project).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn skipping_argo_cd_is_refused_while_an_older_hub_could_lead() {
+    const MAPS: &str = "/api/v1/namespaces/argocd/configmaps";
+    let hub = Hub::start().await;
+    let settings = json!({"metadata": {"name": "argocd-cm"}, "data": {"windlass.skipArgoCDComponents": "true"}});
+    let refused = hub.post(MAPS, &settings).await;
+    assert!(refused.failure().contains("upgrade all hubs first"), "{}", refused.failure());
+    hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
+    hub.create(MAPS, &settings).await;
+}

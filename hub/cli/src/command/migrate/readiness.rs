@@ -89,6 +89,12 @@ impl ClusterView<'_> {
         if is_skipped(self.cluster) {
             found.push(format!("it is paused on the hub too; remove the annotation {SKIP_RECONCILE_ANNOTATION} there"));
         }
+        // Such an agent would deploy the last version that it received, and ignore the setting that it lacks.
+        found.extend(self.on_hub.iter().find_map(|application| {
+            let mut all = ApplicationStatus::of(application).conditions();
+            let condition = all.find(|it| it.kind() == conditions::AGENT_UPGRADE_REQUIRED)?;
+            Some(format!("{}: {}", view::qualified(application), condition.message()))
+        }));
         found.extend(self.reconciliation_by_argo_cd());
         for application in self.in_argo.iter().filter(|it| is_operating(it)) {
             found.push(format!("Argo CD has not finished a sync of {}", view::qualified(application)));
@@ -215,6 +221,20 @@ mod tests {
         ] {
             assert_eq!(Controllers::of(std::slice::from_ref(&workload)), expected, "{workload}");
         }
+    }
+
+    #[test]
+    fn an_agent_that_needs_an_upgrade_is_an_obstacle() {
+        let conditions = json!([{"type": "AgentUpgradeRequired", "message": "Upgrade the agent."}]);
+        let application = json!({"metadata": {"name": "a"}, "status": {"conditions": conditions}});
+        let view = ClusterView {
+            cluster: &json!({}),
+            on_hub: &[&application],
+            in_argo: &[],
+            is_paused_in_argo: true,
+            controllers: Controllers::Stopped,
+        };
+        assert!(view.obstacles().iter().any(|it| it.ends_with("a: Upgrade the agent.")), "{:?}", view.obstacles());
     }
 
     #[test]

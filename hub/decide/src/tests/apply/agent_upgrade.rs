@@ -1,6 +1,6 @@
 //! Tests that work which needs an agent feature is not sent to an agent without it, and is sent after the upgrade.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::status::ComputedConditions as _;
 use windlass_formats::json::Json;
@@ -211,6 +211,60 @@ fn encrypted_manifests_are_withheld_even_if_the_project_has_no_keys() {
     let encrypted = [NamespacedName::new("argocd", "shop")].into();
     assert!(crate::agent_upgrade::withhold_with(&hub.state, CLUSTER, &[AgentFeature::Sops], &encrypted, &mut parts));
     assert!(parts.iter().all(|part| part.assignments.is_empty()));
+}
+
+fn make_in_cluster(hub: &mut Hub, is_air_gapped: bool) {
+    let key = ObjectKey::new(Kind::Cluster, "", "east");
+    let mut cluster = hub.state.object(&key).unwrap().value();
+    cluster["spec"] = json!({"servers": [windlass_model::resource::IN_CLUSTER_SERVER], "airGapped": is_air_gapped});
+    let write = Write::Replace { key, part: Part::Main, body: cluster.to_string(), sealed: None };
+    hub.apply(Command::Write { writes: vec![write] }).unwrap();
+}
+
+fn report_current_agent(hub: &mut Hub) {
+    let facts = json!({"agentVersion": "0.2.0", "supportsVerifiedReleases": true});
+    let sessions = vec![SessionChange::Facts { cluster: CLUSTER.to_owned(), facts: Json(facts) }];
+    hub.apply(Command::Batch { hub: 1, sessions, receipts: Vec::new() }).unwrap();
+}
+
+#[test]
+fn argo_cd_can_be_skipped_only_when_the_hubs_and_its_agent_are_known_to_obey() {
+    use crate::rules::argo_cd::{SkipObstacle, skip_obstacle};
+
+    assert_eq!(skip_obstacle(&Hub::at_version(7).state), Some(SkipObstacle::OlderHub));
+    let (mut hub, older) = (Hub::new(), Some(SkipObstacle::OlderAgent("east".to_owned())));
+    assert_eq!(skip_obstacle(&hub.state), None);
+    make_in_cluster(&mut hub, false);
+    assert_eq!(skip_obstacle(&hub.state), older);
+    // An older hub has recorded these facts.
+    report_missing(&mut hub, &[]);
+    assert_eq!(skip_obstacle(&hub.state), older);
+    report_current_agent(&mut hub);
+    assert_eq!(skip_obstacle(&hub.state), None);
+}
+
+#[test]
+fn an_export_for_an_older_agent_next_to_a_skipped_argo_cd_has_no_work() {
+    for (is_skipped, is_current) in [(false, false), (true, false), (true, true)] {
+        let mut hub = Hub::new();
+        hub.application("shop", "shop", &[]);
+        hub.target("shop", "shop", "v1", true).unwrap();
+        if is_current {
+            report_current_agent(&mut hub);
+        } else {
+            report_missing(&mut hub, &[]);
+        }
+        make_in_cluster(&mut hub, true);
+        let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
+            "data": {"windlass.skipArgoCDComponents": is_skipped.to_string()}});
+        hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "cm", settings).unwrap();
+        let mut parts = desired::delta(&hub.state, CLUSTER, hub.state.meta().epoch, Generation::ZERO);
+        let missing = crate::agent_upgrade::missing_for_manifests(&hub.state, "east");
+        crate::agent_upgrade::withhold_from_export(&hub.state, CLUSTER, &missing, &BTreeSet::new(), &mut parts);
+        let is_withheld = is_skipped && !is_current;
+        assert_eq!(parts.iter().all(|part| part.assignments.is_empty()), is_withheld, "{is_skipped} {is_current}");
+        assert_eq!(upgrade_messages(&hub, "shop").len(), usize::from(is_withheld), "{is_skipped} {is_current}");
+    }
 }
 
 #[test]
