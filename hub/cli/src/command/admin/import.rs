@@ -21,6 +21,8 @@ use std::{
 use anyhow::{Context as _, Result};
 use clap::Args;
 use serde_json::{Value, json};
+use windlass_decide::rules::argo_cd::SkipObstacle;
+use windlass_hub_core::{app_of_apps::SKIP_ARGO_CD_SETTING, feature::Feature};
 use windlass_model::{manifest, resource::Kind};
 
 use self::{
@@ -36,6 +38,7 @@ use crate::{
     args::Global,
     client::{Client, Query, path},
     command::{
+        hub::STATUS,
         key_group::is_key_group,
         migrate::{
             self,
@@ -126,9 +129,7 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
         create: &options.create,
     };
     let plan = plan::plan(request, &hub, &record);
-    if !options.overwrite && plan::is_other_installation(&plan, &hub) {
-        return Err(Failure::new(OTHER_INSTALLATION).into());
-    }
+    Box::pin(check_plan(&client, options, &plan, &hub)).await?;
     let is_known = |(step, _): &(ImportStep, Result<Outcome, SkipReason>)| {
         step.kind == Kind::Application && hub.objects.contains_key(&step.id)
     };
@@ -166,6 +167,35 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
         return Err(Failure::new(importer.failures.join("\n")).into());
     }
     if options.prune { importer.prune(output).await } else { Ok(()) }
+}
+
+/// Refuses an import before its first write if it would discard an administrator's work, or if Argo CD would not be spared.
+async fn check_plan(client: &Client, options: &Import, plan: &ImportPlan, hub: &HubObjects) -> Result<()> {
+    if !options.overwrite && plan::is_other_installation(plan, hub) {
+        return Err(Failure::new(OTHER_INSTALLATION).into());
+    }
+    let discarded = plan.discarded_fields(hub);
+    if !discarded.is_empty() {
+        let fields = clean(&discarded.join(", "));
+        let message = format!(
+            "nothing was imported, because the import would remove these fields, which may have been added on the hub: {fields}. \
+             Add them to the input, remove them on the hub, or pass --overwrite"
+        );
+        return Err(Failure::new(message).into());
+    }
+    let Some((step, outcome)) = plan.step_that_skips_argo_cd(hub) else { return Ok(()) };
+    let refusal = || format!("nothing was imported, because the import needs {SKIP_ARGO_CD_SETTING}");
+    // An older hub accepts the setting, and ignores it.
+    let status = match client.get(STATUS).await {
+        // This user's import does not write the setting.
+        Err(error) if error.is_forbidden() && outcome == Outcome::Unchanged => return Ok(()),
+        status => status.with_context(refusal)?,
+    };
+    let version = status.pointer("/status/stateVersion").and_then(Value::as_u64).and_then(|it| u32::try_from(it).ok());
+    if !version.is_some_and(|version| Feature::ParentSettings.is_in(version)) {
+        return Err(Failure::new(format!("{}: {}", refusal(), SkipObstacle::OlderHub)).into());
+    }
+    objects::put(client, &plan.rules, step, true).await.map(drop).with_context(refusal)
 }
 
 /// Reads the objects that the user may list, as the leader has them.
@@ -284,8 +314,14 @@ impl Importer<'_> {
         let (settings, applications) = plan.steps.split_at(first.unwrap_or(plan.steps.len()));
         // Without a record, the next import would take an interrupted one for that of an earlier Windlass version.
         self.save_record(output).await?;
+        let skipping = plan.step_that_skips_argo_cd(self.hub).map(|(step, _)| &step.id);
         for (step, effect) in settings {
+            let known = self.failures.len();
             self.write(step, effect, output).await?;
+            if self.failures.len() > known && skipping == Some(&step.id) {
+                self.failures.push(format!("the import has stopped, because it needs {SKIP_ARGO_CD_SETTING}"));
+                return self.save_record(output).await;
+            }
         }
         self.save_record(output).await?;
         let problems = if self.options.dry_run { Vec::new() } else { clusters::prepare(self.client, plan).await? };

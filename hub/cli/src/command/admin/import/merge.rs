@@ -36,7 +36,7 @@ enum MergeSide {
 pub(super) enum Baseline<'a> {
     /// The fingerprint of the imported value, or `None` if the input did not have the field.
     Recorded(Option<&'a Value>),
-    /// The object was never imported. The input replaces its spec, and the hub's other fields stay.
+    /// The object was never imported, or comes from a hub's export. The input replaces its spec, and the hub's other fields stay.
     First,
     /// The object was imported without a record. A permission that only one side has may have been revoked on the other, so
     /// it is dropped.
@@ -57,6 +57,8 @@ pub(super) enum FieldDecision {
     Overwritten,
     NotRestored,
     Removed,
+    Shortened,
+    Kept,
     Withheld,
     OtherUrl,
 }
@@ -67,6 +69,8 @@ impl FieldDecision {
             Self::Overwritten => "was also changed on the hub, and gets the value of the input",
             Self::NotRestored => "has changed in the input, but stays removed on the hub",
             Self::Removed => "is removed, because the input does not have it",
+            Self::Shortened => "gets the list of the input, which has fewer items",
+            Self::Kept => "stays, although the input does not have it",
             Self::OtherUrl => {
                 "is not merged, because the input and the hub have different URLs, and credentials stay with their URL"
             }
@@ -298,6 +302,11 @@ impl<'a> Merger<'a> {
     ) -> Option<&'v Value> {
         let is_restricting = input.filter(|_| hub.is_none()).or(hub).is_some_and(|value| self.restricts(value));
         let (result, decision) = match (base, input, hub) {
+            (Baseline::First | Baseline::Unrecorded, Some(Value::Array(theirs)), Some(Value::Array(ours)))
+                if theirs.len() < ours.len() && !(is_restricting && matches!(base, Baseline::Unrecorded)) =>
+            {
+                (input, Some(FieldDecision::Shortened))
+            }
             (Baseline::Recorded(_), _, None) => (None, Some(FieldDecision::NotRestored)),
             (Baseline::Recorded(_), None, _) => (None, Some(FieldDecision::Removed)),
             (Baseline::Recorded(_), _, _) => (input, Some(FieldDecision::Overwritten)),
@@ -311,6 +320,7 @@ impl<'a> Merger<'a> {
                 ["data", key, ..] if !matches!(base, Baseline::First) && !key.starts_with(HUB_KEY_PREFIX) => {
                     (None, Some(FieldDecision::Removed))
                 }
+                ["data", ..] if matches!(base, Baseline::First) => (hub, Some(FieldDecision::Kept)),
                 _ => (hub, None),
             },
         };

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use windlass_decide::{planner::cluster_secrets::object_name, settings::kind_of};
+use windlass_decide::{planner::cluster_secrets::object_name, rules::argo_cd::is_skipped_in, settings::kind_of};
 use windlass_formats::json;
 use windlass_hub_core::app_of_apps::PARENT_DEFAULTS_ANNOTATION;
 use windlass_model::{
@@ -126,6 +126,25 @@ pub(super) struct ImportPlan {
 }
 
 impl ImportPlan {
+    /// Returns the fields that the import would remove although no recorded import has written them, each with its object.
+    pub(super) fn discarded_fields(&self, hub: &HubObjects) -> Vec<String> {
+        let mut found = Vec::new();
+        for (step, _) in self.steps.iter().filter(|(_, effect)| *effect == Ok(Outcome::Updated)) {
+            let Some(live) = hub.objects.get(&step.id) else { continue };
+            let fields = self.rules.discarded_fields(step, live);
+            found.extend(fields.into_iter().map(|field| format!("{field} of {}", step.id)));
+        }
+        found
+    }
+
+    /// Returns the step after which the hub's `argocd-cm` makes Applications skip Argo CD's components, with its effect.
+    pub(super) fn step_that_skips_argo_cd(&self, hub: &HubObjects) -> Option<(&ImportStep, Outcome)> {
+        let id = shown_name(Kind::ConfigMap, &hub.control_namespace, SETTINGS_CONFIG_MAP);
+        let (step, effect) = self.steps.iter().find(|(step, _)| step.id == id)?;
+        let outcome = *effect.as_ref().ok()?;
+        is_skipped_in(&self.rules.merge(step, hub.objects.get(&id)).object).then_some((step, outcome))
+    }
+
     /// Returns a cut-over cluster that an ApplicationSet in `namespace` would deploy to, or whose Application it would adopt.
     pub(super) fn cut_over_cluster_of(&self, hub: &HubObjects, namespace: &str, generated: &[Value]) -> Option<String> {
         let fleet = Fleet::new(hub.of_kind(Kind::Cluster).map(|(_, cluster)| cluster.clone()).collect(), Vec::new());

@@ -25,11 +25,11 @@ use windlass_model::{
     application::{self, is_skipped},
     application_status::ApplicationStatus,
     manifest,
-    resource::{ClusterMode, ClusterSecret, Kind, SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION},
+    resource::{AppProjectSpec, ClusterMode, ClusterSecret, Kind, SETTINGS_CONFIG_MAP, SKIP_RECONCILE_ANNOTATION},
 };
 
 use super::{
-    merge::{self, Baseline, FieldNote},
+    merge::{self, Baseline, FieldDecision, FieldNote},
     objects::merged_history,
     parents::{listed, revoke_in, revoked_projects},
     plan::{HubObjects, ImportRequest, SkipReason},
@@ -71,7 +71,7 @@ impl Outcome {
 pub(super) enum Origin {
     /// The object comes from Argo CD. It is merged and recorded.
     ArgoCd,
-    /// The object comes from a hub's export. It replaces the hub's object.
+    /// The object comes from a hub's export. It is merged without a record, and `--overwrite` makes it replace the hub's object.
     Hub,
     /// The input needs the object, and does not contain it.
     Implied,
@@ -266,20 +266,36 @@ impl HubRules {
         Ok(if has_new_history { Outcome::Updated } else { self.merge(step, Some(live)).outcome })
     }
 
+    fn baseline<'a>(&self, step: &'a ImportStep) -> Baseline<'a> {
+        match &step.last {
+            _ if self.overwrite => Baseline::Overwrite,
+            Some(last) => Baseline::Recorded(Some(last)),
+            None if self.is_unrecorded && step.origin == Origin::ArgoCd => Baseline::Unrecorded,
+            None => Baseline::First,
+        }
+    }
+
+    /// Returns the fields that a step would remove from `live`, an object that no import is known to have written.
+    pub(super) fn discarded_fields(&self, step: &ImportStep, live: &Value) -> Vec<String> {
+        let is_unknown = matches!(self.baseline(step), Baseline::First | Baseline::Unrecorded);
+        if !is_unknown || is_initial_project(step.kind, live) {
+            return Vec::new();
+        }
+        let MergedObject { notes, .. } = self.merge(step, Some(live));
+        let is_set_again = |field: &str| self.observe && step.kind == Kind::Cluster && field == "spec.mode";
+        let is_removal = |note: &FieldNote| matches!(note.decision, FieldDecision::Removed | FieldDecision::Shortened);
+        notes.into_iter().filter(is_removal).map(|note| note.field).filter(|field| !is_set_again(field)).collect()
+    }
+
     /// Returns the object that replaces `live`, without the fields that a server manages.
     pub(super) fn merge(&self, step: &ImportStep, live: Option<&Value>) -> MergedObject {
         let mut live = live.cloned();
         live.iter_mut().for_each(strip);
-        let base = match &step.last {
-            _ if self.overwrite => Baseline::Overwrite,
-            Some(last) => Baseline::Recorded(Some(last)),
-            None if self.is_unrecorded => Baseline::Unrecorded,
-            None => Baseline::First,
-        };
-        let (mut object, mut notes) = match (step.origin, &live) {
-            (Origin::ArgoCd, Some(live)) => merge::merge(step.kind, base, &step.object, live),
-            (Origin::Implied, Some(live)) => (live.clone(), Vec::new()),
-            (Origin::Hub, _) | (_, None) => (step.object.clone(), Vec::new()),
+        let is_replaced = step.origin == Origin::Hub && self.overwrite;
+        let (mut object, mut notes) = match live.as_ref().filter(|_| !is_replaced) {
+            Some(live) if step.origin == Origin::Implied => (live.clone(), Vec::new()),
+            Some(live) => merge::merge(step.kind, self.baseline(step), &step.object, live),
+            None => (step.object.clone(), Vec::new()),
         };
         // `keep_hub_fields` undoes these changes.
         notes.retain(|note| !LIMITING_ANNOTATIONS.iter().any(|annotation| note.field.ends_with(annotation)));
@@ -347,6 +363,12 @@ impl HubRules {
             json::remove(object, &["metadata", "annotations", SKIP_RECONCILE_ANNOTATION]);
         }
     }
+}
+
+/// Returns whether an object is the project `default` as a new hub has it.
+fn is_initial_project(kind: Kind, object: &Value) -> bool {
+    let initial = json!(AppProjectSpec::allow_all());
+    kind == Kind::AppProject && manifest::name(object) == "default" && object.get("spec") == Some(&initial)
 }
 
 fn trust_addition(project: &str) -> String {

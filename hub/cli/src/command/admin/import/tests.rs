@@ -150,7 +150,10 @@ fn without_a_record_only_the_permissions_of_both_sides_remain() {
         let annotations = (&on_hub | &input).into_iter().filter(|(place, _)| *place == 2);
         let expected: Entries = (&on_hub & &input).into_iter().chain(annotations).collect();
         for _ in 0..2 {
-            fake.import(objects(&input), false);
+            let (before, had) = (fake.hub.clone(), fake.entries(&all_entries()));
+            let plan = fake.import(objects(&input), false);
+            // An import that would remove an entry is refused.
+            assert_eq!(plan.discarded_fields(&before).is_empty(), had.is_subset(&expected), "seed {seed}");
             assert_eq!(fake.entries(&all_entries()), expected, "seed {seed}");
         }
     }
@@ -292,7 +295,7 @@ fn an_application_of_the_hub_for_another_cluster_is_not_replaced() {
 }
 
 #[test]
-fn only_a_hubs_export_replaces_objects_during_a_migration() {
+fn during_a_migration_only_a_hubs_export_is_not_taken_for_argo_cd() {
     let namespace = |name: &str| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
     let placed = |kind: &str, name: &str| {
         let mut placed = object(kind, name, "data", json!({}));
@@ -372,4 +375,62 @@ fn a_generated_application_concerns_a_cut_over_cluster_by_its_destination_or_its
         let found = plan.cut_over_cluster_of(&fake.hub, "argocd", &[application(name, destination, "a")]);
         assert_eq!(found.as_deref(), expected, "{name} {destination}");
     }
+}
+
+#[test]
+fn an_import_of_any_form_removes_an_addition_of_the_hub_only_on_request() {
+    for is_export in [false, true] {
+        let input = |entries: &Entries| {
+            let mut all = objects(entries);
+            all.truncate(3);
+            for object in all.iter_mut().filter(|_| is_export) {
+                json::set(object, &["metadata", "namespace"], json!("argocd"));
+            }
+            all
+        };
+        for place in 0..PLACES {
+            let added = Entries::from([(place, "added".to_owned())]);
+            let mut fake = FakeHub::new(input(&added));
+            let (before, mut overwritten) = (fake.hub.clone(), FakeHub { overwrite: true, ..fake.clone() });
+            let plan = fake.import(input(&Entries::new()), false);
+            assert_eq!(plan.rules.is_argo_cd, !is_export);
+            // The import either keeps the addition, or is refused.
+            let is_refused = !plan.discarded_fields(&before).is_empty();
+            assert_eq!(fake.entries(&added).is_empty(), is_refused, "{is_export} {place}");
+            assert_eq!(is_refused, [0, 1, 5].contains(&place), "{is_export} {place}");
+            assert!(overwritten.import(input(&Entries::new()), false).discarded_fields(&before).is_empty());
+            assert_eq!(overwritten.entries(&added).is_empty(), is_export || place != 2, "{is_export} {place}");
+        }
+    }
+}
+
+#[test]
+fn the_initial_project_is_no_addition_but_a_list_item_is() {
+    let initial = json!(windlass_model::resource::AppProjectSpec::allow_all());
+    let sources = |paths: &[&str]| json!({"sources": Vec::from_iter(paths.iter().map(|path| json!({"path": path})))});
+    for (kind, name, on_hub, input, is_refused) in [
+        ("AppProject", "default", initial.clone(), json!({"sourceRepos": ["one"]}), false),
+        ("AppProject", "shop", initial, json!({"sourceRepos": ["one"]}), true),
+        ("Application", "web", sources(&["a", "b"]), sources(&["a"]), true),
+        ("Application", "web", sources(&["b"]), sources(&["a"]), false),
+    ] {
+        let mut fake = FakeHub::new(vec![object(kind, name, "spec", on_hub)]);
+        let (before, mut exported) = (fake.hub.clone(), object(kind, name, "spec", input.clone()));
+        json::set(&mut exported, &["metadata", "namespace"], json!("argocd"));
+        let plan = fake.import(vec![exported], false);
+        assert_eq!(plan.discarded_fields(&before).is_empty(), !is_refused, "{name}");
+        assert!(fake.hub.objects.values().any(|it| it["spec"] == input), "{name}");
+    }
+}
+
+#[test]
+fn only_an_import_that_leaves_the_setting_on_needs_current_hubs() {
+    let mut fake = FakeHub::new(Vec::new());
+    let before = fake.hub.clone();
+    let plan = fake.import(objects(&Entries::new()), false);
+    let found = plan.step_that_skips_argo_cd(&before).map(|(step, outcome)| (step.id.as_str(), outcome));
+    assert_eq!(found, Some((SETTINGS, Outcome::Created)));
+    fake.store(objects(&Entries::new()));
+    let before = fake.hub.clone();
+    assert!(fake.import(objects(&Entries::new()), false).step_that_skips_argo_cd(&before).is_none());
 }
