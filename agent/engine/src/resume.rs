@@ -117,6 +117,10 @@ pub struct ResumePoint {
     /// The runs of Job checks that belong to the current release or still have a Job, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub job_runs: Vec<JobRun>,
+    /// The run that was already requested when the agent started without a resume point. Its Jobs may have run and been
+    /// deleted, so they are never created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub uncertain_run: Option<String>,
 }
 
 /// One run of a rollout check's Job.
@@ -134,6 +138,10 @@ pub struct JobRun {
     pub has_started: bool,
     /// The final outcome and its reason.
     pub end: Option<(JobOutcome, String)>,
+    /// The time for which the Job and its log are kept once the hub can no longer request its result.
+    pub kept: Millis,
+    /// The wall-clock time at which that period ends, once it has begun.
+    pub expires_at: Option<Millis>,
 }
 
 /// The destination namespace and its metadata in one release.

@@ -103,6 +103,7 @@ impl Decider<'_> {
         self.operations.clear_successor();
         hub_restore::update(view_of!(self), self.record);
         super::lost_takeovers::update(view_of!(self), self.record);
+        super::job_checks::note_first_deployment(view_of!(self), self.record);
         rollback::update(view_of!(self), self.record);
         super::postponed::update(view_of!(self), self.record);
         self.pruning.record_spared(view_of!(self), self.record, self.schedule, now);

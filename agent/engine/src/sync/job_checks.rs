@@ -4,8 +4,9 @@
 //! - A run is one release, step and `rollout verify`. The name of its Job follows from those, so a restart finds the Job
 //!   instead of creating another, even without a checkpoint. The record and the hub keep the outcome after the Job is gone.
 //! - Only a Job that completed passes. One that could not start, or that disappeared, has no result.
-//! - Only recorded Jobs are deleted: when a later run replaces them, or when their release is replaced before they end.
-//!   Kubernetes deletes the others through `ttlSecondsAfterFinished`, which leaves time to read their logs.
+//! - A Job is deleted only once the hub can no longer request its result: at once if a later run replaces it or its
+//!   release is replaced before it ends, and otherwise after a time in which users can read its log.
+//! - An agent without a checkpoint creates no Job that was already requested, because that Job may have failed.
 
 mod job;
 
@@ -83,18 +84,57 @@ pub(super) fn is_busy(schedule: &Schedule) -> bool {
     schedule.in_flight().any(|purpose| matches!(purpose, Purpose::CheckJob(..)))
 }
 
+/// Notes the requested run of a reconciler without a resume point.
+pub(super) fn recall(inputs: &Inputs, record: &mut Record) {
+    if let Some(run) = job::requested_run(inputs) {
+        record.edit().uncertain_run = Some(run.to_owned());
+    }
+}
+
+/// Ends the uncertainty about a run if the Application was never deployed. A site gets its checks with the first release.
+pub(super) fn note_first_deployment(view: View<'_>, record: &mut Record) {
+    let released = view.inputs.assignment.released.as_ref().filter(|_| record.uncertain_run.is_some());
+    let Some(comparison) = released.and_then(|bundle| view.bundles.comparison(bundle.digest)) else { return };
+    if view.cache.ours().next().is_none() && comparison.placed.keys().all(|key| view.cache.knows(key)) {
+        record.edit().uncertain_run = None;
+    }
+}
+
 /// Records new runs and the progress of their Jobs, and forgets old ones. Returns whether the record has changed.
-pub(super) fn update_runs(view: View<'_>, record: &mut Record, history: &HealthHistory) -> bool {
+pub(super) fn update_runs(view: View<'_>, record: &mut Record, history: &HealthHistory, now: Millis) -> bool {
     let (requested, release) = (job::requested(view, record), job::release(view.inputs));
+    let rules = &view.inputs.rules;
+    let is_uncertain =
+        record.uncertain_run.is_some() && record.uncertain_run.as_deref() == job::requested_run(view.inputs);
     let mut runs = record.job_runs.clone();
-    runs.iter_mut().for_each(|run| follow(view.cache, run));
-    for (check, job) in requested.iter().filter_map(|(check, job)| Some((check, job.as_ref().ok()?))) {
-        let is_new = job.template.denied.is_none() && runs.iter().all(|run| *run.job != job.key);
-        let end = view.inputs.rules.finished_jobs.get(run_id(&job.key.name)).map(|outcome| (*outcome, String::new()));
-        if is_new && (end.is_some() || start_obstacle(view, record, history).is_none()) {
-            let (check, job, has_run) = ((*check).to_owned(), Arc::new(job.key.clone()), end.is_some());
-            runs.push(JobRun { check, job, release, is_created: has_run, has_started: has_run, end });
+    // Nothing else would delete the Jobs that a lost checkpoint listed.
+    for (key, _) in view.cache.ours().filter(|(key, live)| job::is_run(key, &live.object)) {
+        if runs.iter().all(|run| *run.job != *key) {
+            runs.push(JobRun { is_created: true, ..new_run(&key.name, key, release) });
         }
+    }
+    for run in &mut runs {
+        follow(view.cache, run, is_uncertain);
+    }
+    for (check, job) in requested.iter().filter_map(|(check, job)| Some((*check, job.as_ref().ok()?))) {
+        if let Some(known) = runs.iter_mut().find(|run| *run.job == job.key) {
+            if known.check != check {
+                (known.check, known.release, known.kept) = (check.to_owned(), release, job.kept());
+            }
+            continue;
+        }
+        let end = rules.finished_jobs.get(run_id(&job.key.name)).map(|outcome| (*outcome, String::new()));
+        if job.template.denied.is_none() && (end.is_some() || start_obstacle(view, record, history).is_none()) {
+            let (is_created, has_started) = (end.is_some() || is_uncertain, end.is_some());
+            runs.push(JobRun { is_created, has_started, end, kept: job.kept(), ..new_run(check, &job.key, release) });
+        }
+    }
+    // The hub has the results once the release's rollout has succeeded, which also ends the protection of data.
+    let is_undecided = rules.asked.is_some() || rules.keeps_data;
+    for run in &mut runs {
+        let is_awaited = (is_undecided && run.release == release) || record.is_rolled_back_at_site();
+        let expires_at = run.expires_at.unwrap_or_else(|| view.inputs.time.offset.apply(now).plus(run.kept));
+        run.expires_at = (!is_awaited).then_some(expires_at);
     }
     let is_needed = |run: &&JobRun| {
         let may_exist = match view.cache.find(&run.job) {
@@ -114,6 +154,19 @@ pub(super) fn update_runs(view: View<'_>, record: &mut Record, history: &HealthH
     is_changed
 }
 
+fn new_run(check: &str, key: &ResourceKey, release: Digest) -> JobRun {
+    JobRun {
+        check: check.to_owned(),
+        job: Arc::new(key.clone()),
+        release,
+        is_created: false,
+        has_started: false,
+        end: None,
+        kept: job::KEPT,
+        expires_at: None,
+    }
+}
+
 impl JobChecks {
     /// Returns the next request for a recorded Job. The record must be saved, and no other request may be in flight.
     pub(super) fn poll(
@@ -130,7 +183,14 @@ impl JobChecks {
             let job = find(&requested, run);
             let next = match view.cache.find(&run.job) {
                 CacheLookup::Live(live) if live.owner == Owner::Ours && !live.object.is_terminating() => {
-                    request_for_live_job(view.inputs, record, (run, &live.object), job, release)
+                    let expires_at = run.expires_at.map(|at| view.inputs.time.offset.revert(at));
+                    if let Some(at) = expires_at.filter(|at| now < *at) {
+                        schedule.wake(at);
+                    }
+                    let is_obsolete = is_replaced(&record.job_runs, run)
+                        || expires_at.is_some_and(|at| at <= now)
+                        || (run.release != release && job::end(&live.object).is_none());
+                    request_for_live_job(view.inputs, (run, &live.object), job, is_obsolete)
                 }
                 CacheLookup::Absent if !run.is_created && start_obstacle(view, record, history).is_none() => job
                     .filter(|job| job.template.denied.is_none())
@@ -256,21 +316,18 @@ impl JobChecks {
 
 fn request_for_live_job(
     inputs: &Inputs,
-    record: &Record,
     (run, live): (&JobRun, &Packed),
     requested: Option<&RequestedJob<'_>>,
-    release: Digest,
+    is_obsolete: bool,
 ) -> Option<(Work, JobRequest)> {
     let (key, uid) = (ResourceKey::clone(&run.job), live.uid().to_owned());
-    let end = job::end(live);
-    let is_obsolete = is_replaced(&record.job_runs, run) || (end.is_none() && run.release != release);
     if requested.is_none() && is_obsolete {
         let may_delete = write_obstacle(inputs).is_none() && inputs.assignment.policy.permitted.check_key(&key).is_ok();
         let cause = Box::new(DeletionCause::new(DeletionReason::HookCleanup, DeletionOrigin::default()));
         let work = Work::Delete { key, version: None, uid: Some(uid), propagation: Propagation::Background, cause };
         return may_delete.then_some((work, JobRequest::Delete));
     }
-    let request = match end {
+    let request = match job::end(live) {
         Some(JobEnd::Failed { .. }) if run.end.is_none() => JobRequest::LastPods,
         None if requested.is_some() && !run.has_started => JobRequest::Pods,
         Some(JobEnd::Failed { .. } | JobEnd::Complete) | None => return None,
@@ -279,7 +336,7 @@ fn request_for_live_job(
 }
 
 /// Updates a run from its live Job. A failure is recorded only once the Pods have been read.
-fn follow(cache: &LiveCache, run: &mut JobRun) {
+fn follow(cache: &LiveCache, run: &mut JobRun, is_uncertain: bool) {
     match cache.find(&run.job) {
         _ if run.end.is_some() => {}
         CacheLookup::Live(live) if live.owner == Owner::Ours => {
@@ -289,7 +346,12 @@ fn follow(cache: &LiveCache, run: &mut JobRun) {
             }
         }
         CacheLookup::Live(_) | CacheLookup::Absent if run.is_created => {
-            run.end = Some((JobOutcome::NoResult, "it was deleted before its result was read".to_owned()));
+            let why = if is_uncertain {
+                "the agent has lost its checkpoint, and cannot know whether the Job has run"
+            } else {
+                "it was deleted before its result was read"
+            };
+            run.end = Some((JobOutcome::NoResult, why.to_owned()));
         }
         CacheLookup::Live(_) | CacheLookup::Absent | CacheLookup::Unknown => {}
     }

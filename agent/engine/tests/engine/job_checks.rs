@@ -18,6 +18,7 @@ use windlass_protocol::{
 use crate::driver::*;
 
 const MINUTE: Millis = Millis(60_000);
+const OVER_A_DAY: Millis = Millis::from_secs(90_000);
 
 fn manifests(web: &str, test: &str) -> [Value; 2] {
     let metadata = json!({"name": "smoke", "annotations": {JOB_TEMPLATE_ANNOTATION: "smoke"}});
@@ -78,9 +79,52 @@ fn a_job_runs_once_for_each_run_and_is_cleaned_up() {
     assert_eq!((outcome(&mut driver, "first"), created(&driver)), (Some(JobOutcome::Succeeded), 1));
     assert_eq!(outcome(&mut driver, "second"), Some(JobOutcome::Succeeded));
     assert_eq!((created(&driver), jobs(&driver).len()), (2, 1));
-    driver.run(Millis::from_secs(90_000));
+    assert_eq!(outcome(&mut driver, "other_checks-second"), Some(JobOutcome::Succeeded));
+    assert_eq!(outcome_with(&mut driver, ApplicationRules::default()), None);
+    assert_eq!(jobs(&driver).len(), 1, "its log outlasts the rollout");
+    driver.run(OVER_A_DAY);
     assert_eq!(outcome(&mut driver, "second"), Some(JobOutcome::Succeeded));
     assert_eq!((created(&driver), jobs(&driver).len()), (2, 0));
+}
+
+#[test]
+fn a_job_outlasts_its_time_to_live_until_the_hub_has_decided() {
+    let mut manifests = manifests("ok:1", "bad:1");
+    manifests[1]["spec"]["ttlSecondsAfterFinished"] = json!(0);
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&manifests);
+    driver.run(MINUTE);
+    assert_eq!(outcome(&mut driver, "first"), Some(JobOutcome::Failed));
+    driver.run(OVER_A_DAY);
+    // The hub requests no checks while an Application is unhealthy.
+    driver.reconciler.handle_rules(ApplicationRules { keeps_data: true, ..ApplicationRules::default() });
+    driver.run(OVER_A_DAY);
+    driver.disk = None;
+    driver.restart();
+    assert_eq!((outcome(&mut driver, "first"), created(&driver)), (Some(JobOutcome::Failed), 1));
+    assert_eq!(outcome_with(&mut driver, ApplicationRules::default()), None);
+    driver.run(Millis(61 * MINUTE.0));
+    assert!(jobs(&driver).is_empty());
+}
+
+#[test]
+fn a_deleted_job_is_not_repeated_after_the_loss_of_the_checkpoint() {
+    let mut driver = released("ok:1", "bad:1");
+    assert_eq!(outcome(&mut driver, "first"), Some(JobOutcome::Failed));
+    let job = jobs(&driver).remove(0);
+    driver.cluster.delete(&job, None, Propagation::Background).unwrap();
+    driver.disk = None;
+    driver.restart();
+    assert_eq!((outcome(&mut driver, "first"), created(&driver)), (Some(JobOutcome::NoResult), 1));
+    assert_eq!((outcome(&mut driver, "second"), created(&driver)), (Some(JobOutcome::Failed), 2));
+}
+
+#[test]
+fn a_job_that_arrives_with_the_first_release_runs() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&manifests("ok:1", "ok:1"));
+    driver.restart();
+    assert_eq!((outcome(&mut driver, "first"), created(&driver)), (Some(JobOutcome::Succeeded), 1));
 }
 
 #[test]

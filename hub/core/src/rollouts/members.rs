@@ -95,12 +95,13 @@ pub fn requested_checks(state: &State, application: &NamespacedName) -> Option<(
         checks.retain(|check| check.job().is_none());
     }
     // The checks contain only strings, so serialization cannot fail.
-    let mut identity = serde_json::to_vec(&checks).unwrap_or_default();
+    let mut questions = Digest::of(&serde_json::to_vec(&checks).unwrap_or_default()).short();
     if checks.iter().any(|check| check.job().is_some()) {
-        // Agents run the Jobs once for each identifier, so it must be the same on every leader and in every version.
+        // Agents run the Jobs once for each suffix. It must be the same on every leader and in every version, and must not
+        // change when a policy adds a check.
         let name = rollout.name.as_ref().map(ToString::to_string).unwrap_or_default();
-        identity.extend(format!("{name} {} {step} {}", id.0, track.extension.job_reruns).bytes());
+        let run = Digest::of(format!("{name} {} {step} {}", id.0, track.extension.job_reruns).as_bytes());
+        questions = format!("{questions}-{}", run.short());
     }
-    let digest = Digest::of(&identity);
-    Some((AssignedChecks { questions: digest.short(), ordinal: state.assignment(application)?.ordinal }, checks))
+    Some((AssignedChecks { questions, ordinal: state.assignment(application)?.ordinal }, checks))
 }

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_model::{
     ids::Digest,
-    job_checks::{JOB_TEMPLATE_ANNOTATION, JobOutcome},
+    job_checks::{JOB_TEMPLATE_ANNOTATION, JobOutcome, run_id},
     manifest::ResourceKey,
 };
 
 use crate::{
     action::{Apply, ApplyMode, DryRun, Validation, Work},
+    hook,
     metadata::Metadata as _,
     packed::Packed,
     prepare,
@@ -20,11 +21,13 @@ use crate::{
 };
 
 /// The time for which a finished Job and its log are kept, unless the template sets one.
-const KEPT_SECONDS: u64 = 86_400;
-/// The shortest such time. The Job must still exist when an agent that was stopped returns to read its result.
-const KEPT_SECONDS_MIN: u64 = 3_600;
+pub(super) const KEPT: Millis = Millis::from_secs(86_400);
+/// The shortest such time, which leaves time to read the log after a rollback.
+const KEPT_MIN: Millis = Millis::from_secs(3_600);
 /// The length of the template's name that a Job keeps. With a dash and a digest, it fills the label `job-name`.
 const STEM_MAX: usize = 50;
+/// The length of that digest.
+const RUN_ID_LENGTH: usize = 12;
 /// The reasons of a terminated container that has never run its command.
 const NEVER_RAN: [&str; 3] = ["StartError", "ContainerCannotRun", "ContainerStatusUnknown"];
 
@@ -45,15 +48,22 @@ pub(super) enum JobEnd {
 }
 
 impl RequestedJob<'_> {
+    /// Returns the time for which the Job is kept once the hub can no longer request its result.
+    pub(super) fn kept(&self) -> Millis {
+        let job = self.template.manifest.parse_fields(&["spec"]);
+        let seconds = json::at(&job, &["spec", "ttlSecondsAfterFinished"]).and_then(Value::as_u64);
+        seconds.map_or(KEPT, |seconds| Millis::from_secs(seconds).max(KEPT_MIN))
+    }
+
     /// Returns the request that creates the Job.
     pub(super) fn creation(&self, inputs: &Inputs, record: &Record) -> Work {
         let mut job = self.template.manifest.parse();
         let number = |field: &str| json::at(&job, &["spec", field]).and_then(Value::as_u64);
-        let kept = number("ttlSecondsAfterFinished").map_or(KEPT_SECONDS, |seconds| seconds.max(KEPT_SECONDS_MIN));
         // By default, Kubernetes would try a failing test seven times, and one success would pass it.
         let retries = number("backoffLimit").or_else(|| number("backoffLimitPerIndex").is_none().then_some(0));
         json::set(&mut job, &["metadata", "name"], Value::from(self.key.name.as_str()));
-        json::set(&mut job, &["spec", "ttlSecondsAfterFinished"], Value::from(kept));
+        // Kubernetes cannot know whether the hub has the result, so the agent deletes the Job itself.
+        json::remove(&mut job, &["spec", "ttlSecondsAfterFinished"]);
         if let Some(retries) = retries {
             json::set(&mut job, &["spec", "backoffLimit"], Value::from(retries));
         }
@@ -71,11 +81,26 @@ impl RequestedJob<'_> {
     }
 }
 
-/// Returns the identity of the current release. The ordinal alone can repeat after a hub is restored.
+/// Returns the identity of the current release. It omits the ordinal, which rises when a bundle is released again.
 pub(super) fn release(inputs: &Inputs) -> Digest {
     let assignment = &inputs.assignment;
     let bundle = assignment.released.as_ref().map(|bundle| bundle.digest.to_string()).unwrap_or_default();
-    Digest::of(format!("{} {} {bundle} {}", assignment.uid, assignment.ordinal.0, assignment.namespace).as_bytes())
+    Digest::of(format!("{} {bundle} {}", assignment.uid, assignment.namespace).as_bytes())
+}
+
+/// Returns the identity of the requested run, if the hub requests any Job.
+pub(super) fn requested_run(inputs: &Inputs) -> Option<&str> {
+    let asked = inputs.rules.asked.as_ref().filter(|_| !inputs.rules.job_checks.is_empty())?;
+    Some(run_id(&asked.questions))
+}
+
+/// Returns whether an object was created from a template, and is not a template that another tool has applied.
+pub(super) fn is_run(key: &ResourceKey, object: &Packed) -> bool {
+    let id = run_id(&key.name);
+    key.kind == "Job"
+        && id.len() == RUN_ID_LENGTH
+        && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+        && hook::job_template(object).is_some()
 }
 
 /// Returns the checks that the hub requests for the current release. There are none until its manifests are loaded.
@@ -89,7 +114,8 @@ pub(super) fn requested<'a>(view: View<'a>, record: &Record) -> Vec<CheckRequest
     let release = release(view.inputs);
     let requests = rules.job_checks.iter().filter_map(|check| {
         let job = template(&comparison.placed, check.job()?).map(|template| {
-            let run = Digest::of(format!("{release} {} {}", asked.questions, check.name).as_bytes());
+            let run =
+                Digest::of(format!("{release} {} {} {}", run_id(&asked.questions), check.name, check.path).as_bytes());
             let stem: String = template.key.name.chars().take(STEM_MAX).collect();
             let name = format!("{}-{}", stem.trim_end_matches(['-', '.']), run.short());
             RequestedJob { key: ResourceKey { name, ..ResourceKey::clone(&template.key) }, template }

@@ -70,6 +70,7 @@ impl Reconciler {
         self.inputs.rules = rules;
         if is_blank {
             lost_takeovers::recall(&self.inputs, &mut self.record, last.as_deref());
+            crate::sync::job_checks::recall(&self.inputs, &mut self.record);
         }
         if let Some(last) = last {
             // No UID is recalled, so only its tracking annotation makes a resource this Application's own.

@@ -36,7 +36,7 @@ impl Reconciler {
         if !is_used || job_checks::is_busy(&self.schedule) {
             return None;
         }
-        if job_checks::update_runs(view_of!(self), &mut self.record, &self.history) {
+        if job_checks::update_runs(view_of!(self), &mut self.record, &self.history, now) {
             // The next poll saves the record, and reads the new Jobs.
             self.observer.rescan();
             self.schedule.wake(now);
