@@ -13,7 +13,7 @@ pub enum Action {
     RollBackTo,
     /// Undoes the rollout in the step with this index and in all later steps.
     RollBackStep(usize),
-    /// Runs the Jobs of the current step again.
+    /// Runs the Jobs of the current step again, or those of the step that has just passed, or of a succeeded rollout.
     Verify,
 }
 
@@ -182,6 +182,28 @@ impl Scope {
         })
     }
 
+    /// Returns the members whose Jobs have passed their step, and that still run the rollout's version.
+    pub(crate) fn tested_members(&self, id: RolloutId) -> impl Iterator<Item = (&NamespacedName, &Member)> {
+        let members = self.members(id).map(|(name, member)| (name, &**member));
+        members.filter(move |(name, member)| {
+            let rules = self.rollout(id).and_then(|rollout| rollout.rules(member.step));
+            member.state == MemberState::Verified
+                && !member.is_late
+                && rules.is_some_and(crate::Rules::has_job_checks)
+                && self.track(name).is_some_and(|track| track.reached == id)
+                && self.runs(id, name, member)
+        })
+    }
+
+    /// Returns the step with Jobs that a waiting rollout has just passed, if the rollout can return to it.
+    pub(crate) fn step_to_repeat(&self, id: RolloutId) -> Option<usize> {
+        let rollout = self.rollout(id).filter(|it| it.stage == Stage::Waiting && id == self.header().newest)?;
+        let verified = self.members(id).filter(|(_, member)| member.state == MemberState::Verified);
+        let step = verified.map(|(_, member)| member.step).max().filter(|step| *step < rollout.step)?;
+        let is_calm = self.members(id).all(|(_, member)| member.state != MemberState::Updating);
+        (is_calm && self.tested_members(id).any(|(_, member)| member.step == step)).then_some(step)
+    }
+
     /// Returns whether an Application runs the version that it received from a rollout.
     fn runs(&self, id: RolloutId, application: &NamespacedName, member: &Member) -> bool {
         let running = self.track(application).and_then(|track| track.running());
@@ -219,10 +241,11 @@ fn refusal_to_roll_back(scope: &Scope, id: RolloutId, rollout: &Rollout, first: 
 
 fn refusal_to_verify(scope: &Scope, id: RolloutId, rollout: &Rollout) -> Option<Refusal> {
     match rollout.stage {
-        Stage::Ended(_) => Some(Refusal::Finished),
+        Stage::Ended(_) if !rollout.has_succeeded() => Some(Refusal::Finished),
         _ if scope.pause().is_some() => Some(Refusal::Paused),
+        Stage::Ended(_) => scope.tested_members(id).next().is_none().then_some(Refusal::NoJobChecks),
         Stage::Undoing(_) | Stage::Halted(Halt::Unrelated { .. }) => Some(Refusal::NotRunning),
-        Stage::Waiting => Some(Refusal::NoJobChecks),
+        Stage::Waiting => scope.step_to_repeat(id).is_none().then_some(Refusal::NoJobChecks),
         Stage::Running | Stage::Halted(_) => {
             (rollout.run.is_promoted || scope.members_with_jobs(id).next().is_none()).then_some(Refusal::NoJobChecks)
         }

@@ -55,7 +55,8 @@ pub struct MemberExtension {
     /// Set if a user has rolled back the member's change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejection: Option<Rejection>,
-    /// The final results of the step's Job checks, by the name of the check. They are only for display.
+    /// The final results of the step's Job checks, by the name of the check. A failure lasts until `rollout verify`. Only
+    /// the Jobs that run again after the rollout has succeeded are recorded before they end.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<String, JobResult>,
 }

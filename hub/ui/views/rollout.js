@@ -63,7 +63,7 @@ const DECISIONS = {
   verify: [
     "Verify again",
     "override",
-    "The Applications in this step will run their Job checks again, and the soak will restart. If a check has stopped the rollout, it will continue.",
+    "The Job checks will run again. An unfinished rollout restarts the soak of their step, and a finished one only shows the new results.",
   ],
   promote: [
     "Promote",

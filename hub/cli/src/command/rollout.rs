@@ -99,10 +99,11 @@ pub(crate) enum Rollout {
     Abort(RolloutName),
     /// Restart a failed, rolled-back or aborted rollout from its first step
     Retry(RolloutName),
-    /// Run the Job checks of a rollout's current step again
+    /// Run the Job checks of a rollout again
     ///
     /// Each Application that the step is checking gets new Jobs, and the soak starts again. A rollout that has stopped
-    /// because a Job failed or had no result continues. After a rollback, use `windlass rollout retry` instead.
+    /// because a Job failed or had no result continues. A rollout that is waiting for a step repeats the step before it.
+    /// One that has succeeded only shows the new results. After a rollback, use `windlass rollout retry` instead.
     Verify(RolloutName),
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn add_agent_rules(
         rules.user_rollback = track.user_rollback();
         let member = guard.checks.and_then(|(rollout, _)| scope.member(rollout, application));
         let jobs = member.into_iter().flat_map(|member| member.extension.jobs.values());
-        let jobs = jobs.filter(|job| !job.name.is_empty());
+        let jobs = jobs.filter(|job| !job.name.is_empty() && job.outcome.passes().is_some());
         rules.finished_jobs = jobs.map(|job| (run_id(&job.name).to_owned(), job.outcome)).collect();
         let step = guard.checks.filter(|_| state.air_gap(cluster).is_some());
         let step = step.and_then(|(rollout, step)| scope.rollout(rollout)?.rules(step));

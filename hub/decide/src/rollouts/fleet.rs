@@ -387,7 +387,10 @@ pub(super) fn check_progress<'a>(
             None => (observation.and_then(|observation| observation.results.get(name)), state.meta().now),
         };
         let results = super::jobs::of_current_run(state, application, results.map(Vec::as_slice).unwrap_or_default());
-        (check, check.progress(results, now))
+        let progress = check.progress(results, now);
+        let has_failed =
+            progress.state != CheckState::Failed && super::jobs::has_recorded_failure(state, application, check);
+        (check, if has_failed { CheckProgress { state: CheckState::Failed, latest: None } } else { progress })
     });
     // Collecting ends the borrow of `application`.
     let progress: Vec<_> = progress.collect();

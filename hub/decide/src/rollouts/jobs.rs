@@ -13,12 +13,13 @@ use windlass_protocol::{
     agent_feature::AgentFeature,
     checks::{CheckResult, JobResult},
 };
-use windlass_rollout::{Action, CheckRules, CheckState, Member, refusal};
+use windlass_rollout::{Action, CheckRules, CheckState, Member, MemberState, refusal};
 
 use super::{RolloutView, fleet::check_progress, messages::some};
 use crate::explain::{CheckReport, JobReport};
 
-/// Returns the results of a check, or none if they are those of an earlier step or precede a `rollout verify`.
+/// Returns the results of a check, or none if they are those of an earlier step or precede a `rollout verify`. The
+/// first failure of a run is its last result.
 pub(super) fn of_current_run<'a>(
     state: &State,
     application: &NamespacedName,
@@ -26,7 +27,21 @@ pub(super) fn of_current_run<'a>(
 ) -> &'a [(Millis, CheckResult)] {
     let Some((_, CheckResult::Job(job))) = results.last() else { return results };
     let is_current = requested_checks(state, application).is_some_and(|(asked, _)| asked.questions == job.run);
-    if is_current { results } else { &[] }
+    let end = results.iter().position(|(_, result)| {
+        let CheckResult::Job(other) = result else { return false };
+        other.run == job.run && other.outcome == JobOutcome::Failed
+    });
+    if is_current { end.and_then(|end| results.get(..=end)).unwrap_or(results) } else { &[] }
+}
+
+/// Returns whether the hub has recorded that the Job of a requested check has failed. Only `rollout verify` ends that.
+pub(super) fn has_recorded_failure(state: &State, application: &NamespacedName, check: &CheckRules) -> bool {
+    let recorded = || {
+        let (_, scope, track) = state.ledger().track(application)?;
+        let (rollout, _) = track.guard.checks?;
+        Some(scope.member(rollout, application)?.extension.jobs.get(&check.question.name)?.outcome)
+    };
+    check.question.job().is_some() && recorded() == Some(JobOutcome::Failed)
 }
 
 /// Returns the latest result of each Job check that has one, by the name of the check.
@@ -70,10 +85,14 @@ impl JobReport {
     }
 }
 
-/// Returns the reports of the Jobs that a member has finished.
+/// Returns the reports of the Jobs that are recorded for a member.
 pub(super) fn recorded_reports(application: &NamespacedName, member: &Member) -> Vec<CheckReport> {
     let report = |(check, job): (&String, &JobResult)| {
-        let state = if job.outcome == JobOutcome::Failed { CheckState::Failed } else { CheckState::Within };
+        let state = match job.outcome.passes() {
+            Some(true) => CheckState::Within,
+            Some(false) => CheckState::Failed,
+            None => CheckState::Waiting,
+        };
         let result = CheckResult::Job(Box::new(job.clone()));
         CheckReport {
             check: check.clone(),
@@ -105,19 +124,24 @@ impl RolloutView<'_> {
         wait.or(format!("windlass rollout verify {}", self.name), "runs the step's Jobs again")
     }
 
-    /// Returns the note about the Applications that have passed a Job check without running a Job.
-    pub(super) fn skipped_jobs(&self) -> Wait {
-        let mut skipped = BTreeMap::<&str, Vec<&NamespacedName>>::new();
+    /// Returns the notes about Job checks that were skipped, or that have not passed again after the rollout succeeded.
+    pub(super) fn job_notes(&self) -> Wait {
+        let mut groups = BTreeMap::<(&str, &str, &str), Vec<&NamespacedName>>::new();
         for (name, member) in self.members() {
-            for (check, _) in member.extension.jobs.iter().filter(|(_, job)| job.outcome == JobOutcome::Skipped) {
-                skipped.entry(check).or_default().push(name);
+            let is_repeated = self.rollout.has_succeeded() && member.state == MemberState::Verified;
+            for (check, job) in &member.extension.jobs {
+                let (verb, end) = match job.outcome {
+                    JobOutcome::Skipped => ("was skipped", ", for lack of a Job to run"),
+                    JobOutcome::Pending | JobOutcome::Running if is_repeated => ("is being repeated", ""),
+                    JobOutcome::Failed if is_repeated => ("has failed", " after the rollout succeeded"),
+                    JobOutcome::NoResult if is_repeated => ("had no result", " when it was repeated"),
+                    _ => continue,
+                };
+                groups.entry((check.as_str(), verb, end)).or_default().push(name);
             }
         }
-        let notes = skipped.into_iter().filter_map(|(check, names)| {
-            Some(Wait::new(format!(
-                "check {check} was skipped on {}, for lack of a Job to run",
-                some(names.into_iter())?
-            )))
+        let notes = groups.into_iter().filter_map(|((check, verb, end), names)| {
+            Some(Wait::new(format!("check {check} {verb} on {}{end}", some(names.into_iter())?)))
         });
         notes.fold(Wait::default(), |all, note| all.and(&note))
     }

@@ -39,7 +39,7 @@ impl RolloutView<'_> {
     pub(super) fn with_hooks(&self, wait: Wait) -> Wait {
         let wait = if self.rollout.is_open() { wait.and(&self.unverified_hooks()) } else { wait };
         if self.rollout.is_open() || self.rollout.has_succeeded() {
-            wait.and(&self.idle_steps_message()).and(&self.skipped_jobs())
+            wait.and(&self.idle_steps_message()).and(&self.job_notes())
         } else {
             wait
         }
@@ -527,6 +527,7 @@ pub(super) fn failing_check(state: &State, application: &NamespacedName, checks:
     let (check, progress) = worst.filter(|(_, progress)| progress.state != CheckState::Within)?;
     let name = &check.question.name;
     Some(match progress.latest {
+        None if progress.state == CheckState::Failed => format!("check {name} has failed"),
         None => format!("check {name} has no result yet"),
         Some((_, CheckResult::Unanswered(why))) => format!("check {name} could not be evaluated: {why}"),
         Some((_, CheckResult::Job(job))) => format!("check {name}: {job}"),

@@ -33,6 +33,13 @@ impl RolloutView<'_> {
     pub(super) fn refusal_message(&self, action: Action, refusal: Refusal) -> String {
         let paused_by = self.scope.pause().map(|(_, pause)| pause.by.as_str()).unwrap_or("a user");
         let why = match refusal {
+            Refusal::Finished
+                if action == Action::Verify
+                    && windlass_rollout::refusal(self.scope, self.id, Action::Decide(Decision::Retry)).is_none() =>
+            {
+                let (phase, retry) = (self.phase().as_str(), self.command(Decision::Retry));
+                format!("it has finished with the phase {phase}; run `{retry}` to deploy and test its revision again")
+            }
             Refusal::Finished => format!("it has finished with the phase {}", self.phase().as_str()),
             Refusal::Paused => {
                 format!("{paused_by} has paused the rollout; run `{}` first", self.command(Decision::Resume))
@@ -52,6 +59,9 @@ impl RolloutView<'_> {
                 "none of the updated Applications has an earlier revision to return to".to_owned()
             }
             Refusal::NotInStep => "no Application of that step runs the rollout's revision".to_owned(),
+            Refusal::NoJobChecks if self.rollout.is_finished() => {
+                "no Application that still runs its revision was checked by a Job".to_owned()
+            }
             Refusal::NoJobChecks => "no Application of its current step is being checked by a Job".to_owned(),
             Refusal::Undone => "that rollout was itself rolled back; choose an earlier rollout".to_owned(),
             Refusal::NoLaterRollout => "no later rollout has updated an Application".to_owned(),

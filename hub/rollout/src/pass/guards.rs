@@ -3,7 +3,7 @@
 use windlass_formats::time::Millis;
 use windlass_model::ids::NamespacedName;
 
-use super::Pass;
+use super::{Pass, jobs};
 use crate::{Guard, Member, MemberState, Track};
 
 impl Pass<'_> {
@@ -68,12 +68,15 @@ impl Pass<'_> {
         let has_checks = |member: &Member| member.state != MemberState::Updating || self.site(application).is_some();
         let is_checked = verifying.is_some_and(|(_, member)| !member.is_late && has_checks(member))
             && rules.is_some_and(|rules| !rules.checks.is_empty());
+        let repeating = rollout.filter(|rollout| rollout.has_succeeded() && jobs::verified_at(rollout).is_some());
+        let repeating = repeating.and_then(|_| self.scope.member(track.reached, application));
+        let repeating = repeating.filter(|member| member.deploys(&running.version) && jobs::has_open_job(member));
         Guard {
             way_back: last_good.as_ref().filter(|_| !running.is_settled || track.is_rolled_back).map(|it| it.digest),
             last_good,
             keeps_data: !running.is_settled,
             min_ready: rules.map(|rules| rules.min_ready).filter(|time| *time > Millis(0)),
-            checks: member.filter(|_| is_checked).map(|member| (track.reached, member.step)),
+            checks: member.filter(|_| is_checked).or(repeating).map(|member| (track.reached, member.step)),
         }
     }
 }

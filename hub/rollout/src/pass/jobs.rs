@@ -1,15 +1,36 @@
 //! Records the results of Job checks, and runs those Jobs again for a user.
 
-use windlass_model::ids::NamespacedName;
+use windlass_formats::time::Millis;
+use windlass_model::{ids::NamespacedName, job_checks::JobOutcome};
+use windlass_protocol::checks::JobResult;
 
 use super::Pass;
-use crate::{MemberState, Rollout, RolloutId, Stage, Wait};
+use crate::{Action, Member, MemberState, Rollout, RolloutId, Stage, StepRun, Wait};
+
+/// Returns the wall-clock time of a rollout's last accepted `rollout verify`.
+pub(super) fn verified_at(rollout: &Rollout) -> Option<Millis> {
+    rollout.decisions.iter().rfind(|it| it.action == Action::Verify && it.refusal.is_none()).map(|it| it.at)
+}
+
+/// Returns whether a member of a succeeded rollout is waiting for a Job that runs again.
+pub(super) fn has_open_job(member: &Member) -> bool {
+    member.extension.jobs.values().any(is_open)
+}
+
+const fn is_open(job: &JobResult) -> bool {
+    matches!(job.outcome, JobOutcome::Pending | JobOutcome::Running)
+}
 
 impl Pass<'_> {
     /// Copies the final results to the members, because the hub forgets an agent's results when the step ends.
     pub(super) fn record_job_results(&mut self) {
         let scope = self.scope.clone();
         for (id, rollout) in scope.rollouts() {
+            if let Some(since) = verified_at(rollout) {
+                for (name, member) in scope.members(id).filter(|(_, member)| has_open_job(member)) {
+                    self.follow_repeated_jobs(id, rollout, name, member, since);
+                }
+            }
             let checks = rollout.rules(rollout.step).map(|rules| rules.checks.as_slice()).unwrap_or_default();
             if rollout.is_finished() || checks.iter().all(|check| check.question.job().is_none()) {
                 continue;
@@ -30,11 +51,68 @@ impl Pass<'_> {
         }
     }
 
-    /// Verifies the members of the current step again with new Jobs, and continues a halted rollout.
+    /// Records the progress of the Jobs that a member of a succeeded rollout runs again.
+    fn follow_repeated_jobs(
+        &mut self,
+        id: RolloutId,
+        rollout: &Rollout,
+        name: &NamespacedName,
+        member: &Member,
+        since: Millis,
+    ) {
+        let Some(rules) = rollout.rules(member.step) else { return };
+        let is_requested = self.scope.track(name).is_some_and(|track| track.guard.checks == Some((id, member.step)));
+        // The hub's clock is no evidence about an air-gapped site.
+        let is_overdue = self.site(name).is_none() && since.plus(rules.deadline) <= self.fleet.wall();
+        let mut results = self.fleet.job_results(name, &rules.checks);
+        let mut jobs = member.extension.jobs.clone();
+        for (check, job) in jobs.iter_mut().filter(|(_, job)| is_open(job)) {
+            if let Some(result) = results.remove(check).filter(|_| is_requested) {
+                *job = result;
+            }
+            if is_open(job) && (is_overdue || !is_requested) {
+                let why = if is_requested { "the step's deadline has passed" } else { "the release was replaced" };
+                (job.outcome, job.message) = (JobOutcome::NoResult, why.to_owned());
+            }
+        }
+        if jobs != member.extension.jobs {
+            self.edit_member(id, name, |member| member.extension.jobs = jobs);
+        }
+    }
+
+    /// Requests new Jobs for a succeeded rollout. Their results are only shown, because no step is left to gate.
+    fn repeat_jobs(&mut self, id: RolloutId, rollout: &Rollout) {
+        let members: Vec<(NamespacedName, usize)> =
+            self.scope.tested_members(id).map(|(name, member)| (name.clone(), member.step)).collect();
+        for (name, step) in members {
+            let checks = rollout.rules(step).into_iter().flat_map(|rules| &rules.checks);
+            let checks = checks.filter(|check| check.question.job().is_some());
+            let jobs = checks.map(|check| (check.question.name.clone(), JobResult::new("", JobOutcome::Pending, "")));
+            self.edit_member(id, &name, |member| member.extension.jobs = jobs.collect());
+            self.start_new_run(&name);
+        }
+    }
+
+    fn start_new_run(&mut self, application: &NamespacedName) {
+        self.edit_track(application, |track| track.extension.job_reruns = track.extension.job_reruns.wrapping_add(1));
+    }
+
+    /// Verifies the members of the current step again with new Jobs, and continues a halted rollout. A rollout that is
+    /// waiting for a step returns to the one that it has just passed, so that a failure stops it.
     pub(super) fn verify_again(&mut self, id: RolloutId, rollout: &Rollout) {
-        let members = self.scope.members_with_jobs(id);
+        if rollout.is_finished() {
+            return self.repeat_jobs(id, rollout);
+        }
+        let passed = self.scope.step_to_repeat(id);
+        let members = self.scope.tested_members(id).filter(|(_, member)| Some(member.step) == passed);
+        let members = members.chain(self.scope.members_with_jobs(id).filter(|_| passed.is_none()));
         let members: Vec<(NamespacedName, bool)> =
             members.map(|(name, it)| (name.clone(), it.hold.is_some())).collect();
+        if let Some(step) = passed {
+            // The step has shown that it covers the change, so it must not draw further canaries.
+            let run = StepRun { is_skipped: true, calm_since: self.now, ..StepRun::default() };
+            self.edit_rollout(id, |rollout| (rollout.step, rollout.run) = (step, run));
+        }
         let is_halted = matches!(rollout.stage, Stage::Halted(_));
         for (name, _) in &members {
             // The stored results are still those of the earlier Jobs, so the step must not pass in this evaluation.
@@ -43,7 +121,7 @@ impl Pass<'_> {
                 member.failure = None;
                 member.extension.jobs.clear();
             });
-            self.edit_track(name, |track| track.extension.job_reruns = track.extension.job_reruns.wrapping_add(1));
+            self.start_new_run(name);
         }
         // Any other failure is evaluated again before the step releases anything, and restores its quarantine.
         if is_halted || members.iter().any(|(_, has_hold)| *has_hold) {

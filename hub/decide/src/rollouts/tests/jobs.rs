@@ -1,17 +1,33 @@
 //! Tests of steps whose checks run Jobs.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::json;
-use windlass_model::{job_checks::JobOutcome, manifest::ResourceKey, status::conditions};
+use windlass_hub_core::ObjectKey;
+use windlass_model::{
+    job_checks::JobOutcome,
+    manifest::ResourceKey,
+    status::{HealthStatus, conditions},
+};
 use windlass_protocol::{
     checks::{CheckResult, JobResult},
-    message::Receipt,
+    message::{BundleRef, Receipt},
+};
+use windlass_rollout::{Action, Input, Refusal};
+
+use super::{APPROVAL, CANARY, Site, app, site};
+use crate::{
+    change_plan::{ChangePlan, PlanBuilder, PlannedChange},
+    planner::ApplicationRender,
+    rollouts::{RolloutView, needs_job_checks},
+    tests::apply::bundle,
+    windows::tests::Hours,
 };
 
-use super::{CANARY, Site, app, site};
-use crate::rollouts::{RolloutView, needs_job_checks};
+const CHECKS: &str = r#""checks": [{"name": "test", "job": "smoke"}]"#;
 
 fn with_job_check(on_failure: &str) -> Site {
-    let gates = format!(r#""onFailure": "{on_failure}", "checks": [{{"name": "test", "job": "smoke"}}]"#);
+    let gates = format!(r#""onFailure": "{on_failure}", {CHECKS}"#);
     site(&CANARY.replace(r#""soak": "60s""#, &gates))
 }
 
@@ -79,7 +95,112 @@ fn verify_requests_new_jobs_and_continues_a_stopped_rollout() {
     assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v2 v1 v1 v1", "Progressing"), "that Job is outdated");
     report(&mut site, JobOutcome::Succeeded);
     assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v2 v2 v2 v2", "Succeeded"));
-    assert!(!RolloutView::find(site.state(), &site.newest()).unwrap().outlook().verifiable);
+}
+
+#[test]
+fn a_second_job_of_the_same_run_cannot_undo_a_failure() {
+    let mut site = checked("pause");
+    report(&mut site, JobOutcome::Failed);
+    // The hub forgets the results of an Application that was unhealthy.
+    site.report("a", HealthStatus::Progressing);
+    site.report("a", HealthStatus::Healthy);
+    report(&mut site, JobOutcome::Succeeded);
+    assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v2 v1 v1 v1", "Degraded"));
+    assert_eq!(shown(&site), [JobOutcome::Failed]);
+}
+
+#[test]
+fn verify_repeats_the_step_that_has_just_passed() {
+    for (outcome, runs) in [(JobOutcome::Succeeded, "v2 v1 v1 v1"), (JobOutcome::Failed, "v1 v1 v1 v1")] {
+        let mut site = site(&APPROVAL.replace(r#""canary"}}"#, &format!(r#""canary"}}}}, {CHECKS}"#)));
+        site.commit("v2");
+        site.work(60);
+        let first = run(&site);
+        report(&mut site, JobOutcome::Succeeded);
+        let phase = site.phase();
+        site.decide("verify");
+        site.work(10);
+        assert_ne!(run(&site), first);
+        report(&mut site, outcome);
+        assert_eq!((site.runs().as_str(), shown(&site)), (runs, vec![outcome]));
+        assert_eq!(site.phase() == phase, outcome == JobOutcome::Succeeded, "{}", site.message());
+    }
+}
+
+#[test]
+fn verify_after_the_end_shows_the_new_result_and_deploys_nothing() {
+    let mut site = checked("rollback");
+    let first = run(&site);
+    report(&mut site, JobOutcome::Succeeded);
+    assert!(RolloutView::find(site.state(), &site.newest()).unwrap().outlook().verifiable);
+    site.decide("verify");
+    assert_ne!(run(&site), first);
+    assert_eq!((shown(&site), site.rules("b").asked), (vec![JobOutcome::Pending], None));
+    report(&mut site, JobOutcome::Failed);
+    assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v2 v2 v2 v2", "Succeeded"));
+    assert_eq!((shown(&site), site.rules("a").asked), (vec![JobOutcome::Failed], None));
+    assert!(site.message().contains("check test has failed on argocd/a"), "{}", site.message());
+    site.decide("verify");
+    site.work(3_600);
+    assert_eq!((shown(&site), site.rules("a").asked), (vec![JobOutcome::NoResult], None));
+}
+
+#[test]
+fn verify_after_a_rollback_points_to_retry() {
+    let mut site = checked("rollback");
+    report(&mut site, JobOutcome::Failed);
+    let name = site.newest();
+    let view = RolloutView::find(site.state(), &name).unwrap();
+    assert!(!view.outlook().verifiable);
+    let message = view.refusal_message(Action::Verify, Refusal::Finished);
+    assert!(message.contains("windlass rollout retry"), "{message}");
+}
+
+#[test]
+fn a_skip_is_recorded_in_a_step_without_a_soak() {
+    let policy = CANARY.replace(r#""soak": "60s""#, &format!(r#""minReady": "0s", {CHECKS}"#));
+    let mut site = site(&policy);
+    site.report_facts("a", json!({"missingFeatures": ["job-checks"]}));
+    site.commit("v2");
+    site.work(120);
+    assert_eq!((site.runs().as_str(), shown(&site)), ("v2 v2 v2 v2", vec![JobOutcome::Skipped]));
+    assert!(site.message().contains("check test was skipped on argocd/a"), "{}", site.message());
+}
+
+/// Returns the warnings about Jobs in the plan for a change to all Applications, which have these templates.
+fn plan_warnings(site: &Site, templates: &[&str]) -> Vec<String> {
+    let (state, mut renders, mut changed) = (site.state(), site.renders.clone(), BTreeSet::new());
+    let mut builder = PlanBuilder::new(ChangePlan::default());
+    for name in ["a", "b", "c", "d"] {
+        let record = state.object(&ObjectKey::application(&app(name))).unwrap();
+        let mut change = site.git[name].clone();
+        change.target = Some(BundleRef { revision: "proposed".to_owned(), ..bundle("v2") });
+        renders.record(&app(name), record, ApplicationRender::of(record, &change, &[], &[Input::of(&["v2"])]));
+        builder.add_job_templates(&app(name), templates.iter().copied().map(str::to_owned).collect());
+        changed.insert(app(name));
+    }
+    builder.add_rollouts(&PlannedChange {
+        live: state,
+        draft: state,
+        renders: &renders,
+        changed: &changed,
+        repetitions: &BTreeMap::new(),
+        calendar: &Hours,
+        may_read: &|_| true,
+    });
+    let messages = builder.finish().problems.into_iter().map(|problem| problem.message);
+    messages.filter(|message| message.contains("Job")).collect()
+}
+
+#[test]
+fn a_plan_warns_of_a_missing_template_and_of_an_older_agent() {
+    let mut site = with_job_check("rollback");
+    let skipped = "step canary skips the check test on argocd/a, for lack of a Job annotated windlass.io/check: smoke";
+    assert_eq!(plan_warnings(&site, &["other"]), [skipped]);
+    assert_eq!(plan_warnings(&site, &["smoke"]), Vec::<String>::new());
+    site.report_facts("a", json!({"missingFeatures": ["job-checks"]}));
+    let withheld = "the hub withholds the change from argocd/a, whose agent cannot run Job checks: upgrade the agent";
+    assert_eq!(plan_warnings(&site, &["smoke"]), [withheld]);
 }
 
 #[test]
