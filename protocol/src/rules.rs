@@ -136,6 +136,13 @@ pub struct ApplicationRules {
     /// with a key that was since revoked.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unverified: bool,
+    /// The only released bundle that the agent may newly apply, if the project requires signatures. Rules arrive before
+    /// their assignment, so the end of `unverified` alone would also free the previous bundle.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verified_release: Option<Digest>,
+    /// The lowest ID of a requested sync whose own bundle has passed the project's current signature requirement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_verified_operation: Option<OperationId>,
     /// The name of another Application from the same repository whose desired resources are unknown. Resources that
     /// disappear from this Application may have moved to that one.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -494,6 +501,9 @@ mod tests {
                 held: true,
                 unread: true,
                 unverified: true,
+                // These two are not set together with the larger `deletion_origin`.
+                verified_release: None,
+                first_verified_operation: None,
                 unread_beside: "argocd/other".to_owned(),
                 deletion_approved: Some(Millis(u64::MAX)),
                 windows: None,

@@ -5,6 +5,7 @@ pub mod cluster_values;
 pub mod operation;
 pub mod reconciled_at;
 pub mod sources;
+pub mod verified_bundles;
 mod version5;
 
 use serde_json::{Value, json};
@@ -145,6 +146,7 @@ pub fn apply_planned_change(
     if Feature::ComparisonReasons.is_in(version) {
         let conditions: Vec<Condition> = planned_conditions(change).cloned().collect();
         set_conditions_with_reasons(status, &conditions, now);
+        verified_bundles::write(status, change);
     } else {
         set_conditions(status, &change.conditions, now);
     }
@@ -158,7 +160,7 @@ pub fn apply_planned_change(
 
 /// Returns the conditions of a change, without those that only carry other data.
 pub fn planned_conditions(change: &TargetChange) -> impl Iterator<Item = &Condition> {
-    let carriers = [agent_features::CARRIER, cluster_values::CARRIER];
+    let carriers = [agent_features::CARRIER, cluster_values::CARRIER, verified_bundles::CARRIER];
     change.conditions.iter().filter(move |condition| !carriers.contains(&condition.kind.as_str()))
 }
 

@@ -227,9 +227,10 @@ impl Explainer<'_> {
         let commit =
             if revision.is_empty() { "the current Git revision".to_owned() } else { format!("commit {revision}") };
         let before = if wait.why.is_empty() { String::new() } else { format!("{}; ", wait.why) };
+        let reason = crate::projects::verification::reason_suffix(self.state, application);
         let why = format!(
             "{before}{commit} cannot be rendered for {count} of the rollout's Applications and is not deployed to \
-             them"
+             them{reason}"
         );
         let wait = Wait { why, ..wait }.or(format!("windlass app get {application}"), "shows the error");
         (wait, Some(revision.to_owned()))

@@ -12,6 +12,7 @@ mod integrity;
 mod multi_source;
 mod plugins;
 mod repository;
+pub(crate) mod verification;
 
 use std::fmt;
 

@@ -42,7 +42,6 @@ use windlass_hub_core::{
 };
 use windlass_model::{
     application,
-    application_status::ApplicationStatus,
     ids::{NamespacedName, StateRevision},
     manifest,
     permitted::Permitted,
@@ -50,7 +49,6 @@ use windlass_model::{
         AppProjectSpec, DELETION_APPROVED_ANNOTATION, HELD_FINALIZER, Kind, SETTINGS_CONFIG_MAP,
         SKIP_RECONCILE_ANNOTATION,
     },
-    status::ComparisonReason,
     windows::{CHANGES_MAX, HORIZON, Moment, SyncWindowSchedule, Windows},
 };
 use windlass_protocol::{
@@ -58,6 +56,7 @@ use windlass_protocol::{
     rules::{ApplicationRules, ClusterRules, LastReportedStatus, RulesDocument, RulesTooLarge},
 };
 
+use crate::projects::verification::{self, ReleaseCheck, Requirement};
 use crate::rollouts;
 use crate::secret_mirror::MirrorSource;
 use crate::windows;
@@ -248,6 +247,7 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
     match change.kind() {
         Kind::ConfigMap
             if change.key == settings_key(state)
+                || change.key == verification::keyring_key(state)
                 || windlass_hub_core::key_groups::is_group_record(state.control_namespace(), &change.key.name) =>
         {
             AffectedClusters::All
@@ -277,9 +277,14 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
             // sync status stops being Unknown, so watch both.
             let says = |object: &ObjectRecord| {
                 let flags = object.status_flags();
-                (has_comparison_error(object), is_unverified(object), flags.is_sync_unknown, flags.has_pending_prune)
+                let is_refused = verification::is_refused(object);
+                (has_comparison_error(object), is_refused, flags.is_sync_unknown, flags.has_pending_prune)
             };
-            let turns = change.previous.as_deref().is_some_and(|before| says(before) != says(&change.object));
+            let turns = change.previous.as_deref().is_some_and(|before| {
+                says(before) != says(&change.object)
+                    || before.verified_bundles() != change.object.verified_bundles()
+                    || (!change.is_status_only() && before.project() != change.object.project())
+            });
             let mut clusters =
                 if turns || (!change.is_status_only() && is_any(|it| it.deleting || has_rule_metadata(it))) {
                     clusters_of(state, &change.key.name)
@@ -296,10 +301,15 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
     }
 }
 
-/// Returns whether a project has settings that agents need: sync windows, service accounts, orphaned resources or SOPS keys.
+/// Returns whether a project has settings that agents need: sync windows, service accounts, orphaned resources, SOPS keys
+/// or required signatures.
 fn concerns_agents(project: &ObjectRecord) -> bool {
     let spec = project.spec_flags();
-    spec.has_sync_windows || spec.has_service_accounts || spec.has_orphan_monitoring || sops::has_any(project)
+    spec.has_sync_windows
+        || spec.has_service_accounts
+        || spec.has_orphan_monitoring
+        || sops::has_any(project)
+        || verification::has_signature_rules(project)
 }
 
 /// Returns whether syncs act as the service accounts of their projects.
@@ -330,13 +340,16 @@ struct RulesBuilder<'a> {
     tables: BTreeMap<Windows, SyncWindowSchedule>,
     /// The projects by name. A large one must not be parsed again for each of its Applications.
     projects: BTreeMap<String, Option<AppProjectSpec>>,
+    /// The signature requirements, by the name of the project.
+    requirements: BTreeMap<String, Requirement>,
 }
 
 impl<'a> RulesBuilder<'a> {
     fn new(state: &'a State, moment: Moment<'a>, detail: WindowDetail, names: &'a [String]) -> Self {
         let accounts = accounts::is_on(state).then_some(names);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
-        Self { state, moment, detail, has_windows, accounts, tables: BTreeMap::new(), projects: BTreeMap::new() }
+        let (tables, projects, requirements) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self { state, moment, detail, has_windows, accounts, tables, projects, requirements }
     }
 
     fn rules_for(&mut self, name: &NamespacedName, record: &ObjectRecord) -> ApplicationRules {
@@ -348,7 +361,14 @@ impl<'a> RulesBuilder<'a> {
         rules.deletion_approved =
             rules.deletion_approved.filter(|at| record.deleting || !is_for_unseen_sync(self.state, name, *at));
         rules.unread = self.state.status_inputs(name, &record.uid).is_failing();
-        rules.unverified = is_unverified(record);
+        let (state, project) = (self.state, record.project());
+        let known = self.requirements.entry(project.to_owned()).or_insert_with(|| Requirement::named(state, project));
+        rules.first_verified_operation = known.first_verified_operation(state, name, record);
+        match known.check(state, name, record) {
+            ReleaseCheck::Unrestricted => {}
+            ReleaseCheck::Verified(bundle) => rules.verified_release = Some(bundle),
+            ReleaseCheck::Blocked => rules.unverified = true,
+        }
         rules.has_pending_prune = record.status_flags().has_pending_prune;
         origins::add(self.state, name, record, &mut rules);
         if self.has_windows {
@@ -407,6 +427,10 @@ fn applications(
         let Some(record) = state.object(&ObjectKey::application(name)) else { continue };
         let mut said = sayer.rules_for(name, record);
         rollouts::add_agent_rules(state, cluster, name, &mut said);
+        // An agent gets only a part of a parent's bundle, under another digest, and only once the hub syncs that parent.
+        if state.assignment(name).is_none_or(|it| it.cluster != cluster) {
+            (said.verified_release, said.first_verified_operation) = (None, None);
+        }
         // While a rollout has a rollback target, it decides whether data is kept.
         if said.has_pending_prune && !said.keeps_data && said.way_back.is_none() {
             (said.keeps_data, said.keeps_data_in_older_agents) = (true, true);
@@ -477,14 +501,6 @@ fn is_for_unseen_sync(state: &State, name: &NamespacedName, approved: Millis) ->
     let operation = record.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref());
     let is_shown = operation.is_some_and(|it| !it.phase.is_final() && Some(it.bundle) == released);
     !is_shown || approved.as_secs() < site.imported_at.as_secs()
-}
-
-/// Returns whether the newest revision of an Application has failed the signature verification.
-fn is_unverified(application: &ObjectRecord) -> bool {
-    has_comparison_error(application)
-        && ApplicationStatus::of(&application.brief_status())
-            .conditions()
-            .any(|condition| condition.comparison_reason() == Some(ComparisonReason::UnverifiedSignature))
 }
 
 /// Returns whether an Application has a `ComparisonError` condition.

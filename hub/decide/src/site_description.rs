@@ -135,6 +135,8 @@ fn other_rules(rules: &ApplicationRules) -> Option<ApplicationRules> {
         check_limits: BTreeMap::new(),
         way_back: None,
         user_rollback: None,
+        verified_release: None,
+        first_verified_operation: None,
         keeps_data: false,
         keeps_data_in_older_agents: false,
         approved_release: None,

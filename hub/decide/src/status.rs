@@ -34,6 +34,7 @@ pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, n
     ApplicationStatusMut::of(value).remove_condition_reasons();
     windlass_hub_core::status::agent_features::hide(value);
     windlass_hub_core::status::cluster_values::hide(value);
+    windlass_hub_core::status::verified_bundles::hide(value);
     if standing.has_unknown_images(json::at(value, &["metadata", "deletionTimestamp"]).is_some()) {
         ApplicationStatusMut::of(value).remove_images();
     }

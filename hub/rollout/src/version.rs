@@ -134,6 +134,9 @@ pub struct VersionExtension {
     /// The names of the agent features of state version 8 that the manifests use.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub agent_features: Vec<String>,
+    /// The digest of the signature requirement under which the version was rendered for a newly added cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verified_under: Option<Digest>,
 }
 
 impl Version {

@@ -70,6 +70,7 @@ const CONDITIONS = {
   SettingsWarning: ["A setting has no effect", "Correct it under Settings."],
   SourceWarning: ["The source was rendered with a warning", ""],
   UnsupportedWarning: ["A setting of this Application has no effect", ""],
+  UnverifiedSignature: ["A revision has not passed the signature verification", "Deployed resources are not affected."],
   Frozen: ["The Application is frozen", "A sync or deletion needs the permission override."],
   ObserveMode: ["The cluster is in observe mode", ""],
   ReconcileSkipped: ["Reconciliation is paused", ""],

@@ -14,6 +14,8 @@ use crate::manifest;
 
 /// The AppProject annotation with the rules, as a YAML list.
 pub const ANNOTATION: &str = "windlass.io/chart-signatures";
+/// The field of a hub's `/version` that is true if every hub that can become the leader enforces the rules.
+pub const ENFORCED_FIELD: &str = "enforcesChartSignatures";
 /// The maximum length of the annotation. It fits about 80 keys of cosign's default type.
 const ANNOTATION_BYTES_MAX: usize = 16 << 10;
 /// The entry of `repos` that covers every address.

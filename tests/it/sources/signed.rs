@@ -100,6 +100,8 @@ impl Publisher {
             Ok(Some(()))
         })
         .await?;
+        self.site.prints("app get web", "UnverifiedSignature").await?;
+        self.site.prints("rollout explain web", "UnverifiedSignature").await?;
         self.site.windlass("app sync web --timeout 120")?.expect_failure(&["cannot be verified"])?;
         Ok(())
     }

@@ -70,7 +70,7 @@ impl Bundles {
     /// Returns the applied bundle if a newer one may have to wait. Its manifests stay loaded for self-heal.
     pub(super) fn kept_while_waiting<'a>(&self, inputs: &Inputs, record: &'a Record) -> Option<&'a BundleRef> {
         let has_freeze = inputs.rules.freeze.is_some() || !inputs.rules.frozen_owners.is_empty();
-        if !self.is_release_undecryptable(inputs) && !has_freeze {
+        if !self.is_release_undecryptable(inputs) && !has_freeze && !inputs.is_release_unverified(record) {
             inputs.dependant_rules()?;
         }
         let (applied, released) = (record.applied.as_ref()?, inputs.assignment.released.as_ref()?);

@@ -35,6 +35,9 @@ use crate::{
 
 pub(super) use self::local_hold::ON_HOLD;
 
+const UNVERIFIED_REQUEST: &str = "the requested sync waits, because its revision was not verified with the project's current \
+                                  signature rules and keys: terminate the sync, and request it again";
+
 /// The state that decisions keep between polls, and the reasons why the last one started no sync.
 #[derive(Debug, Default)]
 pub(super) struct Decisions {
@@ -118,7 +121,9 @@ impl Decider<'_> {
         if self.inputs.assignment.policy.automated.is_some() && !self.inputs.rules.held {
             if self.is_blocked_by_window(self.has_unattempted_release(), now) {
                 self.decisions.blocked_reason = self.inputs.window_message(now);
-            } else if !self.is_blocked_by_signatures() && !self.is_blocked_by_hold(self.has_unattempted_release()) {
+            } else if self.is_blocked_by_signatures() {
+                self.heal_kept(now);
+            } else if !self.is_blocked_by_hold(self.has_unattempted_release()) {
                 self.decide_after_dependencies(now);
             }
         }
@@ -150,17 +155,15 @@ impl Decider<'_> {
     /// Returns whether the released bundle is blocked because signature verification failed, and records the reason.
     /// Previously applied bundles can still be self-healed or rolled back to.
     fn is_blocked_by_signatures(&mut self) -> bool {
-        let mut before = self.record.applied.iter().chain(&self.inputs.assignment.last_good);
-        let is_new =
-            self.inputs.assignment.released.as_ref().is_some_and(|new| before.all(|old| old.digest != new.digest));
-        if self.inputs.rules.unverified && is_new {
+        let is_blocked = self.inputs.is_release_unverified(self.record);
+        if is_blocked {
             self.decisions.blocked_reason = Some(
                 "nothing new is applied until the revision passes the signature verification that the project \
                  requires"
                     .to_owned(),
             );
         }
-        self.inputs.rules.unverified && is_new
+        is_blocked
     }
 
     /// Records the applied bundle for its `PreDelete` and `PostDelete` hooks, in case it was marked as applied without
@@ -200,6 +203,10 @@ impl Decider<'_> {
             // A hub names the target in a request for an air-gapped site, which does not make that request a rollback.
             let is_pinned =
                 self.inputs.rules.site.is_some() && !is_by_step && requested.bundle == self.inputs.assignment.target;
+            if self.inputs.is_request_unverified(self.record, &requested) {
+                self.decisions.blocked_reason = Some(UNVERIFIED_REQUEST.to_owned());
+                return;
+            }
             if (requested.bundle.is_none() || is_pinned) && self.is_blocked_by_signatures() {
                 return;
             }
@@ -223,7 +230,7 @@ impl Decider<'_> {
 
     /// Supersedes the running operation if a newer bundle has been released, because it would only delay that bundle.
     fn decide_superseded(&mut self) {
-        if freeze::blocks_release(self.inputs, self.record) {
+        if freeze::blocks_release(self.inputs, self.record) || self.inputs.is_release_unverified(self.record) {
             return;
         }
         let Some(running) = self.record.running.as_ref().filter(|_| !self.inputs.is_on_hold) else { return };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use windlass_formats::time::Millis;
-use windlass_model::windows::BlockedPeriod;
+use windlass_model::{ids::Digest, windows::BlockedPeriod};
 use windlass_protocol::{
     dependencies::DependencyRules,
     message::{Assignment, BundleRef, Operation as RequestedOperation},
@@ -51,6 +51,25 @@ impl Inputs {
             reference_warnings: Vec::new(),
             polled_at: Millis(0),
         }
+    }
+
+    /// Returns whether the released bundle is new to the cluster, and has not passed the project's signature verification.
+    /// The applied bundle can still be self-healed, and a rollback is still possible.
+    pub(super) fn is_release_unverified(&self, record: &Record) -> bool {
+        let Some(released) = self.assignment.released.as_ref().map(|bundle| bundle.digest) else { return false };
+        let is_unverified = self.rules.unverified || self.rules.verified_release.is_some_and(|it| it != released);
+        is_unverified && !record.is_rolled_back_at_site() && self.is_new_bundle(record, released)
+    }
+
+    /// Returns whether a requested sync would apply a new bundle of its own that has not passed the signature verification.
+    pub(super) fn is_request_unverified(&self, record: &Record, requested: &RequestedOperation) -> bool {
+        !requested.dry_run
+            && self.rules.first_verified_operation.is_some_and(|first| requested.id < first)
+            && requested.bundle.as_ref().is_some_and(|bundle| self.is_new_bundle(record, bundle.digest))
+    }
+
+    fn is_new_bundle(&self, record: &Record, bundle: Digest) -> bool {
+        record.applied.iter().chain(&self.assignment.last_good).all(|old| old.digest != bundle)
     }
 
     /// Returns the requested operation, unless it has already been started.

@@ -49,6 +49,24 @@ fn no_new_bundle_is_applied_while_a_signature_is_unverified() {
     assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "2");
 }
 
+#[test]
+fn the_verification_of_the_next_bundle_frees_no_other_and_self_heal_continues() {
+    let verified = |verified_release| ApplicationRules { verified_release, ..ApplicationRules::default() };
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[config("a", "1")]);
+    driver.run(MINUTE);
+    driver.say(verified(Some(windlass_model::ids::Digest::of(b"the next bundle"))));
+    driver.release(&[config("a", "2")]);
+    driver.run(MINUTE);
+    edit(&mut driver, "a", &json!({"data": {"value": "drift"}}));
+    driver.run(MINUTE);
+    assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "1");
+    let released = driver.assignment.released.as_ref().map(|bundle| bundle.digest);
+    driver.say(verified(released));
+    driver.run(MINUTE);
+    assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "2");
+}
+
 /// Another Application may have taken over its resources in the meantime.
 #[test]
 fn a_deleted_application_that_can_be_restored_is_not_synced_automatically() {

@@ -36,7 +36,8 @@ const UNSIGNED: [&str; 2] = ["3.0.0", "4.0.0"];
 /// The longest time that the team waits for the hub to deploy or refuse a version.
 const EFFECT_WAIT: Duration = Duration::from_secs(15);
 
-/// Deploys a signed version, and then requests one that the hub must refuse.
+/// Deploys a signed version, requests one that the hub must refuse, and returns to a signed one. Another action may remove
+/// the project's rules, which would make a remaining unsigned version deployable.
 pub(super) fn play(world: &mut World, random: &mut Random) -> Result<bool> {
     let recorded: Value = serde_json::from_str(RECORDED)?;
     let url = world.runtime.block_on(serve(recorded.clone()))?;
@@ -50,7 +51,7 @@ pub(super) fn play(world: &mut World, random: &mut Random) -> Result<bool> {
     {
         return Ok(false);
     }
-    for versions in [SIGNED, UNSIGNED] {
+    for versions in [SIGNED, UNSIGNED, SIGNED] {
         let version = *random.try_pick(&versions).context("there is no version")?;
         let team = &world.teams.as_ref().context("the episode has no teams")?.garden;
         let source = json!({"spec": {"source": {"repoURL": url, "targetRevision": version}}});
@@ -73,9 +74,7 @@ fn watch(world: &mut World, path: &str, version: &str) -> Result<()> {
         let running = map.map(|it| text(it, "/data/version").to_owned()).unwrap_or_default();
         let application = world.runtime.block_on(world.hub.get(path)).unwrap_or_default();
         let is_refused = UNSIGNED.contains(&version)
-            && items(&application, "/status/conditions")
-                .iter()
-                .any(|it| text(it, "/message").contains("cannot be verified"));
+            && items(&application, "/status/conditions").iter().any(|it| text(it, "/type") == "UnverifiedSignature");
         if running == version || is_refused || start.elapsed() > EFFECT_WAIT {
             break running;
         }

@@ -3,7 +3,11 @@
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::{Value, json};
-use windlass_model::resource::{KINDS, KindInfo};
+use windlass_hub_core::{State, feature::Feature};
+use windlass_model::{
+    chart_signatures::ENFORCED_FIELD,
+    resource::{KINDS, KindInfo},
+};
 
 use super::definitions;
 use crate::server::{error::ApiError, media, response};
@@ -46,12 +50,13 @@ const GROUPS: [(&str, &str); 6] = [
     (definitions::GROUP, "v1"),
 ];
 
-pub(crate) fn version(control_namespace: &str) -> Value {
+pub(crate) fn version(state: &State) -> Value {
     json!({
         "major": KUBERNETES_MAJOR, "minor": KUBERNETES_MINOR,
         "gitVersion": format!("v{KUBERNETES_MAJOR}.{KUBERNETES_MINOR}.0+windlass.{}", env!("CARGO_PKG_VERSION")),
         "gitCommit": "", "gitTreeState": "", "buildDate": "1970-01-01T00:00:00Z",
-        "goVersion": "", "compiler": "rustc", "controlNamespace": control_namespace,
+        "goVersion": "", "compiler": "rustc", "controlNamespace": state.control_namespace(),
+        ENFORCED_FIELD: state.has(Feature::ChartSignatures),
         "platform": format!("{}/{}", std::env::consts::OS, std::env::consts::ARCH),
     })
 }

@@ -163,7 +163,7 @@ impl ApiServer {
                 Box::pin(self.sign_in(route, parts, body)).await
             }
             PublicRoute::Version => {
-                let version = discovery::version(self.context.replica.state().control_namespace());
+                let version = discovery::version(&self.context.replica.state());
                 Ok(response::json(StatusCode::OK, &version))
             }
             PublicRoute::Ready => Ok(match self.not_ready_reason() {

@@ -131,8 +131,10 @@ async fn chart_signatures_are_refused_while_an_older_hub_could_lead() {
     let project = json!({"metadata": {"name": "shop", "annotations": annotations}, "spec": {}});
     let refused = hub.post(PROJECTS, &project).await;
     assert!(refused.failure().contains("upgrade all hubs first"), "{}", refused.failure());
+    assert_eq!(hub.get("/version").await.body["enforcesChartSignatures"], false);
     hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
     hub.create(PROJECTS, &project).await;
+    assert_eq!(hub.get("/version").await.body["enforcesChartSignatures"], true);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -17,7 +17,7 @@ use windlass_model::{
 use windlass_protocol::agent_feature::AgentFeature;
 
 use super::ObjectRecord;
-use crate::status::agent_features;
+use crate::status::{agent_features, verified_bundles};
 
 /// The optional settings that the spec of an AppProject or a Cluster has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +28,8 @@ pub struct SpecFlags {
     pub has_service_accounts: bool,
     /// Whether an AppProject has the field `orphanedResources`.
     pub has_orphan_monitoring: bool,
+    /// Whether an AppProject has the field `signatureKeys` or `sourceIntegrity`.
+    pub has_signature_rules: bool,
     /// Whether a Cluster has the field `namespaces`.
     pub has_namespaces: bool,
     /// Whether a Cluster has the mode `Observe`.
@@ -42,6 +44,7 @@ impl SpecFlags {
             has_sync_windows: spec.contains_key("syncWindows"),
             has_service_accounts: spec.contains_key("destinationServiceAccounts"),
             has_orphan_monitoring: spec.contains_key("orphanedResources"),
+            has_signature_rules: spec.contains_key("signatureKeys") || spec.contains_key("sourceIntegrity"),
             has_namespaces: spec.contains_key("namespaces"),
             has_observe_mode: mode.as_deref() == Some(ClusterMode::Observe.as_str()),
         }
@@ -209,6 +212,13 @@ impl ObjectRecord {
     pub fn agent_features_of(&self, bundles: impl Iterator<Item = Digest>) -> Vec<AgentFeature> {
         let has_any = self.any_status_text().is_some_and(|status| may_contain(status, agent_features::BUNDLES_FIELD));
         if has_any { agent_features::recorded(&self.brief_status(), bundles) } else { Vec::new() }
+    }
+
+    /// Returns the record of the bundles of an Application that have passed the signature verification.
+    #[must_use]
+    pub fn verified_bundles(&self) -> Option<&str> {
+        let status = self.any_status_text().filter(|status| may_contain(status, verified_bundles::FIELD))?;
+        json_at(status, &[verified_bundles::FIELD])
     }
 
     /// Returns whether the operation in the status of an Application has the phase Failed or Error.

@@ -270,6 +270,15 @@ impl Finding {
         Self { kind, message: message.into() }
     }
 
+    /// Returns the error of a source that lacks the signature that its project requires, with the name of that reason.
+    #[must_use]
+    pub fn unverified(message: &str) -> Self {
+        Self::new(
+            ProblemType::Error,
+            format!("{}: {message}", windlass_model::status::conditions::UNVERIFIED_SIGNATURE),
+        )
+    }
+
     pub fn not_planned(message: impl Into<String>) -> Self {
         Self::new(ProblemType::NotPlanned, message)
     }

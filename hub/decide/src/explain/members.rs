@@ -93,6 +93,11 @@ impl MemberExplainer<'_> {
         let receipt = record.receipt.as_ref();
         let operation = receipt.and_then(|receipt| receipt.operation.as_ref());
         let running = operation.filter(|it| Some(it.bundle) == released && it.phase != OperationPhase::Succeeded);
+        if running.is_none()
+            && let Some(block) = crate::projects::verification::release_block(self.state, application)
+        {
+            return Wait::new(format!("{block}{deadline}")).and(exits);
+        }
         let why = match (receipt, running) {
             (_, Some(operation)) if operation.message.is_empty() => format!("its sync is {}", operation.phase.as_str()),
             (_, Some(operation)) => format!("its sync is {}: {}", operation.phase.as_str(), operation.message),

@@ -19,12 +19,12 @@ use windlass_hub_core::{
 use windlass_hub_core::{
     applications::{has_no_status, source_parameters},
     operations::retry,
-    status::{agent_features, planned_conditions},
+    status::{agent_features, planned_conditions, verified_bundles},
 };
 use windlass_model::{
     application_status::ApplicationStatus,
     cluster_values::{PublishedValues, ValueProblem},
-    ids::NamespacedName,
+    ids::{Digest, NamespacedName},
     permitted::Permitted,
     resource::{
         self, ALLOW_UNRESOLVED_SECRETS_ANNOTATION, AppProjectSpec, ApplicationSource, ApplicationSpec, Destination,
@@ -44,7 +44,7 @@ use super::{
     resource_denial,
     routes::ApplicationRoutes,
 };
-use crate::projects::{self, SourceRules};
+use crate::projects::{self, SourceRules, verification::Requirement};
 
 /// The maximum length of a condition message. It is enough for files and line numbers, and keeps log entries small.
 const CONDITION_CHARS_MAX: usize = 4_000;
@@ -65,6 +65,8 @@ pub struct Applications {
     /// The names of the Clusters, by UID.
     names: BTreeMap<String, String>,
     rules: BTreeMap<String, Arc<SourceRules>>,
+    /// The digest of the signature requirement of each project whose verifications are recorded.
+    requirements: BTreeMap<String, Digest>,
     /// For each project that has any, the other projects in which its Applications may create child Applications.
     child_projects: BTreeMap<String, Vec<String>>,
     /// For each project that has any, the ConfigMaps and Secrets that it may write on the hub.
@@ -101,6 +103,8 @@ pub struct RenderableApplication {
     pub build_options: Arc<str>,
     /// The project's rules for repositories and commit signatures.
     pub rules: Arc<SourceRules>,
+    /// The digest of the signatures that `rules` require, if verifications are recorded.
+    pub requirement: Option<Digest>,
     /// The state version, which selects the rendering corrections.
     pub state_version: u32,
     /// Whether the sources are written as `spec.sources`.
@@ -162,12 +166,15 @@ impl Applications {
         let by_hub = state.assignments_of(app_of_apps::CLUSTER).map(|(name, _)| name.clone()).collect();
         let rolling = state.objects(Kind::ApplicationSet, None).filter(|(_, set)| Rolling::governs(state, set));
         let rolling = rolling.map(|(_, set)| set.uid.clone()).collect();
+        let requirement = |name: &String| Some((name.clone(), Requirement::named(state, name).digest()?));
+        let requirements = admission.projects.keys().filter_map(requirement).collect();
         let build_options = build_options(state).into();
         Self {
             admission,
             names: uids.iter().map(|(name, uid)| (uid.clone(), name.clone())).collect(),
             uids,
             rules,
+            requirements,
             child_projects,
             hub_objects,
             routing: Arc::new(Routing::of(state)),
@@ -229,6 +236,7 @@ impl Applications {
         let mut render = RenderableApplication {
             cluster_values: self.values.select(&sources, change.cluster.as_ref()),
             sources,
+            requirement: self.requirements.get(&project).copied(),
             project,
             build_options,
             rules,
@@ -586,7 +594,8 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
     }
     let images = json::at(&status, &["summary", "images"]).cloned().unwrap_or_default();
     let images: Vec<String> = serde_json::from_value(images).unwrap_or_default();
-    change.target.is_some() && (images != change.images || !agent_features::is_current(&status, change))
+    let is_recorded = agent_features::is_current(&status, change) && verified_bundles::is_current(&status, change);
+    change.target.is_some() && (images != change.images || !is_recorded)
 }
 
 /// Re-enables the automated sync policy of a RollingSync Application for planning. Its spec shows `enabled: false`, but

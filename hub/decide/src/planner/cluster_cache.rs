@@ -18,7 +18,7 @@ use windlass_model::{cluster_values::PublishedValues, ids::Digest, resource::Kin
 use super::{Applications, build_options};
 use crate::{
     parameters::Parameters,
-    projects::{ClusterLimit, GlobalProjects},
+    projects::{ClusterLimit, GlobalProjects, verification::Requirement},
 };
 
 /// The planner's cache of clusters and projects. It is kept between passes, so that only changed objects are parsed
@@ -143,7 +143,9 @@ impl ClusterCache {
             if crate::rules::sops::has_any(record) {
                 text.push_str(&format!("{:?}\n", windlass_model::sops::SopsPolicy::of_project(&record.value())));
             }
-            if record.has_annotation(windlass_model::chart_signatures::ANNOTATION) {
+            if let Some(requirement) = Requirement::named(state, &key.name.name).digest() {
+                text.push_str(&format!("{requirement}\n"));
+            } else if record.has_annotation(windlass_model::chart_signatures::ANNOTATION) {
                 let policy = windlass_model::chart_signatures::ChartPolicy::of_project(&record.value());
                 text.push_str(&format!("{policy:?}\n"));
             }

@@ -3,7 +3,7 @@
 //! The rollout's [`Recipe`] supplies the ApplicationSet's spec and the revisions. Clusters, projects and signature
 //! rules are the current ones.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde_json::Value;
 use windlass_formats::json;
@@ -115,11 +115,16 @@ impl RenderableJoin {
     pub fn finish(self, rendered: RenderedSources, files: &[Input]) -> Result<JoinRender, String> {
         let (sources, values) = (self.render.sources.clone(), self.render.cluster_values.clone());
         let (features, state_version) = (rendered.features.clone(), self.render.state_version);
+        let requirement = self.render.requirement;
         let change = self.render.finish(Ok(rendered));
         let mut result = ApplicationRender::of(&self.record, &change, &sources, files)
             .with_values(&change.application, values.as_ref())
             .with_features(&features, state_version);
         result.set_spec_inputs(&self.spec_inputs);
+        // This version never becomes the Application's target, so its status records no verification of it.
+        if let Some(version) = result.version.as_mut() {
+            Arc::make_mut(version).extension.verified_under = requirement;
+        }
         result.version.map(JoinRender::Done).ok_or_else(|| reasons(&change.conditions))
     }
 }

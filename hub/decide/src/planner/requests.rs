@@ -191,6 +191,14 @@ impl RequestedSync {
         if !sync.manifests.is_empty() {
             return Err("syncing local manifests is not supported; commit them to Git instead".to_owned());
         }
+        // An approval applies the released bundle, which no render verifies for it.
+        let takes_release = sync.sync_options.iter().any(|it| it == APPROVE_PRUNE_OPTION);
+        if takes_release
+            && !sync.dry_run
+            && let Some(block) = crate::projects::verification::release_block(state, name)
+        {
+            return Err(block);
+        }
         let other = with_sources(record, &sync);
         let mut render = match applications.prepare(name, other.as_ref().unwrap_or(record)) {
             PreparedApplication::Render(render) => render,

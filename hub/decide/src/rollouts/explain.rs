@@ -156,7 +156,10 @@ fn member_wait(
         }
         MemberState::Skipped => Wait::new(format!("skipped by a user; {}", reported(view.state, name))),
         MemberState::Unrendered => {
-            look("the Application cannot be rendered at this revision, so it stays on its current revision".to_owned())
+            let reason = crate::projects::verification::reason_suffix(view.state, name);
+            look(format!(
+                "the Application cannot be rendered at this revision{reason}, so it stays on its current revision"
+            ))
         }
         MemberState::Excluded => Wait::new(
             "not updated, because no earlier step could test this Application's change; a new rollout \

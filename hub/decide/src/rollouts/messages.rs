@@ -463,8 +463,9 @@ impl RolloutView<'_> {
         let commit =
             if revision.is_empty() { "the current Git revision".to_owned() } else { format!("commit {revision}") };
         let count = failed.count() + 1;
+        let reason = crate::projects::verification::reason_suffix(self.state, name);
         let why = format!(
-            "{commit} cannot be rendered for {count} of the rollout's Applications and is not deployed to them"
+            "{commit} cannot be rendered for {count} of the rollout's Applications and is not deployed to them{reason}"
         );
         Some((revision.clone(), Wait::new(why).or(format!("windlass app get {name}"), "shows the error")))
     }

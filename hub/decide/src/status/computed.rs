@@ -82,6 +82,7 @@ fn compute(
     }
     conditions.extend(held);
     if let Some((state, application)) = inputs.stored {
+        conditions.extend(crate::projects::verification::condition(state, application));
         conditions.extend(crate::freezes::condition(state, application));
         conditions.extend(crate::freezes::rollback_condition(state, application));
         conditions.extend(crate::deletions::condition(state, application));

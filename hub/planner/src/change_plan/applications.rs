@@ -311,6 +311,7 @@ impl PlanRun {
             Err(error) if error.is_transient || captured.is_restricted => {
                 return Finding::not_planned(error.problems.join("; ")).into();
             }
+            Err(error) if error.is_unverified => return Finding::unverified(&error.problems.join("; ")).into(),
             Err(error) => Err(error.problems),
             Ok(rendering) => match self.find_damaged_file(&application, &rendering).await {
                 Some(problem) => Err(vec![problem]),

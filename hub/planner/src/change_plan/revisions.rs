@@ -226,6 +226,9 @@ impl PlanRun {
     ) -> Result<Checkout, Finding> {
         let change = &self.change;
         let failed = |error: SourceError| {
+            if matches!(error, SourceError::Unverified { .. }) {
+                return Finding::unverified(&error.to_string());
+            }
             Finding::new(
                 if is_temporary(&error) { ProblemType::NotPlanned } else { ProblemType::Error },
                 error.to_string(),

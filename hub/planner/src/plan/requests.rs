@@ -280,6 +280,9 @@ impl Planner {
         let own = SourceRef::followed(render, repositories);
         let named = SourceRef::with_revisions(render, &revisions, repositories);
         let revision = sources::join(named.iter().map(|named| named.reference.as_str()));
+        let source = requested.source(&status, &revision, named == own);
+        // The signatures of every other source are verified below.
+        let requirement = render.requirement.filter(|_| !matches!(source, SyncSource::Released(_)));
         let begin = |bundle: Option<BundleRef>, commit| match requests::replaced_output_message(
             &state,
             (application, record),
@@ -289,12 +292,14 @@ impl Planner {
         ) {
             Some(message) => Err(message),
             None => {
-                let begun = requests::restore_release(&state, (application, record), asked, operation(asked, bundle))?;
+                let mut begun =
+                    requests::restore_release(&state, (application, record), asked, operation(asked, bundle))?;
+                windlass_hub_core::status::verified_bundles::add_to_operation(&mut begun, requirement);
                 Ok(ResolvedOperation::Begin(Box::new(begun), commit))
             }
         };
         let later = || Ok(ResolvedOperation::Later);
-        match requested.source(&status, &revision, named == own) {
+        match source {
             SyncSource::Released(bundle) => begin(bundle, None),
             SyncSource::Shown => {
                 let Some(()) = self.still_signed(render, &revision, repositories).await? else { return later() };

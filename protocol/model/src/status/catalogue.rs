@@ -182,6 +182,11 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "Remove the field, or replace it with a [supported setting](argo-cd-compatibility.md).",
     },
     CatalogueEntry {
+        name: conditions::UNVERIFIED_SIGNATURE,
+        meaning: "A revision is not deployed, because it has not passed the project's signature verification.",
+        next_step: "[Sign the revision](../how-to/verify-charts.md#resolve-a-refused-version), or follow the message.",
+    },
+    CatalogueEntry {
         name: conditions::WRITE_DENIED_WARNING,
         meaning: "The parent may not write one of its objects on the hub, so a sync that changes that object fails.",
         next_step: "Add [the grant](../how-to/app-of-apps.md#grant-permissions-to-the-parent) that the message names.",

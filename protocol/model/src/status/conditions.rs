@@ -63,5 +63,7 @@ pub const SYNC_PENDING: &str = "SyncPending";
 pub const THROTTLED: &str = "Throttled";
 /// Windlass only: the spec uses a field or option that Windlass ignores.
 pub const UNSUPPORTED_WARNING: &str = "UnsupportedWarning";
+/// Windlass only: a revision is not deployed, because it has not passed the project's signature verification.
+pub const UNVERIFIED_SIGNATURE: &str = "UnverifiedSignature";
 /// Windlass only: an app-of-apps parent lacks the right to write one of its objects on the hub.
 pub const WRITE_DENIED_WARNING: &str = "WriteDeniedWarning";

@@ -27,6 +27,11 @@ impl Decider<'_> {
             None if self.bundles.is_release_undecryptable(self.inputs) => {}
             None => return self.decide_automatic(now),
         }
+        self.heal_kept(now);
+    }
+
+    /// Self-heals the applied bundle while the released one must wait.
+    pub(super) fn heal_kept(&mut self, now: Millis) {
         let kept = self
             .bundles
             .kept_while_waiting(self.inputs, self.record)

@@ -28,7 +28,8 @@ const SAME_MAX: usize = 5;
 const SETTLED: [MemberProgress; 4] =
     [MemberProgress::Proven, MemberProgress::Deleted, MemberProgress::Returned, MemberProgress::Superseded];
 /// The Application condition types that explain why a rollout has not started or cannot start.
-pub(super) const PENDING: [&str; 4] = [
+pub(super) const PENDING: [&str; 5] = [
+    conditions::UNVERIFIED_SIGNATURE,
     conditions::ROLLOUT_PENDING,
     conditions::QUARANTINED,
     conditions::COMPARISON_ERROR,
@@ -236,7 +237,12 @@ pub(super) fn waiting(applications: &[Value], kinds: &[&str]) -> Vec<(String, St
     let waits = |app: &Value| {
         let conditions = ApplicationStatus::of(app).conditions();
         let mut pending = conditions.filter(|condition| kinds.contains(&condition.kind()));
-        pending.next().map(|condition| (view::qualified(app), condition.message().to_owned()))
+        let condition = pending.next()?;
+        let why = match condition.kind() {
+            kind @ conditions::UNVERIFIED_SIGNATURE => format!("{kind}: {}", condition.message()),
+            _ => condition.message().to_owned(),
+        };
+        Some((view::qualified(app), why))
     };
     applications.iter().filter_map(waits).collect()
 }

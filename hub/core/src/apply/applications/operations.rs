@@ -19,6 +19,7 @@ use crate::{
     status::{
         agent_features, cluster_values,
         operation::{self, OperationStart},
+        verified_bundles,
     },
 };
 
@@ -117,12 +118,17 @@ impl Transaction {
         }
         let mut operation = operation.clone();
         let (features, values) = (agent_features::take(&mut operation), cluster_values::take(&mut operation));
+        let requirement = verified_bundles::take(&mut operation);
         self.operate(application, uid, &operation, subject)?;
-        let record = self.state.assignment(application).filter(|_| features.is_some() || values.is_some()).cloned();
+        let has_notes = features.is_some() || values.is_some() || requirement.is_some();
+        let record = self.state.assignment(application).filter(|_| has_notes).cloned();
         if let Some((record, bundle)) = record.zip(operation.bundle) {
             self.edit_status(&ObjectKey::application(application), |status| {
                 if let Some(names) = features {
                     agent_features::record(status, bundle.digest, &names, Some(&*record));
+                }
+                if let Some(requirement) = requirement {
+                    verified_bundles::record_request(status, &requirement, bundle.digest);
                 }
                 if let Some(values) = values {
                     cluster_values::record(status, bundle.digest, &record.cluster, &values);

@@ -95,6 +95,7 @@ fn assert_lookups(record: &ObjectRecord) {
         has_sync_windows: has("syncWindows"),
         has_service_accounts: has("destinationServiceAccounts"),
         has_orphan_monitoring: has("orphanedResources"),
+        has_signature_rules: has("signatureKeys") || has("sourceIntegrity"),
         has_namespaces: has("namespaces"),
         has_observe_mode: ClusterMode::of_cluster(object) == ClusterMode::Observe,
     };

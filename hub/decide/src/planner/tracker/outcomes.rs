@@ -179,7 +179,7 @@ impl<S: SourceTypes> PlanOutcome<S> {
         let (specified, values) = (render.sources.clone(), render.cluster_values.clone());
         let values_of = render.cluster().filter(|_| values.is_some()).map(Box::from);
         let features = outcome.as_ref().map(|observed| observed.features.clone()).unwrap_or_default();
-        let version = render.state_version;
+        let (version, requirement) = (render.state_version, render.requirement);
         let mut change = render.finish(outcome);
         change
             .conditions
@@ -191,6 +191,7 @@ impl<S: SourceTypes> PlanOutcome<S> {
             .with_features(&features, version);
         windlass_hub_core::status::agent_features::add(&mut change, &features, version);
         windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref());
+        windlass_hub_core::status::verified_bundles::add(&mut change, requirement);
         Self::new(record, (change, found), seen, result)
     }
 

@@ -2,11 +2,19 @@
 
 use serde_json::{Value, json};
 use windlass_formats::time::Millis;
-use windlass_hub_core::{Command, ObjectKey, STATE_VERSION_MIN, command::TargetChange, effect::Effect};
+use windlass_hub_core::{
+    Command, ObjectKey, STATE_VERSION_MIN,
+    command::{Part, TargetChange, Write},
+    effect::Effect,
+    status::verified_bundles,
+};
 use windlass_model::{
     ids::NamespacedName,
     resource::Kind,
-    status::{Condition, conditions::COMPARISON_ERROR},
+    status::{
+        Condition,
+        conditions::{COMPARISON_ERROR, UNVERIFIED_SIGNATURE},
+    },
     windows::Moment,
 };
 
@@ -65,6 +73,38 @@ fn refused(hub: &Hub, message: &str) -> TargetChange {
     render(hub).refuse(message.to_owned())
 }
 
+/// Returns the change for a revision that has passed the verification.
+fn verified(hub: &Hub, content: &str) -> TargetChange {
+    let render = render(hub);
+    let requirement = render.requirement;
+    let mut change = TargetChange { target: Some(bundle(content)), ..render.finish(Err(Vec::new())) };
+    change.policy.automated = super::change("shop", "shop", content, true).policy.automated;
+    verified_bundles::add(&mut change, requirement);
+    change
+}
+
+fn edit_project(hub: &mut Hub, path: &[&str], value: Value) {
+    let key = ObjectKey::new(Kind::AppProject, "argocd", "team");
+    let mut project = hub.state.object(&key).unwrap().value();
+    windlass_formats::json::set(&mut project, path, value);
+    let write = Write::Replace { key, part: Part::Main, body: project.to_string(), sealed: None };
+    hub.apply(Command::Write { writes: vec![write] }).unwrap();
+}
+
+/// Returns the Application as clients get it.
+fn shown(hub: &Hub) -> Value {
+    let mut application = hub.object("shop").unwrap();
+    status::add_computed_conditions(&mut application, &hub.state.status_inputs(&app("shop"), "shop"), Millis(0));
+    application
+}
+
+/// Returns the message of the condition `UnverifiedSignature`, or an empty string.
+fn shown_block(hub: &Hub) -> String {
+    let application = shown(hub);
+    let mut all = application["status"]["conditions"].as_array().into_iter().flatten();
+    all.find(|it| it["type"] == UNVERIFIED_SIGNATURE).map(|it| it["message"].to_string()).unwrap_or_default()
+}
+
 fn to_propose(hub: &Hub, change: TargetChange) -> Option<TargetChange> {
     planner::change_to_propose(&hub.state, hub.state.object(&key()).unwrap(), change).map(|planned| planned.change)
 }
@@ -115,6 +155,8 @@ fn a_failed_verification_blocks_the_agent_at_every_state_version() {
 fn only_a_verified_revision_lifts_the_block_while_signatures_are_required() {
     for version in STATE_VERSION_MIN..=WITH_REASONS {
         let mut hub = hub_with_keys(version, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
+        let first = verified(&hub, "v1");
+        store(&mut hub, first);
         plan(&mut hub, failed, "connection refused");
         assert!(!is_blocked(&hub), "version {version}");
         plan(&mut hub, unverified, UNSIGNED);
@@ -127,15 +169,67 @@ fn only_a_verified_revision_lifts_the_block_while_signatures_are_required() {
         }
         plan(&mut hub, refused, "the project has no room");
         assert!(is_blocked(&hub), "version {version}");
-        let verified = TargetChange { target: Some(bundle("v2")), ..render(&hub).finish(Err(Vec::new())) };
-        let proposed = to_propose(&hub, verified).unwrap();
+        let proposed = to_propose(&hub, verified(&hub, "v2")).unwrap();
         store(&mut hub, proposed);
         assert!(!is_blocked(&hub), "version {version}");
     }
 }
 
 #[test]
-fn the_reason_is_stored_from_its_state_version_and_is_not_shown_to_clients() {
+fn a_verification_frees_only_its_own_bundle_under_its_own_keys() {
+    let mut hub = hub_with_keys(WITH_REASONS, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
+    assert!(is_blocked(&hub));
+    plan(&mut hub, verified, "v1");
+    assert!(!is_blocked(&hub) && updates_agent(&hub) && shown_block(&hub).is_empty());
+    assert!(shown(&hub)["status"]["verifiedBundles"].is_null());
+
+    edit_project(&mut hub, &["spec", "signatureKeys"], json!([{"keyID": "0123456789ABCDEF"}]));
+    assert!(is_blocked(&hub), "the block must not wait for the next render");
+    plan(&mut hub, verified, "v2");
+    assert!(!is_blocked(&hub));
+    // This releases the older bundle next to a verified target, as a step does that an older rollout has reached.
+    let operation = windlass_hub_core::operations::operation(&Default::default(), Some(bundle("v1")));
+    hub.apply(Command::Operate { application: app("shop"), uid: "shop".to_owned(), operation }).unwrap();
+    assert_eq!(hub.state.assignment(&app("shop")).unwrap().released, Some(bundle("v1")));
+    assert!(is_blocked(&hub) && shown_block(&hub).contains("commit-of-v1 is not applied"));
+
+    let approval = json!({"sync": {"syncOptions": [windlass_model::resource::APPROVE_PRUNE_OPTION]}});
+    let (name, record) = (app("shop"), hub.state.object(&key()).unwrap());
+    let (applications, asked) = (Applications::new(&hub.state), serde_json::from_value(approval).unwrap());
+    let prepared = planner::requests::RequestedSync::prepare(&hub.state, &applications, (&name, record), &asked);
+    assert!(prepared.is_err_and(|message| message.starts_with(UNVERIFIED_SIGNATURE)));
+}
+
+#[test]
+fn a_waiting_sync_of_another_revision_loses_its_verification_with_the_keys() {
+    let mut hub = hub_with_keys(WITH_REASONS, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
+    let may_start = |hub: &Hub| {
+        let rules = crate::rules::of_application(&hub.state, &app("shop"), Moment { calendar: &Hours, now: hub.clock });
+        rules.first_verified_operation.unwrap() <= hub.state.assignment(&app("shop")).unwrap().last_operation
+    };
+    let asked = windlass_model::resource::ApplicationOperation::default();
+    let mut operation = windlass_hub_core::operations::operation(&asked, Some(bundle("v0")));
+    verified_bundles::add_to_operation(&mut operation, render(&hub).requirement);
+    hub.apply(Command::Operate { application: app("shop"), uid: "shop".to_owned(), operation }).unwrap();
+    assert!(may_start(&hub));
+    edit_project(&mut hub, &["spec", "signatureKeys"], json!([{"keyID": "0123456789ABCDEF"}]));
+    assert!(!may_start(&hub));
+}
+
+#[test]
+fn chart_rules_from_an_older_hub_are_shown_as_not_enforced_until_its_release_is_verified() {
+    let mut hub = hub(WITH_REASONS - 1);
+    let annotations = json!({"windlass.io/chart-signatures": "[{repos: [h], unsigned: true}]"});
+    edit_project(&mut hub, &["metadata", "annotations"], annotations);
+    assert!(is_blocked(&hub) && shown_block(&hub).contains("not enforced"));
+    hub.apply(Command::RaiseVersion { version: WITH_REASONS }).unwrap();
+    assert!(is_blocked(&hub) && shown_block(&hub).contains("was not verified"));
+    plan(&mut hub, verified, "v1");
+    assert!(!is_blocked(&hub) && shown_block(&hub).is_empty());
+}
+
+#[test]
+fn the_reason_is_stored_from_its_state_version_and_is_shown_as_a_condition_type() {
     for version in [WITH_REASONS - 1, WITH_REASONS] {
         let mut hub = hub(version);
         plan(&mut hub, unverified, UNSIGNED);
@@ -144,6 +238,7 @@ fn the_reason_is_stored_from_its_state_version_and_is_not_shown_to_clients() {
         assert_eq!(fields(&application).contains(&"reason"), version == WITH_REASONS);
         status::add_computed_conditions(&mut application, &hub.state.status_inputs(&app("shop"), "shop"), Millis(0));
         assert!(!application["status"]["conditions"].to_string().contains("reason"), "{application}");
+        assert!(shown_block(&hub).contains(UNSIGNED), "{application}");
     }
 }
 
