@@ -193,6 +193,11 @@ impl Applications {
         self.admission.permit(project, url);
     }
 
+    /// Keeps renders from being recorded as verified, because they use other OpenPGP keys than the state has.
+    pub fn record_no_verifications(&mut self) {
+        self.requirements.clear();
+    }
+
     /// Checks an Application's spec, project and destination before its sources are fetched.
     #[must_use]
     pub fn prepare(&self, name: &NamespacedName, record: &ObjectRecord) -> PreparedApplication {

@@ -15,6 +15,9 @@ impl Repositories {
     /// its project's permitted sources.
     pub fn applications(&self, state: &State) -> Applications {
         let mut applications = Applications::new(state);
+        if !self.trusted.has_keys_of(state) {
+            applications.record_no_verifications();
+        }
         self.exact.iter().for_each(|entry| applications.permit(&entry.project, &entry.url));
         applications
     }

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_hub_core::{ObjectKey, State};
 use windlass_model::{
+    ids::StateRevision,
     repository_settings::{
         certificates::{KNOWN_HOSTS_CONFIG_MAP, KNOWN_HOSTS_KEY, TLS_CERTS_CONFIG_MAP},
         gpg_keys::GPG_KEYS_CONFIG_MAP,
@@ -19,9 +20,20 @@ pub(super) struct RepositoryTrust {
     /// PEM certificates of trusted authorities, keyed by host name.
     pub(super) roots: BTreeMap<String, Arc<str>>,
     pub(super) keyring: Arc<Keyring>,
+    keyring_revision: Option<StateRevision>,
+}
+
+fn keyring_revision(state: &State) -> Option<StateRevision> {
+    let key = ObjectKey::new(Kind::ConfigMap, state.control_namespace(), GPG_KEYS_CONFIG_MAP);
+    state.object(&key).map(|record| record.revision)
 }
 
 impl RepositoryTrust {
+    /// Returns whether these are the GPG keys that `state` has.
+    pub(super) fn has_keys_of(&self, state: &State) -> bool {
+        self.keyring_revision == keyring_revision(state)
+    }
+
     /// Reads the trust settings from `state`, and appends the revision of each ConfigMap to `revisions`.
     pub(super) fn new(state: &State, revisions: &mut Vec<u64>) -> Self {
         let mut data = |name: &str| -> BTreeMap<String, String> {
@@ -38,6 +50,7 @@ impl RepositoryTrust {
                 .map(|(host, pem)| (host.to_lowercase(), pem.into()))
                 .collect(),
             keyring: Arc::new(Keyring::new(data(GPG_KEYS_CONFIG_MAP).into_values().collect())),
+            keyring_revision: keyring_revision(state),
         }
     }
 }
