@@ -104,6 +104,8 @@ pub(crate) struct Transaction {
     effects: Vec<Effect>,
     /// The wall-clock time for timestamps: the proposer's time, adjusted so that it does not run backwards.
     pub(crate) wall: Millis,
+    /// The same time in RFC 3339 format.
+    wall_text: String,
     /// Applications whose status must be recomputed.
     pub(crate) dirty_applications: BTreeSet<NamespacedName>,
     /// New operation reports from agents, which are written to the Application's status at the end of the envelope.
@@ -143,6 +145,7 @@ impl Transaction {
             state,
             effects: Vec::new(),
             wall,
+            wall_text: wall.rfc3339(),
             dirty_applications: BTreeSet::new(),
             reported: BTreeMap::new(),
             planned: BTreeMap::new(),

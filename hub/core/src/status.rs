@@ -48,14 +48,18 @@ pub fn health_status(record: &AssignmentRecord) -> HealthStatus {
 pub(crate) fn application(
     status: &mut Value,
     value: &Value,
-    standing: &StatusInputs<'_>,
+    (standing, basis): (&StatusInputs<'_>, &ApplicationBasis),
     reported: &[OperationUpdate],
-    wall: Millis,
+    now: &str,
 ) {
-    let (before, now) = (status.clone(), wall.rfc3339());
-    update_application(status, value, standing, reported, &now);
-    if *status != before {
-        ApplicationStatusMut::new(status).set_reconciled_at(&now);
+    let shown = ApplicationStatus::new(status);
+    // Most updates change one of these two, which makes a copy for the comparison unnecessary.
+    let may_stay = shown.sync().status_text() == basis.sync.as_str() && shown.health().status() == Some(basis.health);
+    let before = may_stay.then(|| status.clone());
+    write_basis(status, value, basis, now);
+    update_operation(status, value, standing, reported, now);
+    if before.is_none_or(|before| *status != before) {
+        ApplicationStatusMut::new(status).set_reconciled_at(now);
     }
 }
 
@@ -98,10 +102,8 @@ fn write_basis(status: &mut Value, value: &Value, basis: &ApplicationBasis, now:
         ApplicationStatusMut::new(status).set_health_status(health);
         return;
     }
-    let mut compared = json!({
-        "source": value.pointer("/spec/source").cloned().unwrap_or_default(),
-        "destination": value.pointer("/spec/destination").cloned().unwrap_or_default(),
-    });
+    let field = |name: &'static str| (name, json::at(value, &["spec", name]).cloned().unwrap_or_default());
+    let mut compared = Value::from_iter([field("source"), field("destination")]);
     sources::list(&mut compared, listed);
     let has_health_changed = ApplicationStatus::new(status).health().status() != Some(health);
     let mut writer = ApplicationStatusMut::new(status);
@@ -116,14 +118,13 @@ fn write_basis(status: &mut Value, value: &Value, basis: &ApplicationBasis, now:
     }
 }
 
-fn update_application(
+fn update_operation(
     status: &mut Value,
     value: &Value,
     standing: &StatusInputs<'_>,
     reported: &[OperationUpdate],
     now: &str,
 ) {
-    write_basis(status, value, &basis(standing), now);
     let Some(record) = standing.assignment else { return };
     if Feature::ShownOperations.is_in(standing.version) {
         reported.iter().for_each(|reported| operation::record_report(status, value, standing, reported, now));

@@ -250,7 +250,7 @@ pub(crate) fn append_history(status: &mut Value, value: &Value, mut entry: Value
     json::set(&mut entry, &["id"], json!(id));
     json::set(&mut entry, &["deployedAt"], json!(now));
     list.push(entry);
-    let limit = value.pointer("/spec/revisionHistoryLimit").and_then(Value::as_u64).unwrap_or(HISTORY_DEFAULT);
+    let limit = json::at(value, &["spec", "revisionHistoryLimit"]).and_then(Value::as_u64).unwrap_or(HISTORY_DEFAULT);
     let excess = (list.len() as u64).saturating_sub(limit);
     list.drain(..usize::try_from(excess).unwrap_or(usize::MAX).min(list.len()));
     ApplicationStatusMut::new(status).set_history(list);

@@ -22,7 +22,7 @@ use crate::{
     command::{Rejection, TargetChange},
     feature::Feature,
     legacy::MemberEvent,
-    state::{AssignmentRecord, ClusterRecord, ObjectKey, ObjectRecord, PartialStatus, StatusBasis},
+    state::{ApplicationBasis, AssignmentRecord, ClusterRecord, ObjectKey, ObjectRecord, PartialStatus, StatusBasis},
     status::{self, DeletingAgent, operation::OperationUpdate},
 };
 
@@ -300,7 +300,7 @@ impl Transaction {
             status::set_undelete_hold(&mut value, self.held_for(application), &self.wall.rfc3339());
         } else if !is_held && self.is_deletion_frozen(application) {
             // The agent keeps running the Application, and the deletion does not wait for a connection.
-            let status = self.current_status(application, &record).to_text();
+            let status = self.current_status(application, &record).0.to_text();
             json::set(&mut value, &["status"], serde_json::from_str(&status).unwrap_or_default());
             status::deletion(&mut value, DeletingAgent::Connected, &self.wall.rfc3339());
         } else if !is_held {
@@ -319,7 +319,7 @@ impl Transaction {
                 status::unknown(&mut value);
             }
         } else {
-            let status = self.current_status(application, &record).to_text();
+            let status = self.current_status(application, &record).0.to_text();
             json::set(&mut value, &["status"], serde_json::from_str(&status).unwrap_or_default());
             status::set_undelete_hold(&mut value, self.held_for(application), &self.wall.rfc3339());
         }
@@ -328,15 +328,15 @@ impl Transaction {
 
     /// Stores the current status of an Application. It is rebuilt only if something that it shows may have changed.
     fn settle_status(&mut self, key: &ObjectKey, record: &Arc<ObjectRecord>) {
-        let basis = status::basis(&self.state.status_inputs(&key.name, &record.uid));
         let has_news = self.planned.contains_key(&key.name) || self.reported.contains_key(&key.name);
         if !has_news
-            && matches!(record.status_basis(), Some(StatusBasis::Application(known)) if *known == basis)
+            && let Some(StatusBasis::Application(known)) = record.status_basis()
+            && *known == status::basis(&self.state.status_inputs(&key.name, &record.uid))
             && let Some(text) = record.status_text()
         {
-            return self.put_status_text(key, record, text, Some(StatusBasis::Application(basis)));
+            return self.put_status_text(key, record, text, Some(StatusBasis::Application(known.clone())));
         }
-        let rebuilt = self.current_status(&key.name, record);
+        let (rebuilt, basis) = self.current_status(&key.name, record);
         let basis = status::follows_from(&rebuilt.value, &basis).then_some(StatusBasis::Application(basis));
         self.put_status_text(key, record, &rebuilt.to_text(), basis);
     }
@@ -350,12 +350,16 @@ impl Transaction {
             && !has_no_status(record.value().get("status"))
     }
 
-    /// Returns an Application's status with the planner's results and the agent's reports of this envelope.
-    fn current_status<'a>(&mut self, application: &NamespacedName, record: &'a ObjectRecord) -> PartialStatus<'a> {
+    /// Returns an Application's status with the planner's results and the agent's reports of this envelope, and its basis.
+    fn current_status<'a>(
+        &mut self,
+        application: &NamespacedName,
+        record: &'a ObjectRecord,
+    ) -> (PartialStatus<'a>, ApplicationBasis) {
         let mut status = partial_status(record);
         if let Some(change) = self.planned.remove(application) {
             let (assignment, version) = (self.state.assignment(application).map(|it| &**it), self.state.meta.version);
-            status::apply_planned_change(&mut status.value, &change, assignment, version, &self.wall.rfc3339());
+            status::apply_planned_change(&mut status.value, &change, assignment, version, &self.wall_text);
         }
         let mut reported = self.reported.remove(application).unwrap_or_default();
         let is_answer = |one: &OperationUpdate| one.report.id.is_some() && one.report.phase.is_final();
@@ -374,8 +378,9 @@ impl Transaction {
         }
         let object: Value = record.spec().map(|spec| ("spec", spec)).into_iter().collect();
         let inputs = self.state.status_inputs(application, &record.uid);
-        status::application(&mut status.value, &object, &inputs, &reported, self.wall);
-        status
+        let basis = status::basis(&inputs);
+        status::application(&mut status.value, &object, (&inputs, &basis), &reported, &self.wall_text);
+        (status, basis)
     }
 
     /// Returns the state of the agents that still have to process this Application's deletion, or `None` if there are

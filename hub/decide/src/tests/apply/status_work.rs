@@ -177,3 +177,20 @@ fn a_report_that_changes_only_its_detail_rebuilds_no_status() {
     assert_eq!(cost(&mut hub, &mut seq, &step(HealthStatus::Healthy, 1))[1], 0);
     assert_eq!(cost(&mut hub, &mut seq, &step(HealthStatus::Degraded, 2))[1], 1);
 }
+
+#[test]
+fn the_stored_reconciliation_time_advances_only_with_the_status() {
+    let (mut hub, mut seq) = (deployed(windlass_hub_core::STATE_VERSION), 0);
+    hub.is_resolver_stopped = true;
+    let mut time_after = |health, phase, detail| {
+        // Without the cached basis, every report rebuilds the status.
+        hub.state = reloaded(&hub.state);
+        run_status_step(&mut hub, &mut seq, &StatusStep::Report { app: 0, health, phase: Some(phase), detail });
+        hub.object("app0").unwrap()["status"]["reconciledAt"].clone()
+    };
+    let running = time_after(HealthStatus::Healthy, OperationPhase::Running, 0);
+    let finished = time_after(HealthStatus::Healthy, OperationPhase::Succeeded, 0);
+    assert_ne!(finished, running);
+    assert_eq!(time_after(HealthStatus::Healthy, OperationPhase::Succeeded, 1), finished);
+    assert_ne!(time_after(HealthStatus::Degraded, OperationPhase::Succeeded, 1), finished);
+}
