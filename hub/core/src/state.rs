@@ -53,7 +53,9 @@ use windlass_protocol::message::{Assignment, AssignmentPolicy, AssignmentReceipt
 
 pub(crate) use self::specs::{PostponedChange, RequestedSettings, SpecRecord};
 pub(crate) use self::{
-    body::{ApplicationBasis, ClusterBasis, ClusterCounters, CounterPositions, PartialStatus, StatusBasis},
+    body::{
+        ApplicationBasis, ClusterBasis, ClusterCounters, CounterPositions, PartialStatus, StatusBasis, UnreadFields,
+    },
     owners::{Origin, is_shared},
 };
 pub use self::{

@@ -20,7 +20,7 @@ pub use self::operation::reported_start;
 use crate::{
     command::TargetChange,
     feature::Feature,
-    state::{ApplicationBasis, AssignmentRecord, StatusBasis},
+    state::{ApplicationBasis, AssignmentRecord, StatusBasis, UnreadFields},
     status_inputs::StatusInputs,
 };
 
@@ -44,19 +44,21 @@ pub fn health_status(record: &AssignmentRecord) -> HealthStatus {
 }
 
 /// Updates an Application's sync status, health, operation state and history. `reported` contains the agent's operation
-/// reports since the last update. Of the Application `value`, only the spec is read.
+/// reports since the last update. Of the Application `value`, only the spec is read. `unread` is the result of
+/// [`unread_fields`].
 pub(crate) fn application(
     status: &mut Value,
     value: &Value,
     (standing, basis): (&StatusInputs<'_>, &ApplicationBasis),
     reported: &[OperationUpdate],
+    unread: UnreadFields,
     now: &str,
 ) {
     let shown = ApplicationStatus::new(status);
     // Most updates change one of these two, which makes a copy for the comparison unnecessary.
     let may_stay = shown.sync().status_text() == basis.sync.as_str() && shown.health().status() == Some(basis.health);
     let before = may_stay.then(|| status.clone());
-    write_basis(status, value, basis, now);
+    write_basis(status, value, basis, unread, now);
     update_operation(status, value, standing, reported, now);
     if before.is_none_or(|before| *status != before) {
         ApplicationStatusMut::new(status).set_reconciled_at(now);
@@ -84,8 +86,25 @@ pub(crate) fn follows_from(status: &Value, basis: &ApplicationBasis) -> bool {
         && StatusBasis::suits(status)
 }
 
+/// Returns the fields that [`application`] need not read to get from the `known` basis of a stored status to a new one.
+///
+/// A status that has a basis already compares to its spec, and its operation does not await a first report.
+pub(crate) fn unread_fields(
+    known: Option<&StatusBasis>,
+    basis: &ApplicationBasis,
+    reported: &[OperationUpdate],
+) -> UnreadFields {
+    let Some(StatusBasis::Application(known)) = known else { return UnreadFields::default() };
+    if known.version != basis.version || !known.is_assigned || !basis.is_assigned {
+        return UnreadFields::default();
+    }
+    // A new automated sync replaces the operation. With another sync status, `reconciledAt` advances whatever it was.
+    let replaces = |first: &OperationUpdate| first.report.id.is_none() && !first.is_known && known.sync != basis.sync;
+    UnreadFields { operation: reported.first().is_none_or(replaces), compared_to: true }
+}
+
 /// Writes the sync status and the health. It gets no access to the state, so that the basis has everything that it reads.
-fn write_basis(status: &mut Value, value: &Value, basis: &ApplicationBasis, now: &str) {
+fn write_basis(status: &mut Value, value: &Value, basis: &ApplicationBasis, unread: UnreadFields, now: &str) {
     let mut writer = ApplicationStatusMut::new(status);
     writer.set_sync_status(basis.sync);
     match &basis.revision {
@@ -102,12 +121,14 @@ fn write_basis(status: &mut Value, value: &Value, basis: &ApplicationBasis, now:
         ApplicationStatusMut::new(status).set_health_status(health);
         return;
     }
-    let field = |name: &'static str| (name, json::at(value, &["spec", name]).cloned().unwrap_or_default());
-    let mut compared = Value::from_iter([field("source"), field("destination")]);
-    sources::list(&mut compared, listed);
+    if !unread.compared_to {
+        let field = |name: &'static str| (name, json::at(value, &["spec", name]).cloned().unwrap_or_default());
+        let mut compared = Value::from_iter([field("source"), field("destination")]);
+        sources::list(&mut compared, listed);
+        ApplicationStatusMut::new(status).set_compared_to(compared);
+    }
     let has_health_changed = ApplicationStatus::new(status).health().status() != Some(health);
     let mut writer = ApplicationStatusMut::new(status);
-    writer.set_compared_to(compared);
     if has_health_changed {
         writer.set_health(json!({"status": health.as_str(), "lastTransitionTime": now}));
     }

@@ -22,7 +22,7 @@ use windlass_model::ids::StateRevision;
 
 pub(crate) use self::{
     basis::{ApplicationBasis, ClusterBasis, ClusterCounters, CounterPositions, StatusBasis},
-    partial_status::PartialStatus,
+    partial_status::{PartialStatus, UnreadFields},
 };
 pub use self::{replaced::KeptRevision, text::Body};
 use super::{ObjectRecord, lookups};
@@ -176,7 +176,12 @@ impl ObjectRecord {
 
     /// Returns the status with its long fields unparsed, or `None` if there is no status of the usual shape.
     pub(crate) fn partial_status(&self) -> Option<PartialStatus<'_>> {
-        parse_part(self.status_text()?)
+        self.status_without(UnreadFields::default())
+    }
+
+    /// Returns the status like [`Self::partial_status`], with more fields unparsed.
+    pub(crate) fn status_without(&self, unread: UnreadFields) -> Option<PartialStatus<'_>> {
+        PartialStatus::parse(self.status_text()?, unread)
     }
 
     /// Returns the whole status, or `None` if there is none or the state machine has not written this record.

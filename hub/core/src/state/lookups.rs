@@ -19,7 +19,7 @@ use windlass_protocol::agent_feature::AgentFeature;
 use super::ObjectRecord;
 use crate::status::{agent_features, verified_bundles};
 
-/// The optional settings that the spec of an AppProject or a Cluster has.
+/// The optional settings that the spec of an Application, an AppProject or a Cluster has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpecFlags {
     /// Whether an AppProject has the field `syncWindows`.
@@ -34,6 +34,8 @@ pub struct SpecFlags {
     pub has_namespaces: bool,
     /// Whether a Cluster has the mode `Observe`.
     pub has_observe_mode: bool,
+    /// Whether an Application has the field `sources`.
+    pub has_sources: bool,
 }
 
 impl SpecFlags {
@@ -47,6 +49,7 @@ impl SpecFlags {
             has_signature_rules: spec.contains_key("signatureKeys") || spec.contains_key("sourceIntegrity"),
             has_namespaces: spec.contains_key("namespaces"),
             has_observe_mode: mode.as_deref() == Some(ClusterMode::Observe.as_str()),
+            has_sources: spec.contains_key("sources"),
         }
     }
 }

@@ -112,7 +112,7 @@ impl ObjectRecord {
         })
     }
 
-    /// Returns the optional settings in the spec of an AppProject or a Cluster.
+    /// Returns the optional settings in the spec of an Application, an AppProject or a Cluster.
     #[must_use]
     pub fn spec_flags(&self) -> SpecFlags {
         *self.known.head().spec.get_or_init(|| SpecFlags::of(self))

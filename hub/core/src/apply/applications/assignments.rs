@@ -356,11 +356,6 @@ impl Transaction {
         application: &NamespacedName,
         record: &'a ObjectRecord,
     ) -> (PartialStatus<'a>, ApplicationBasis) {
-        let mut status = partial_status(record);
-        if let Some(change) = self.planned.remove(application) {
-            let (assignment, version) = (self.state.assignment(application).map(|it| &**it), self.state.meta.version);
-            status::apply_planned_change(&mut status.value, &change, assignment, version, &self.wall_text);
-        }
         let mut reported = self.reported.remove(application).unwrap_or_default();
         let is_answer = |one: &OperationUpdate| one.report.id.is_some() && one.report.phase.is_final();
         // An air-gapped site reports all its syncs at once, and none of them again.
@@ -372,14 +367,23 @@ impl Transaction {
             // agent's next report.
             reported.truncate(last + 1);
         }
+        let inputs = self.state.status_inputs(application, &record.uid);
+        let basis = status::basis(&inputs);
+        let unread = status::unread_fields(record.status_basis(), &basis, &reported);
+        let mut status = record.status_without(unread).unwrap_or_else(|| partial_status(record));
+        if let Some(change) = self.planned.remove(application) {
+            let (assignment, version) = (self.state.assignment(application).map(|it| &**it), self.state.meta.version);
+            status::apply_planned_change(&mut status.value, &change, assignment, version, &self.wall_text);
+        }
         // State version 5 derives the history from the newest report, even if that is not new.
         if !reported.is_empty() || !self.state.has(Feature::ShownOperations) {
             status.open_history();
         }
-        let object: Value = record.spec().map(|spec| ("spec", spec)).into_iter().collect();
-        let inputs = self.state.status_inputs(application, &record.uid);
-        let basis = status::basis(&inputs);
-        status::application(&mut status.value, &object, (&inputs, &basis), &reported, &self.wall_text);
+        // The spec is the source of `comparedTo` and of an operation's result, and decides whether revisions are listed.
+        let reads_spec = !unread.compared_to || !reported.is_empty() || record.spec_flags().has_sources;
+        let spec = if reads_spec { record.spec() } else { None };
+        let object: Value = spec.map(|spec| ("spec", spec)).into_iter().collect();
+        status::application(&mut status.value, &object, (&inputs, &basis), &reported, unread, &self.wall_text);
         (status, basis)
     }
 

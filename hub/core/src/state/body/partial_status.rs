@@ -1,10 +1,10 @@
 //! A status whose long fields stay unparsed while it is edited.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{
-    Deserialize, Deserializer, Serialize, Serializer,
-    de::{MapAccess, Visitor},
+    Deserializer, Serialize, Serializer,
+    de::{Error as _, MapAccess, Visitor},
 };
 use serde_json::{Map, Value, value::RawValue};
 
@@ -14,8 +14,21 @@ use crate::work::ObjectWork;
 const HISTORY: &str = "history";
 /// The information that a Cluster's agent reports.
 const FACTS: &str = "facts";
+const OPERATION: &str = "operationState";
+const SYNC: &str = "sync";
+/// The member of [`SYNC`] that copies the sources and the destination from the spec.
+const COMPARED_TO: &str = "comparedTo";
 
-/// A parsed status that has null in place of its history and its facts. Serializing it puts them back.
+/// The fields of an Application's status that an edit does not read, in addition to the history.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct UnreadFields {
+    /// Whether `operationState` stays unparsed. The edit may still replace it as a whole.
+    pub(crate) operation: bool,
+    /// Whether `sync.comparedTo` stays unparsed.
+    pub(crate) compared_to: bool,
+}
+
+/// A parsed status that has null in place of its history, its facts and its [`UnreadFields`]. Serializing it puts them back.
 #[derive(Debug, Default)]
 pub(crate) struct PartialStatus<'a> {
     /// The status to edit, always an object.
@@ -24,9 +37,18 @@ pub(crate) struct PartialStatus<'a> {
     /// The history entries that [`Self::open_history`] has replaced with their positions.
     entries: Vec<&'a RawValue>,
     facts: Option<&'a RawValue>,
+    operation: Option<&'a RawValue>,
+    compared_to: Option<&'a RawValue>,
 }
 
 impl<'a> PartialStatus<'a> {
+    /// Parses the JSON of a status. Returns `None` if it does not have the usual shape.
+    pub(super) fn parse(text: &'a str, unread: UnreadFields) -> Option<Self> {
+        ObjectWork::Parse.count();
+        let mut deserializer = serde_json::Deserializer::from_str(text);
+        Deserializer::deserialize_map(&mut deserializer, StatusVisitor(unread)).ok()
+    }
+
     /// Wraps a status that is completely parsed.
     pub(crate) fn complete(value: Value) -> Self {
         Self { value, ..Self::default() }
@@ -76,6 +98,15 @@ impl<'a> PartialStatus<'a> {
         match (name, value, self.history, self.facts) {
             (HISTORY, Value::Null, Some(raw), _) | (FACTS, Value::Null, _, Some(raw)) => Fragment::Raw(raw),
             (HISTORY, Value::Array(entries), ..) => Fragment::List(entries.iter().map(entry).collect()),
+            (OPERATION, ..) => Fragment::restored(value, self.operation),
+            (SYNC, Value::Object(members), ..) if self.compared_to.is_some() => {
+                let mut fragments = BTreeMap::new();
+                for (name, member) in members {
+                    let raw = self.compared_to.filter(|_| name == COMPARED_TO);
+                    fragments.insert(name.as_str(), Fragment::restored(member, raw));
+                }
+                Fragment::Members(fragments)
+            }
             _ => Fragment::Parsed(value),
         }
     }
@@ -87,6 +118,14 @@ enum Fragment<'a> {
     Raw(&'a RawValue),
     Parsed(&'a Value),
     List(Vec<Self>),
+    Members(BTreeMap<&'a str, Self>),
+}
+
+impl<'a> Fragment<'a> {
+    /// Returns the unparsed JSON of a field, unless an edit has replaced its placeholder.
+    fn restored(value: &'a Value, raw: Option<&'a RawValue>) -> Self {
+        raw.filter(|_| value.is_null()).map_or(Self::Parsed(value), Self::Raw)
+    }
 }
 
 impl Serialize for PartialStatus<'_> {
@@ -96,13 +135,7 @@ impl Serialize for PartialStatus<'_> {
     }
 }
 
-impl<'de> Deserialize<'de> for PartialStatus<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(StatusVisitor)
-    }
-}
-
-struct StatusVisitor;
+struct StatusVisitor(UnreadFields);
 
 impl<'de> Visitor<'de> for StatusVisitor {
     type Value = PartialStatus<'de>;
@@ -118,6 +151,17 @@ impl<'de> Visitor<'de> for StatusVisitor {
             match name.as_str() {
                 HISTORY => status.history = Some(map.next_value()?),
                 FACTS => status.facts = Some(map.next_value()?),
+                OPERATION if self.0.operation => status.operation = Some(map.next_value()?),
+                SYNC if self.0.compared_to => {
+                    let mut members: BTreeMap<String, &'de RawValue> = map.next_value()?;
+                    status.compared_to = members.remove(COMPARED_TO);
+                    let mut sync = Map::new();
+                    for (name, raw) in members {
+                        sync.insert(name, serde_json::from_str::<Value>(raw.get()).map_err(A::Error::custom)?);
+                    }
+                    sync.extend(status.compared_to.map(|_| (COMPARED_TO.to_owned(), Value::Null)));
+                    value = Value::Object(sync);
+                }
                 _ => value = map.next_value()?,
             }
             fields.insert(name, value);

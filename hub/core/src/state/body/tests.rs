@@ -89,6 +89,27 @@ proptest! {
     }
 
     #[test]
+    fn unread_fields_are_kept_unless_they_are_replaced(
+        mut object in object(),
+        (operation, compared_to, other) in (value(), value(), value()),
+        replaces in any::<bool>(),
+    ) {
+        json::set(&mut object, &["status", "operationState"], operation);
+        json::set(&mut object, &["status", "sync"], json!({"a": other, "comparedTo": compared_to, "status": "Synced"}));
+        let record = ObjectRecord::unstored(&object);
+        let mut partial = record.status_without(UnreadFields { operation: true, compared_to: true }).unwrap();
+        prop_assert!(partial.value["operationState"].is_null() && partial.value["sync"]["comparedTo"].is_null());
+        let mut whole = object["status"].take();
+        for status in [&mut partial.value, &mut whole] {
+            json::set(status, &["sync", "revision"], json!("new"));
+            if replaces {
+                json::set(status, &["operationState"], json!({"phase": "Running"}));
+            }
+        }
+        prop_assert_eq!(partial.to_text(), whole.to_string());
+    }
+
+    #[test]
     fn a_kept_revision_is_restored_with_the_same_bytes(
         object in object(),
         statuses in prop::collection::vec((value(), prop::collection::vec(value(), 0..4)), 1..6),

@@ -25,7 +25,7 @@ fn fields() -> Vec<(Vec<&'static str>, Value)> {
         (vec!["status", "operationState", "phase"], json!("Error")),
         (vec!["status", "facts"], facts),
     ];
-    let settings = ["syncWindows", "destinationServiceAccounts", "orphanedResources", "namespaces"];
+    let settings = ["syncWindows", "destinationServiceAccounts", "orphanedResources", "namespaces", "sources"];
     fields.extend(settings.map(|name| (vec!["spec", name], json!([]))));
     for name in ["ComparisonError", "InvalidSpecError", "SyncError", "ErrorWarning"] {
         fields.push((vec!["status", "conditions"], json!([null, {"type": name, "message": "ComparisonError"}])));
@@ -98,6 +98,7 @@ fn assert_lookups(record: &ObjectRecord) {
         has_signature_rules: has("signatureKeys") || has("sourceIntegrity"),
         has_namespaces: has("namespaces"),
         has_observe_mode: ClusterMode::of_cluster(object) == ClusterMode::Observe,
+        has_sources: has("sources"),
     };
     assert_eq!(record.spec_flags(), spec);
 

@@ -194,3 +194,22 @@ fn the_stored_reconciliation_time_advances_only_with_the_status() {
     assert_eq!(time_after(HealthStatus::Healthy, OperationPhase::Succeeded, 1), finished);
     assert_ne!(time_after(HealthStatus::Degraded, OperationPhase::Succeeded, 1), finished);
 }
+
+#[test]
+fn a_series_of_commits_is_stored_as_a_restarted_hub_stores_it() {
+    let reported = |phase| StatusStep::Report { app: 0, health: HealthStatus::Healthy, phase: Some(phase), detail: 0 };
+    let commit = |content| StatusStep::Other(Step::Target(0, content));
+    let (running, succeeded) = (reported(OperationPhase::Running), reported(OperationPhase::Succeeded));
+    let (first, second, third, sync) = (commit(1), commit(2), commit(0), StatusStep::Sync(0));
+    let steps = [&succeeded, &first, &succeeded, &second, &running, &succeeded, &sync, &succeeded, &third, &succeeded];
+    for version in windlass_hub_core::STATE_VERSION_MIN..=windlass_hub_core::STATE_VERSION {
+        let (mut cached, mut restarted) = (deployed(version), deployed(version));
+        let (mut seq, mut same_seq) = (0, 0);
+        for step in steps {
+            restarted.state = reloaded(&restarted.state);
+            run_status_step(&mut cached, &mut seq, step);
+            run_status_step(&mut restarted, &mut same_seq, step);
+            assert_eq!(cached.object("app0"), restarted.object("app0"), "version {version}, {step:?}");
+        }
+    }
+}
