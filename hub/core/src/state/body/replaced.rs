@@ -13,6 +13,8 @@ use super::ObjectRecord;
 const LONG_FIELDS: [&str; 2] = ["\"facts\":", "\"history\":["];
 /// The number of characters by which a long field is found in the earlier status. A full history loses its first entries.
 const PROBE_CHARS: usize = 48;
+/// The number of bytes that are compared at a time.
+const BLOCK_BYTES: usize = 128;
 
 /// One revision of an object, for a buffer of past changes. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -83,11 +85,38 @@ impl KeptRevision {
 
 /// Returns the start of the long field in `status`, and the range of `known` that has the same text as what follows.
 fn common_part(status: &str, known: &str) -> Option<(usize, Range<usize>)> {
-    let start = LONG_FIELDS.iter().find_map(|field| Some(status.find(field)? + field.len()))?;
+    // Both fields are near the start, so one scan for either ends early.
+    let start = status.match_indices('"').find_map(|(quote, _)| {
+        let text = status.get(quote..)?;
+        LONG_FIELDS.into_iter().find(|field| text.starts_with(*field)).map(|field| quote + field.len())
+    })?;
     let rest = status.get(start..)?;
     let probe = rest.char_indices().nth(PROBE_CHARS).and_then(|(end, _)| rest.get(..end)).unwrap_or(rest);
     let from = known.find(probe)?;
-    let equal = rest.bytes().zip(known.get(from..)?.bytes()).take_while(|(ours, theirs)| ours == theirs).count();
+    let equal = common_prefix_length(rest.as_bytes(), known.get(from..)?.as_bytes());
     let length = (0..=equal).rev().find(|length| rest.is_char_boundary(*length))?;
     Some((start, from..from + length))
+}
+
+fn common_prefix_length(ours: &[u8], theirs: &[u8]) -> usize {
+    let blocks = ours.chunks(BLOCK_BYTES).zip(theirs.chunks(BLOCK_BYTES));
+    let whole: usize = blocks.take_while(|(one, other)| one == other).map(|(one, _)| one.len()).sum();
+    whole + ours.iter().zip(theirs).skip(whole).take_while(|(one, other)| one == other).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_common_prefix_ends_at_the_first_difference() {
+        let ours = vec![b'a'; 3 * BLOCK_BYTES + 5];
+        for length in 0..ours.len() {
+            let mut theirs = ours.clone();
+            theirs[length] = b'b';
+            assert_eq!(common_prefix_length(&ours, &theirs), length);
+            assert_eq!(common_prefix_length(&ours, &theirs[..length]), length);
+        }
+        assert_eq!(common_prefix_length(&ours, &ours), ours.len());
+    }
 }
