@@ -14,7 +14,7 @@ use windlass_model::{
     resource::{ClusterMode, Kind},
     status::{OperationPhase, SyncStatus, conditions},
 };
-use windlass_protocol::agent_feature::AgentFeature;
+use windlass_protocol::agent_feature::{AgentFeature, MISSING_FEATURES_FACT};
 
 use super::ObjectRecord;
 use crate::status::{agent_features, verified_bundles};
@@ -194,12 +194,15 @@ impl ObjectRecord {
     /// Returns whether the status of a Cluster lists this feature as missing from its agent.
     #[must_use]
     pub fn lacks_agent_feature(&self, feature: AgentFeature) -> bool {
-        let may_be_older_site = |status: &str| {
+        let Some(status) = self.any_status_text() else { return false };
+        // A site lacks these features without listing them.
+        let may_be_older_site = || {
             AgentFeature::OF_VERIFIED_RELEASES.contains(&feature)
                 && !status.contains(windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT)
                 && self.head_text().contains("\"airGapped\"")
         };
-        self.any_status_text().is_some_and(|status| may_contain(status, feature.name()) || may_be_older_site(status))
+        let has_list = self.may_list_missing_features(|| may_contain(status, MISSING_FEATURES_FACT));
+        ((has_list && may_contain(status, feature.name())) || may_be_older_site())
             && feature.is_missing_in(&self.value())
     }
 

@@ -28,6 +28,7 @@ pub struct ParsedFields {
     head: OnceLock<Arc<HeadFields>>,
     layout: OnceLock<Option<BodyLayout>>,
     status: OnceLock<StatusFlags>,
+    may_list_missing_features: OnceLock<bool>,
     basis: OnceLock<Box<StatusBasis>>,
     summary: OnceLock<Option<Body>>,
     site: OnceLock<Option<Box<SiteFields>>>,
@@ -93,6 +94,11 @@ impl ObjectRecord {
 
     pub(super) fn annotation_names(&self, parse: impl FnOnce() -> BTreeSet<String>) -> &BTreeSet<String> {
         self.known.head().annotation_names.get_or_init(parse)
+    }
+
+    /// Returns the cached result of a `search` of a Cluster's status for the list of features that its agent lacks.
+    pub(super) fn may_list_missing_features(&self, search: impl FnOnce() -> bool) -> bool {
+        *self.known.may_list_missing_features.get_or_init(search)
     }
 
     /// Returns `spec.project`, or `default` if it is not set.
