@@ -410,13 +410,11 @@ impl Watch {
                 events.iter().map(|event| encoded.find(&presentation, &event.key, &event.record)).collect()
             };
         if let Some(found) = found {
-            let mut out = Vec::with_capacity(found.iter().map(|text| text.len() + 40).sum());
-            events.iter().zip(&found).for_each(|(event, text)| line_bytes(&mut out, event.kind, text));
-            return Ok(out.into());
+            return Ok(lines(&events, &found));
         }
         let text = blocking(presentation.kind, move || {
-            let mut out = Vec::new();
-            for event in events {
+            let mut texts: Vec<Bytes> = Vec::with_capacity(events.len());
+            for event in &events {
                 // The column definitions are sent only with the first row of a watch.
                 let text = if (tabled && header == Header::Present) || event.is_private {
                     presentation.object(&view, &event.key, &event.record, header)?.into()
@@ -424,11 +422,11 @@ impl Watch {
                     encoded.make(&presentation, &view, &event.key, &event.record)?
                 };
                 header = Header::Absent;
-                line_bytes(&mut out, event.kind, &text);
+                texts.push(text);
             }
-            Ok(out)
+            Ok(lines(&events, &texts))
         });
-        text.await.map(Bytes::from)
+        text.await
     }
 
     /// Returns a bookmark event. If no change of this kind is pending, the bookmark advances to the hub's current
@@ -479,10 +477,16 @@ fn line_into(text: &mut String, kind: &str, object: &str) {
     let _ = writeln!(text, "{{\"type\":\"{kind}\",\"object\":{object}}}");
 }
 
-fn line_bytes(out: &mut Vec<u8>, kind: &str, object: &[u8]) {
-    for part in [b"{\"type\":\"".as_slice(), kind.as_bytes(), b"\",\"object\":", object, b"}\n"] {
-        out.extend_from_slice(part);
+/// Returns one line for each event with its encoded object, in a single allocation.
+fn lines(events: &[Event], objects: &[Bytes]) -> Bytes {
+    let mut out: Vec<u8> = Vec::with_capacity(objects.iter().map(|object| object.len() + 40).sum());
+    for (event, object) in events.iter().zip(objects) {
+        let object: &[u8] = object;
+        for part in [b"{\"type\":\"".as_slice(), event.kind.as_bytes(), b"\",\"object\":", object, b"}\n"] {
+            out.extend_from_slice(part);
+        }
     }
+    Bytes::from(out)
 }
 
 /// Returns a number that varies between watches, taken from the low bits of the clock.
