@@ -1,5 +1,6 @@
 //! Starts a hub's components and background tasks, and shuts them down in order.
 
+mod api_runtime;
 mod sockets;
 
 use std::{io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
@@ -37,7 +38,7 @@ use windlass_store::{
 };
 use windlass_transport::{clock::system_time, https::ApiListener, identity::RootPin, secret_files};
 
-use self::sockets::Sockets;
+use self::{api_runtime::ApiRuntime, sockets::Sockets};
 use crate::{
     airgap_export::{Exporter, describe_sites},
     api_backend::{self, NodeBackend},
@@ -97,6 +98,7 @@ pub struct Node {
     failure: watch::Receiver<Option<String>>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
+    _api_runtime: ApiRuntime,
 }
 
 impl Node {
@@ -105,25 +107,14 @@ impl Node {
     /// # Errors
     /// Fails if the data or keys cannot be loaded, or a listen address is unavailable.
     pub async fn start(config: &Config) -> anyhow::Result<Self> {
-        let data = config.data.display();
-        match std::fs::read_dir(config.data.join("store")) {
-            Ok(_) => {}
-            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => anyhow::bail!(
-                "{data} contains no hub data: check the path, run `windlass-hub init`, or join an existing hub \
-                 cluster with --join"
-            ),
-            Err(error) => {
-                anyhow::bail!(
-                    "cannot read the data directory {data}: {error}. It must belong to the user that runs the hub"
-                )
-            }
-        }
+        require_data(config)?;
         secret_files::protect(&config.data);
         let sealer = operator_key(&config.trust(), None)?;
         let trust = Arc::new(Trust::load(&config.trust(), &sealer)?);
         let (replica, peers) = start_replica(config, &trust, &sealer).await?;
         let node = replica.raft().identity().node;
-        let sockets = Sockets::bind(config, &trust, &replica)?;
+        let api_runtime = ApiRuntime::start().context("failed to start the threads of the API server")?;
+        let sockets = Sockets::bind(config, &trust, &replica, &api_runtime)?;
         let (api_address, agents_address) = (sockets.https.local_address(), sockets.agents.local_address()?);
         let hubs = advertised(&config.advertise, agents_address);
         let parts = Components::build(config, &replica, &trust, &sealer, &sockets, hubs.clone())?;
@@ -147,7 +138,7 @@ impl Node {
         tasks.spawn(monitor.run(shutdown.clone()));
         tasks.spawn(keep_keys(keeper, shutdown.clone()));
         tasks.spawn(follow_trust_bundle(Arc::clone(&trust), sealer, replica.clone(), listeners, shutdown.clone()));
-        parts.spawn(config, sockets, &tasks, &shutdown)?;
+        parts.spawn(config, sockets, &api_runtime, &tasks, &shutdown)?;
         let peers_address = peers.local_address()?;
         let mut hub = announcement(config, Some(node), hubs.clone());
         if hub.address.is_empty() {
@@ -173,6 +164,7 @@ impl Node {
             failure,
             tasks,
             shutdown,
+            _api_runtime: api_runtime,
         })
     }
 
@@ -331,6 +323,7 @@ impl Components {
         self,
         config: &Config,
         sockets: Sockets,
+        api_runtime: &ApiRuntime,
         tasks: &TaskTracker,
         shutdown: &CancellationToken,
     ) -> anyhow::Result<()> {
@@ -382,7 +375,8 @@ impl Components {
         tasks.spawn(mirror.run(shutdown.clone()));
         let (router, proxies) = (server.router(), TrustedProxies::new(&config.api.trusted_proxies));
         for listener in sockets.http.map(ApiListener::Plain).into_iter().chain([ApiListener::Tls(sockets.https)]) {
-            tasks.spawn(windlass_hub_api::serve(listener, router.clone(), proxies.clone(), shutdown.clone()));
+            let serving = windlass_hub_api::serve(listener, router.clone(), proxies.clone(), shutdown.clone());
+            tasks.spawn_on(serving, api_runtime.handle());
         }
         if let Some(certificate) = sockets.certificate {
             tasks.spawn(certificate.run(self.replica.clone(), shutdown.clone()));
@@ -396,6 +390,24 @@ impl Components {
         tasks.spawn(sync_parents(port, shutdown.clone()));
         Ok(())
     }
+}
+
+/// Fails unless the data directory contains a store that this process can read.
+fn require_data(config: &Config) -> anyhow::Result<()> {
+    let data = config.data.display();
+    match std::fs::read_dir(config.data.join("store")) {
+        Ok(_) => {}
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => anyhow::bail!(
+            "{data} contains no hub data: check the path, run `windlass-hub init`, or join an existing hub \
+             cluster with --join"
+        ),
+        Err(error) => {
+            anyhow::bail!(
+                "cannot read the data directory {data}: {error}. It must belong to the user that runs the hub"
+            )
+        }
+    }
+    Ok(())
 }
 
 /// Opens the store and starts Raft on the dedicated runtime for connections between hubs.

@@ -11,6 +11,7 @@ use windlass_transport::{
     https::{ClientAuthority, HttpsLimits, HttpsListener, OWN_SERVER_NAME, PlainListener},
 };
 
+use super::api_runtime::ApiRuntime;
 use crate::{
     admin_access::request_own_certificate,
     config::{AgentsTcp, Config},
@@ -28,7 +29,7 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    pub(super) fn bind(config: &Config, trust: &Trust, replica: &Replica) -> anyhow::Result<Self> {
+    pub(super) fn bind(config: &Config, trust: &Trust, replica: &Replica, api: &ApiRuntime) -> anyhow::Result<Self> {
         let (store, names) = (replica.raft().identity(), names(config));
         let identity = trust.hub_identity(store.node, &names, system_time(), replica.new_serial()?)?;
         let tls = ServerTls::new(identity, trust.bundle(), PeerAdmission::Enrolment)?;
@@ -42,13 +43,14 @@ impl Sockets {
             ClientAuthority::from_pem(&std::fs::read(file).with_context(told)?).with_context(told)
         });
         let clients = clients.transpose()?.unwrap_or_default();
-        let https = HttpsListener::bind_for(config.listen_api, &tls, HttpsLimits::default(), clients)
+        let https = api
+            .within(|| HttpsListener::bind_for(config.listen_api, &tls, HttpsLimits::default(), clients))
             .with_context(|| format!("cannot listen for the API on {}/tcp", config.listen_api))?;
         listen_for_agents_over_tcp(config, &mut agents, &https)?;
         let certificate = config.api.certificate.as_ref().map(|paths| CertificateKeeper::load(paths, https.control()));
         let certificate = certificate.transpose()?.map(Arc::new);
         request_own_certificate(config)?;
-        Ok(Self { agents, https, http: bind_plain(config)?, certificate, names })
+        Ok(Self { agents, https, http: api.within(|| bind_plain(config))?, certificate, names })
     }
 }
 

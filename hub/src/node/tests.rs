@@ -156,6 +156,23 @@ async fn a_webhook_gets_503_without_a_leader() {
     assert_eq!(hub.deliver().await, StatusCode::SERVICE_UNAVAILABLE);
 }
 
+#[tokio::test]
+async fn the_api_responds_while_the_main_runtime_is_busy() {
+    let hub = Hub::start().await;
+    let root = reqwest::Certificate::from_pem(hub.node.roots.as_bytes()).unwrap();
+    let url = format!("https://{}/version", hub.node.api_address);
+    let client = std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let client = reqwest::Client::builder().tls_certs_only([root]).build().unwrap();
+            soon(client.get(url).send()).await.is_ok()
+        })
+    });
+    // This blocks the only thread of the main runtime.
+    assert!(client.join().unwrap());
+    hub.node.stop().await;
+}
+
 /// Returns an ApplicationSet that generates one Application per directory in `apps`.
 fn directories(name: &str, url: &str, seconds: u64) -> Value {
     let git = json!({
