@@ -1,6 +1,8 @@
 //! The sync state of one Application that must survive a restart, so that hooks and operations do not run twice. It is
 //! kept small and stored as JSON.
 
+mod inventory;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -17,6 +19,8 @@ use windlass_model::{
 };
 use windlass_protocol::message::{BundleRef, Cascade, Operation, OperationReport, SyncResultResource};
 
+pub(crate) use self::inventory::InventoryMap;
+pub use self::inventory::SavedInventory;
 use crate::{order::Phase, scope::SharedKey, site::SiteReleases};
 
 /// The maximum number of per-resource sync results to store. They are written with every resume point.
@@ -31,7 +35,7 @@ pub struct ResumePoint {
     /// The Application's `metadata.uid`. A resume point with a different UID is ignored.
     pub uid: String,
     /// The resources that this Application applied or tracks. A resource is saved here before it is created.
-    pub inventory: Vec<InventoryItem>,
+    pub inventory: SavedInventory,
     /// The per-resource results of the last finished operation, up to [`RESULTS_KEPT_MAX`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub results: Vec<SyncResultResource>,

@@ -117,8 +117,12 @@ impl Executor {
     ) -> Slot {
         let assignment = assignment.unwrap_or_else(|| tombstone.assignment());
         let delete_hook_bundle = assignment.released.clone();
-        let resume =
-            ResumePoint { uid: tombstone.uid.clone(), inventory, delete_hook_bundle, ..ResumePoint::default() };
+        let resume = ResumePoint {
+            uid: tombstone.uid.clone(),
+            inventory: inventory.into(),
+            delete_hook_bundle,
+            ..ResumePoint::default()
+        };
         let mut slot = self.slot(assignment, Some(resume));
         slot.ending = true;
         slot.reconciler.end(tombstone.cascade);

@@ -23,7 +23,7 @@ use crate::{
     metadata::Metadata as _,
     neighbours::may_hold_data,
     packed::Packed,
-    resume::{Baseline, InventoryItem},
+    resume::{Baseline, InventoryItem, InventoryMap, SavedInventory},
     retries,
     scope::SharedKey,
     tracking::{self, Owner},
@@ -36,7 +36,7 @@ pub(super) struct LiveCache {
     kinds: BTreeMap<GroupKind, Watch>,
     /// The UID of each resource that the Application manages. The UID is empty if the resource has not been created
     /// yet.
-    inventory: BTreeMap<SharedKey, Arc<str>>,
+    inventory: InventoryMap,
     inventory_changed: bool,
     /// A counter that is incremented whenever the set of objects to observe may have changed.
     version: u64,
@@ -103,18 +103,17 @@ struct Request {
 }
 
 impl LiveCache {
-    pub(super) fn new(inventory: impl IntoIterator<Item = (SharedKey, Arc<str>)>, baselines: Vec<Baseline>) -> Self {
+    pub(super) fn new(inventory: &[InventoryItem], baselines: Vec<Baseline>) -> Self {
         let baselines = baselines.into_iter().map(|it| (it.key, (it.sent, it.fields))).collect();
-        Self { inventory: inventory.into_iter().collect(), baselines, ..Self::default() }
+        Self { inventory: InventoryMap::new(inventory), baselines, ..Self::default() }
     }
 
     /// Returns the inventory and the baselines, as a resume point stores them.
-    pub(super) fn to_saved(&self) -> (Vec<InventoryItem>, Vec<Baseline>) {
-        let inventory = self.inventory.iter().map(|(key, uid)| InventoryItem { key: key.clone(), uid: uid.clone() });
+    pub(super) fn to_saved(&self) -> (SavedInventory, Vec<Baseline>) {
         let baselines = self.baselines.iter();
         let baselines =
             baselines.map(|(key, (sent, fields))| Baseline { key: key.clone(), sent: *sent, fields: fields.clone() });
-        (inventory.collect(), baselines.collect())
+        (self.inventory.to_saved(), baselines.collect())
     }
 
     pub(super) fn baseline(&self, key: &ResourceKey) -> Option<&StoredFields> {
@@ -169,7 +168,7 @@ impl LiveCache {
         self.live.get(key).is_some_and(|live| matches!(live.owner, Owner::Other(_)))
     }
 
-    pub(super) const fn inventory(&self) -> &BTreeMap<SharedKey, Arc<str>> {
+    pub(super) fn inventory(&self) -> &BTreeMap<SharedKey, Arc<str>> {
         &self.inventory
     }
 

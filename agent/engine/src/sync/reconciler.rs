@@ -71,8 +71,8 @@ impl Reconciler {
     pub fn new(assignment: Assignment, resume: Option<ResumePoint>, environment: Arc<Environment>) -> Self {
         let mut record = Record::new(resume.filter(|point| point.uid == assignment.uid), &assignment.uid);
         let point = record.edit_lazily();
-        let inventory = mem::take(&mut point.inventory).into_iter().map(|item| (item.key, item.uid));
-        let cache = LiveCache::new(inventory, mem::take(&mut point.baselines));
+        let inventory = mem::take(&mut point.inventory);
+        let cache = LiveCache::new(&inventory, mem::take(&mut point.baselines));
         let results = mem::take(&mut point.results);
         let mut site = SiteRollbacks::default();
         let inputs = Inputs::new(site.effective_assignment(&mut record, assignment), environment);

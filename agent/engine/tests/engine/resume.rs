@@ -133,7 +133,7 @@ fn without_its_disk_an_agent_finds_its_objects_again() {
     driver.run(Millis(5_000));
     assert!(driver.writes().is_empty(), "everything is as desired");
     let names: BTreeSet<String> =
-        driver.reconciler.resume_point().inventory.into_iter().map(|item| item.key.name.clone()).collect();
+        driver.reconciler.resume_point().inventory.iter().map(|item| item.key.name.clone()).collect();
     assert_eq!(names, BTreeSet::from(["a".to_owned(), "b".to_owned()]));
     driver.release(&[config("a", "1")]);
     driver.run(Millis(5_000));

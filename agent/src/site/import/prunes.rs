@@ -92,7 +92,7 @@ pub(super) fn describe(
     let paragraphs = effects.changed_assignments().filter_map(|assignment| {
         let point = stored.resume.get(&(assignment.application.clone(), assignment.uid.clone()));
         let mut live: BTreeSet<_> =
-            point.into_iter().flat_map(|it| &it.inventory).map(|item| ResourceKey::clone(&item.key)).collect();
+            point.into_iter().flat_map(|it| it.inventory.iter()).map(|item| ResourceKey::clone(&item.key)).collect();
         // A new agent looks for the resources that its predecessor reported.
         let last = effects.rules.of(&assignment.application, &assignment.uid).last.filter(|_| point.is_none());
         live.extend(last.iter().flat_map(|last| last.resources.keys()).cloned());
