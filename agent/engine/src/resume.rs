@@ -21,7 +21,7 @@ use windlass_protocol::message::{BundleRef, Cascade, Operation, OperationReport,
 
 pub(crate) use self::inventory::InventoryMap;
 pub use self::inventory::SavedInventory;
-use crate::{order::Phase, scope::SharedKey, site::SiteReleases};
+use crate::{order::Phase, scope::SharedKey, site::SiteReleases, status::ResourceList};
 
 /// The maximum number of per-resource sync results to store. They are written with every resume point.
 pub const RESULTS_KEPT_MAX: usize = 500;
@@ -37,8 +37,8 @@ pub struct ResumePoint {
     /// The resources that this Application applied or tracks. A resource is saved here before it is created.
     pub inventory: SavedInventory,
     /// The per-resource results of the last finished operation, up to [`RESULTS_KEPT_MAX`].
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub results: Vec<SyncResultResource>,
+    #[serde(skip_serializing_if = "ResourceList::is_empty")]
+    pub results: ResourceList<SyncResultResource>,
     /// The fields that the API server stored differently from the applied manifests.
     pub baselines: Vec<Baseline>,
     /// The bundle of the last successful full sync.

@@ -12,7 +12,8 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, ser::Error as _};
+use serde_json::value::RawValue;
 use windlass_model::{
     manifest::ResourceKey,
     status::{ResourceStatus, SyncStatus},
@@ -175,6 +176,12 @@ impl<T: ResourceEntry> ResourceList<T> {
         self.compact.as_ref().map_or(self.changed.len(), |compact| compact.entries.len())
     }
 
+    /// Returns whether the list has no entries, without building them.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.count() == 0
+    }
+
     /// Appends the list as a JSON array.
     pub(super) fn write_json(&self, json: &mut Vec<u8>) -> serde_json::Result<()> {
         let Some(compact) = &self.compact else { return serde_json::to_writer(json, &self.changed) };
@@ -234,6 +241,27 @@ impl<T: ResourceEntry + fmt::Debug> fmt::Debug for ResourceList<T> {
     }
 }
 
+impl ResourceList<SyncResultResource> {
+    fn to_json(&self) -> serde_json::Result<Box<RawValue>> {
+        let mut json = Vec::new();
+        self.write_json(&mut json)?;
+        serde_json::from_slice(&json)
+    }
+}
+
+/// Serializes the results in a resume point without building their entries. The format must be JSON.
+impl Serialize for ResourceList<SyncResultResource> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.to_json().map_err(S::Error::custom)?.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ResourceList<SyncResultResource> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Vec::<SyncResultResource>::deserialize(deserializer).map(|changed| Self { compact: None, changed })
+    }
+}
+
 /// Appends the JSON text `before`, and then a value.
 pub(super) fn write_field(
     json: &mut Vec<u8>,
@@ -289,6 +317,17 @@ mod tests {
         list.pop();
         assert_eq!(list.count(), resources.len().saturating_sub(1));
         assert_eq!(text(&list), serde_json::to_string(&*list).unwrap());
+    }
+
+    #[test]
+    fn sync_results_are_stored_without_being_built() {
+        let key = Arc::new(ResourceKey { kind: "Secret".to_owned(), name: "a".to_owned(), ..ResourceKey::default() });
+        let list = ResourceList::<SyncResultResource>::new(vec![ListEntry::Unchanged { key, version: "v1".into() }]);
+        assert!(!list.is_empty());
+        let text = serde_json::to_string(&list).unwrap();
+        assert!(list.compact.as_ref().unwrap().expanded.get().is_none());
+        assert_eq!(text, serde_json::to_string(&*list).unwrap());
+        assert_eq!(serde_json::from_str::<ResourceList<SyncResultResource>>(&text).unwrap(), list);
     }
 
     proptest! {

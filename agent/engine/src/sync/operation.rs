@@ -60,7 +60,7 @@ use crate::{
     packed::Packed,
     resume::{Cause, RESULTS_KEPT_MAX, ResumePoint, RunningPoint, StopReason},
     scope::SharedKey,
-    status::ListEntry,
+    status::{ListEntry, ResourceList},
 };
 
 pub(super) use self::succession::{Successor, SupersedePolicy};
@@ -139,7 +139,7 @@ pub(super) enum OperationStep {
 
 impl Operations {
     /// Returns the state that continues from `record`, whose last operation had these `results`.
-    pub(super) fn new(record: &Record, results: Vec<SyncResultResource>) -> Self {
+    pub(super) fn new(record: &Record, results: ResourceList<SyncResultResource>) -> Self {
         let current = record.running.as_ref().map(|_| Operation::resumed());
         // The status of a site's rollback shows the failed release, so only this queue reports the rollback's own sync.
         let rollback = record.report.as_ref().filter(|report| {
@@ -260,8 +260,8 @@ impl Operations {
     }
 
     /// Returns the results that a resume point stores.
-    pub(super) fn saved_results(&self) -> Vec<SyncResultResource> {
-        self.results.iter().take(RESULTS_KEPT_MAX).map(ListEntry::expand).collect()
+    pub(super) fn saved_results(&self) -> ResourceList<SyncResultResource> {
+        ResourceList::new(self.results.iter().take(RESULTS_KEPT_MAX).cloned().collect())
     }
 
     /// Returns the requested operations that have finished since the last acknowledged report.
