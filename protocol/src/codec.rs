@@ -136,6 +136,14 @@ pub fn to_temporary_bytes<T: Serialize + ?Sized>(value: &T, limit: usize) -> Res
 
 /// Decodes a record written by [`to_bytes`]. More than `limit` bytes, or bytes left over, are an error.
 pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, CodecError> {
+    from_borrowed_bytes(bytes, limit)
+}
+
+/// Like [`from_bytes`], but the result may refer to `bytes`.
+pub(crate) fn from_borrowed_bytes<'a, T: serde::Deserialize<'a>>(
+    bytes: &'a [u8],
+    limit: usize,
+) -> Result<T, CodecError> {
     if bytes.len() > limit {
         return Err(too_long(bytes.len(), limit));
     }

@@ -16,6 +16,7 @@ mod compression;
 mod dismissal;
 mod download;
 pub mod history;
+mod index_search;
 mod receipt;
 pub(crate) mod site_action;
 

@@ -15,7 +15,6 @@ use windlass_model::{
     manifest::ResourceKey,
 };
 use windlass_protocol::{
-    codec,
     message::{BlobPart, BundleIndex, DeltaBase, WantedBlob},
     session::{BLOB_BYTES_MAX, DesiredChange, DownloadStart, DownloadingApplication, PlannedBlob},
 };
@@ -160,7 +159,7 @@ impl Checkpoint {
     /// # Errors
     /// Fails if a read fails.
     pub(crate) fn offer_bases(&self, blobs: Vec<PlannedBlob>) -> Result<Vec<WantedBlob>, CheckpointError> {
-        let mut keys: BTreeMap<&NamespacedName, BTreeSet<&ResourceKey>> = BTreeMap::new();
+        let mut keys: BTreeMap<&NamespacedName, Vec<&ResourceKey>> = BTreeMap::new();
         for blob in &blobs {
             keys.entry(&blob.application).or_default().extend(blob.resource.iter().map(|resource| &resource.key));
         }
@@ -193,12 +192,11 @@ impl Checkpoint {
 
     /// Returns the digests of the manifests with these keys, if the bundle is readable. Secrets are omitted, because the
     /// size of a delta would reveal how much of the old value remains.
-    fn base_manifests(&self, index: Digest, keys: &BTreeSet<&ResourceKey>) -> Option<BTreeMap<ResourceKey, Digest>> {
+    fn base_manifests(&self, index: Digest, keys: &[&ResourceKey]) -> Option<BTreeMap<ResourceKey, Digest>> {
         if keys.is_empty() {
             return None;
         }
-        let BundleIndex::V1 { resources } = codec::from_bytes(&self.blob(index).ok()??, BLOB_BYTES_MAX).ok()?;
-        let bases = resources.into_iter().filter(|it| !it.sealed && keys.contains::<ResourceKey>(&it.key));
-        Some(bases.map(|it| (it.key, it.digest)).collect())
+        let resources = BundleIndex::find(&self.blob(index).ok()??, BLOB_BYTES_MAX, keys).ok()?;
+        Some(resources.into_iter().filter(|it| !it.sealed).map(|it| (it.key, it.digest)).collect())
     }
 }
