@@ -46,7 +46,7 @@ impl ServiceChecks {
     /// Returns a request for the Pods of a Service whose check is due. A Service with a ready Pod is not checked again
     /// until the next resync.
     pub(super) fn poll(&mut self, cache: &LiveCache, schedule: &mut Schedule, now: Millis) -> Option<Action> {
-        let services = cache.ours().filter(|(_, live)| live.facts.needs_ready_pods);
+        let services = cache.ours_of_kind("", "Service").filter(|(_, live)| live.facts.needs_ready_pods);
         let services: Vec<(ResourceKey, String)> =
             services.map(|(key, live)| (key.clone(), live.object.resource_version().to_owned())).collect();
         self.services.retain(|key, _| services.iter().any(|(known, _)| known == key));

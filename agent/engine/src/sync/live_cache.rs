@@ -215,6 +215,18 @@ impl LiveCache {
         self.live.iter().filter(|(_, live)| live.owner == Owner::Ours).map(|(key, live)| (&**key, live))
     }
 
+    /// Returns the owned objects of one kind, without visiting the others.
+    pub(super) fn ours_of_kind(
+        &self,
+        group: &'static str,
+        kind: &'static str,
+    ) -> impl Iterator<Item = (&ResourceKey, &Live)> {
+        let first = Arc::new(ResourceKey { group: group.to_owned(), kind: kind.to_owned(), ..ResourceKey::default() });
+        let objects = self.live.range::<SharedKey, _>(first..).map(|(key, live)| (&**key, live));
+        let objects = objects.take_while(move |(key, _)| key.kind == kind && key.group == group);
+        objects.filter(|(_, live)| live.owner == Owner::Ours)
+    }
+
     /// Returns the keys of this Application's hooks that still have a hook finalizer.
     pub(super) const fn held(&self) -> &BTreeSet<ResourceKey> {
         &self.held
@@ -541,4 +553,41 @@ fn is_older(object: &Packed, known: &Packed) -> bool {
     let version = |object: &Packed| object.resource_version().parse::<u64>().ok();
     tracking::uid(object) == tracking::uid(known)
         && version(object).zip(version(known)).is_some_and(|(new, old)| new < old)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::{extension::NoExtension, prepare::prepare};
+
+    struct NoWrites;
+
+    impl PlannedWrites for NoWrites {
+        fn intends(&self, _: &ResourceKey) -> bool {
+            false
+        }
+    }
+
+    #[test]
+    fn the_objects_of_a_kind_are_found_among_their_neighbours() {
+        let context = AssessmentContext { tracking_name: "shop", extension: &NoExtension, planned: &NoWrites };
+        let mut cache = LiveCache::default();
+        for api in ["v1", "apps/v1", "apps.example.com/v1"] {
+            for kind in ["Secret", "Service", "ServiceAccount"] {
+                for (namespace, owner) in [("", "shop"), ("a", "other"), ("b", "shop")] {
+                    let object =
+                        json!({"apiVersion": api, "kind": kind, "metadata": {"name": "x", "namespace": namespace}});
+                    cache.insert(Packed::of(&prepare(&object, &ResourceKey::of(&object), owner)), &context);
+                }
+            }
+        }
+        for (group, kind, count) in [("", "Service", 2), ("apps", "Secret", 2), ("apps", "Job", 0)] {
+            let found: Vec<&ResourceKey> = cache.ours_of_kind(group, kind).map(|(key, _)| key).collect();
+            let expected = cache.ours().map(|(key, _)| key).filter(|key| key.group == group && key.kind == kind);
+            assert_eq!(found, expected.collect::<Vec<_>>());
+            assert_eq!(found.len(), count);
+        }
+    }
 }

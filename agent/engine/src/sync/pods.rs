@@ -93,11 +93,11 @@ impl PodChecks {
         if !inputs.environment.settings.looks_at_pods {
             return None;
         }
-        let unhealthy = cache.ours().filter_map(|(key, live)| {
+        let workloads = WORKLOAD_KINDS.into_iter().flat_map(|kind| cache.ours_of_kind("apps", kind));
+        let unhealthy = workloads.chain(cache.ours_of_kind("batch", "Job")).filter_map(|(key, live)| {
             let status = live.health.as_ref()?.0.status;
-            let is_workload = (key.group == "apps" && WORKLOAD_KINDS.contains(&&*key.kind)) || is_job(key);
             let is_unhealthy = matches!(status, HealthStatus::Progressing | HealthStatus::Degraded);
-            (is_workload && is_unhealthy).then(|| (key.clone(), status == HealthStatus::Degraded))
+            is_unhealthy.then(|| (key.clone(), status == HealthStatus::Degraded))
         });
         let unhealthy: BTreeMap<ResourceKey, bool> = unhealthy.collect();
         self.workloads.retain(|key, _| unhealthy.contains_key(key));
