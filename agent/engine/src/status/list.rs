@@ -25,6 +25,8 @@ use crate::scope::SharedKey;
 /// An entry of `status.resources` or of a sync result.
 pub trait ResourceEntry: Clone + Serialize {
     fn resource_key(&self) -> ResourceKey;
+    #[must_use]
+    fn with_message(self, message: String) -> Self;
     /// Returns the entry of a resource that is in sync and has nothing else to report.
     fn unchanged(key: &ResourceKey, version: &str) -> Self;
     /// Appends the JSON that follows the name in the result of [`Self::unchanged`].
@@ -37,6 +39,10 @@ pub trait ResourceEntry: Clone + Serialize {
 impl ResourceEntry for ResourceStatus {
     fn resource_key(&self) -> ResourceKey {
         self.key()
+    }
+
+    fn with_message(self, message: String) -> Self {
+        Self { message, ..self }
     }
 
     fn unchanged(key: &ResourceKey, version: &str) -> Self {
@@ -55,6 +61,10 @@ impl ResourceEntry for SyncResultResource {
     fn resource_key(&self) -> ResourceKey {
         let Self { group, kind, namespace, name, .. } = self;
         ResourceKey { group: group.clone(), kind: kind.clone(), namespace: namespace.clone(), name: name.clone() }
+    }
+
+    fn with_message(self, message: String) -> Self {
+        Self { message, ..self }
     }
 
     fn unchanged(key: &ResourceKey, version: &str) -> Self {
@@ -88,7 +98,16 @@ pub(crate) enum ListEntry<T> {
         key: SharedKey,
         version: Arc<str>,
     },
+    Written(Box<WrittenResource>),
     Full(Box<T>),
+}
+
+/// A sync result that differs from [`ResourceEntry::unchanged`] only in its message, such as `configmap/a created`.
+#[derive(Clone, Debug)]
+pub(crate) struct WrittenResource {
+    key: SharedKey,
+    version: Arc<str>,
+    message: String,
 }
 
 impl<T: ResourceEntry> ListEntry<T> {
@@ -96,17 +115,21 @@ impl<T: ResourceEntry> ListEntry<T> {
         Self::Full(Box::new(entry))
     }
 
-    /// Returns the entry unless it has nothing to report.
+    pub(crate) fn written(key: SharedKey, version: Arc<str>, message: String) -> Self {
+        Self::Written(Box::new(WrittenResource { key, version, message }))
+    }
+
+    /// Returns the entry unless it reports only that the resource is in sync.
     pub(crate) fn as_full(&self) -> Option<&T> {
         match self {
-            Self::Unchanged { .. } => None,
+            Self::Unchanged { .. } | Self::Written(_) => None,
             Self::Full(entry) => Some(&**entry),
         }
     }
 
     pub(crate) fn as_full_mut(&mut self) -> Option<&mut T> {
         match self {
-            Self::Unchanged { .. } => None,
+            Self::Unchanged { .. } | Self::Written(_) => None,
             Self::Full(entry) => Some(&mut **entry),
         }
     }
@@ -114,6 +137,7 @@ impl<T: ResourceEntry> ListEntry<T> {
     pub(crate) fn key(&self) -> Cow<'_, ResourceKey> {
         match self {
             Self::Unchanged { key, .. } => Cow::Borrowed(&**key),
+            Self::Written(written) => Cow::Borrowed(&*written.key),
             Self::Full(entry) => Cow::Owned(entry.resource_key()),
         }
     }
@@ -121,6 +145,9 @@ impl<T: ResourceEntry> ListEntry<T> {
     pub(crate) fn expand(&self) -> T {
         match self {
             Self::Unchanged { key, version } => T::unchanged(key, version),
+            Self::Written(written) => {
+                T::unchanged(&written.key, &written.version).with_message(written.message.clone())
+            }
             Self::Full(entry) => T::clone(entry),
         }
     }
@@ -128,6 +155,7 @@ impl<T: ResourceEntry> ListEntry<T> {
     fn write_json(&self, json: &mut Vec<u8>) -> serde_json::Result<()> {
         let (key, version) = match self {
             Self::Unchanged { key, version } => (key, version),
+            Self::Written(_) => return serde_json::to_writer(json, &self.expand()),
             Self::Full(entry) => return serde_json::to_writer(json, entry),
         };
         if key.group.is_empty() {

@@ -202,6 +202,17 @@ impl Task {
         if self.is_unchanged {
             return ListEntry::Unchanged { key: Arc::clone(&self.key), version: Arc::clone(&self.version) };
         }
+        if matches!((&self.work, self.state), (TaskWork::Apply { .. }, TaskState::Done))
+            && self.images.is_empty()
+            && self.skip_reason.is_none()
+            && self.deletion_cause.is_none()
+        {
+            return ListEntry::written(Arc::clone(&self.key), Arc::clone(&self.version), self.message.clone());
+        }
+        ListEntry::full(self.full_result())
+    }
+
+    fn full_result(&self) -> SyncResultResource {
         let status = match (&self.work, self.state) {
             (TaskWork::Prune, TaskState::Skipped) => "PruneSkipped",
             (TaskWork::Prune, TaskState::Applied | TaskState::Done) => "Pruned",
@@ -219,7 +230,7 @@ impl Task {
             TaskState::Done | TaskState::Skipped => "Succeeded",
             TaskState::Failed => "Failed",
         };
-        ListEntry::full(SyncResultResource {
+        SyncResultResource {
             group: self.key.group.clone(),
             version: self.version.to_string(),
             kind: self.key.kind.clone(),
@@ -232,7 +243,7 @@ impl Task {
             skip_reason: self.skip_reason,
             images: self.images.clone(),
             deletion_cause: self.deletion_cause.clone(),
-        })
+        }
     }
 }
 
@@ -244,3 +255,27 @@ pub(super) fn is_application(key: &ResourceKey) -> bool {
 
 /// The value of [`Task::replacing`] for a resource that must be deleted and recreated. It cannot be mistaken for a UID.
 pub(super) const RECREATE: &str = "recreate";
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::status::ResourceList;
+
+    #[test]
+    fn a_compact_result_equals_the_full_one() {
+        let object =
+            json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "a", "namespace": "b"}});
+        let work = TaskWork::Apply { manifest: Packed::of(&object), in_sync: false };
+        let mut task = Task::new(Arc::new(ResourceKey::of(&object)), "v1".into(), Phase::PreSync, 0, work);
+        task.message.push_str("widget.example.com/a created");
+        for state in [TaskState::Pending, TaskState::Applied, TaskState::Done, TaskState::Failed, TaskState::Skipped] {
+            task.state = state;
+            assert_eq!(task.result().as_full().is_none(), state == TaskState::Done);
+            assert_eq!(task.result().expand(), task.full_result());
+            let json = serde_json::to_string(&ResourceList::new(vec![task.result()])).unwrap();
+            assert_eq!(json, serde_json::to_string(&[task.full_result()]).unwrap());
+        }
+    }
+}
