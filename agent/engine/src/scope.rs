@@ -28,6 +28,9 @@ use crate::{
     prepare,
 };
 
+/// The number of reused manifests for which one insertion is too few to rebuild their map.
+const REUSED_PER_INSERTION: usize = 64;
+
 /// A resource's key, which all maps of one Application share. Two references to the same key compare without reading it.
 pub type SharedKey = Arc<ResourceKey>;
 
@@ -131,6 +134,7 @@ pub(crate) fn resolve_packed_bundle(
         };
         placed.items = earlier.items.values().filter_map(reuse).collect();
     }
+    let reused = placed.items.len();
     for (position, manifest) in new.into_iter().enumerate() {
         let Some(item) = manifest.and_then(|it| resolve_manifest(&mut placed, it, place, share)) else { continue };
         let Some(repeated) = placed.items.insert(Arc::clone(&item.key), Arc::new(item)) else { continue };
@@ -142,8 +146,10 @@ pub(crate) fn resolve_packed_bundle(
         }
     }
     // A map that is built in one step has full nodes. Single insertions leave up to half of each empty.
-    placed.items = std::mem::take(&mut placed.items).into_iter().collect();
-    let autoscalers = placed.items.values().filter(|item| item.manifest.kind() == "HorizontalPodAutoscaler");
+    if placed.items.len() > reused + reused / REUSED_PER_INSERTION {
+        placed.items = std::mem::take(&mut placed.items).into_iter().collect();
+    }
+    let autoscalers = placed.items.values().filter(|item| item.key.kind == "HorizontalPodAutoscaler");
     placed.autoscaled = autoscalers.filter_map(|item| autoscaled(&item.manifest.parse())).collect();
     placed.conditions.sort();
     placed.conditions.dedup();

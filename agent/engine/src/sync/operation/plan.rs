@@ -110,29 +110,30 @@ impl TaskPlanner<'_> {
 
     fn applies(&self) -> Vec<Task> {
         let compared = self.comparison.items().zip(self.cache.find_all(self.comparison.placed.keys()));
-        compared
-            .filter(|((item, _), _)| self.includes(&item.key))
-            .map(|((item, verdict), known)| {
-                let key: &ResourceKey = &item.key;
-                let synced = *verdict == ResourceComparison::Synced;
-                let in_sync = synced && !self.rewrites(key, &item.manifest) && !self.takes_over(&known, &item.manifest);
-                let work = TaskWork::Apply { manifest: item.manifest.clone(), in_sync };
-                let wave = order::wave(&item.manifest);
-                let mut task = Task::new(Arc::clone(&item.key), Arc::clone(&item.version), Phase::Sync, wave, work);
-                task.images = item.images.to_vec();
-                task.is_settled = in_sync && matches!(known, CacheLookup::Live(live) if live.owner == Owner::Ours);
-                let was_changed = self.changes.contains(key);
-                task.changes = !synced || was_changed;
-                task.affects_result = was_changed || (!synced && !verdict.differs_only_in_tracking());
-                deny_task(&mut task, item.denied.as_deref());
-                if let ResourceComparison::Unknown(UnknownReason::IgnoreFailed, message) = verdict {
-                    // Without the jq result, the apply could overwrite fields that must be ignored.
-                    deny_task(&mut task, Some(message));
-                }
-                self.deny_if_shared(&mut task, &item.manifest, verdict);
-                task
-            })
-            .collect()
+        let applies = compared.filter(|((item, _), _)| self.includes(&item.key)).map(|((item, verdict), known)| {
+            let key: &ResourceKey = &item.key;
+            let synced = *verdict == ResourceComparison::Synced;
+            let in_sync = synced && !self.rewrites(key, &item.manifest) && !self.takes_over(&known, &item.manifest);
+            let work = TaskWork::Apply { manifest: item.manifest.clone(), in_sync };
+            let wave = order::wave(&item.manifest);
+            let mut task = Task::new(Arc::clone(&item.key), Arc::clone(&item.version), Phase::Sync, wave, work);
+            task.images = item.images.to_vec();
+            task.is_settled = in_sync && matches!(known, CacheLookup::Live(live) if live.owner == Owner::Ours);
+            let was_changed = self.changes.contains(key);
+            task.changes = !synced || was_changed;
+            task.affects_result = was_changed || (!synced && !verdict.differs_only_in_tracking());
+            deny_task(&mut task, item.denied.as_deref());
+            if let ResourceComparison::Unknown(UnknownReason::IgnoreFailed, message) = verdict {
+                // Without the jq result, the apply could overwrite fields that must be ignored.
+                deny_task(&mut task, Some(message));
+            }
+            self.deny_if_shared(&mut task, &item.manifest, verdict);
+            task
+        });
+        // The filter hides the count, and growing the list would copy the large tasks several times.
+        let mut tasks = Vec::with_capacity(self.only.map_or(self.comparison.placed.items.len(), BTreeSet::len));
+        tasks.extend(applies);
+        tasks
     }
 
     /// Returns whether a requested sync writes a resource that is already in sync. It does so with `--force` or
