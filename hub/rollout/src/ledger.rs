@@ -1,5 +1,7 @@
 //! The replicated record of all gated rollouts. It changes only by storing [`Write`]s and queueing [`Request`]s.
 
+mod index;
+
 use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync as Map;
@@ -7,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, NamespacedName, Ordinal};
 
+use self::index::ScopeIndex;
 use crate::{Entry, Member, Pause, Recipe, Request, Rollout, RolloutId, Track, stored::StoredWrite};
 
 /// The identity of the Applications that share their rollouts.
@@ -41,6 +44,7 @@ pub struct Scope {
     /// The members with an absent version.
     removals: Map<RolloutId, Map<NamespacedName, Arc<Member>>>,
     recipes: Map<RolloutId, Arc<Recipe>>,
+    index: ScopeIndex,
 }
 
 /// All scopes, with indexes by the names of Applications and Rollout objects.
@@ -182,22 +186,38 @@ impl Scope {
         match write {
             Write::Header(header) => self.header = *header,
             Write::Consumed(count) => drop(self.requests.drain(..self.requests.len().min(*count))),
-            Write::Track(name, track, _) => self.tracks.insert_mut(name.clone(), Arc::clone(track)),
-            Write::RemoveTrack(name) => drop(self.tracks.remove_mut(name)),
+            Write::Track(name, track, _) => {
+                self.tracks.insert_mut(name.clone(), Arc::clone(track));
+                self.index_track(name, Some(track));
+            }
+            Write::RemoveTrack(name) => {
+                self.tracks.remove_mut(name);
+                self.index_track(name, None);
+            }
             Write::Rollout(id, rollout) => self.rollouts.insert_mut(*id, Arc::clone(rollout)),
             Write::RemoveRollout(id) => {
                 self.rollouts.remove_mut(id);
                 self.members.remove_mut(id);
                 self.removals.remove_mut(id);
                 self.recipes.remove_mut(id);
+                self.index_removed_rollout(*id);
             }
-            Write::Member(id, name, member) => {
-                let all = if member.is_removal() { &mut self.removals } else { &mut self.members };
-                let mut members = all.get(id).cloned().unwrap_or_default();
-                members.insert_mut(name.clone(), Arc::clone(member));
-                all.insert_mut(*id, members);
-            }
+            Write::Member(id, name, member) => self.store_member(*id, name, member),
             Write::Recipe(id, recipe) => self.recipes.insert_mut(*id, Arc::clone(recipe)),
+        }
+    }
+
+    fn store_member(&mut self, id: RolloutId, application: &NamespacedName, member: &Arc<Member>) {
+        let all = if member.is_removal() { &mut self.removals } else { &mut self.members };
+        if !all.contains_key(&id) {
+            all.insert_mut(id, Map::default());
+        }
+        // The map is edited in place. A clone of it would copy a path of nodes for every write.
+        let Some(members) = all.get_mut(&id) else { return };
+        let old = members.get(application).cloned();
+        members.insert_mut(application.clone(), Arc::clone(member));
+        if !member.is_removal() {
+            self.index_member((id, application), old.as_deref(), member);
         }
     }
 

@@ -56,7 +56,7 @@ pub use self::{
     facts::{Comparison, DependencyState, Facts, Fleet, Link, Repetition, Report, Restrained, SiteFacts},
     fields::keeps_change,
     ledger::{Deploy, Ledger, Record, Scope, ScopeHeader, ScopeId, Write},
-    member::{Failure, FailureReason, Hold, Member, MemberExtension, MemberState, Rejection},
+    member::{Failure, FailureReason, Hold, Member, MemberClass, MemberExtension, MemberState, Rejection},
     order::{AwaitedStep, Order, Peer, PeerApplication, PeerState, Precedence},
     pass::{
         DEGRADED_MAX, Decided, Event, EventKind, FINISHED_MAX, JoinRequest, RENDER_WAIT_MAX, Transition, WAITING_MAX,

@@ -61,6 +61,16 @@ pub struct MemberExtension {
     pub jobs: BTreeMap<String, JobResult>,
 }
 
+/// The properties by which a scope counts the members of a rollout. It is not stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct MemberClass {
+    pub step: usize,
+    pub state: MemberState,
+    pub is_late: bool,
+    pub has_unverified_hooks: bool,
+    pub has_failure: bool,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MemberState {
     /// The Application has not received the version.
@@ -152,6 +162,17 @@ impl Member {
             failure: None,
             hold: None,
             extension: MemberExtension::default(),
+        }
+    }
+
+    #[must_use]
+    pub const fn class(&self) -> MemberClass {
+        MemberClass {
+            step: self.step,
+            state: self.state,
+            is_late: self.is_late,
+            has_unverified_hooks: self.has_unverified_hooks,
+            has_failure: self.failure.is_some(),
         }
     }
 

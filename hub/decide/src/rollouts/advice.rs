@@ -116,7 +116,7 @@ impl<'a> RolloutView<'a> {
     /// Returns the wait of the first member whose rollback needs a user's confirmation to prune.
     pub(super) fn unconfirmed_prune_of_rollback(&self) -> Option<Wait> {
         let is_undoing = matches!(self.rollout.stage, Stage::Undoing(_));
-        let mut returning = self.members().filter(|(_, member)| is_undoing && member.state == MemberState::RollingBack);
+        let mut returning = self.members_where(|class| is_undoing && class.state == MemberState::RollingBack);
         let (name, _) = returning.find(|(name, _)| self.state.assignment(name).is_some_and(|it| awaits_consent(it)))?;
         Some(unconfirmed_prune(name))
     }

@@ -1,6 +1,6 @@
 //! The messages about members and steps that are no evidence for or against a change.
 
-use std::{collections::BTreeSet, fmt};
+use std::fmt;
 
 use windlass_hub_core::{
     applications::is_skipped,
@@ -43,6 +43,11 @@ impl fmt::Display for Inaction<'_> {
             Self::Unstarted => f.write_str("the agent has not started the sync"),
         }
     }
+}
+
+/// Returns whether a member in this state can have an [`Inaction`].
+const fn may_be_inactive(state: MemberState) -> bool {
+    matches!(state, MemberState::Deferred | MemberState::Quarantined | MemberState::Unrendered)
 }
 
 impl<'a> RolloutView<'a> {
@@ -96,9 +101,9 @@ impl<'a> RolloutView<'a> {
             })
         };
         match member.state {
+            _ if !may_be_inactive(member.state) => None,
             MemberState::Deferred => self.mode(name).or_else(|| is_unstarted().then_some(Inaction::Unstarted)),
-            MemberState::Quarantined | MemberState::Unrendered if self.is_paused(name) => self.mode(name),
-            _ => None,
+            _ => self.mode(name).filter(|_| self.is_paused(name)),
         }
     }
 
@@ -131,7 +136,7 @@ impl<'a> RolloutView<'a> {
 
     /// Returns the first of the selected members that its agent leaves alone, with the reason and the number of others.
     fn first_inaction(&self, is_wanted: impl Fn(&Member) -> bool) -> Option<(&'a NamespacedName, Inaction<'a>, usize)> {
-        let wanted = self.members().filter(|(_, member)| is_wanted(member));
+        let wanted = self.members_where(|class| may_be_inactive(class.state)).filter(|(_, member)| is_wanted(member));
         let mut found = wanted.filter_map(|(name, member)| Some((name, self.inaction(name, member)?)));
         let (name, inaction) = found.next()?;
         Some((name, inaction, found.count()))
@@ -143,7 +148,9 @@ impl<'a> RolloutView<'a> {
             let more = if more == 0 { String::new() } else { format!(", and neither have {more} more") };
             format!("{name} has not tested the change{more}: {}", self.inaction_message(name, inaction))
         });
-        let failing = self.members().filter(|(_, member)| is_wanted(member) && member.has_earlier_failure());
+        let failing = self
+            .members_where(|class| class.has_failure)
+            .filter(|(_, member)| is_wanted(member) && member.has_earlier_failure());
         let failing =
             some(failing.map(|(name, _)| name)).map(|names| format!("{names} already failed before the change"));
         Wait::new(inactive.unwrap_or_default()).and(&Wait::new(failing.unwrap_or_default()))
@@ -186,7 +193,8 @@ impl<'a> RolloutView<'a> {
             let applied = record.and_then(|it| it.receipt.as_ref()?.applied);
             applied.is_some() && applied != record.and_then(|it| Some(it.released.as_ref()?.digest))
         };
-        let back = self.members().filter(|(name, it)| it.state == MemberState::RolledBack && is_unapplied(name));
+        let back =
+            self.members_where(|class| class.state == MemberState::RolledBack).filter(|(name, _)| is_unapplied(name));
         let mut found =
             back.filter_map(|(name, _)| Some((name, self.mode(name).filter(|mode| !self.is_only_frozen(*mode))?)));
         let Some((name, mode)) = found.next() else { return String::new() };
@@ -201,7 +209,7 @@ impl<'a> RolloutView<'a> {
             return Vec::new();
         }
         // A cluster may have joined the step since.
-        let joined: BTreeSet<usize> = self.members().map(|(_, member)| member.step).collect();
+        let joined = self.steps_with_members();
         let steps = rollout.steps.iter().enumerate().filter(|(index, step)| {
             rollout.idle_reason(*index) == Some(reason) && !joined.contains(index) && step.misconfiguration.is_none()
         });
@@ -210,7 +218,7 @@ impl<'a> RolloutView<'a> {
 
     /// Names the steps that the change has passed without a test, and those that can never test one.
     pub(super) fn idle_steps_message(&self) -> Wait {
-        let last = self.members().map(|(_, member)| member.step).max().unwrap_or_default().min(self.rollout.step);
+        let last = self.steps_with_members().pop_last().unwrap_or_default().min(self.rollout.step);
         let passed = self.idle_steps(IdleReason::Unaffected).into_iter().filter(|(index, _)| *index < last);
         let passed = passed.map(|(_, name)| format!("step {name} passed because the change does not affect it"));
         let empty = self.idle_steps(IdleReason::Empty).into_iter().map(|(_, name)| {

@@ -8,8 +8,8 @@ use windlass_hub_core::{
 use windlass_model::{ids::NamespacedName, resource::Decision, status::HealthStatus};
 use windlass_protocol::{checks::CheckResult, message::AssignmentReceipt};
 use windlass_rollout::{
-    Action, Cause, CheckRules, CheckState, FailureReason, Halt, Member, MemberState, Misconfiguration, Outcome, Stage,
-    Unverified, Wait as Reason, refusal,
+    Action, Cause, CheckRules, CheckState, FailureReason, Halt, Member, MemberClass, MemberState, Misconfiguration,
+    Outcome, Stage, Unverified, Wait as Reason, refusal,
 };
 
 use super::{
@@ -116,8 +116,8 @@ impl RolloutView<'_> {
     /// Names the frozen children of the rolled-back members. It includes children without a waiting change,
     /// because the rollout can end before they are rendered again.
     fn frozen_children(&self) -> Wait {
-        let is_back = |member: &Member| matches!(member.state, MemberState::RollingBack | MemberState::RolledBack);
-        let parents = self.members().filter(|(_, member)| is_back(member)).map(|(name, _)| name);
+        let is_back = |class: MemberClass| matches!(class.state, MemberState::RollingBack | MemberState::RolledBack);
+        let parents = self.members_where(is_back).map(|(name, _)| name);
         Wait::new(crate::freezes::incomplete_rollback(self.state, parents, |_| true).unwrap_or_default())
     }
 
@@ -135,9 +135,8 @@ impl RolloutView<'_> {
             self.scope.track(name).is_some_and(|track| track.reached > self.id)
                 && self.state.assignment(name).is_some_and(|it| is_connected(&it.cluster))
         };
-        let away = self.members().filter(|(name, member)| {
-            member.state == MemberState::RolledBack && is_away(name) && !is_updating(name) && self.mode(name).is_none()
-        });
+        let back = self.members_where(|class| class.state == MemberState::RolledBack);
+        let away = back.filter(|(name, _)| is_away(name) && !is_updating(name) && self.mode(name).is_none());
         let (reverted, away): (Vec<&NamespacedName>, Vec<&NamespacedName>) =
             away.map(|(name, _)| name).partition(|name| self.has_site_reverted(name));
         let is_on_site = |name: &NamespacedName| {
@@ -312,9 +311,9 @@ impl RolloutView<'_> {
 
     /// Names the failed Applications, with the first one's reason.
     fn failures(&self) -> String {
-        let has_new = self.members().any(|(_, it)| it.failure.is_some() && !it.has_earlier_failure());
+        let has_new = self.members_where(|class| class.has_failure).any(|(_, it)| !it.has_earlier_failure());
         let mut failed =
-            self.members().filter(|(_, it)| it.failure.is_some() && !(has_new && it.has_earlier_failure()));
+            self.members_where(|class| class.has_failure).filter(|(_, it)| !(has_new && it.has_earlier_failure()));
         let Some((name, member)) = failed.next() else { return "an Application failed".to_owned() };
         let more = Some(failed.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
         format!(
@@ -424,13 +423,7 @@ impl RolloutView<'_> {
         if self.id != self.scope.header().newest {
             return None;
         }
-        let is_new = |name: &NamespacedName, track: &windlass_rollout::Track| {
-            track
-                .pending()
-                .is_some_and(|target| self.scope.member(track.last, name).is_none_or(|it| !it.deploys(target)))
-        };
-        let mut waiting = self.scope.tracks().filter(|(name, track)| is_new(name, track) && !track.is_leaving());
-        let blocked = waiting.next().and_then(|(name, track)| {
+        let blocked = self.scope.unscheduled_tracks().next().and_then(|(name, track)| {
             let revision = track.target.as_ref()?.bundle.revision.clone();
             let wait = match track.block {
                 Some(block) => {
@@ -475,8 +468,10 @@ impl RolloutView<'_> {
         self.state.meta().wall.plus(time.since(self.state.meta().now))
     }
 
-    fn some(&self, is_wanted: impl Fn(&Member) -> bool) -> Option<String> {
-        some(self.members().filter(|(_, member)| is_wanted(member)).map(|(name, _)| name))
+    fn some(&self, is_wanted: impl Fn(MemberClass) -> bool) -> Option<String> {
+        let count = self.scope.count_members(self.id, &is_wanted);
+        let (first, _) = self.members_where(is_wanted).next()?;
+        Some(name_and_more(first, count.saturating_sub(1)))
     }
 }
 
@@ -505,10 +500,11 @@ const fn alone(cause: &Cause) -> &'static str {
 /// Formats Applications as "NAME" or "NAME and N more", or returns `None` if there are none.
 pub(crate) fn some<'a>(mut names: impl Iterator<Item = &'a NamespacedName>) -> Option<String> {
     let first = names.next()?;
-    Some(match names.count() {
-        0 => first.to_string(),
-        more => format!("{first} and {more} more"),
-    })
+    Some(name_and_more(first, names.count()))
+}
+
+fn name_and_more(first: &NamespacedName, more: usize) -> String {
+    if more == 0 { first.to_string() } else { format!("{first} and {more} more") }
 }
 
 /// Returns the sync or health message of an Application's last status report, without pre-existing failures.

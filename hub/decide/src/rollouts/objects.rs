@@ -97,6 +97,11 @@ impl Parts {
 }
 
 impl RolloutView<'_> {
+    /// Returns the number of members that have not been deleted.
+    fn count_remaining(&self) -> usize {
+        self.scope.count_members(self.id, |class| class.state != MemberState::Gone)
+    }
+
     fn projects(&self) -> String {
         let objects =
             self.members_and_removals().filter_map(|(name, _)| self.state.object(&ObjectKey::application(name)));
@@ -161,7 +166,7 @@ impl RolloutView<'_> {
             "steps": names.len(),
             "stepName": names.get(place).copied().unwrap_or_default(),
             "stepNames": names,
-            "members": self.members().count() - self.count(&[MemberState::Gone]) + self.count_removals(None, &COUNTED),
+            "members": self.count_remaining() + self.count_removals(None, &COUNTED),
             "proven": self.proven() + self.count_removals(None, &[MemberProgress::Deleted]),
             "manual": 0,
             "superseded": self.count(&[MemberState::Superseded]),
@@ -247,7 +252,7 @@ impl RolloutView<'_> {
                 if step.is_empty() { self.step_name(self.shown_steps().pop().unwrap_or_default()) } else { step }
                     .to_owned(),
             ),
-            ("members", (self.members().count() - self.count(&[MemberState::Gone])).to_string()),
+            ("members", self.count_remaining().to_string()),
             ("proven", self.proven().to_string()),
             ("failed", self.failed().count().to_string()),
             ("unreached", self.count(&[MemberState::Deferred]).to_string()),

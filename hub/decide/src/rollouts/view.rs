@@ -8,7 +8,7 @@ use windlass_model::{
     resource::{Decision, Kind, RolloutPhase},
 };
 use windlass_rollout::{
-    Action, Halt, Member, MemberState, Pause, Rollout, RolloutId, Scope, ScopeId, Stage, Version, refusal,
+    Action, Halt, Member, MemberClass, MemberState, Pause, Rollout, RolloutId, Scope, ScopeId, Stage, Version, refusal,
 };
 
 use crate::removal_gate::deletes_resources;
@@ -90,6 +90,20 @@ impl<'a> RolloutView<'a> {
 
     pub fn members(&self) -> impl Iterator<Item = (&'a NamespacedName, &'a Member)> + use<'a> {
         self.scope.members(self.id).map(|(name, member)| (name, &**member))
+    }
+
+    /// Returns the members in the wanted classes. Every read of a Rollout computes its message, so prefer this to a
+    /// filter on [`Self::members`], which reads a whole fleet even if nothing matches.
+    pub(super) fn members_where<F: Fn(MemberClass) -> bool>(
+        &self,
+        is_wanted: F,
+    ) -> impl Iterator<Item = (&'a NamespacedName, &'a Member)> + use<'a, F> {
+        self.scope.members_where(self.id, is_wanted).map(|(name, member)| (name, &**member))
+    }
+
+    /// Returns the steps in which the rollout updates an Application.
+    pub(super) fn steps_with_members(&self) -> BTreeSet<usize> {
+        self.scope.member_classes(self.id).map(|(class, _)| class.step).collect()
     }
 
     /// Returns the number of Applications whose rollback has missed its deadline, and so waits for a user.
@@ -195,7 +209,8 @@ impl<'a> RolloutView<'a> {
 
     /// Returns the steps that users see: those with members, and those that block the steps after them.
     pub(super) fn shown_steps(&self) -> Vec<usize> {
-        let mut shown: BTreeSet<usize> = self.members_and_removals().map(|(_, member)| member.step).collect();
+        let mut shown = self.steps_with_members();
+        shown.extend(self.removals().map(|(_, member)| member.step));
         let last = shown.last().copied().unwrap_or_default();
         let is_blocking = |(index, step): &(usize, &windlass_rollout::Step)| {
             step.misconfiguration.is_some() || (*index == self.rollout.step && step.take.is_some())
@@ -214,7 +229,7 @@ impl<'a> RolloutView<'a> {
     }
 
     pub(super) fn count(&self, states: &[MemberState]) -> usize {
-        self.members().filter(|(_, member)| states.contains(&member.state)).count()
+        self.scope.count_members(self.id, |class| states.contains(&class.state))
     }
 
     /// Returns the number of Applications that are healthy with the rollout's version.
@@ -223,15 +238,14 @@ impl<'a> RolloutView<'a> {
     }
 
     pub(super) fn failed(&self) -> impl Iterator<Item = (&'a NamespacedName, &'a Member)> + use<'a> {
-        self.members().filter(|(_, member)| {
-            (member.failure.is_some() && member.state != MemberState::Gone)
-                || member.state == MemberState::RollbackFailed
+        self.members_where(|class| {
+            (class.has_failure && class.state != MemberState::Gone) || class.state == MemberState::RollbackFailed
         })
     }
 
     /// Returns the Applications that were not verified as healthy with the rollout's version.
     pub(super) fn exceptions(&self) -> impl Iterator<Item = &'a NamespacedName> + use<'a> {
         let is_fine = |state| matches!(state, MemberState::Verified | MemberState::Unchanged | MemberState::Gone);
-        self.members().filter(move |(_, member)| !is_fine(member.state) || member.is_late).map(|(name, _)| name)
+        self.members_where(move |class| !is_fine(class.state) || class.is_late).map(|(name, _)| name)
     }
 }
