@@ -11,6 +11,7 @@ pub(crate) mod lfs;
 pub(crate) mod listing;
 pub(crate) mod local;
 pub(crate) mod mirror;
+pub(crate) mod object_cache;
 pub(crate) mod old_protocol;
 pub(crate) mod reference;
 pub(crate) mod resolve;

@@ -29,6 +29,7 @@ use tokio::sync::{Notify, Semaphore};
 use super::{
     fetch::describe,
     listing::Listings,
+    object_cache::ObjectCache,
     reference::{CommitId, ListedRef},
     signatures::VerificationCache,
 };
@@ -94,6 +95,8 @@ pub(crate) struct Generation {
     damaged: AtomicBool,
     obsolete: AtomicBool,
     damage: Arc<Notify>,
+    /// The cache of the open trees. It is freed with the last of them, because a hub has thousands of idle mirrors.
+    objects: Mutex<Weak<ObjectCache>>,
 }
 
 impl Mirror {
@@ -317,6 +320,7 @@ impl Mirror {
             damaged: AtomicBool::new(false),
             obsolete: AtomicBool::new(false),
             damage: Arc::clone(&self.damage),
+            objects: Mutex::default(),
         }))
     }
 
@@ -379,6 +383,14 @@ impl Drop for PendingClone<'_> {
 impl Generation {
     pub(crate) fn repository(&self) -> gix::Repository {
         self.repository.to_thread_local()
+    }
+
+    /// Returns the cache that the open trees of this generation share.
+    pub(crate) fn object_cache(&self) -> Arc<ObjectCache> {
+        let mut known = self.objects.lock().unwrap_or_else(PoisonError::into_inner);
+        let cache = known.upgrade().unwrap_or_default();
+        *known = Arc::downgrade(&cache);
+        cache
     }
 
     /// Returns whether this generation contains the commit. Reads only the pack index and the object's header.

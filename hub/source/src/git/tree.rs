@@ -20,7 +20,7 @@ use gix::{
 };
 use windlass_render::{Entry, EntryKind, Tree, TreeError};
 
-use super::{mirror::Generation, reference::CommitId};
+use super::{mirror::Generation, object_cache::ObjectCache, reference::CommitId};
 use crate::{SourceConfig, SourceError, SourceMetrics};
 
 /// The immutable files of one Git commit. It is cheap to share, and keeps its mirror generation on disk until it is
@@ -33,7 +33,7 @@ pub struct CommitTree {
     metrics: Arc<SourceMetrics>,
     handles: Mutex<Vec<gix::OdbHandle>>,
     directories: Mutex<Directories>,
-    files: Mutex<Files>,
+    objects: Arc<ObjectCache>,
     /// Whether any read has followed a symbolic link. The result of such a read can change even if the path itself does
     /// not.
     followed_links: AtomicBool,
@@ -50,13 +50,6 @@ impl std::fmt::Debug for CommitTree {
 struct Directories {
     decoded: BTreeMap<ObjectId, Arc<Directory>>,
     entries: usize,
-}
-
-/// A cache of small files. Thousands of renders of one commit often read the same Kustomize bases.
-#[derive(Default)]
-struct Files {
-    read: BTreeMap<ObjectId, Arc<[u8]>>,
-    bytes: usize,
 }
 
 type Directory = BTreeMap<String, Node>;
@@ -88,10 +81,6 @@ impl CommitTree {
     const MAX_HANDLES: usize = 8;
     /// The maximum number of symbolic links in one path, the same as on Linux.
     const MAX_LINKS: usize = 40;
-    /// The maximum size of a file that is cached.
-    const KEPT_FILE_BYTES: usize = 64 << 10;
-    /// The size of the file cache. The cache is cleared when it would exceed this.
-    const KEPT_BYTES: usize = 4 << 20;
     /// The maximum length of a symbolic link's target, the same as `PATH_MAX` on Linux.
     const MAX_LINK_BYTES: u64 = 4096;
 
@@ -118,7 +107,7 @@ impl CommitTree {
             metrics: Arc::clone(&config.metrics),
             handles: Mutex::default(),
             directories: Mutex::default(),
-            files: Mutex::default(),
+            objects: edition.object_cache(),
             followed_links: AtomicBool::new(false),
         };
         match tree.directory("", tree.root) {
@@ -259,7 +248,7 @@ impl CommitTree {
         }
         // An entry takes at least 24 bytes, with a name of usual length about 40.
         let limit = u64::try_from(self.max_entries).unwrap_or(u64::MAX).saturating_mul(256);
-        let bytes = self.object(path, id, gix::objs::Kind::Tree, limit)?;
+        let bytes = self.cached(path, id, gix::objs::Kind::Tree, limit)?;
         let mut directory = Directory::new();
         for entry in gix::objs::TreeRefIter::from_bytes(&bytes, gix::hash::Kind::Sha1) {
             let entry = entry.map_err(|_| self.damaged(path, "a directory (Git tree object) cannot be decoded"))?;
@@ -297,22 +286,18 @@ impl CommitTree {
         Ok(directory)
     }
 
-    fn file(&self, path: &str, id: ObjectId) -> Result<Arc<[u8]>, TreeError> {
-        let files = || self.files.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = files().read.get(&id) {
-            return Ok(Arc::clone(known));
+    /// Reads a file or directory through the cache. `limit` must be the same for all objects of one kind.
+    fn cached(&self, path: &str, id: ObjectId, kind: gix::objs::Kind, limit: u64) -> Result<Arc<[u8]>, TreeError> {
+        if let Some(known) = self.objects.get(id, kind) {
+            return Ok(known);
         }
-        let content: Arc<[u8]> = self.blob(path, id, self.max_file_bytes)?.into();
-        if content.len() <= Self::KEPT_FILE_BYTES {
-            let mut files = files();
-            if files.bytes + content.len() > Self::KEPT_BYTES {
-                *files = Files::default();
-            }
-            if files.read.insert(id, Arc::clone(&content)).is_none() {
-                files.bytes += content.len();
-            }
-        }
+        let content: Arc<[u8]> = self.object(path, id, kind, limit)?.into();
+        self.objects.insert(id, kind, &content);
         Ok(content)
+    }
+
+    fn file(&self, path: &str, id: ObjectId) -> Result<Arc<[u8]>, TreeError> {
+        self.cached(path, id, gix::objs::Kind::Blob, self.max_file_bytes)
     }
 
     fn blob(&self, path: &str, id: ObjectId, limit: u64) -> Result<Vec<u8>, TreeError> {

@@ -46,6 +46,20 @@ async fn branch_tag_sha_and_head_resolve() {
 }
 
 #[tokio::test]
+async fn an_unchanged_file_is_read_once_for_all_open_commits() {
+    let work = Work::new();
+    let (_dir, sources) = start();
+    let old = sources.tree(&work.local(), &work.head()).await.unwrap();
+    let first = old.read("app.yaml").unwrap().unwrap();
+    let new = sources.tree(&work.local(), &work.commit("other.yaml", "other")).await.unwrap();
+    assert!(Arc::ptr_eq(&first, &new.read("app.yaml").unwrap().unwrap()));
+    let changed = sources.tree(&work.local(), &work.commit("app.yaml", "two")).await.unwrap();
+    assert_eq!(changed.read("app.yaml").unwrap().as_deref(), Some(&b"two"[..]));
+    drop((old, new, changed));
+    assert_eq!(Arc::strong_count(&first), 1, "the cache is freed with the last tree");
+}
+
+#[tokio::test]
 async fn bare_repositories_work_too() {
     let work = Work::new();
     let bare = work.dir.path().join("bare.git");
