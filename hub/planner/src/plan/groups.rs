@@ -6,8 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
-use tokio::time::Instant;
+use tokio::{task::JoinSet, time::Instant};
 use windlass_decide::{
     planner::{
         self, Applications, SourceResolution,
@@ -113,7 +112,7 @@ impl Planner {
         group: &[NamespacedName],
         repositories: &Arc<Repositories>,
     ) -> Result<bool, Vec<String>> {
-        let (mut rendering, mut names) = (FuturesUnordered::new(), group.iter());
+        let (mut rendering, mut names) = (JoinSet::new(), group.iter());
         let mut commit = GroupCommit::new(self, state, self.background.backlog.pass());
         let mut open = OpenProjects::of(state, group);
         loop {
@@ -129,11 +128,21 @@ impl Planner {
                     continue;
                 }
                 let job = self.job(applications, name, record, repositories).await;
-                rendering.push(job.run(self.renderer.clone()));
+                // Each job is a task, so that a fleet whose manifests are cached is planned on all cores.
+                rendering.spawn(Box::pin(job.run(self.renderer.clone())));
             }
             open.check(self)?;
-            let Ok(next) = tokio::time::timeout(CHECK_INTERVAL, rendering.next()).await else { continue };
-            let Some(result) = next else { break };
+            let Ok(next) = tokio::time::timeout(CHECK_INTERVAL, rendering.join_next()).await else { continue };
+            let result = match next {
+                None => break,
+                Some(Ok(result)) => result,
+                Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The runtime is shutting down. A part of a group must not be committed.
+                Some(Err(_)) => {
+                    self.tracker.retry(group.iter().cloned());
+                    return Ok(false);
+                }
+            };
             open.finish_one(self, result.outcome.record.project());
             self.add_result(&mut commit, result).await;
         }
