@@ -17,6 +17,7 @@ mod inputs;
 mod memo;
 mod plugin_jobs;
 mod plugins;
+mod removed_data;
 mod sops;
 mod sources;
 #[cfg(test)]
@@ -82,6 +83,8 @@ pub struct Renderer {
     plugins: Option<Arc<plugins::PluginRenders>>,
     /// The files that each Application's last render read, by the digest of its UID.
     reads: Arc<Mutex<Memo<unreviewed::KnownReads>>>,
+    /// The results of [`Self::removes_data`], by the old and the new bundle.
+    removed_data: Arc<Mutex<BTreeMap<(Digest, Digest), bool>>>,
     /// The metrics of renders for plans, which are not exported.
     unreported: Arc<PlannerMetrics>,
     /// Set only for a render of a plan.
@@ -208,6 +211,7 @@ impl Renderer {
             metrics: Arc::default(),
             plugins: None,
             reads: Arc::new(Mutex::new(Memo::new())),
+            removed_data: Arc::default(),
             unreported: Arc::default(),
             captured: None,
         }

@@ -48,10 +48,7 @@ pub(super) struct PendingPrune {
 /// Returns whether the bundle `old` has a resource that may contain data, and `new` lacks it. Returns true if in doubt.
 pub(super) async fn removes_data(renderer: &Renderer, old: Option<Digest>, new: Digest) -> bool {
     let Some(old) = old.filter(|old| *old != new) else { return false };
-    let indexes = renderer.indexes(vec![old, new]).await;
-    let Some([old, new]) = indexes.as_deref() else { return true };
-    let kept: BTreeSet<_> = new.iter().map(|resource| &resource.key).filter(|key| may_own_data(key)).collect();
-    old.iter().any(|resource| may_own_data(&resource.key) && !kept.contains(&resource.key))
+    renderer.removes_data(old, new).await.unwrap_or(true)
 }
 
 /// Returns whether one of these Applications may have data. Returns true if in doubt.

@@ -169,6 +169,25 @@ fn a_fleet_takes_one_render_for_each_distinct_input() {
 }
 
 #[test]
+fn removed_data_is_looked_for_once_for_each_readable_change() {
+    let (mut hub, source) = (Hub::new(), json!({"repoURL": URL, "path": "plain"}));
+    let application = hub.application("web", "shop", &source);
+    let render = |kind: &str| {
+        let tree = MemoryTree::new([("plain/a.yaml", format!("apiVersion: v1\nkind: {kind}\nmetadata:\n  name: a\n"))]);
+        let attempt = hub.renderer.attempt(&application, vec![part(&source, &tree, 0)], "revision", 0);
+        let Ok(rendering) = hub.runtime.block_on(attempt) else { panic!("cannot render a {kind}") };
+        rendering.observed.bundle.digest
+    };
+    let (claim, service) = (render("PersistentVolumeClaim"), render("Service"));
+    let removes_data = |old, new| hub.runtime.block_on(hub.renderer.removes_data(old, new));
+    for _ in 0..2 {
+        assert_eq!([removes_data(claim, service), removes_data(service, claim)], [Some(true), Some(false)]);
+        assert_eq!(removes_data(Digest::of(b"missing"), service), None);
+    }
+    assert_eq!(hub.renderer.removed_data.lock().unwrap().len(), 2);
+}
+
+#[test]
 fn previews_and_plugin_outputs_are_not_shared() {
     let (mut hub, source) = (Hub::new(), json!({"repoURL": URL, "path": "plain"}));
     let mut fleet = ["a", "b"].map(|name| hub.application(name, "shop", &source));
