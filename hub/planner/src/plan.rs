@@ -210,12 +210,13 @@ impl Planner {
     pub async fn run(mut self, shutdown: CancellationToken) {
         let mut effects = self.replica.live().effects();
         let mut leadership = self.replica.raft().leadership();
-        let (mut took, mut led) = (Duration::ZERO, false);
+        let (mut took, mut led, mut has_news) = (Duration::ZERO, false, false);
         let (mut changed, mut due, mut ended) = (ChangedObjects::All, Instant::now(), Instant::now());
         loop {
             let mut gather = GATHER;
             tokio::select! {
                 () = shutdown.cancelled() => return,
+                () = std::future::ready(()), if has_news => {}
                 received = effects.recv() => if !changed.note(received) { continue },
                 updated = leadership.changed() => match updated {
                     Ok(()) if self.replica.is_leader() == led => continue,
@@ -229,6 +230,7 @@ impl Planner {
                 // No change was signalled for a whole period. Check all objects in case one was missed.
                 () = tokio::time::sleep_until(due) => changed = ChangedObjects::All,
             }
+            has_news = false;
             let rest = gather.max((took * REST).min(REST_MAX).saturating_sub(ended.elapsed()));
             if shutdown.run_until_cancelled(tokio::time::sleep(rest)).await.is_none() {
                 return;
@@ -252,9 +254,9 @@ impl Planner {
                 self.tracker.begin(&self.replica.state());
                 let news = std::mem::take(&mut changed);
                 // Cancelling a pass is as safe as a crash: the next leader continues from the committed state.
-                if shutdown.run_until_cancelled(Box::pin(self.pass(&news))).await.is_none() {
-                    return;
-                }
+                let pass = changed.note_during(&mut effects, Box::pin(self.pass(&news)));
+                let Some(matters) = shutdown.run_until_cancelled(pass).await else { return };
+                has_news = matters;
                 // The slow work of one project must not cost the others a pause too.
                 took = began.elapsed().saturating_sub(self.background.waited());
                 ended = Instant::now();
@@ -398,6 +400,27 @@ impl ChangedObjects {
         matters
     }
 
+    /// Runs a pass, and records the changes that arrive meanwhile. Returns whether any of them can affect planning.
+    ///
+    /// Unread effects keep the replaced version of every object in memory, and a pass can replace a whole fleet.
+    async fn note_during(
+        &mut self,
+        effects: &mut broadcast::Receiver<Arc<Vec<Effect>>>,
+        mut pass: impl Future<Output = ()> + Unpin,
+    ) -> bool {
+        let (mut matters, mut is_open) = (false, true);
+        loop {
+            tokio::select! {
+                biased;
+                received = effects.recv(), if is_open => {
+                    is_open = !matches!(received, Err(RecvError::Closed));
+                    matters |= self.note(received);
+                }
+                () = &mut pass => return matters,
+            }
+        }
+    }
+
     /// Returns the names of the changed objects of one kind, or `None` if any object may have changed.
     fn of(&self, kind: Kind) -> Option<impl Iterator<Item = &NamespacedName>> {
         match self {
@@ -423,6 +446,29 @@ async fn propose(replica: &Replica, task: &str, command: Command) -> bool {
         Err(error) => {
             tracing::warn!(task, %error, "failed to propose a Raft command; the next reconciliation will retry");
             false
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn effects_are_recorded_and_freed_while_a_pass_runs() {
+        // The channel loses the first of three batches, so any object may have changed.
+        for (batches, is_lost) in [(1, false), (3, true)] {
+            let (sender, mut effects) = broadcast::channel(2);
+            let (batch, mut changed) = (Arc::new(vec![Effect::Hubs]), ChangedObjects::default());
+            let pass = async {
+                for _ in 0..batches {
+                    assert!(sender.send(Arc::clone(&batch)).is_ok());
+                }
+                tokio::task::yield_now().await;
+                assert_eq!(Arc::strong_count(&batch), 1);
+            };
+            assert_eq!(changed.note_during(&mut effects, Box::pin(pass)).await, is_lost);
+            assert_eq!(matches!(changed, ChangedObjects::All), is_lost);
         }
     }
 }
