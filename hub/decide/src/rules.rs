@@ -292,7 +292,7 @@ pub fn affected_clusters(state: &State, change: &Change) -> AffectedClusters {
                     BTreeSet::new()
                 };
             // A deletion on any cluster may be waiting for this Application.
-            if state.assignment(&change.key.name).is_none() && is_any(has_comparison_error) {
+            if is_any(has_comparison_error) && state.assignment(&change.key.name).is_none() {
                 clusters.extend(ending_clusters(state));
             }
             AffectedClusters::These(clusters)
