@@ -26,6 +26,8 @@ use crate::{explain::MemberProgress, projects::without_password};
 
 /// The maximum number of records in one log entry. Storing an entry blocks other requests.
 const PART_RECORDS_MAX: usize = 400;
+/// The number of records that a track counts as, because storing it can rebuild the status of its Application.
+const TRACK_WEIGHT: usize = 3;
 /// The size from which a log entry takes no further record.
 const PART_BYTES_MAX: usize = 300 * 1024;
 /// The maximum length of each member list in the Rollout object. The ledger has all members.
@@ -58,13 +60,16 @@ pub(super) fn commands(hub: Surroundings<'_>, id: &ScopeId, before: &Scope, tran
     }
     let view = |rollout: RolloutId| RolloutView::new(hub.state, id, &scope, rollout);
     let mut parts = Parts::default();
-    writes.into_iter().for_each(|write| parts.with_room(&write).writes.push(write));
+    for write in writes {
+        let weight = if matches!(write, Write::Track(..)) { TRACK_WEIGHT } else { 1 };
+        parts.with_room(&write, weight).writes.push(write);
+    }
     for view in changed.into_iter().filter_map(view) {
         let new = before.rollout(view.id).is_none().then(|| ((hub.new_uid)(), view.projects()));
-        view.object(new).into_iter().for_each(|object| parts.with_room(&object).objects.push(object));
+        view.object(new).into_iter().for_each(|object| parts.with_room(&object, 1).objects.push(object));
     }
     for record in events.iter().filter_map(|event| Some(view(event.rollout)?.audit_record(event))) {
-        parts.with_room(&record).audit.push(record);
+        parts.with_room(&record, 1).audit.push(record);
     }
     let (attempt, staged) = ((hub.new_uid)(), u32::try_from(parts.full.len()).unwrap_or(u32::MAX));
     let stage = |(index, part)| Command::StageTransition { scope: id.clone(), attempt: attempt.clone(), index, part };
@@ -84,14 +89,14 @@ struct Parts {
 }
 
 impl Parts {
-    /// Returns the part to which `record` must be added.
-    fn with_room(&mut self, record: &impl serde::Serialize) -> &mut TransitionPart {
+    /// Returns the part to which `record` must be added. It counts as `weight` records.
+    fn with_room(&mut self, record: &impl serde::Serialize, weight: usize) -> &mut TransitionPart {
         let bytes = codec::to_bytes(record, ENVELOPE_BYTES_MAX).map_or(ENVELOPE_BYTES_MAX, |bytes| bytes.len());
-        if self.records >= PART_RECORDS_MAX || (self.records > 0 && self.bytes + bytes > PART_BYTES_MAX) {
+        if self.records + weight > PART_RECORDS_MAX || (self.records > 0 && self.bytes + bytes > PART_BYTES_MAX) {
             self.full.push(std::mem::take(&mut self.last));
             (self.records, self.bytes) = (0, 0);
         }
-        (self.records, self.bytes) = (self.records + 1, self.bytes + bytes);
+        (self.records, self.bytes) = (self.records + weight, self.bytes + bytes);
         &mut self.last
     }
 }

@@ -5,7 +5,7 @@ use super::*;
 /// Returns a site with enough Applications that its next transition, which is also returned, has several parts.
 fn large() -> (Site, Vec<Command>) {
     let mut site = Site::without_policy(STATE_VERSION);
-    (0..220).for_each(|number| site.add(&format!("m{number}")));
+    (0..150).for_each(|number| site.add(&format!("m{number}")));
     site.commit("v1");
     site.create_policy("careful", "{}");
     site.follow(Kind::ApplicationSet, "fleet", Some("careful"));
@@ -29,7 +29,7 @@ fn a_new_leader_completes_or_replaces_a_transition_in_parts() {
         site.run();
         assert!(!site.runs().contains("v1"));
         assert!(site.state().assignments().all(|(_, record)| record.ordinal.0 == 2), "each is released once");
-        assert_eq!(site.object(&site.newest())["status"]["members"], 224);
+        assert_eq!(site.object(&site.newest())["status"]["members"], 154);
         assert!(
             site.state().internals().transition_parts.is_empty()
                 && site.state().internals().pending_transitions.is_empty()
