@@ -1,10 +1,52 @@
 //! Decides when a handshake may start, and which connection attempt gets it. The caller supplies the time.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
-/// The longest time for which a connection attempt waits. A client gives up after a few seconds, and until then repeats
-/// its first packet, which counts as a new attempt.
+/// The age of a connection attempt above which no handshake starts for it. A client gives up after 3 to 5 s.
 const WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long the start of an attempt is remembered. By then, its client has given up and sends no more packets.
+const STARTS_KEPT: Duration = Duration::from_secs(10);
+/// The maximum number of remembered starts.
+const STARTS_MAX: usize = 16_384;
+
+/// Returns whether the client of an attempt that began at `start` would probably give up before its handshake finishes.
+pub(crate) fn is_overdue(start: Duration, now: Duration) -> bool {
+    now.saturating_sub(start) > WAIT_MAX
+}
+
+/// The times at which recent connection attempts began.
+///
+/// One attempt reaches the listener several times: its client repeats the first packet, responds to a QUIC Retry, and
+/// closes the connection when it gives up. Each of these packets looks like a new attempt.
+#[derive(Debug)]
+pub(crate) struct AttemptStarts<K> {
+    starts: BTreeMap<K, Duration>,
+    oldest_first: VecDeque<(Duration, K)>,
+}
+
+impl<K: Copy + Ord> AttemptStarts<K> {
+    pub(crate) const fn new() -> Self {
+        Self { starts: BTreeMap::new(), oldest_first: VecDeque::new() }
+    }
+
+    /// Records a packet of `attempt`, and returns the time of the attempt's first packet. An attempt that a flood has
+    /// displaced is treated as new, so a flood cannot make an attempt overdue.
+    pub(crate) fn record(&mut self, now: Duration, attempt: K) -> Duration {
+        while let Some(&(start, oldest)) = self.oldest_first.front()
+            && (self.starts.len() >= STARTS_MAX || now.saturating_sub(start) > STARTS_KEPT)
+        {
+            self.oldest_first.pop_front();
+            self.starts.remove(&oldest);
+        }
+        *self.starts.entry(attempt).or_insert_with(|| {
+            self.oldest_first.push_back((now, attempt));
+            now
+        })
+    }
+}
 
 /// The connection attempts that wait for a handshake.
 ///
@@ -23,20 +65,27 @@ impl<T> WaitingAttempts<T> {
         self.0.is_empty()
     }
 
-    pub(crate) fn push(&mut self, now: Duration, attempt: T) {
-        self.0.push_back((now, attempt));
+    /// Adds an attempt whose first packet arrived at `start`.
+    pub(crate) fn push(&mut self, start: Duration, attempt: T) {
+        self.0.push_back((start, attempt));
     }
 
-    /// Passes each attempt that has waited too long to `discard`.
+    /// Passes the overdue attempts at the front of the queue to `discard`.
     pub(crate) fn expire(&mut self, now: Duration, discard: impl FnMut(T)) {
-        let count = self.0.partition_point(|(arrival, _)| now.saturating_sub(*arrival) > WAIT_MAX);
+        let count = self.0.iter().take_while(|(start, _)| is_overdue(*start, now)).count();
         self.0.drain(..count).map(|(_, attempt)| attempt).for_each(discard);
     }
 
-    /// Returns the newest attempt, after passing those that have waited too long to `discard`.
-    pub(crate) fn pop(&mut self, now: Duration, discard: impl FnMut(T)) -> Option<T> {
-        self.expire(now, discard);
-        self.0.pop_back().map(|(_, attempt)| attempt)
+    /// Returns the most recently added attempt that is not overdue. Passes overdue attempts to `discard`.
+    pub(crate) fn pop(&mut self, now: Duration, mut discard: impl FnMut(T)) -> Option<T> {
+        self.expire(now, &mut discard);
+        loop {
+            let (start, attempt) = self.0.pop_back()?;
+            if !is_overdue(start, now) {
+                return Some(attempt);
+            }
+            discard(attempt);
+        }
     }
 }
 
@@ -96,6 +145,30 @@ mod tests {
             waiting.expire(Duration::MAX, |_| finished += 1);
             assert_eq!((finished, waiting.is_empty()), (50 * arrivals, true));
         }
+    }
+
+    #[test]
+    fn an_attempt_is_as_old_as_its_first_packet() {
+        let (mut starts, mut waiting, mut discarded) = (AttemptStarts::new(), WaitingAttempts::new(), Vec::new());
+        let (first, second) = (Duration::ZERO, Duration::from_secs(1));
+        assert_eq!(starts.record(first, "slow"), first);
+        waiting.push(starts.record(second, "prompt"), "prompt");
+        waiting.push(starts.record(WAIT_MAX, "slow"), "slow");
+        assert_eq!(waiting.pop(WAIT_MAX + second, |attempt| discarded.push(attempt)), Some("prompt"));
+        assert_eq!(discarded, ["slow"]);
+    }
+
+    #[test]
+    fn starts_are_limited_by_number_and_age() {
+        let (mut starts, later) = (AttemptStarts::new(), Duration::from_secs(5));
+        for attempt in 0..2 * STARTS_MAX {
+            starts.record(Duration::ZERO, attempt);
+        }
+        assert_eq!((starts.starts.len(), starts.oldest_first.len()), (STARTS_MAX, STARTS_MAX));
+        assert_eq!(starts.record(later, 2 * STARTS_MAX - 1), Duration::ZERO);
+        assert_eq!(starts.record(later, 0), later, "a displaced attempt is new");
+        starts.record(STARTS_KEPT + later, 1);
+        assert_eq!(starts.starts.len(), 2);
     }
 
     #[test]

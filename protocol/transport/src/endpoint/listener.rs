@@ -32,7 +32,7 @@ use super::{
     udp_socket,
 };
 use crate::{
-    admission::{HandshakeRateLimiter, WaitingAttempts},
+    admission::{AttemptStarts, HandshakeRateLimiter, WaitingAttempts, is_overdue},
     identity::{IdentityError, PeerIdentity},
     sockets::tcp_listener,
 };
@@ -305,7 +305,7 @@ async fn admit(shared: Arc<ListenerState>, _queue: mpsc::Sender<Connection>) {
     let start = Instant::now();
     // Handshakes live in this set, so that aborting this task ends them too.
     let mut handshakes = JoinSet::new();
-    let mut waiting = WaitingAttempts::new();
+    let (mut waiting, mut starts) = (WaitingAttempts::new(), AttemptStarts::new());
     loop {
         let delay = rate.wait(start.elapsed());
         let next_slot = async {
@@ -329,15 +329,20 @@ async fn admit(shared: Arc<ListenerState>, _queue: mpsc::Sender<Connection>) {
             }
             incoming = shared.endpoint.accept() => {
                 let Some(incoming) = incoming else { return };
-                waiting.expire(start.elapsed(), Incoming::ignore);
-                let pressed = slots.available_permits() <= crowded || !rate.wait(start.elapsed()).is_zero();
-                if pressed && !incoming.remote_address_validated() && incoming.may_retry() {
+                let now = start.elapsed();
+                waiting.expire(now, Incoming::ignore);
+                let pressed = slots.available_permits() <= crowded || !rate.wait(now).is_zero();
+                // A listener with room also serves an old attempt, whose first packets a bad link may have lost.
+                let began = if pressed { starts.record(now, incoming.orig_dst_cid()) } else { now };
+                if is_overdue(began, now) {
+                    incoming.ignore();
+                } else if pressed && !incoming.remote_address_validated() && incoming.may_retry() {
                     shared.retried.fetch_add(1, Ordering::Relaxed);
                     if let Err(error) = incoming.retry() {
                         error.into_incoming().refuse();
                     }
                 } else {
-                    waiting.push(start.elapsed(), incoming);
+                    waiting.push(began, incoming);
                 }
             }
         }
