@@ -236,6 +236,9 @@ pub struct ListenerLimits {
     /// The maximum number of connections that wait for `accept`, and the unit of concurrent handshakes. From half this
     /// number, clients must validate their address with a QUIC Retry. Eight times as many handshakes may then run.
     pub handshakes: usize,
+    /// The maximum number of unfinished handshakes that started within the last second. New handshakes thus start only
+    /// as fast as earlier ones finish, but at least this many per second.
+    pub recent_handshakes: usize,
     /// The maximum number of handshakes started per second. At 0.4 ms of CPU time each, the default uses less than half
     /// a core.
     pub handshakes_per_second: u32,
@@ -256,6 +259,7 @@ impl Default for ListenerLimits {
             unauthenticated: UnauthenticatedLimits::default(),
             connections: 12_000,
             handshakes: 128,
+            recent_handshakes: 64,
             handshakes_per_second: 1_000,
             waiting: 2_048,
             handshake_timeout: Duration::from_secs(10),

@@ -105,6 +105,7 @@ pub(super) fn listener(restart_key: RestartKey) -> ListenerLimits {
         // Enough for five hubs, their reconnects, and unauthenticated connections.
         connections: 128,
         handshakes: 32,
+        recent_handshakes: 64,
         handshakes_per_second: 200,
         waiting: 128,
         handshake_timeout: Duration::from_secs(5),

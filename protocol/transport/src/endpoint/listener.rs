@@ -1,9 +1,9 @@
 //! Incoming QUIC connections: performs handshakes at a limited rate and returns the established connections.
 //!
 //! One task takes connection attempts from quinn's bounded queue. Under load it first makes clients validate their
-//! address (a stateless retry), and then serves the newest attempts at a limited rate. quinn refuses attempts when too
-//! many are waiting, so a flood does not increase memory use. Connections over TCP join the same queue after their
-//! handshake.
+//! address (a stateless retry), and then serves the newest attempts as fast as earlier handshakes finish. quinn drops
+//! attempts when too many are waiting, so a flood does not increase memory use. Connections over TCP join the same
+//! queue after their handshake.
 
 use std::{
     net::SocketAddr,
@@ -48,6 +48,10 @@ const WAITING_BYTES_TOTAL: u64 = 16 * 1024 * 1024;
 /// A client that is slow or has given up keeps its slot until the timeout, and in a burst many clients are. The slots
 /// must then still turn over fast enough for a whole fleet: by default, 100 times a second.
 const VALIDATED_FACTOR: usize = 8;
+
+/// How long an unfinished handshake counts against [`ListenerLimits::recent_handshakes`]. It exceeds the round-trip time
+/// of a satellite link.
+const RECENT: Duration = Duration::from_secs(1);
 
 /// A bound QUIC socket that accepts connections. Dropping it stops new connections; those already accepted stay open.
 #[derive(Debug)]
@@ -300,6 +304,7 @@ fn handshakes_max(limits: &ListenerLimits) -> usize {
 async fn admit(shared: Arc<ListenerState>, _queue: mpsc::Sender<Connection>) {
     let limits = &shared.limits;
     let slots = Arc::new(Semaphore::new(handshakes_max(limits)));
+    let recent = Arc::new(Semaphore::new(limits.recent_handshakes.max(1)));
     let crowded = handshakes_max(limits).saturating_sub(limits.handshakes.div_ceil(2));
     let mut rate = HandshakeRateLimiter::new(limits.handshakes_per_second, limits.handshakes_per_second / 4);
     let start = Instant::now();
@@ -312,11 +317,12 @@ async fn admit(shared: Arc<ListenerState>, _queue: mpsc::Sender<Connection>) {
             if !delay.is_zero() {
                 sleep(delay).await;
             }
-            Arc::clone(&slots).acquire_owned().await
+            let turn = Arc::clone(&recent).acquire_owned().await;
+            (turn, Arc::clone(&slots).acquire_owned().await)
         };
         tokio::select! {
             biased;
-            Ok(slot) = next_slot, if !waiting.is_empty() => {
+            (Ok(turn), Ok(slot)) = next_slot, if !waiting.is_empty() => {
                 let Some(incoming) = waiting.pop(start.elapsed(), Incoming::ignore) else { continue };
                 while handshakes.try_join_next().is_some() {}
                 if shared.open_connections() >= limits.connections {
@@ -325,13 +331,15 @@ async fn admit(shared: Arc<ListenerState>, _queue: mpsc::Sender<Connection>) {
                     continue;
                 }
                 rate.admitted(start.elapsed());
-                handshakes.spawn(handshake(Arc::clone(&shared), incoming, slot));
+                handshakes.spawn(handshake(Arc::clone(&shared), incoming, slot, turn));
             }
             incoming = shared.endpoint.accept() => {
                 let Some(incoming) = incoming else { return };
                 let now = start.elapsed();
                 waiting.expire(now, Incoming::ignore);
-                let pressed = slots.available_permits() <= crowded || !rate.wait(now).is_zero();
+                let pressed = slots.available_permits() <= crowded
+                    || recent.available_permits() == 0
+                    || !rate.wait(now).is_zero();
                 // A listener with room also serves an old attempt, whose first packets a bad link may have lost.
                 let began = if pressed { starts.record(now, incoming.orig_dst_cid()) } else { now };
                 if is_overdue(began, now) {
@@ -349,14 +357,21 @@ async fn admit(shared: Arc<ListenerState>, _queue: mpsc::Sender<Connection>) {
     }
 }
 
-/// Completes one handshake. Keeps the handshake slot until the connection is in the queue of [`Listener::accept`].
-async fn handshake(shared: Arc<ListenerState>, incoming: Incoming, slot: OwnedSemaphorePermit) {
+/// Completes one handshake. Keeps the handshake slot until the connection is in the queue of [`Listener::accept`], and
+/// `turn` for at most [`RECENT`].
+async fn handshake(
+    shared: Arc<ListenerState>,
+    incoming: Incoming,
+    slot: OwnedSemaphorePermit,
+    turn: OwnedSemaphorePermit,
+) {
     let remote = incoming.remote_address();
     let limits = &shared.limits;
     let finished = async {
         let connecting = incoming.accept().map_err(Closed::from)?;
         let has_room = || slot.semaphore().available_permits() > handshakes_max(limits) / 2;
-        with_grace(limits.handshake_timeout, has_room, connecting).await?.map_err(Closed::from)
+        let completion = with_grace(limits.handshake_timeout, has_room, connecting);
+        keeping_turn(turn, completion).await?.map_err(Closed::from)
     };
     let inner = match finished.await {
         Ok(inner) => inner,
@@ -377,6 +392,16 @@ async fn handshake(shared: Arc<ListenerState>, incoming: Incoming, slot: OwnedSe
     drop(slot);
 }
 
+/// Awaits a handshake, and releases `turn` when the handshake has finished or is no longer recent.
+async fn keeping_turn<F: Future>(turn: OwnedSemaphorePermit, handshake: F) -> F::Output {
+    let mut handshake = pin!(handshake);
+    if let Ok(output) = timeout(RECENT, &mut handshake).await {
+        return output;
+    }
+    drop(turn);
+    handshake.await
+}
+
 /// Closes an unauthenticated connection after its lifetime. Until it closes, `place` counts it against the connection
 /// limit.
 async fn limit_lifetime(connection: Connection, limits: UnauthenticatedLimits, place: OwnedSemaphorePermit) {
@@ -387,5 +412,21 @@ async fn limit_lifetime(connection: Connection, limits: UnauthenticatedLimits, p
         if !has_room || start.elapsed().saturating_add(limits.lifetime) > connection.scaled_timeout(limits.lifetime) {
             connection.close(CloseCode::DEADLINE, "time limit for a connection without a certificate reached");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_slow_handshake_continues_without_its_turn() {
+        let recent = Arc::new(Semaphore::new(1));
+        let turn = Arc::clone(&recent).try_acquire_owned().unwrap();
+        let slow = async {
+            let is_kept_at_first = recent.available_permits() == 0;
+            (is_kept_at_first, recent.acquire().await.is_ok())
+        };
+        assert_eq!(windlass_test_support::soon(keeping_turn(turn, slow)).await, (true, true));
     }
 }

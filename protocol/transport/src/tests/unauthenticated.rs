@@ -277,3 +277,14 @@ async fn stalled_handshakes_of_a_burst_do_not_lock_out_the_next_client() {
     let _connections = soon(connect(&dialer, &mut listener, &tls)).await;
     assert_eq!(control.stats().accepted, 1);
 }
+
+#[tokio::test]
+async fn each_finished_handshake_lets_the_next_one_start() {
+    let world = World::new("fleet.example");
+    let mut listener = world.listen(ListenerLimits { recent_handshakes: 1, ..ListenerLimits::default() });
+    let (dialer, tls, mut connections) = (dialer(), world.enrolled(), Vec::new());
+    for _ in 0..3 {
+        connections.push(soon(connect(&dialer, &mut listener, &tls)).await);
+    }
+    assert_eq!((connections.len(), listener.control().stats().retried), (3, 0));
+}
