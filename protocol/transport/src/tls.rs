@@ -21,6 +21,7 @@ use rustls::{
         NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier,
         danger::{ClientCertVerified, ClientCertVerifier},
     },
+    sign::SingleCertAndKey,
 };
 
 use crate::identity::{
@@ -240,16 +241,15 @@ impl ClientTls {
             signed_time: self.signed_time,
             algorithms: provider.signature_verification_algorithms,
         };
+        let certified = self.identity.as_ref().map(|identity| identity.certified_key(&provider)).transpose()?;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(|error| IdentityError::crypto("TLS setup", error))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        let mut config = match &self.identity {
+        let mut config = match certified {
             None => builder.with_no_client_auth(),
-            Some(identity) => builder
-                .with_client_auth_cert(identity.chain().to_vec(), identity.key().private_der())
-                .map_err(|error| IdentityError::crypto("TLS setup", error))?,
+            Some(certified) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))),
         };
         config.alpn_protocols = self.protocol.alpn();
         config.resumption = Resumption::disabled();

@@ -3,7 +3,9 @@
 //! This module does not verify certificate chains; the TLS handshake does. Its input comes from a completed handshake
 //! or from local storage.
 
-use rustls::pki_types::CertificateDer;
+use std::sync::{Arc, OnceLock};
+
+use rustls::{crypto::CryptoProvider, pki_types::CertificateDer, sign::CertifiedKey};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
 
 use super::{IdentityError, KeyMaterial, SpiffeId, Subject, SubjectKey, TrustDomainName, trust::certificates_from_pem};
@@ -76,6 +78,8 @@ pub struct Identity {
     chain_pem: String,
     key: KeyMaterial,
     leaf: PeerIdentity,
+    /// The chain and the key as rustls uses them, once they have been loaded.
+    certified: OnceLock<Arc<CertifiedKey>>,
 }
 
 impl Identity {
@@ -93,7 +97,7 @@ impl Identity {
         if leaf.key_digest != key.public().digest() {
             return Err(IdentityError::mismatch("certificate", "the certificate was issued for another key"));
         }
-        Ok(Self { chain, chain_pem: chain_pem.to_owned(), key, leaf })
+        Ok(Self { chain, chain_pem: chain_pem.to_owned(), key, leaf, certified: OnceLock::new() })
     }
 
     /// Returns the identity that peers see in this certificate.
@@ -115,6 +119,17 @@ impl Identity {
 
     pub(crate) fn chain(&self) -> &[CertificateDer<'static>] {
         &self.chain
+    }
+
+    /// Returns the chain and the key for rustls. Loading a key computes its public key, so a client does that once and
+    /// not for each connection attempt.
+    pub(crate) fn certified_key(&self, provider: &CryptoProvider) -> Result<Arc<CertifiedKey>, IdentityError> {
+        if let Some(certified) = self.certified.get() {
+            return Ok(Arc::clone(certified));
+        }
+        let loaded = CertifiedKey::from_der(self.chain.clone(), self.key.private_der(), provider)
+            .map_err(|error| IdentityError::crypto("TLS setup", error))?;
+        Ok(Arc::clone(self.certified.get_or_init(|| Arc::new(loaded))))
     }
 }
 

@@ -184,3 +184,10 @@ async fn clients_that_trust_only_the_old_root_accept_a_cross_signed_root() {
         dialer.dial(&address, &tls).await.unwrap();
     }
 }
+
+#[test]
+fn a_client_loads_its_key_once_for_all_connection_attempts() {
+    let tls = World::new("fleet.example").enrolled();
+    let key = || tls.quic().unwrap().client_auth_cert_resolver.resolve(&[], &[]).unwrap();
+    assert!(std::sync::Arc::ptr_eq(&key(), &key()));
+}
