@@ -10,6 +10,8 @@
 
 mod messages;
 
+use std::sync::{Mutex, PoisonError};
+
 use zstd::zstd_safe::{self, CCtx, CParameter, DCtx};
 
 pub use self::messages::{Compressible, MessageHistory, UnpackError};
@@ -27,6 +29,11 @@ const WINDOW_LOG_MAX: u32 = 27;
 const LONG_BASE_BYTES: usize = 128 << 10;
 /// The same for [`compress_delta_quickly`], whose match finder keeps few positions of a repetitive base.
 const QUICK_LONG_BASE_BYTES: usize = 1 << 20;
+/// The first bytes of a zstd dictionary file.
+const DICTIONARY_MAGIC: [u8; 4] = 0xEC30_A437_u32.to_le_bytes();
+
+/// A decompression context that is not in use. Creating one takes longer than decompressing a small message.
+static SPARE_CONTEXT: Mutex<Option<DCtx<'static>>> = Mutex::new(None);
 
 /// The reason why content could not be compressed or decompressed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -87,12 +94,18 @@ pub fn decompress_delta(base: &[u8], frame: &[u8], limit: usize) -> Result<Vec<u
     };
     let size = usize::try_from(bytes).ok().filter(|size| *size <= limit);
     let size = size.ok_or(CompressionError::TooLarge { bytes, limit })?;
-    let mut context = DCtx::try_create().ok_or(CompressionError::Failed("out of memory"))?;
-    if !base.is_empty() {
-        context.ref_prefix(base).map_err(damaged)?;
-    }
     let mut content: Vec<u8> = Vec::with_capacity(size);
-    context.decompress(&mut content, frame).map_err(damaged)?;
+    if base.starts_with(&DICTIONARY_MAGIC) {
+        // zstd would parse this base as a dictionary file. A prefix is never parsed, but its context cannot be reused.
+        let mut context = DCtx::try_create().ok_or(CompressionError::Failed("out of memory"))?;
+        context.ref_prefix(base).map_err(damaged)?;
+        context.decompress(&mut content, frame).map_err(damaged)?;
+    } else {
+        let spare = SPARE_CONTEXT.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let mut context = spare.or_else(DCtx::try_create).ok_or(CompressionError::Failed("out of memory"))?;
+        context.decompress_using_dict(&mut content, frame, base).map_err(damaged)?;
+        *SPARE_CONTEXT.lock().unwrap_or_else(PoisonError::into_inner) = Some(context);
+    }
     if content.len() != size {
         return Err(CompressionError::Damaged("its size differs from the size in its header"));
     }

@@ -43,6 +43,22 @@ fn a_wrong_base_is_detected() {
     }
 }
 
+#[test]
+fn the_base_of_one_call_is_not_available_to_the_next() {
+    let base = noise(1000);
+    let delta = compress_delta(&base, &noise(1000)).unwrap();
+    assert_eq!(decompress_delta(&base, &delta, 1000).unwrap(), base);
+    assert!(matches!(decompress(&delta, 1000), Err(CompressionError::Damaged(_))));
+    assert_eq!(decompress_delta(&base, &delta, 1000).unwrap(), base);
+}
+
+#[test]
+fn a_base_that_looks_like_a_dictionary_is_plain_content() {
+    let base = [DICTIONARY_MAGIC.to_vec(), noise(1000)].concat();
+    let delta = compress_delta(&base, &noise(1000)).unwrap();
+    assert_eq!(decompress_delta(&base, &delta, 1000).unwrap(), noise(1000));
+}
+
 proptest! {
     #[test]
     fn frames_decompress_to_their_content(base in bytes(), content in bytes()) {
