@@ -60,6 +60,9 @@ const GATHERED_MAX: usize = 500;
 const DETAILS_LEASED_MAX: usize = 2_000;
 /// The same limit for each Application of a small cluster. Without it, every session of a fleet would reach the other one.
 const DETAILS_LEASED_PER_APPLICATION: usize = 64;
+/// The number of leases that a session takes between two checks of these limits. A check reads the cluster's
+/// Applications from the state.
+const DETAILS_LEASED_PER_CHECK: usize = 16;
 /// The maximum number of status detail blobs that a session writes concurrently. Concurrent writes share an fsync.
 const DETAILS_STORED_AT_ONCE: usize = 32;
 /// The time limit for an agent to open its control, blob and status report streams.
@@ -479,14 +482,12 @@ impl Session {
     }
 
     fn keep_detail(&mut self, lease: BlobLease) {
-        // By now the oldest blob is either referenced by a committed report or never will be.
-        let state = self.gateway.replica.state();
-        let applications = state.assignments_of(&self.cluster).chain(state.endings_of(&self.cluster));
-        let limit = leased_details_max(applications, self.waiting.is_some() || !self.gathered.is_empty());
-        while self.details.len() >= limit {
-            self.details.pop_front();
-        }
-        self.details.push_back(lease);
+        let has_uncommitted_reports = self.waiting.is_some() || !self.gathered.is_empty();
+        push_lease(&mut self.details, lease, || {
+            let state = self.gateway.replica.state();
+            let applications = state.assignments_of(&self.cluster).chain(state.endings_of(&self.cluster));
+            leased_details_max(applications, has_uncommitted_reports)
+        });
     }
 
     /// Returns whether the session can buffer more status reports during a commit. If not, it stops reading, which
@@ -534,6 +535,16 @@ impl Session {
     }
 }
 
+/// Adds a lease, and from time to time drops the oldest ones above the limit. By then their blobs are either referenced
+/// by a committed report or never will be.
+fn push_lease<T>(leases: &mut VecDeque<T>, lease: T, limit: impl FnOnce() -> usize) {
+    leases.push_back(lease);
+    if leases.len().is_multiple_of(DETAILS_LEASED_PER_CHECK) {
+        let excess = leases.len().saturating_sub(limit());
+        leases.drain(..excess);
+    }
+}
+
 /// Returns how many status detail blobs a session protects. While a commit is slow, any number of one Application's
 /// details can follow that of another's uncommitted report.
 fn leased_details_max(applications: impl Iterator, has_uncommitted_reports: bool) -> usize {
@@ -564,6 +575,22 @@ async fn answer(waiting: &mut Option<BoxFuture<'static, OutboxResult>>) -> Outbo
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_newest_leases_are_kept_and_the_limit_is_rarely_computed() {
+        for limit in [DETAILS_LEASED_PER_APPLICATION, DETAILS_LEASED_MAX] {
+            let (mut leases, mut checks) = (VecDeque::new(), 0);
+            for count in 1..=2 * limit {
+                push_lease(&mut leases, count, || {
+                    checks += 1;
+                    limit
+                });
+                assert!((count.min(limit)..limit + DETAILS_LEASED_PER_CHECK).contains(&leases.len()));
+                assert_eq!(leases.back(), Some(&count));
+            }
+            assert_eq!(checks, 2 * limit / DETAILS_LEASED_PER_CHECK);
+        }
+    }
 
     #[test]
     fn a_small_cluster_protects_few_details_unless_reports_are_uncommitted() {
