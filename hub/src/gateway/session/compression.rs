@@ -12,6 +12,10 @@ use windlass_protocol::{
 
 use super::Session;
 
+/// The maximum size of a per-resource status that the session's own task decompresses. That takes less time than a
+/// handover to a blocking thread.
+const SMALL_DETAIL_BYTES: usize = 32 << 10;
+
 /// The histories of a session whose agent supports compressed messages.
 #[derive(Debug, Default)]
 pub(super) struct Histories {
@@ -63,6 +67,9 @@ impl Session {
             // The agent may use the base again after a newer status has replaced it in the state.
             self.keep_detail(bundles.lease_detail(&base.digest));
         }
+        if let Some(upload) = expand_small(base, &frame, |digest| bundles.cached_detail(digest)) {
+            return Ok(upload);
+        }
         let task = tokio::task::spawn_blocking(move || expand(base, &frame, |digest| bundles.detail_text(digest)));
         task.await.context("cannot decompress the agent's per-resource status")?
     }
@@ -75,13 +82,35 @@ fn expand(
     read: impl FnOnce(&Digest) -> Option<String>,
 ) -> anyhow::Result<ReceiptUpload> {
     let earlier = base.and_then(|base| read(&base.digest)).unwrap_or_default();
+    expand_from(base, earlier.as_bytes(), frame, BLOB_BYTES_MAX)
+}
+
+/// Returns the same message as [`expand`], if the status and its base are small and `cached` returns the base.
+fn expand_small<C: AsRef<[u8]>>(
+    base: Option<DetailBase>,
+    frame: &[u8],
+    cached: impl FnOnce(&Digest) -> Option<C>,
+) -> Option<ReceiptUpload> {
+    let earlier = match base {
+        Some(base) => Some(cached(&base.digest)?),
+        None => None,
+    };
+    let earlier: &[u8] = earlier.as_ref().map(C::as_ref).unwrap_or_default();
+    if earlier.len().max(frame.len()) > SMALL_DETAIL_BYTES {
+        return None;
+    }
+    expand_from(base, earlier, frame, SMALL_DETAIL_BYTES).ok()
+}
+
+/// Returns the plain message for a status of at most `limit` bytes. `earlier` is the stored content of `base`.
+fn expand_from(base: Option<DetailBase>, earlier: &[u8], frame: &[u8], limit: usize) -> anyhow::Result<ReceiptUpload> {
     ensure!(
-        base.is_none_or(|base| base == DetailBase::of(earlier.as_bytes())),
+        base.is_none_or(|base| base == DetailBase::of(earlier)),
         "this hub lacks the earlier per-resource status that the agent's report refers to; the agent will reconnect \
          and send the whole status"
     );
-    let content = decompress_delta(earlier.as_bytes(), frame, BLOB_BYTES_MAX)
-        .context("cannot decompress the agent's per-resource status")?;
+    let content =
+        decompress_delta(earlier, frame, limit).context("cannot decompress the agent's per-resource status")?;
     let total = u64::try_from(content.len())?;
     Ok(ReceiptUpload::Detail { digest: Digest::of(&content), offset: 0, total, content })
 }
@@ -91,6 +120,19 @@ mod tests {
     use windlass_compression::compress_delta;
 
     use super::*;
+
+    #[test]
+    fn only_a_small_status_with_a_cached_and_proven_base_is_expanded_directly() {
+        let (earlier, content) = (r#"{"images":["shop:1"]}"#, br#"{"images":["shop:2"]}"#);
+        let (base, frame) = (DetailBase::of(earlier.as_bytes()), compress_delta(earlier.as_bytes(), content).unwrap());
+        let stored = |_: &Digest| Some(earlier.to_owned());
+        assert_eq!(expand_small(Some(base), &frame, stored), Some(expand(Some(base), &frame, stored).unwrap()));
+        assert_eq!(expand_small(Some(base), &frame, |_| None::<String>), None);
+        assert_eq!(expand_small(Some(DetailBase { proof: [0; 16], ..base }), &frame, stored), None);
+        let large = compress_delta(&[], &vec![b' '; SMALL_DETAIL_BYTES + 1]).unwrap();
+        assert_eq!(expand_small(None, &large, stored), None);
+        assert!(expand(None, &large, stored).is_ok());
+    }
 
     #[test]
     fn a_delta_needs_a_stored_base_whose_content_the_agent_knows() {
