@@ -10,6 +10,7 @@
 //! | `fetch`, `hold`, `serve` | Transfers blobs between hubs ([`Bundles::serve_peer`]) |
 //! | `details`, `push` | Batches, pushes and caches detailed status reports ([`Bundles::put_detail`]) |
 //! | `read` | Reads for agents and the API, fetching missing blobs on demand |
+//! | `recent` | Caches small new manifests and indexes |
 //! | `leases` | Protects replicated blobs from garbage collection until they are referenced |
 //! | `repair` | Fetches referenced blobs that are missing ([`Bundles::repair`], [`Bundles::completeness`]) |
 //! | `gate` | Delays snapshot installation until the snapshot's manifests are present |
@@ -32,6 +33,7 @@ mod leases;
 mod measure;
 mod push;
 mod read;
+mod recent;
 mod repair;
 mod replicate;
 mod reseal;
@@ -71,7 +73,7 @@ pub use self::{
 };
 use self::{
     details::Details, group::Group, index_cache::IndexCache, leases::TemporaryLeases, push::PushRefusals,
-    replicate::ReplicationQueue, write::WriteQueue,
+    recent::RecentBlobs, replicate::ReplicationQueue, write::WriteQueue,
 };
 use crate::sealing::{SealError, Sealer};
 
@@ -121,6 +123,7 @@ struct SharedBundleState {
     waiting: Mutex<ReplicationQueue>,
     writing: Mutex<WriteQueue>,
     details: Details,
+    recent: Mutex<RecentBlobs>,
     push_refusals: PushRefusals,
     /// Remaining capacity of the write queue, with one permit per byte.
     write_room: Arc<Semaphore>,
@@ -196,6 +199,7 @@ impl Bundles {
             waiting: Mutex::default(),
             writing: Mutex::default(),
             details: Details::default(),
+            recent: Mutex::default(),
             push_refusals: PushRefusals::default(),
             write_room: Arc::new(Semaphore::new(write::QUEUED_BYTES_MAX)),
             parsers: Arc::new(Semaphore::new(PARSERS_MAX)),
@@ -359,15 +363,24 @@ impl Bundles {
     }
 
     fn index(&self, digest: &Digest) -> Result<Option<Arc<Vec<ResourceRef>>>, BundleError> {
-        if let Some(known) = self.indexes.lock().unwrap_or_else(PoisonError::into_inner).get(digest) {
+        if let Some(known) = self.cached_index(digest) {
             return Ok(Some(known));
         }
-        let Some(content) = self.read(&BlobDigest(digest.0))? else { return Ok(None) };
-        let BundleIndex::V1 { resources } = codec::from_bytes(&content, BLOB_BYTES_MAX)
+        self.read(&BlobDigest(digest.0))?.map(|content| self.decode_index(digest, &content)).transpose()
+    }
+
+    /// Returns a bundle's index if that needs no disk IO.
+    fn cached_index(&self, digest: &Digest) -> Option<Arc<Vec<ResourceRef>>> {
+        let known = self.indexes.lock().unwrap_or_else(PoisonError::into_inner).get(digest);
+        known.or_else(|| self.decode_index(digest, &self.recent_blob(digest)?).ok())
+    }
+
+    fn decode_index(&self, digest: &Digest, content: &[u8]) -> Result<Arc<Vec<ResourceRef>>, BundleError> {
+        let BundleIndex::V1 { resources } = codec::from_bytes(content, BLOB_BYTES_MAX)
             .map_err(|error| BundleError::Content { digest: *digest, message: error.to_string() })?;
         let resources = Arc::new(resources);
         self.indexes.lock().unwrap_or_else(PoisonError::into_inner).insert(*digest, Arc::clone(&resources));
-        Ok(Some(resources))
+        Ok(resources)
     }
 
     fn content(&self, resource: &ResourceRef) -> Result<Option<Vec<u8>>, BundleError> {

@@ -23,6 +23,8 @@ use crate::sealing::SealError;
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size at which fetched blobs are written to disk with one fsync. A fetch buffers this much plus one partial blob.
 const BATCH_BYTES: usize = 8 << 20;
+/// The number of blobs of one batch that are cached. It limits the time for which caching occupies the task.
+const REMEMBERED_PER_BATCH: usize = 2_048;
 /// Maximum number of concurrent fetches. It limits their memory to 8 x (8 + 16) MiB.
 const FETCHES_MAX: usize = 8;
 /// Number of digests per fetch when a long list is split across several hubs.
@@ -162,6 +164,9 @@ impl Bundles {
 
     async fn store(&self, incoming: &mut FetchBuffer) -> Result<Vec<Digest>, BundleError> {
         incoming.batch_bytes = 0;
+        for (digest, content) in incoming.batch.iter().take(REMEMBERED_PER_BATCH) {
+            self.remember_blob(*digest, content);
+        }
         self.store_received(std::mem::take(&mut incoming.batch)).await
     }
 

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    sync::{Arc, PoisonError},
+    sync::Arc,
 };
 
 use serde_json::Value;
@@ -96,6 +96,9 @@ impl Bundles {
     /// Returns the resource list of each bundle, in the order of `bundles`. Returns `None` if any list cannot be read
     /// from this hub's disk.
     pub async fn indexes(&self, bundles: Vec<Digest>) -> Option<Vec<Arc<Vec<ResourceRef>>>> {
+        if let Some(cached) = bundles.iter().map(|bundle| self.cached_index(bundle)).collect::<Option<Vec<_>>>() {
+            return Some(cached);
+        }
         let this = self.clone();
         let read = move || bundles.iter().map(|bundle| this.index(bundle)).collect::<Result<Option<Vec<_>>, _>>();
         blocking(read).await.unwrap_or_else(|error| {
@@ -132,7 +135,7 @@ impl Bundles {
     pub fn known_plain_blobs(&self, state: &State, cluster: &str, digests: &[Digest]) -> BTreeSet<Digest> {
         let (mut open, mut found): (BTreeSet<Digest>, _) = (digests.iter().copied().collect(), BTreeSet::new());
         for bundle in state.assignments_of(cluster).flat_map(|(_, assignment)| assignment.bundles()) {
-            let index = self.indexes.lock().unwrap_or_else(PoisonError::into_inner).get(&bundle.digest);
+            let index = self.cached_index(&bundle.digest);
             let manifests = index.iter().flat_map(|resources| resources.iter()).filter(|resource| !resource.sealed);
             let referenced = manifests.map(|resource| resource.digest).chain([bundle.digest]);
             found.extend(referenced.filter(|digest| open.remove(digest)));

@@ -73,7 +73,11 @@ impl Bundles {
             if room == 0 {
                 break;
             }
-            let Some(content) = self.read(&BlobDigest(digest.0))? else {
+            let content = match self.recent_blob(digest) {
+                Some(content) => Some(content),
+                None => self.read(&BlobDigest(digest.0))?,
+            };
+            let Some(content) = content else {
                 pieces.push(Piece::Absent);
                 offset = 0;
                 continue;

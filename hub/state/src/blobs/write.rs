@@ -122,6 +122,9 @@ impl Bundles {
         let all = group.iter().flat_map(|one| one.blobs.iter().cloned()).collect();
         let whole = self.blobs.put_batch(all);
         for QueuedBundle { blobs, done, room } in group {
+            for (digest, content) in &blobs {
+                self.remember_blob(Digest(digest.0), content);
+            }
             let stored = match &whole {
                 Ok(_) => Ok(self.blobs.lease(blobs.into_iter().map(|(digest, _)| digest).collect())),
                 // Retry each bundle separately, so that one rejected bundle does not fail the others.

@@ -16,6 +16,8 @@ use crate::gateway::{Gateway, shared_frames::EncodedBlob};
 
 /// The maximum number of partly sent blobs that a session keeps in memory. Others are compressed again for each range.
 const CACHED_BLOBS_MAX: usize = 2;
+/// The maximum size of the blobs and bases of one request that are compressed without a handover to a blocking thread.
+const DIRECT_BYTES_MAX: usize = 32 << 10;
 
 /// The blobs that a session has partly sent, oldest first.
 #[derive(Debug, Default)]
@@ -46,10 +48,18 @@ pub(super) async fn respond(
     let (state, bundles) = (gateway.replica.state(), gateway.bundles.clone());
     let digests: Vec<Digest> = request.blobs.iter().map(|blob| blob.digest).collect();
     let shareable: BTreeSet<Digest> = bundles.known_plain_blobs(&state, &cluster, &digests);
-    // The session was permitted to read each blob in its own cache.
-    let ready = |wanted: &WantedBlob| {
-        let shared = || shareable.contains(&wanted.digest).then(|| gateway.frames.find(wanted)).flatten();
-        cache.find(wanted).and_then(|position| cache.0.get(position).cloned()).or_else(shared)
+    let mut room = DIRECT_BYTES_MAX;
+    let ready = |wanted: &WantedBlob| -> Option<Arc<EncodedBlob>> {
+        // The session was permitted to read each blob in its own cache.
+        let own = cache.find(wanted).and_then(|position| cache.0.get(position).cloned());
+        if own.is_some() || !shareable.contains(&wanted.digest) {
+            return own;
+        }
+        gateway.frames.find(wanted).or_else(|| {
+            let blob = Arc::new(encode_recent(&bundles, wanted, &mut room)?);
+            gateway.frames.insert(wanted, &blob);
+            Some(blob)
+        })
     };
     if let Some(blobs) = request.blobs.iter().map(ready).collect::<Option<Vec<Arc<EncodedBlob>>>>() {
         let mut blobs = blobs.into_iter();
@@ -106,6 +116,20 @@ fn replies(
     Ok(replies)
 }
 
+/// Returns the same frame as [`encode`], if the blob and the offered base are in memory and fit into `room`.
+fn encode_recent(bundles: &Bundles, wanted: &WantedBlob, room: &mut usize) -> Option<EncodedBlob> {
+    let content = bundles.recent_blob(&wanted.digest)?;
+    let earlier = match &wanted.base {
+        Some(base) => Some(bundles.recent_delta_base(base)?),
+        None => None,
+    };
+    let earlier: &[u8] = earlier.as_deref().unwrap_or_default();
+    *room = room.checked_sub(content.len() + earlier.len())?;
+    let frame = windlass_compression::compress_delta(earlier, &content).ok()?;
+    let encoding = BlobEncoding::new(&frame, wanted.base.map(|base| base.digest));
+    Some(EncodedBlob { digest: wanted.digest, encoding, frame })
+}
+
 /// Compresses a blob, as a delta if this hub has the base that the agent offers.
 fn encode(bundles: &Bundles, wanted: &WantedBlob, content: &[u8]) -> anyhow::Result<EncodedBlob> {
     let base = wanted.base.and_then(|base| Some((base.digest, bundles.delta_base(&base)?)));
@@ -115,4 +139,37 @@ fn encode(bundles: &Bundles, wanted: &WantedBlob, content: &[u8]) -> anyhow::Res
     };
     let encoding = BlobEncoding::new(&frame, base.map(|(digest, _)| digest));
     Ok(EncodedBlob { digest: wanted.digest, encoding, frame })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use windlass_hub_state::{blobs::BundleLimits, sealing::Sealer};
+    use windlass_model::manifest;
+    use windlass_protocol::message::DeltaBase;
+    use windlass_store::blobs::{BlobOptions, BlobStore};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_recent_manifest_gets_the_same_delta_without_a_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = BlobStore::open(folder.path(), BlobOptions::default()).unwrap();
+        let limits = BundleLimits { resources: 2, manifest_bytes: 10_000, bundle_bytes: 20_000 };
+        let bundles = Bundles::new(store, Arc::new(Sealer::new(&[1; 32]).unwrap()), limits);
+        let manifests = ["old", "new"].map(|name| json!({"kind": "ConfigMap", "metadata": {"name": name}}));
+        let _lease = bundles.save(bundles.encode(&manifests).unwrap()).await.unwrap();
+        let [old, new] = manifests.each_ref().map(manifest::canonical);
+        let offering = |known: &[u8]| {
+            let base = Some(DeltaBase::new(Digest::of(&old), known));
+            WantedBlob { digest: Digest::of(&new), base, resume: None }
+        };
+        let (wanted, mut room) = (offering(&old), old.len() + new.len());
+        assert!(encode_recent(&bundles, &offering(b"a guess"), &mut room).is_none());
+        let direct = encode_recent(&bundles, &wanted, &mut room).unwrap();
+        assert!(encode_recent(&bundles, &wanted, &mut room).is_none(), "the room is used up");
+        assert_eq!(bundles.activity().reads, 0);
+        let from_disk = encode(&bundles, &wanted, &new).unwrap();
+        assert_eq!((direct.encoding, direct.frame), (from_disk.encoding, from_disk.frame));
+    }
 }

@@ -7,6 +7,7 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use serde_json::json;
 use tempfile::TempDir;
+use windlass_protocol::message::DeltaBase;
 use windlass_raft::LinkError;
 use windlass_test_support::{WAIT_DEADLINE, eventually};
 
@@ -274,6 +275,40 @@ async fn blobs_survive_the_replacement_of_every_node() {
             assert!(fleet.has(node, digest), "{digest} on node {node}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_new_bundle_is_replicated_and_available_without_a_read() {
+    let (fleet, manifest) = (Fleet::new(&[1, 2]), config("a", 100));
+    let (one, content) = (fleet.at(1), manifest::canonical(&manifest));
+    let bundle = one.encode(&[manifest]).unwrap();
+    let (index, digest) = (bundle.digest, Digest::of(&content));
+    let lease = one.save(bundle).await.unwrap();
+    one.replicate([&lease]).await.unwrap();
+    for hub in [fleet.at(1), fleet.at(2)] {
+        assert_eq!(hub.indexes(vec![index]).await.unwrap()[0][0].digest, digest);
+        assert_eq!(hub.recent_blob(&digest).unwrap(), content);
+        assert_eq!(hub.recent_delta_base(&DeltaBase::new(digest, &content)).unwrap(), content);
+        assert_eq!(hub.recent_delta_base(&DeltaBase::new(digest, b"a guess")), None);
+        assert_eq!(hub.activity().reads, 0);
+    }
+}
+
+#[test]
+fn secrets_and_collected_blobs_are_not_served_from_memory() {
+    let fleet = Fleet::new(&[1]);
+    let hub = fleet.at(1);
+    let bundle = hub.encode(&[secret()]).unwrap();
+    let index = bundle.digest;
+    for (digest, content) in &bundle.blobs {
+        hub.remember_blob(Digest(digest.0), content);
+    }
+    let lease = hub.blobs.put_batch(bundle.blobs).unwrap();
+    assert!(hub.recent_blob(&index).is_some());
+    assert_eq!(hub.recent_blob(&hub.index(&index).unwrap().unwrap()[0].digest), None);
+    drop(lease);
+    hub.collect(&State::default()).unwrap();
+    assert_eq!(hub.recent_blob(&index), None);
 }
 
 #[tokio::test]

@@ -1,0 +1,95 @@
+//! Keeps the small manifests and indexes that this hub has just rendered or received in memory.
+//!
+//! A new blob is read several times within seconds: by each other hub, for its agent, and at the next commit as the base
+//! of a delta.
+//!
+//! Invariant: cached content hashes to its digest, so the cache has no Secrets, and re-encryption cannot outdate it. It
+//! is returned only while the store has the blob too.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::{MutexGuard, PoisonError},
+};
+
+use bytes::Bytes;
+use windlass_model::ids::Digest;
+use windlass_protocol::message::DeltaBase;
+use windlass_store::blobs::BlobDigest;
+
+use super::Bundles;
+
+/// The maximum size of a cached blob.
+const BLOB_BYTES_MAX: usize = 16 << 10;
+/// The maximum total size of the cache.
+const CACHE_BYTES_MAX: usize = 16 << 20;
+/// The estimated memory of an entry in addition to its content.
+const ENTRY_BYTES: usize = 160;
+
+/// The cached blobs by digest.
+#[derive(Debug, Default)]
+pub(super) struct RecentBlobs {
+    contents: BTreeMap<Digest, Bytes>,
+    oldest_first: VecDeque<Digest>,
+    bytes: usize,
+}
+
+impl RecentBlobs {
+    fn insert(&mut self, digest: Digest, content: Bytes) {
+        if self.contents.contains_key(&digest) {
+            return;
+        }
+        self.bytes += content.len() + ENTRY_BYTES;
+        self.contents.insert(digest, content);
+        self.oldest_first.push_back(digest);
+        while self.bytes > CACHE_BYTES_MAX
+            && let Some(oldest) = self.oldest_first.pop_front().and_then(|digest| self.contents.remove(&digest))
+        {
+            self.bytes -= oldest.len() + ENTRY_BYTES;
+        }
+    }
+}
+
+impl Bundles {
+    /// Returns a small blob that this hub has recently stored, unless it is a Secret. It does not read the disk, and does
+    /// not check whether a cluster may read the blob.
+    #[must_use]
+    pub fn recent_blob(&self, digest: &Digest) -> Option<Bytes> {
+        let content = self.recent().contents.get(digest)?.clone();
+        self.blobs.has(&BlobDigest(digest.0)).then_some(content)
+    }
+
+    /// Returns the same content as [`Self::delta_base`] if it is a [recent blob](Self::recent_blob).
+    #[must_use]
+    pub fn recent_delta_base(&self, base: &DeltaBase) -> Option<Bytes> {
+        self.recent_blob(&base.digest).filter(|content| DeltaBase::new(base.digest, content) == *base)
+    }
+
+    /// Caches a blob if it is small and hashes to its digest.
+    pub(super) fn remember_blob(&self, digest: Digest, content: &[u8]) {
+        let is_wanted = content.len() <= BLOB_BYTES_MAX && !self.recent().contents.contains_key(&digest);
+        if is_wanted && Digest::of(content) == digest {
+            self.recent().insert(digest, Bytes::copy_from_slice(content));
+        }
+    }
+
+    fn recent(&self) -> MutexGuard<'_, RecentBlobs> {
+        self.shared.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_blobs_make_room() {
+        let digest = |number: usize| Digest::of(&number.to_le_bytes());
+        let (mut cache, content) = (RecentBlobs::default(), Bytes::from(vec![0; BLOB_BYTES_MAX]));
+        let kept = CACHE_BYTES_MAX / (BLOB_BYTES_MAX + ENTRY_BYTES);
+        for number in (0..=kept).flat_map(|number| [number, number]) {
+            cache.insert(digest(number), content.clone());
+        }
+        assert_eq!((cache.contents.len(), cache.bytes), (kept, kept * (BLOB_BYTES_MAX + ENTRY_BYTES)));
+        assert!(!cache.contents.contains_key(&digest(0)));
+    }
+}
