@@ -108,6 +108,19 @@ impl FrameSender {
         self.send_frame(frame.into()).await
     }
 
+    /// Sends each value as a frame, and writes small frames together. After an error or cancellation, any number of the
+    /// leading values may have been sent.
+    pub async fn send_all<T: Serialize + Sync>(&mut self, values: &[T]) -> Result<(), StreamError> {
+        let mut frames: Vec<u8> = Vec::new();
+        for value in values {
+            frames.extend(codec::encode(value, self.limits.frame)?);
+            if frames.len() >= JOINED_BYTES {
+                self.send_frame(std::mem::take(&mut frames).into()).await?;
+            }
+        }
+        self.send_frame(frames.into()).await
+    }
+
     /// Sends an already encoded payload as a frame. Otherwise behaves like [`send`](Self::send).
     pub async fn send_payload(&mut self, payload: &[u8]) -> Result<(), StreamError> {
         let frame = codec::frame_payload(payload, self.limits.frame)?;
@@ -323,6 +336,9 @@ impl AsyncRead for Content<'_> {
         self.stream.poll_read(context, buffer)
     }
 }
+
+/// The number of bytes from which [`FrameSender::send_all`] writes the frames that it has collected.
+const JOINED_BYTES: usize = 16 * 1024;
 
 /// The number of bytes of raw content that are written to the connection at a time.
 const CONTENT_CHUNK: usize = 256 * 1024;

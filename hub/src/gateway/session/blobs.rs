@@ -79,9 +79,8 @@ async fn send(
             }
         }
         BlobRequest::Fetch(request) => {
-            for reply in fetch::respond(&gateway, cluster, request, &mut cache).await? {
-                sender.send(&reply).await?;
-            }
+            let replies = fetch::respond(&gateway, cluster, request, &mut cache).await?;
+            sender.send_all(&replies).await?;
         }
     }
     Ok((sender, cache))

@@ -330,3 +330,20 @@ async fn closing_a_listener_notifies_its_peers() {
     assert_eq!(soon(client.closed()).await, Closed::Peer { code: CloseCode(70), reason: "drain".into() });
     assert!(soon(listener.accept()).await.is_none());
 }
+
+#[tokio::test]
+async fn frames_that_are_written_together_arrive_separately() {
+    let world = World::new("fleet.example");
+    let mut listener = world.listen(ListenerLimits::default());
+    let dialer = dialer();
+    let (client, server) = soon(connect(&dialer, &mut listener, &world.enrolled())).await;
+    let messages = [Message::Ping(1), Message::Blob(vec![7; 40_000]), Message::Ping(2), Message::Ping(3)];
+    let (mut send, _receive) = soon(client.open_bi()).await.unwrap();
+    soon(send.send_all(&messages)).await.unwrap();
+    soon(send.finish()).await.unwrap();
+    let (_send, mut receive) = soon(server.accept_bi()).await.unwrap();
+    for message in messages {
+        assert_eq!(soon(receive.recv::<Message>()).await, Ok(Some(message)));
+    }
+    assert_eq!(soon(receive.recv::<Message>()).await, Ok(None));
+}
