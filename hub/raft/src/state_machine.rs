@@ -9,6 +9,7 @@ use std::{
 };
 
 use openraft::{AnyError, EntryPayload, RaftSnapshotBuilder, Snapshot, storage::RaftStateMachine};
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::{
     replicated::{Replicated, RestoreError, SnapshotSource},
@@ -18,6 +19,9 @@ use super::{
         StoredMembership,
     },
 };
+
+/// The size from which a log entry probably takes milliseconds to apply.
+const LARGE_ENTRY_BYTES: usize = 4 << 10;
 
 pub(super) struct StateMachine {
     node: NodeId,
@@ -73,7 +77,9 @@ impl StateMachine {
             let apply = |command: &Arc<[u8]>| self.replicated.apply(at.index, at.leader_id.term, command);
             CommandResults(commands.iter().map(apply).collect())
         };
-        std::panic::catch_unwind(AssertUnwindSafe(apply)).map_err(|_| ApplyPanic)
+        let caught = || std::panic::catch_unwind(AssertUnwindSafe(apply)).map_err(|_| ApplyPanic);
+        let bytes: usize = commands.iter().map(|command| command.len()).sum();
+        if bytes < LARGE_ENTRY_BYTES { caught() } else { run_without_worker(caught) }
     }
 }
 
@@ -172,6 +178,15 @@ pub(super) fn load(replicated: &dyn Replicated, meta: &SnapshotMeta, file: &Snap
     replicated.restore(&mut state).map_err(|source| InstallError::Restore { id: meta.snapshot_id.clone(), source })
 }
 
+/// Runs `work` on this thread, while another thread takes over its duties in the runtime.
+///
+/// A busy worker runs neither the task that it has just woken, which is usually Raft's core, nor the network if it was
+/// the last to poll it. Heartbeats, appends and consistent reads would wait.
+fn run_without_worker<T>(work: impl FnOnce() -> T) -> T {
+    let has_workers = Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
+    if has_workers { tokio::task::block_in_place(work) } else { work() }
+}
+
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, StorageError> {
     tokio::task::spawn_blocking(work)
         .await
@@ -180,4 +195,24 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 
 fn snapshot_failed(error: &(impl std::error::Error + 'static)) -> StorageError {
     StorageIoError::write_snapshot(None, AnyError::new(error)).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_while_a_large_entry_is_applied() {
+        let applying = tokio::spawn(async {
+            let (sender, receiver) = std::sync::mpsc::channel();
+            tokio::spawn(async move { sender.send(()).unwrap() });
+            run_without_worker(move || receiver.recv_timeout(windlass_test_support::WAIT_DEADLINE))
+        });
+        assert_eq!(applying.await.unwrap(), Ok(()));
+    }
+
+    #[tokio::test]
+    async fn a_runtime_without_workers_applies_the_entry_too() {
+        assert_eq!(run_without_worker(|| 7), 7);
+    }
 }
