@@ -121,6 +121,14 @@ fn assert_lookups(record: &ObjectRecord) {
     assert_eq!(record.owner_flags(), flags);
 }
 
+#[test]
+fn an_older_site_lacks_features_that_it_does_not_list() {
+    let site = json!({"spec": {"airGapped": true}, "status": {"facts": {"agentVersion": "1"}}});
+    let record = ObjectRecord::unstored(&site);
+    assert!(!record.lacks_agent_feature(AgentFeature::Sops));
+    assert!(AgentFeature::OF_VERIFIED_RELEASES.into_iter().all(|feature| record.lacks_agent_feature(feature)));
+}
+
 proptest! {
     #[test]
     fn lookups_agree_with_a_full_parse_before_and_after_a_status_write(object in object(), other in object()) {
