@@ -69,6 +69,7 @@ pub struct MemberClass {
     pub is_late: bool,
     pub has_unverified_hooks: bool,
     pub has_failure: bool,
+    pub has_job_results: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -166,13 +167,14 @@ impl Member {
     }
 
     #[must_use]
-    pub const fn class(&self) -> MemberClass {
+    pub fn class(&self) -> MemberClass {
         MemberClass {
             step: self.step,
             state: self.state,
             is_late: self.is_late,
             has_unverified_hooks: self.has_unverified_hooks,
             has_failure: self.failure.is_some(),
+            has_job_results: !self.extension.jobs.is_empty(),
         }
     }
 

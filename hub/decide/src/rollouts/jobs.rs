@@ -127,7 +127,7 @@ impl RolloutView<'_> {
     /// Returns the notes about Job checks that were skipped, or that have not passed again after the rollout succeeded.
     pub(super) fn job_notes(&self) -> Wait {
         let mut groups = BTreeMap::<(&str, &str, &str), Vec<&NamespacedName>>::new();
-        for (name, member) in self.members() {
+        for (name, member) in self.members_where(|class| class.has_job_results) {
             let is_repeated = self.rollout.has_succeeded() && member.state == MemberState::Verified;
             for (check, job) in &member.extension.jobs {
                 let (verb, end) = match job.outcome {
