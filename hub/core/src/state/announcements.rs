@@ -17,7 +17,7 @@ use super::{ObjectKey, ObjectRecord, State};
 use crate::{app_of_apps, dependencies::Dependant, feature::Feature};
 
 /// The agent features whose absence an Application's conditions report.
-const REPORTED_FEATURES: [AgentFeature; 8] = [
+const REPORTED_FEATURES: [AgentFeature; 9] = [
     AgentFeature::ApplicationRules,
     AgentFeature::ClusterValues,
     AgentFeature::CompleteCheckResults,
