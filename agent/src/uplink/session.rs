@@ -216,8 +216,7 @@ impl Session<'_> {
         let (clock, mut disk_error) = (Clock::start(), self.uplink.checkpoint.disk_error());
         let shared = Arc::clone(&self.uplink.shared);
         let hello_timeout = self.connection.scaled_timeout(HELLO_DEADLINE);
-        let hello_by = Instant::now() + hello_timeout;
-        let port = Arc::clone(&self.uplink.port);
+        let (hello_by, port) = (Instant::now() + hello_timeout, Arc::clone(&self.uplink.port));
         let ask = || {
             let port = Arc::clone(&port);
             async move { timeout(FACTS_DEADLINE, port.facts()).await }
