@@ -43,7 +43,7 @@ use crate::{
         migrate::{
             self,
             findings::{self, Support},
-            installation::Installation,
+            installation::{InputOrigin, Installation},
             live::ArgoCdFlags,
         },
     },
@@ -62,6 +62,9 @@ pub(crate) struct Import {
         required_unless_present_any = ["argocd_context", "argocd_kubeconfig"]
     )]
     source: Option<PathBuf>,
+    /// Origin of the file's objects: those of a hub replace existing objects, and those of Argo CD are merged into them
+    #[arg(long, value_name = "ORIGIN", conflicts_with_all = ["argocd_context", "argocd_kubeconfig"])]
+    from: Option<InputOrigin>,
     /// Validate the objects on the hub without storing them
     #[arg(long)]
     dry_run: bool,
@@ -115,9 +118,7 @@ pub(super) async fn run(global: &Global, options: &Import, output: &mut Output) 
     }
     let hub = read_hub(&client).await?;
     let mut record = ImportRecord::read(|name| hub.control_object(Kind::Secret, name))?;
-    if options.observe || record.exists() {
-        installation.assume_argo_cd();
-    }
+    installation.settle_origin(options.from, options.observe || record.exists())?;
     let is_argo_cd = installation.is_argo_cd();
     let namespace =
         if is_argo_cd && global.namespace.is_none() { hub.control_namespace.as_str() } else { client.namespace() };

@@ -6,6 +6,7 @@ use std::{
 };
 
 use anyhow::Result;
+use clap::ValueEnum;
 use serde_json::Value;
 use windlass_decide::{
     planner::{Admission, cluster_secrets::object_name},
@@ -49,6 +50,13 @@ const EXPORT_OBJECTS_MAX: usize = 200_000;
 /// The kind, namespace and name of an object. The namespace is empty for Argo CD's own.
 pub(super) type Reference = (Kind, String, String);
 
+/// The system that a user names as the origin of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum InputOrigin {
+    Hub,
+    ArgoCd,
+}
+
 /// A set of objects to check or import. An object in Argo CD's own namespace has no `metadata.namespace`.
 #[derive(Debug, Default)]
 pub(crate) struct Installation {
@@ -59,7 +67,7 @@ pub(crate) struct Installation {
     pub(crate) is_live: bool,
     /// The ImageUpdater objects of the cluster, which are not imported. It is `None` if they were not listed.
     pub(crate) image_updaters: Option<Vec<Value>>,
-    /// Whether [`Self::assume_argo_cd`] has taken the objects for Argo CD's.
+    /// Whether the objects are taken for Argo CD's, whatever form they have.
     pub(crate) is_assumed_argo_cd: bool,
 }
 
@@ -86,26 +94,55 @@ impl Installation {
         }
     }
 
-    /// Takes everything but a hub's export for Argo CD's objects, because it is imported during a migration.
+    /// Takes the objects for Argo CD's, unless a hub has marked them as its own.
     pub(crate) fn assume_argo_cd(&mut self) {
-        if !self.is_hub_export() {
-            self.is_assumed_argo_cd = true;
-            self.omit_own_namespace();
+        if !self.has_hub_mark() {
+            self.mark_as_argo_cd();
         }
     }
 
-    /// Returns whether the objects have the Namespace `default` of a hub. A hub that 0.1.0 created has not annotated it, so
-    /// the form of an export is evidence too: the kinds in order, every Namespace, and the default project.
-    fn is_hub_export(&self) -> bool {
-        let Some(default) = self.of_kind(Kind::Namespace).find(|it| manifest::name(it) == "default") else {
-            return false;
-        };
+    fn mark_as_argo_cd(&mut self) {
+        self.is_assumed_argo_cd = true;
+        self.omit_own_namespace();
+    }
+
+    /// Decides whose objects an import has. During a migration, their form alone never makes them a hub's.
+    pub(crate) fn settle_origin(&mut self, named: Option<InputOrigin>, is_migrating: bool) -> Result<()> {
+        match named {
+            Some(InputOrigin::Hub) if self.is_argo_cd() => {
+                let message = "nothing was imported, because the file is no export of a hub: give each object its namespace, \
+                     and remove `status` and `metadata.uid`, or omit `--from hub`";
+                return Err(Failure::new(message).into());
+            }
+            Some(InputOrigin::ArgoCd) => self.mark_as_argo_cd(),
+            None if is_migrating && !self.is_argo_cd() && !self.has_hub_mark() && self.has_export_form() => {
+                let message = "nothing was imported, because the file may come from a hub or from Argo CD: pass `--from hub` \
+                     to replace the hub's objects, or `--from argo-cd` to merge the file into them";
+                return Err(Failure::new(message).into());
+            }
+            None if is_migrating => self.assume_argo_cd(),
+            Some(InputOrigin::Hub) | None => {}
+        }
+        Ok(())
+    }
+
+    fn default_namespace(&self) -> Option<&Value> {
+        self.of_kind(Kind::Namespace).find(|it| manifest::name(it) == "default")
+    }
+
+    /// Returns whether the objects have the Namespace `default` of a hub. A hub that 0.1.0 created has not annotated it.
+    fn has_hub_mark(&self) -> bool {
+        self.default_namespace().is_some_and(|it| manifest::annotation(it, CASCADE_ANNOTATION).is_some())
+    }
+
+    /// Returns whether the objects have the form of a hub's export: the kinds in order, every Namespace, and the default project.
+    fn has_export_form(&self) -> bool {
         let namespaces: BTreeSet<&str> = self.of_kind(Kind::Namespace).map(manifest::name).chain([""]).collect();
         let position = |object: &Value| KINDS.iter().position(|info| Some(info.kind) == kind_of(object));
-        manifest::annotation(default, CASCADE_ANNOTATION).is_some()
-            || (self.objects().map(position).is_sorted()
-                && self.objects().all(|it| it.get("status").is_none() && namespaces.contains(manifest::namespace(it)))
-                && self.of_kind(Kind::AppProject).any(|it| manifest::name(it) == "default"))
+        self.default_namespace().is_some()
+            && self.objects().map(position).is_sorted()
+            && self.objects().all(|it| it.get("status").is_none() && namespaces.contains(manifest::namespace(it)))
+            && self.of_kind(Kind::AppProject).any(|it| manifest::name(it) == "default")
     }
 
     /// Reads an export from a file, or from standard input for `-`.

@@ -36,7 +36,7 @@ enum MergeSide {
 pub(super) enum Baseline<'a> {
     /// The fingerprint of the imported value, or `None` if the input did not have the field.
     Recorded(Option<&'a Value>),
-    /// The object was never imported, or comes from a hub's export. The input replaces its spec, and the hub's other fields stay.
+    /// The object was never imported. The input replaces its spec, and the hub's other fields stay.
     First,
     /// The object was imported without a record. A permission that only one side has may have been revoked on the other, so
     /// it is dropped.

@@ -71,7 +71,7 @@ impl Outcome {
 pub(super) enum Origin {
     /// The object comes from Argo CD. It is merged and recorded.
     ArgoCd,
-    /// The object comes from a hub's export. It is merged without a record, and `--overwrite` makes it replace the hub's object.
+    /// The object comes from a hub's export. It replaces the hub's object.
     Hub,
     /// The input needs the object, and does not contain it.
     Implied,
@@ -270,12 +270,12 @@ impl HubRules {
         match &step.last {
             _ if self.overwrite => Baseline::Overwrite,
             Some(last) => Baseline::Recorded(Some(last)),
-            None if self.is_unrecorded && step.origin == Origin::ArgoCd => Baseline::Unrecorded,
+            None if self.is_unrecorded => Baseline::Unrecorded,
             None => Baseline::First,
         }
     }
 
-    /// Returns the fields that a step would remove from `live`, an object that no import is known to have written.
+    /// Returns the fields that an object of Argo CD would remove from `live`, an object that no import is known to have written.
     pub(super) fn discarded_fields(&self, step: &ImportStep, live: &Value) -> Vec<String> {
         let is_unknown = matches!(self.baseline(step), Baseline::First | Baseline::Unrecorded);
         if !is_unknown || is_initial_project(step.kind, live) {
@@ -291,11 +291,10 @@ impl HubRules {
     pub(super) fn merge(&self, step: &ImportStep, live: Option<&Value>) -> MergedObject {
         let mut live = live.cloned();
         live.iter_mut().for_each(strip);
-        let is_replaced = step.origin == Origin::Hub && self.overwrite;
-        let (mut object, mut notes) = match live.as_ref().filter(|_| !is_replaced) {
-            Some(live) if step.origin == Origin::Implied => (live.clone(), Vec::new()),
-            Some(live) => merge::merge(step.kind, self.baseline(step), &step.object, live),
-            None => (step.object.clone(), Vec::new()),
+        let (mut object, mut notes) = match (step.origin, &live) {
+            (Origin::ArgoCd, Some(live)) => merge::merge(step.kind, self.baseline(step), &step.object, live),
+            (Origin::Implied, Some(live)) => (live.clone(), Vec::new()),
+            (Origin::Hub, _) | (_, None) => (step.object.clone(), Vec::new()),
         };
         // `keep_hub_fields` undoes these changes.
         notes.retain(|note| !LIMITING_ANNOTATIONS.iter().any(|annotation| note.field.ends_with(annotation)));

@@ -12,7 +12,10 @@ use super::{
     record::ImportRecord,
     rules::{Outcome, shown},
 };
-use crate::{command::migrate::installation::Installation, manifest::Manifest};
+use crate::{
+    command::migrate::installation::{InputOrigin, Installation},
+    manifest::Manifest,
+};
 
 const PROJECT: &str = "argoproj.io/AppProject argocd/shop";
 const SETTINGS: &str = "/ConfigMap argocd/argocd-cm";
@@ -295,7 +298,7 @@ fn an_application_of_the_hub_for_another_cluster_is_not_replaced() {
 }
 
 #[test]
-fn during_a_migration_only_a_hubs_export_is_not_taken_for_argo_cd() {
+fn during_a_migration_the_form_alone_does_not_make_a_file_a_hubs_export() {
     let namespace = |name: &str| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
     let placed = |kind: &str, name: &str| {
         let mut placed = object(kind, name, "data", json!({}));
@@ -306,17 +309,22 @@ fn during_a_migration_only_a_hubs_export_is_not_taken_for_argo_cd() {
     let mut of_hub = namespace("default");
     json::set(&mut of_hub, &["metadata", "annotations", "windlass.io/cascade-by-default"], json!("true"));
     for (objects, is_argo_cd) in [
-        (vec![namespace("argocd"), policy.clone()], true),
-        (vec![namespace("argocd"), namespace("default"), policy.clone()], true),
-        (vec![policy.clone(), cluster.clone()], true),
-        (vec![cluster], true),
-        (vec![of_hub, policy.clone()], false),
-        (vec![namespace("argocd"), namespace("default"), policy, placed("AppProject", "default")], false),
+        (vec![namespace("argocd"), policy.clone()], Some(true)),
+        (vec![namespace("argocd"), namespace("default"), policy.clone()], Some(true)),
+        (vec![policy.clone(), cluster.clone()], Some(true)),
+        (vec![cluster], Some(true)),
+        (vec![of_hub, policy.clone()], Some(false)),
+        (vec![namespace("argocd"), namespace("default"), policy, placed("AppProject", "default")], None),
     ] {
-        let manifests = objects.into_iter().map(|object| Manifest { object, location: String::new() }).collect();
-        let mut installation = Installation::new(manifests, None);
-        installation.assume_argo_cd();
-        assert_eq!(installation.is_argo_cd(), is_argo_cd, "{installation:?}");
+        let settled = |named: Option<InputOrigin>, is_migrating: bool| {
+            let manifests = objects.iter().cloned().map(|object| Manifest { object, location: String::new() });
+            let mut installation = Installation::new(manifests.collect(), None);
+            installation.settle_origin(named, is_migrating).ok().map(|()| installation.is_argo_cd())
+        };
+        assert_eq!(settled(None, true), is_argo_cd, "{objects:?}");
+        assert_eq!(settled(None, false), Some(false), "{objects:?}");
+        assert_eq!(settled(Some(InputOrigin::Hub), true), Some(false), "{objects:?}");
+        assert_eq!(settled(Some(InputOrigin::ArgoCd), false), Some(true), "{objects:?}");
     }
 }
 
@@ -378,7 +386,7 @@ fn a_generated_application_concerns_a_cut_over_cluster_by_its_destination_or_its
 }
 
 #[test]
-fn an_import_of_any_form_removes_an_addition_of_the_hub_only_on_request() {
+fn an_export_replaces_objects_but_argo_cd_removes_an_addition_of_the_hub_only_on_request() {
     for is_export in [false, true] {
         let input = |entries: &Entries| {
             let mut all = objects(entries);
@@ -394,10 +402,10 @@ fn an_import_of_any_form_removes_an_addition_of_the_hub_only_on_request() {
             let (before, mut overwritten) = (fake.hub.clone(), FakeHub { overwrite: true, ..fake.clone() });
             let plan = fake.import(input(&Entries::new()), false);
             assert_eq!(plan.rules.is_argo_cd, !is_export);
-            // The import either keeps the addition, or is refused.
+            // An import from Argo CD either keeps the addition, or is refused.
             let is_refused = !plan.discarded_fields(&before).is_empty();
-            assert_eq!(fake.entries(&added).is_empty(), is_refused, "{is_export} {place}");
-            assert_eq!(is_refused, [0, 1, 5].contains(&place), "{is_export} {place}");
+            assert_eq!(fake.entries(&added).is_empty(), is_export || is_refused, "{is_export} {place}");
+            assert_eq!(is_refused, !is_export && [0, 1, 5].contains(&place), "{is_export} {place}");
             assert!(overwritten.import(input(&Entries::new()), false).discarded_fields(&before).is_empty());
             assert_eq!(overwritten.entries(&added).is_empty(), is_export || place != 2, "{is_export} {place}");
         }
@@ -415,9 +423,10 @@ fn the_initial_project_is_no_addition_but_a_list_item_is() {
         ("Application", "web", sources(&["b"]), sources(&["a"]), false),
     ] {
         let mut fake = FakeHub::new(vec![object(kind, name, "spec", on_hub)]);
-        let (before, mut exported) = (fake.hub.clone(), object(kind, name, "spec", input.clone()));
-        json::set(&mut exported, &["metadata", "namespace"], json!("argocd"));
-        let plan = fake.import(vec![exported], false);
+        // With a record, the Application is not taken for that of an earlier import.
+        fake.record.start(false);
+        let before = fake.hub.clone();
+        let plan = fake.import(vec![object(kind, name, "spec", input.clone())], false);
         assert_eq!(plan.discarded_fields(&before).is_empty(), !is_refused, "{name}");
         assert!(fake.hub.objects.values().any(|it| it["spec"] == input), "{name}");
     }
