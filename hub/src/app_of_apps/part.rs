@@ -16,7 +16,7 @@ mod status;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use windlass_decide::planner::Applications;
+use windlass_decide::{planner::Applications, rules::argo_cd::may_have_older_agent};
 use windlass_engine::{
     Apply, DryRun, Failure, FailureReason, GroupKind, Kinds, Outcome, Reconciler, Scope, StatusView,
     health::WAIT_READY_ANNOTATION,
@@ -265,7 +265,13 @@ impl AgentWaves {
                 prepare::prepare(&stage.manifest, &ResourceKey::of(&stage.manifest), &assignment.tracking_name);
             fields::set(&mut object, &["metadata", "uid"], json!(format!("{}/{index}", assignment.uid)));
             let ready = json!({"type": "Ready", "status": "True"});
-            let condition = if index == current { condition(part, self.wave_state(part)) } else { ready };
+            let condition = if index < current {
+                ready
+            } else if self.awaits_hook_result(part) {
+                json!({"type": "Ready", "status": "False", "message": phase::AWAITS_HOOKS})
+            } else {
+                condition(part, self.wave_state(part))
+            };
             fields::set(&mut object, &["status"], json!({"conditions": [condition]}));
             Arc::new(object)
         };
@@ -281,16 +287,24 @@ impl AgentWaves {
         self.bundles.iter().any(|(known, stages)| known == whole && stages.iter().any(|stage| !stage.hooks.is_empty()))
     }
 
-    /// Returns whether the agent has run the hooks of its current wave.
-    fn has_run_hooks(&self, part: &AssignmentRecord) -> bool {
+    /// Returns whether the agent has run the hooks of its current wave, or `None` until [`Self::confirm`] has read the result.
+    fn has_run_hooks(&self, part: &AssignmentRecord) -> Option<bool> {
         let is_confirmed = self.confirmed == Some((part.ordinal, part.policy.parameters));
-        if is_confirmed { self.has_run_confirmed_hooks } else { hooks::is_sync_reported(part) }
+        if is_confirmed { Some(self.has_run_confirmed_hooks) } else { hooks::have_run(part, true, None) }
     }
 
-    /// Returns the hook record of a part, including the result of its current wave if that is applied.
+    /// Returns whether the current wave is applied, but it is not known yet whether its hooks have run.
+    fn awaits_hook_result(&self, part: &AssignmentRecord) -> bool {
+        self.wave_state(part) == WaveState::Applied && self.has_run_hooks(part).is_none()
+    }
+
+    /// Returns the hook record of a part, including the result of its current wave if that is known.
     fn hook_record(&self, part: &AssignmentRecord) -> HookRecord {
         let record = HookRecord::of(part);
-        if self.wave_state(part) == WaveState::Applied { record.finish_wave(self.has_run_hooks(part)) } else { record }
+        match self.has_run_hooks(part).filter(|_| self.wave_state(part) == WaveState::Applied) {
+            Some(has_run) => record.finish_wave(has_run),
+            None => record,
+        }
     }
 
     /// Returns the hook record with which `stage`, a wave of the bundle `whole`, is released.
@@ -298,7 +312,7 @@ impl AgentWaves {
         let stages = self.bundles.iter().filter(|(known, _)| known == whole).flat_map(|(_, stages)| stages);
         let earlier: Vec<&str> =
             stages.take_while(|it| it.bundle != stage.bundle).map(|it| it.hooks.as_str()).collect();
-        let record = part.map(|part| HookRecord::of(part).finish_wave(self.has_run_hooks(part)));
+        let record = part.map(|part| HookRecord::of(part).finish_wave(self.has_run_hooks(part) == Some(true)));
         record.unwrap_or_default().start_wave(part, &stage.hooks, &earlier)
     }
 
@@ -404,6 +418,7 @@ impl AgentWaves {
             return failed(FailureReason::Conflict, format!("the sync of {application} was terminated"));
         }
         let hooks = self.next_hook_record(state.on_agent(&application), whole, stage);
+        let hooks = hooks.for_agent(may_have_older_agent(&state, &cluster));
         let command = release(&state, machine, (whole, stage, is_last), &hooks, cluster, (incarnation, now));
         if let Err(error) = port.propose(command).await {
             return Outcome::Failed(error);

@@ -1,17 +1,21 @@
 //! Tracks the hooks that a parent's agent has skipped. An older agent starts no automated sync if no resource differs.
 //!
-//! Invariant: a wave's hooks have run only if the agent has reported a sync of that wave, whatever features it has. The record
-//! is stored in the part's sync options, so it survives a change of leader at every state version.
+//! Invariant: a wave's hooks have run only if the agent has reported a sync of that wave. An older agent's self-heal looks like
+//! an automated sync, so its result must list the hooks too. The record is stored in the part's sync options, so it survives a
+//! change of leader at every state version.
 
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::state::AssignmentRecord;
 use windlass_model::status::OperationPhase;
+use windlass_protocol::message::Detail;
 
 /// The prefix of the sync option for [`HookRecord::awaited`].
 const AWAITED_OPTION: &str = "windlass.io/awaited-hooks=";
 /// The prefix of the sync option for an entry of [`HookRecord::skipped`].
 const SKIPPED_OPTION: &str = "windlass.io/skipped-hooks=";
+/// The sync option for [`HookRecord::had_older_agent`].
+const OLDER_AGENT_OPTION: &str = "windlass.io/hooks-for-older-agent=true";
 /// The number of hooks that are named for one wave.
 const NAMES_MAX: usize = 5;
 
@@ -22,6 +26,8 @@ pub(super) struct HookRecord {
     skipped: Vec<String>,
     /// The finish time of the agent's last operation before the current wave, and the names of that wave's hooks.
     awaited: Option<(Millis, String)>,
+    /// Whether the agent was not known to be current when the awaited hooks were released.
+    had_older_agent: bool,
 }
 
 /// Returns the names of a wave's hooks for a message, or "" if it has none.
@@ -38,15 +44,28 @@ pub(super) fn list_names<'a>(hooks: impl Iterator<Item = &'a Value>) -> String {
     names.join(", ")
 }
 
-/// Returns whether the agent's last report shows a sync of a part's current wave, or the wave has no hooks to wait for.
-pub(super) fn is_sync_reported(part: &AssignmentRecord) -> bool {
-    let Some((after, _)) = HookRecord::of(part).awaited else { return true };
+/// Returns whether the hooks of a part's applied wave have run, or `None` while that depends on the result of an operation
+/// that `detail` lacks. `may_be_older` is whether the agent is not known to be current.
+pub(super) fn have_run(part: &AssignmentRecord, may_be_older: bool, detail: Option<&Detail>) -> Option<bool> {
+    let record = HookRecord::of(part);
+    let Some((after, _)) = record.awaited else { return Some(true) };
     let released = part.released.as_ref().map(|bundle| bundle.digest);
-    part.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref()).is_some_and(|report| {
-        // An automated operation that has not succeeded is a later self-heal, or it fails the wave anyway.
-        let may_have_run = report.id.is_none() || report.phase == OperationPhase::Succeeded;
-        may_have_run && Some(report.bundle) == released && report.finished_at != Some(after)
-    })
+    let report = part.receipt.as_ref().and_then(|receipt| receipt.operation.as_ref());
+    let report = report.filter(|it| Some(it.bundle) == released && it.finished_at != Some(after));
+    let Some(report) = report else { return Some(false) };
+    let has_succeeded = report.phase == OperationPhase::Succeeded;
+    if report.id.is_some() {
+        return Some(has_succeeded);
+    }
+    if !may_be_older && !record.had_older_agent {
+        // A current agent heals only after a sync of the wave.
+        return Some(true);
+    }
+    let is_of_report =
+        |it: &&Detail| it.sync_started_at.is_empty() || it.sync_started_at == report.started_at.rfc3339();
+    let lines = &detail.filter(is_of_report).filter(|_| report.phase.is_final())?.sync_result;
+    // Only a hook ends without a status.
+    Some(has_succeeded && lines.iter().any(|line| line.status.is_empty() && line.hook_phase == "Succeeded"))
 }
 
 impl HookRecord {
@@ -57,13 +76,14 @@ impl HookRecord {
             let (after, names) = it.strip_prefix(AWAITED_OPTION)?.split_once(' ')?;
             Some((Millis(after.parse().ok()?), names.to_owned()))
         });
-        Self { skipped, awaited }
+        Self { skipped, awaited, had_older_agent: options.iter().any(|it| it == OLDER_AGENT_OPTION) }
     }
 
     /// Returns the record after the end of the current wave.
     pub(super) fn finish_wave(mut self, has_run: bool) -> Self {
         let awaited = self.awaited.take().filter(|_| !has_run);
         self.skipped.extend(awaited.map(|(_, names)| names));
+        self.had_older_agent = false;
         self
     }
 
@@ -76,9 +96,17 @@ impl HookRecord {
         self
     }
 
+    /// Returns the record with the kind of agent to which the wave is released.
+    pub(super) fn for_agent(self, may_be_older: bool) -> Self {
+        Self { had_older_agent: may_be_older && self.awaited.is_some(), ..self }
+    }
+
     /// Replaces the record in a part's sync options.
     pub(super) fn write(&self, options: &mut Vec<String>) {
-        options.retain(|it| !it.starts_with(SKIPPED_OPTION) && !it.starts_with(AWAITED_OPTION));
+        options.retain(|it| {
+            !it.starts_with(SKIPPED_OPTION) && !it.starts_with(AWAITED_OPTION) && it != OLDER_AGENT_OPTION
+        });
+        options.extend(self.had_older_agent.then(|| OLDER_AGENT_OPTION.to_owned()));
         options.extend(self.skipped.iter().map(|names| format!("{SKIPPED_OPTION}{names}")));
         options.extend(self.awaited.iter().map(|(after, names)| format!("{AWAITED_OPTION}{} {names}", after.0)));
     }
@@ -87,7 +115,7 @@ impl HookRecord {
     pub(super) fn warning(&self) -> Option<String> {
         let names = self.skipped.join(", ");
         (!names.is_empty()).then(|| {
-            format!("the agent of the Cluster named in-cluster skipped the hooks {names}: upgrade it, then sync again")
+            format!("the agent of the Cluster named in-cluster reported no run of the hooks {names}: upgrade it, then sync again")
         })
     }
 }

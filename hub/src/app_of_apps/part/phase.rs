@@ -15,6 +15,8 @@ const NOT_APPLIED: &str =
     "the agent of the Cluster named in-cluster has not applied its resources, and automated sync is off: sync again";
 /// The start of the message of a sync whose hooks have not run. It is stored, and is the only record of that result.
 const INCOMPLETE: &str = "the resources were applied, but";
+pub(super) const AWAITS_HOOKS: &str =
+    "waiting for the agent of the Cluster named in-cluster to report the result of its hooks";
 const REMOVED: &str = "the Cluster named in-cluster was removed before its agent reported the result of the sync";
 
 /// The way in which an agent can learn of a termination.
@@ -128,6 +130,15 @@ pub(super) fn require_hooks(
     };
     set(operation, OperationPhase::Failed, &message);
     true
+}
+
+/// Keeps a successful `operation` running while the result of its hooks is unknown. Returns `false` if its success is committed.
+pub(super) fn await_hooks(operation: &mut OperationReport, history: OperationHistory<'_>) -> bool {
+    let is_open = history.shown.is_none_or(|shown| shown.phase != OperationPhase::Succeeded);
+    if is_open && history.has_sent && operation.phase == OperationPhase::Succeeded {
+        set(operation, OperationPhase::Running, AWAITS_HOOKS);
+    }
+    is_open
 }
 
 /// Corrects the hub's `operation` when no agent has a wave. If it has sent one, the Cluster has been removed since.

@@ -1,24 +1,25 @@
 //! Joins the status of a parent's objects on the hub with the agent's report on its part.
 
+use windlass_decide::rules::argo_cd::may_have_older_agent;
 use windlass_engine::{Reconciler, StatusView, health};
 use windlass_hub_core::{State, app_of_apps::WaveState, state::AssignmentRecord};
 use windlass_model::status::{Condition, HealthStatus, OperationPhase, SyncStatus, conditions};
 use windlass_protocol::message::{Assignment, AssignmentReceipt, Detail, OperationReport};
 
 use super::{
-    AgentWaves, GROUP, KIND, is_part,
+    AgentWaves, GROUP, KIND, hooks, is_part,
     phase::{self, AgentLink, OperationHistory},
     selection_error, wave_support,
 };
 use crate::app_of_apps::port::HubApiAdapter;
 
 /// Changes the operation in `view` so that it does not end before the agent's wave. `skipped` is the warning about hooks that
-/// have not run.
+/// have not run, and `awaits_hooks` is whether that is not known yet.
 fn merge_operation(
     view: &mut StatusView,
     state: &State,
     part: Option<(&AssignmentRecord, WaveState<'_>)>,
-    skipped: Option<&str>,
+    (skipped, awaits_hooks): (Option<&str>, bool),
 ) {
     let has_sent = phase::has_sent_wave(view);
     let Some(operation) = view.operation.as_mut() else { return };
@@ -30,7 +31,8 @@ fn merge_operation(
             phase::follow_wave(operation, (part, wave, AgentLink::of(state, part)), history);
             // Rollouts and dependants wait for the applied bundle.
             let lacks_hooks = phase::require_hooks(operation, skipped, history);
-            view.applied.take_if(|_| lacks_hooks);
+            let is_waiting = awaits_hooks && phase::await_hooks(operation, history);
+            view.applied.take_if(|_| lacks_hooks || is_waiting);
         }
         None => {
             phase::follow_removal(operation, history);
@@ -72,23 +74,28 @@ fn merge_comparison(view: &mut StatusView, receipt: &AssignmentReceipt) {
 }
 
 impl AgentWaves {
-    /// Records that the agent has applied its wave, if its reports show that. Returns whether only its per-resource status does.
+    /// Records that the agent has applied its wave, if its reports show that. Returns whether the wave's state has changed by that.
     pub(in crate::app_of_apps) async fn confirm(&mut self, port: &HubApiAdapter, parent: &Assignment) -> bool {
         self.lacks_detail = false;
         let state = port.replica.state();
         let record = state.parent(&parent.application).filter(|record| record.uid == parent.uid);
         let Some(part) = record.and_then(|record| record.part.as_ref()) else { return false };
-        let (wave, mut is_settled) = (self.wave_state(part), false);
-        if wave == WaveState::Idle {
-            let detail = read_detail(port, part.receipt.as_ref()).await;
-            self.lacks_detail = detail.is_none();
-            is_settled = detail.as_ref().is_some_and(has_nothing_to_apply);
+        let (wave, awaits_hooks) = (self.wave_state(part), self.awaits_hook_result(part));
+        let needs_detail = wave == WaveState::Idle || awaits_hooks;
+        let detail = read_detail(port, part.receipt.as_ref().filter(|_| needs_detail)).await;
+        self.lacks_detail = needs_detail && detail.is_none();
+        let is_settled = wave == WaveState::Idle && detail.as_ref().is_some_and(has_nothing_to_apply);
+        if !is_settled && wave != WaveState::Applied {
+            return false;
         }
-        if is_settled || wave == WaveState::Applied {
-            self.has_run_confirmed_hooks = self.has_run_hooks(part);
-            self.confirmed = Some((part.ordinal, part.policy.parameters));
-        }
-        is_settled
+        let read = || hooks::have_run(part, may_have_older_agent(&state, &part.cluster), detail.as_ref());
+        let Some(has_run) = self.has_run_hooks(part).or_else(read) else {
+            self.lacks_detail = true;
+            return false;
+        };
+        self.has_run_confirmed_hooks = has_run;
+        self.confirmed = Some((part.ordinal, part.policy.parameters));
+        needs_detail
     }
 
     /// Replaces the synthetic `Part` objects in `view` with the resources and status that the agent reported.
@@ -102,12 +109,12 @@ impl AgentWaves {
         let record = state.parent(&view.application).filter(|record| record.uid == view.uid);
         let part = record.and_then(|record| record.part.as_ref()).map(|part| (part, self.wave_state(part)));
         let skipped = part.and_then(|(part, _)| self.hook_record(part).warning());
+        let awaits_hooks = part.is_some_and(|(part, _)| self.awaits_hook_result(part));
         if is_dry {
-            view.applied.take_if(|_| skipped.is_some());
+            view.applied.take_if(|_| skipped.is_some() || awaits_hooks);
         } else {
-            merge_operation(view, &state, part, skipped.as_deref());
+            merge_operation(view, &state, part, (skipped.as_deref(), awaits_hooks));
         }
-        // A self-heal can hide a skipped hook from the record, so the condition lasts as long as the older agent does.
         let whole = state.assignment(&view.application).and_then(|record| record.released.as_ref());
         let hooked = part.filter(|_| whole.is_some_and(|whole| self.has_hooks(&whole.digest)));
         let risk = hooked.and_then(|(part, _)| wave_support(&state, &part.cluster).hook_warning());

@@ -9,7 +9,9 @@ use windlass_model::{
         SyncStatus,
     },
 };
-use windlass_protocol::message::{AssignmentPolicy, AssignmentReceipt, Automated, BundleRef};
+use windlass_protocol::message::{
+    AssignmentPolicy, AssignmentReceipt, Automated, BundleRef, Detail, SyncResultResource,
+};
 
 use super::*;
 use crate::app_of_apps::part::hooks::{self, HookRecord};
@@ -156,7 +158,7 @@ fn a_sync_fails_and_names_the_hooks_of_each_wave_without_a_reported_sync() {
         assert_eq!(HookRecord::of(&part), released);
         assert_eq!(released.warning(), None);
         part.receipt = receipt(2, SyncStatus::Synced, theirs);
-        let finished = HookRecord::of(&part).finish_wave(hooks::is_sync_reported(&part));
+        let finished = HookRecord::of(&part).finish_wave(hooks::have_run(&part, false, None).unwrap());
         // The next sync starts a new record, but the next wave does not.
         assert_eq!(finished.clone().start_wave(Some(&part), "", &[]), HookRecord::default());
         finished.start_wave(Some(&part), "", &[names.as_str()]).write(&mut part.policy.sync_options);
@@ -167,12 +169,47 @@ fn a_sync_fails_and_names_the_hooks_of_each_wave_without_a_reported_sync() {
         // A self-heal of the hub's own objects does not make the bundle count as applied.
         let healing = OperationHistory { has_sent: false, shown: None };
         assert_eq!(require_hooks(&mut report(Succeeded, 60), skipped.as_deref(), healing), !has_run);
-        assert_eq!(own.message.contains("skipped the hooks Job/migrate-: upgrade"), !has_run);
+        assert_eq!(own.message.contains("no run of the hooks Job/migrate-: upgrade"), !has_run);
         let mut later = report(Succeeded, 50);
         let changed = has_run.then_some("a later report hides the sync");
         assert_eq!(require_hooks(&mut later, changed, OperationHistory { shown: Some(&own), ..SENT }), !has_run);
         assert_eq!(later, own);
     }
+}
+
+#[test]
+fn an_older_agent_has_run_its_hooks_only_if_the_result_of_its_sync_lists_them() {
+    let detail = |status: &str, at: u64| {
+        let line = SyncResultResource {
+            status: status.to_owned(),
+            hook_phase: "Succeeded".to_owned(),
+            ..SyncResultResource::default()
+        };
+        Some(Detail { sync_result: vec![line], sync_started_at: Millis(at).rfc3339(), ..Detail::default() })
+    };
+    for (phase, result, expected) in [
+        (Succeeded, detail("", 9_000), Some(true)),
+        (Succeeded, detail("Synced", 9_000), Some(false)),
+        (Succeeded, detail("", 1_000), None),
+        (Succeeded, None, None),
+        (Running, detail("", 9_000), None),
+        (Failed, detail("", 9_000), Some(false)),
+    ] {
+        for (was_older, is_older) in [(true, true), (true, false), (false, true), (false, false)] {
+            let mut part = part(wave());
+            let record = HookRecord::default().start_wave(None, "Job/migrate", &[]).for_agent(was_older);
+            record.write(&mut part.policy.sync_options);
+            assert_eq!(HookRecord::of(&part), record);
+            part.receipt = receipt(2, SyncStatus::Synced, Some(report(phase, 9_000)));
+            let expected = if was_older || is_older { expected } else { Some(true) };
+            assert_eq!(hooks::have_run(&part, is_older, result.as_ref()), expected, "{phase:?} {result:?}");
+        }
+    }
+    let (mut own, committed) = (report(Succeeded, 50), report(Succeeded, 50));
+    assert!(!await_hooks(&mut own, OperationHistory { shown: Some(&committed), ..SENT }));
+    assert_eq!(own, committed);
+    assert!(await_hooks(&mut own, SENT));
+    assert_eq!((own.phase, own.finished_at), (Running, None));
 }
 
 #[test]
