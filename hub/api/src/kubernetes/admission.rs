@@ -117,7 +117,7 @@ pub(crate) fn check(
     }
     errors.extend(immutable_changes(key, value, old));
     errors.extend(unsupported_air_gap(state, key, value).or_else(|| connected_kit(state, key, value)));
-    errors.extend(unsupported_observe_mode(state, key, value).or_else(|| unsupported_skip(state, key, value, old)));
+    errors.extend(unsupported_observe_mode(state, key, value).or_else(|| unsupported_skip(state, key, value)));
     errors.extend(unsupported_termination(state, key, value, old));
     errors.extend(unsupported_cluster_values(state, key, value));
     errors.extend(unsupported_chart_signatures(state, key, value, old));
@@ -240,20 +240,15 @@ fn unsupported_chart_signatures(
         .then(|| FieldError::new(format!("metadata.annotations.{ANNOTATION}"), message))
 }
 
-/// Returns an error for turning on `windlass.skipArgoCDComponents` while a hub or an agent would ignore it.
-fn unsupported_skip(state: &State, key: &ObjectKey, new: &Value, old: Option<&Value>) -> Option<FieldError> {
-    use windlass_decide::rules::argo_cd::{is_skipped_in, skip_obstacle};
+/// Returns an error for a write after which a hub or an agent would ignore `windlass.skipArgoCDComponents`.
+fn unsupported_skip(state: &State, key: &ObjectKey, new: &Value) -> Option<FieldError> {
+    use windlass_decide::rules::argo_cd::write_obstacle;
     use windlass_hub_core::app_of_apps::SKIP_ARGO_CD_SETTING;
-    use windlass_model::resource::SETTINGS_CONFIG_MAP;
 
-    let is_turned_on = is_skipped_in(new)
-        && !old.is_some_and(is_skipped_in)
-        && *key == state.control_key(Kind::ConfigMap, SETTINGS_CONFIG_MAP);
-    if !is_turned_on {
-        return None;
-    }
-    let obstacle = skip_obstacle(state)?;
-    Some(FieldError::new(format!("data[{SKIP_ARGO_CD_SETTING}]"), format!("Forbidden: {obstacle}")))
+    let obstacle = write_obstacle(state, key, new)?;
+    let path =
+        if key.kind == Kind::Cluster { "spec.servers".to_owned() } else { format!("data[{SKIP_ARGO_CD_SETTING}]") };
+    Some(FieldError::new(path, format!("Forbidden: {obstacle}")))
 }
 
 /// Returns an error for a use of cluster values while an older hub is a member, because that hub would render without them.

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_hub_core::{
-    State,
+    ObjectKey, State,
     app_of_apps::{self, SKIP_ARGO_CD_SETTING},
     feature::Feature,
     names::cluster_aliases,
@@ -29,24 +29,49 @@ pub fn is_skipped_in(settings: &Value) -> bool {
     json::text(settings, &["data", SKIP_ARGO_CD_SETTING]).trim() == "true"
 }
 
-/// Returns the reason why the setting cannot be turned on. An older agent finishes the work that it already has.
+/// Returns the reason why `new`, the replacement of an object, would put the setting next to a hub or an agent that ignores it.
+/// An older agent finishes the work that it already has.
 ///
-/// An agent is current only if its own facts show that. An older hub does not record that this feature is missing.
+/// Only `argocd-cm` and an existing Cluster can do that. A cluster Secret with the URL of `in-cluster` describes only a Cluster
+/// that has this URL or this name already, or a new one.
 #[must_use]
-pub fn skip_obstacle(state: &State) -> Option<SkipObstacle> {
+pub fn write_obstacle(state: &State, key: &ObjectKey, new: &Value) -> Option<SkipObstacle> {
+    if *key == state.control_key(Kind::ConfigMap, SETTINGS_CONFIG_MAP) {
+        return if is_skipped_in(new) && !is_skipped(state) { skip_obstacle(state) } else { None };
+    }
+    let stored = state.object(key).filter(|_| key.kind == Kind::Cluster)?;
+    let servers = json::at(new, &["spec", "servers"]).and_then(Value::as_array).into_iter().flatten();
+    let is_moved = servers.filter_map(Value::as_str).any(is_in_cluster) && !runs_in(state, &stored.uid);
+    let is_unsafe = is_moved && is_skipped(state) && may_have_older_agent(state, &stored.uid);
+    is_unsafe.then(|| SkipObstacle::OlderAgent(key.name.name.clone()))
+}
+
+/// Returns the reason why the setting cannot be turned on.
+pub(crate) fn skip_obstacle(state: &State) -> Option<SkipObstacle> {
     if !state.has(Feature::ParentSettings) {
         return Some(SkipObstacle::OlderHub);
     }
     let mut clusters = state.objects(Kind::Cluster, None).filter(|(_, object)| runs_in(state, &object.uid));
-    clusters.find_map(|(key, object)| {
-        let cluster = object.value();
-        let has_fact = |name: &str| json::at(&cluster, &["status", "facts", name]).is_some();
-        // A kit has the hub's version.
-        let has_joined =
-            state.cluster(&object.uid).is_some_and(|it| it.key.is_some()) && state.pending_kit(&object.uid).is_none();
-        let may_be_older = (has_joined || has_fact("agentVersion")) && !has_fact(VERIFIED_RELEASES_FACT);
-        may_be_older.then(|| SkipObstacle::OlderAgent(key.name.name.clone()))
-    })
+    let (key, _) = clusters.find(|(_, object)| may_have_older_agent(state, &object.uid))?;
+    Some(SkipObstacle::OlderAgent(key.name.name.clone()))
+}
+
+fn is_in_cluster(server: &str) -> bool {
+    server.trim_end_matches('/') == IN_CLUSTER_SERVER
+}
+
+/// Returns whether the cluster with this UID has an agent that is not known to be current.
+///
+/// An agent is current only if its own facts show that. An older hub does not record that a newer feature is missing.
+#[must_use]
+pub fn may_have_older_agent(state: &State, cluster: &str) -> bool {
+    let Some(record) = state.cluster(cluster) else { return false };
+    let object = state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()));
+    let value = object.map(|it| it.value()).unwrap_or_default();
+    let has_fact = |name: &str| json::at(&value, &["status", "facts", name]).is_some();
+    // A kit has the hub's version.
+    let has_joined = record.key.is_some() && state.pending_kit(cluster).is_none();
+    (has_joined || has_fact("agentVersion")) && !has_fact(VERIFIED_RELEASES_FACT)
 }
 
 /// Returns whether `argocd-cm` makes Applications skip Argo CD's components.
@@ -57,7 +82,7 @@ pub(crate) fn is_skipped(state: &State) -> bool {
 
 /// Returns whether the cluster with this UID is `in-cluster`, under any name.
 pub(crate) fn runs_in(state: &State, cluster: &str) -> bool {
-    cluster_aliases(state, cluster).iter().any(|alias| alias.trim_end_matches('/') == IN_CLUSTER_SERVER)
+    cluster_aliases(state, cluster).iter().any(|alias| is_in_cluster(alias))
 }
 
 /// Returns the namespace of the Argo CD that is spared on the cluster with this UID. A parent deploys to `in-cluster`.

@@ -244,6 +244,32 @@ fn argo_cd_can_be_skipped_only_when_the_hubs_and_its_agent_are_known_to_obey() {
 }
 
 #[test]
+fn no_write_makes_the_cluster_of_an_older_agent_that_of_a_skipped_argo_cd() {
+    use crate::{planner::cluster_secrets::object_name, rules::argo_cd::write_obstacle};
+    use windlass_model::resource::{ClusterSecret, IN_CLUSTER_NAME, IN_CLUSTER_SERVER};
+
+    let server = format!("{IN_CLUSTER_SERVER}/");
+    let moved = json!({"spec": {"servers": [server]}});
+    let is_refused = |hub: &Hub, name: &str, cluster: &serde_json::Value| {
+        write_obstacle(&hub.state, &ObjectKey::new(Kind::Cluster, "", name), cluster).is_some()
+    };
+    let mut hub = Hub::new();
+    assert!(!is_refused(&hub, "east", &moved));
+    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
+        "data": {"windlass.skipArgoCDComponents": "true"}});
+    hub.create(Kind::ConfigMap, "argocd", "argocd-cm", "cm", settings).unwrap();
+    assert!(is_refused(&hub, "east", &moved));
+    assert!(!is_refused(&hub, "east", &json!({})) && !is_refused(&hub, "new", &moved));
+    report_current_agent(&mut hub);
+    assert!(!is_refused(&hub, "east", &moved));
+    // A Secret with this URL never names another Cluster.
+    let secret = json!({"apiVersion": "v1", "kind": "Secret",
+        "metadata": {"name": "east", "labels": {"argocd.argoproj.io/secret-type": "cluster"}},
+        "stringData": {"name": "east", "server": server}});
+    assert_eq!(object_name(&ClusterSecret::read(&secret).unwrap()), IN_CLUSTER_NAME);
+}
+
+#[test]
 fn an_export_for_an_older_agent_next_to_a_skipped_argo_cd_has_no_work() {
     for (is_skipped, is_current) in [(false, false), (true, false), (true, true)] {
         let mut hub = Hub::new();
