@@ -309,6 +309,7 @@ impl Transaction {
                 self.assign_part(application, uid, *incarnation, (cluster, bundle, policy)).map(done)
             }
             Command::FollowPart { update } => self.follow_part(update).map(done),
+            Command::StoreAuthors { marks } => Ok(self.store_authors(marks)),
             // Listed explicitly, so that the compiler reports a new command that neither function handles.
             Command::Bootstrap { .. }
             | Command::Tick { .. }

@@ -421,6 +421,9 @@ pub enum Command {
     Hold { command: Box<crate::state::holds::HoldCommand> },
     /// Updates the target and the policy of the agent's share of an app-of-apps parent. It releases nothing.
     FollowPart { update: Box<crate::app_of_apps::PartUpdate> },
+    /// Replaces the author marks `user` and `unknown`. Each entry has an object's key, its UID and its new mark, which may be
+    /// empty. It contains no object, so it fits into a log entry, and it is never rejected.
+    StoreAuthors { marks: Vec<(ObjectKey, String, String)> },
 }
 
 impl Command {
@@ -491,7 +494,8 @@ impl Command {
             | Self::Dependencies { .. }
             | Self::Freeze { .. }
             | Self::Hold { .. }
-            | Self::FollowPart { .. } => 8,
+            | Self::FollowPart { .. }
+            | Self::StoreAuthors { .. } => 8,
         }
     }
 }

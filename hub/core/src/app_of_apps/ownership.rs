@@ -29,7 +29,8 @@ pub enum Author {
 }
 
 impl Author {
-    const fn as_str(self) -> &'static str {
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Restricted => "restricted",
             Self::User => "user",

@@ -61,6 +61,7 @@ impl State {
             | Command::KeepParent { .. }
             | Command::AssignPart { .. }
             | Command::FollowPart { .. }
+            | Command::StoreAuthors { .. }
             | Command::Stage { .. }
             | Command::Activate { .. }
             | Command::Proceed { .. }

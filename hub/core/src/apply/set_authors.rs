@@ -15,8 +15,9 @@ use windlass_model::{
 
 use super::Transaction;
 use crate::{
-    app_of_apps::{Author, PARENT_PROJECT_ANNOTATION, bound_parent, hub_object_grants},
+    app_of_apps::{AUTHOR_ANNOTATION, Author, PARENT_PROJECT_ANNOTATION, bound_parent, hub_object_grants},
     audit,
+    command::Reply,
     state::{ObjectKey, State},
 };
 
@@ -51,6 +52,24 @@ fn writers(state: &State, kind: Kind) -> BTreeMap<&str, Writers> {
 }
 
 impl Transaction {
+    /// Stores the limits that the leader has derived. An object whose author has been recorded since stays as it is.
+    pub(super) fn store_authors(&mut self, marks: &[(ObjectKey, String, String)]) -> Reply {
+        for (key, uid, mark) in marks {
+            let Some(record) = self.state.object(key).filter(|it| it.uid == *uid).cloned() else { continue };
+            if !Author::User.has_written(&record) && !Author::Unknown.has_written(&record) {
+                continue;
+            }
+            let (mut value, path) = (record.value(), ["metadata", "annotations", AUTHOR_ANNOTATION]);
+            if mark.is_empty() {
+                json::remove(&mut value, &path);
+            } else {
+                json::set(&mut value, &path, json!(mark));
+            }
+            self.put(key, value, record.sealed.clone());
+        }
+        Reply::default()
+    }
+
     /// Marks each ApplicationSet that is not bound to a parent, unless only the account `admin` has written it.
     pub(super) fn record_set_authors(&mut self) {
         let state = self.state.clone();

@@ -3,12 +3,7 @@
 //! Those marks depend on the current policy, so revoking the rights of the last possible author would lift the limits.
 
 use serde_json::Value;
-use windlass_formats::json;
-use windlass_hub_core::{
-    ObjectKey, ObjectRecord, State,
-    app_of_apps::{AUTHOR_ANNOTATION, Author},
-    command::{Part, Precondition, Write},
-};
+use windlass_hub_core::{ObjectKey, ObjectRecord, State, app_of_apps::Author};
 use windlass_model::resource::Kind;
 
 use super::{
@@ -17,35 +12,28 @@ use super::{
     routes::RouteAuthors,
 };
 
-const MARK: [&str; 3] = ["metadata", "annotations", AUTHOR_ANNOTATION];
-
-/// Returns the writes that store the limits of older ApplicationSets and repository Secrets. `unseal` returns a Secret
+/// Returns the key, the UID and the new mark of each older ApplicationSet and repository Secret. `unseal` returns a Secret
 /// with its values, or `None` if it cannot be decrypted, which makes it restricted.
 pub fn resolve_older_authors(
     state: &State,
     unseal: &dyn Fn(&ObjectRecord) -> Option<Value>,
-) -> Vec<(Precondition, Write)> {
-    let (routes, mut writes) = (RouteAuthors::default(), Vec::new());
+) -> Vec<(ObjectKey, String, String)> {
+    let (routes, mut marks) = (RouteAuthors::default(), Vec::new());
     let secrets = state.objects(Kind::Secret, Some(state.control_namespace()));
     for (key, record) in state.objects(Kind::ApplicationSet, None).chain(secrets) {
         if !Author::User.has_written(record) && !Author::Unknown.has_written(record) {
             continue;
         }
-        let mut value = record.value();
-        let limits = if key.kind == Kind::ApplicationSet { set_limits(state, key, &value) } else { Vec::new() };
-        if key.kind == Kind::Secret && unseal(record).is_none_or(|secret| routes.is_restricted(state, key, &secret)) {
-            Author::Restricted.mark(&mut value);
-        } else if limits.is_empty() {
-            json::remove(&mut value, &MARK);
+        let mark = if key.kind == Kind::ApplicationSet {
+            set_limits(state, key, &record.value()).join(",")
+        } else if unseal(record).is_none_or(|secret| routes.is_restricted(state, key, &secret)) {
+            Author::Restricted.as_str().to_owned()
         } else {
-            json::set(&mut value, &MARK, limits.join(",").into());
-        }
-        writes.push((
-            Precondition::Object { key: key.clone(), uid: record.uid.clone(), revision: Some(record.revision) },
-            Write::Replace { key: key.clone(), part: Part::Main, body: value.to_string(), sealed: None },
-        ));
+            String::new()
+        };
+        marks.push((key.clone(), record.uid.clone(), mark));
     }
-    writes
+    marks
 }
 
 fn set_limits(state: &State, key: &ObjectKey, set: &Value) -> Vec<String> {

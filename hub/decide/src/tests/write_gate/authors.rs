@@ -95,10 +95,9 @@ fn an_older_applicationset_adopts_only_if_every_possible_author_may() {
 
 /// Stores the limits of the older objects, as the leader does after the upgrade.
 pub(super) fn resolve_authors(hub: &mut Hub, unseal: &dyn Fn(&windlass_hub_core::ObjectRecord) -> Option<Value>) {
-    for (precondition, write) in resolve_older_authors(&hub.state, unseal) {
-        let envelope = hub.envelope(Command::Write { writes: vec![write] }, vec![precondition]);
-        hub.state.apply(&envelope).result.unwrap();
-    }
+    let marks = resolve_older_authors(&hub.state, unseal);
+    let envelope = hub.envelope(Command::StoreAuthors { marks }, Vec::new());
+    hub.state.apply(&envelope).result.unwrap();
     assert!(resolve_older_authors(&hub.state, unseal).is_empty());
 }
 
@@ -118,6 +117,26 @@ fn a_revocation_does_not_lift_the_limits_of_an_older_applicationset() {
     resolve_authors(&mut hub, &|_| None);
     hub.store_object(&project("shop", &deploying_to("shop")));
     assert!(hub.set_denial(&manifest, &foreign_cluster()).is_some());
+}
+
+#[test]
+fn the_limits_of_the_largest_object_fit_into_a_log_entry_and_are_never_rejected() {
+    use windlass_hub_core::command::ENVELOPE_BYTES_MAX;
+
+    let mut manifest = set("shop", &json!({"list": {}}));
+    manifest["metadata"]["annotations"] = json!({"padding": "x".repeat(ENVELOPE_BYTES_MAX)});
+    let policy = config_map("argocd-rbac-cm", &json!({"policy.csv": "p, ann, applicationsets, *, shop/*, allow"}));
+    let mut hub = upgraded("user:ann", &manifest, &[policy]);
+    let mut marks = resolve_older_authors(&hub.state, &|_| None);
+    // The object has its limits before the second entry, and the third object does not exist.
+    marks.push((key_of(&manifest), "set".to_owned(), String::new()));
+    marks.push((key_of(&application("gone", "shop")), "gone".to_owned(), String::new()));
+    hub.store_object(&config_map("argocd-rbac-cm", &json!({})));
+    let envelope = hub.envelope(Command::StoreAuthors { marks }, Vec::new());
+    windlass_protocol::codec::to_bytes(&envelope, ENVELOPE_BYTES_MAX).unwrap();
+    hub.state.apply(&envelope).result.unwrap();
+    let stored = hub.stored_version(&manifest).unwrap();
+    assert_eq!(manifest::annotation(&stored, AUTHOR_ANNOTATION), Some("no-adoption"));
 }
 
 #[test]
