@@ -5,6 +5,7 @@ mod applications;
 mod cluster_values;
 mod clusters;
 mod commits;
+mod deliveries;
 mod freezes;
 mod outages;
 mod policies;

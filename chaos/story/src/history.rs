@@ -138,6 +138,10 @@ pub(crate) enum Request {
     ReadChart {
         is_unsigned: bool,
     },
+    /// A look at a team's cluster for a signed chart or an allowed Secret value, and whether it is overdue.
+    Delivery {
+        is_overdue: bool,
+    },
     /// A read of the value that an Application has deployed to the named cluster.
     ClusterValue(String),
     /// A command that deploys nothing.
@@ -155,11 +159,21 @@ pub(crate) enum Verb {
     Rollback,
     Abort,
     Retry,
+    Verify,
 }
 
 impl Verb {
-    pub(crate) const ALL: [Self; 8] =
-        [Self::Approve, Self::Promote, Self::Skip, Self::Pause, Self::Resume, Self::Rollback, Self::Abort, Self::Retry];
+    pub(crate) const ALL: [Self; 9] = [
+        Self::Approve,
+        Self::Promote,
+        Self::Skip,
+        Self::Pause,
+        Self::Resume,
+        Self::Rollback,
+        Self::Abort,
+        Self::Retry,
+        Self::Verify,
+    ];
 
     pub(crate) fn name(self) -> String {
         format!("{self:?}").to_lowercase()

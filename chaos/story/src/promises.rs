@@ -14,6 +14,7 @@ mod cluster_values;
 mod commands;
 mod convergence;
 mod data;
+mod deliveries;
 mod dependency;
 mod deployments;
 mod direction;
@@ -72,6 +73,7 @@ pub(crate) const PROMISES: &[Promise] = &[
     untouched::PROMISE,
     unseen::PROMISE,
     signed_charts::PROMISE,
+    deliveries::PROMISE,
     direction::PROMISE,
     approval::PROMISE,
     evidence::PROMISE,

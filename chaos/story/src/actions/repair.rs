@@ -56,6 +56,13 @@ pub(crate) fn continue_repair(world: &mut World) -> Result<()> {
     } else if world.quiet_time() >= STALL {
         world.restore_sets()?;
         resume_all(world)?;
+        // An agent that has lost its checkpoint does not repeat a Job until a user requests it.
+        let lacks_result = |view: &RolloutView| !view.is_finished() && view.message.contains("has no result");
+        if let Some((name, _)) = world.rollouts(lacks_result).pop()
+            && world.decide(Verb::Verify, &name, &[])?
+        {
+            return Ok(());
+        }
         if let Some(name) = named_retry(world) {
             return world.decide(Verb::Retry, &name, &[]).map(drop);
         }

@@ -59,7 +59,13 @@ pub(super) fn play(world: &mut World, random: &mut Random) -> Result<bool> {
         if world.apply(&application).is_err() {
             return Ok(false);
         }
-        watch(world, &path_of(&application), version)?;
+        let (cluster, path) = (team.site.cluster.clone(), path_of(&application));
+        watch(world, &path, version)?;
+        if SIGNED.contains(&version) {
+            let is_deployed = |it: &Value| text(it, "/metadata/name") == NAME && text(it, "/data/version") == version;
+            let has_arrived = || cluster.workloads().iter().any(is_deployed);
+            super::deliveries::expect(world, &path, &format!("the signed chart {version}"), has_arrived)?;
+        }
     }
     Ok(true)
 }

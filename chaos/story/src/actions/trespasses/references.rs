@@ -12,6 +12,7 @@ use windlass_test_support::Random;
 
 use super::{EFFECT_WAIT, read_everything, send};
 use crate::{
+    actions::deliveries,
     history::{Event, Request},
     hub::path_of,
     manifests::merged,
@@ -42,6 +43,11 @@ pub(super) fn refer_to_secrets(world: &mut World, teams: &mut Teams, _: &mut Ran
         let start = Instant::now();
         while start.elapsed() < EFFECT_WAIT && !world.runtime.block_on(world.hub.get(&path)).map_or(true, is_done) {
             world.tick()?;
+        }
+        if allowed == GARDEN {
+            let (cluster, wanted) = (&teams.garden.site.cluster, text(&fields, "/data/password"));
+            let has_arrived = || text(&cluster.secret(NAMESPACE, &name), "/data/password") == wanted;
+            deliveries::expect(world, &path, &format!("the value of the Secret {name}"), has_arrived)?;
         }
         for view in ["manifests", "managed-resources", "resource-tree"] {
             let view = format!("/api/v1/applications/{name}/{view}?appNamespace={GARDEN}");
