@@ -68,6 +68,23 @@ impl Inputs {
             && requested.bundle.as_ref().is_some_and(|bundle| self.is_new_bundle(record, bundle.digest))
     }
 
+    /// Returns whether the running operation applies a new bundle that has lost its signature verification.
+    pub(super) fn is_sync_unverified(&self, record: &Record) -> bool {
+        let Some(running) = &record.running else { return false };
+        let (bundle, verified) = (running.bundle.digest, self.rules.verified_release);
+        let is_unverified = match &running.cause {
+            Cause::End(_) => false,
+            Cause::Requested(requested) if requested.dry_run => false,
+            Cause::Requested(requested) if requested.bundle.as_ref().is_some_and(|own| own.digest == bundle) => {
+                verified != Some(bundle) && self.is_request_unverified(record, requested)
+            }
+            Cause::Requested(_) | Cause::Automatic | Cause::Heal(_) => {
+                self.rules.unverified || verified.is_some_and(|it| it != bundle)
+            }
+        };
+        is_unverified && !record.is_rolled_back_at_site() && self.is_new_bundle(record, bundle)
+    }
+
     fn is_new_bundle(&self, record: &Record, bundle: Digest) -> bool {
         record.applied.iter().chain(&self.assignment.last_good).all(|old| old.digest != bundle)
     }

@@ -67,6 +67,31 @@ fn the_verification_of_the_next_bundle_frees_no_other_and_self_heal_continues() 
     assert_eq!(driver.live("ConfigMap", "a").unwrap()["data"]["value"], "2");
 }
 
+#[test]
+fn a_running_sync_begins_no_wave_and_no_retry_without_its_verification() {
+    let unverified = ApplicationRules { unverified: true, ..ApplicationRules::default() };
+    for is_retry in [false, true] {
+        let mut driver = Driver::new(Some(ALL));
+        driver.assignment.policy.retry.limit = -1;
+        if is_retry {
+            driver.cluster.faults.reject("ConfigMap", "later", "denied");
+        }
+        driver.release(&[deployment("web", "a"), annotated(config("later", "1"), "argocd.argoproj.io/sync-wave", "1")]);
+        driver.run(Millis(100));
+        driver.say(unverified.clone());
+        driver.cluster.faults.accept("ConfigMap", "later");
+        driver.run(MINUTE);
+        assert!(driver.live("ConfigMap", "later").is_none());
+        assert!(driver.phase().1.contains("is not verified"), "{:?}", driver.phase());
+
+        let verified_release = Some(driver.release(&[deployment("web", "a"), config("signed", "1")]));
+        driver.say(ApplicationRules { verified_release, ..ApplicationRules::default() });
+        driver.run(MINUTE);
+        driver.assert_state(Synced, Healthy);
+        assert!(driver.live("ConfigMap", "later").is_none());
+    }
+}
+
 /// Another Application may have taken over its resources in the meantime.
 #[test]
 fn a_deleted_application_that_can_be_restored_is_not_synced_automatically() {

@@ -81,6 +81,13 @@ impl Runner<'_> {
         if let Some((phase, message)) = operation.verdict.clone() {
             return self.clean_up_hooks(operation, now).unwrap_or_else(|| self.finish(operation, phase, message, now));
         }
+        // The sync waits instead of failing, because every change of the keys suspends a verification for a moment.
+        if self.inputs.is_sync_unverified(self.record) {
+            "the sync is paused, because its revision is not verified with the project's current signature rules and keys: \
+             deploy a signed revision, or terminate the sync"
+                .clone_into(&mut operation.message);
+            return OperationStep::Wait;
+        }
         let has_failed = self.record.running.as_ref().is_some_and(|running| running.failure.is_some());
         if has_failed { self.step_failure(operation, now) } else { self.step_stage(operation, now) }
     }

@@ -77,7 +77,7 @@ impl Runner<'_> {
         let begins = match successor.policy {
             SupersedePolicy::None => true,
             SupersedePolicy::Hooks if hooks.peek().is_none() => true,
-            SupersedePolicy::All if hooks.peek().is_none() => false,
+            SupersedePolicy::All if hooks.peek().is_none() => self.inputs.is_sync_unverified(self.record),
             SupersedePolicy::Hooks | SupersedePolicy::All => {
                 let hooks: Vec<usize> = hooks.map(|(index, _)| index).collect();
                 match self.check_hook_starts(operation, &hooks, now) {
