@@ -174,8 +174,8 @@ pub struct ApplicationRules {
     /// Those of them that run a Job, filled in from [`ClusterRules::checks`].
     #[serde(skip)]
     pub job_checks: Vec<CheckDefinition>,
-    /// The outcomes that the hub has recorded for those Jobs, by [`windlass_model::job_checks::run_id`]. An agent that has
-    /// lost its checkpoint would otherwise repeat a Job that Kubernetes has cleaned up.
+    /// The outcomes that the hub has recorded for those Jobs, by [`windlass_model::job_checks::run_id`]. A Job that had not
+    /// finished is listed too. An agent without its newest checkpoint would otherwise repeat a Job that was deleted.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub finished_jobs: BTreeMap<String, windlass_model::job_checks::JobOutcome>,
     /// The limits of those checks, by name. They are set only for air-gapped sites.
@@ -480,65 +480,77 @@ mod tests {
         assert!(error.to_string().contains("4194304"), "{error}");
     }
 
+    /// Returns the largest rules of an Application on a connected cluster.
+    fn largest_rules(name: &str, is_deleting: bool) -> ApplicationRules {
+        let (text, bundle) = (|| "t".repeat(ORIGIN_TEXT_BYTES_MAX), Digest::of(b""));
+        let approval = || StepApproval { user: text(), rollout: text(), step: text() };
+        let origin = DeletionOrigin { user: text(), owner: text(), revision: text(), approval: Some(approval()) };
+        let outcome = windlass_model::job_checks::JobOutcome::Succeeded;
+        ApplicationRules {
+            uid: "u".repeat(36),
+            skip_reconcile: true,
+            skips_in_older_agents: true,
+            observes: true,
+            is_withheld: true,
+            held: true,
+            unread: true,
+            unverified: true,
+            verified_release: (!is_deleting).then_some(bundle),
+            first_verified_operation: (!is_deleting).then_some(OperationId(u64::MAX)),
+            unread_beside: name.to_owned(),
+            deletion_approved: Some(Millis(u64::MAX)),
+            windows: None,
+            acts_as: Some(SyncIdentity::User("u".repeat(320))),
+            project: "p".repeat(if is_deleting { 253 } else { 0 }),
+            permitted: None,
+            last: None,
+            asked: Some(AssignedChecks { questions: format!("{0}-{0}", bundle.short()), ordinal: Ordinal(u64::MAX) }),
+            job_checks: Vec::new(),
+            finished_jobs: (0..10).map(|run| (format!("{run:0>12}"), outcome)).collect(),
+            check_limits: BTreeMap::new(),
+            way_back: Some(bundle),
+            user_rollback: Some(bundle),
+            keeps_data: true,
+            has_pending_prune: true,
+            keeps_data_in_older_agents: true,
+            approved_release: (!is_deleting).then(|| Box::new(ApprovedRelease { bundle, approval: approval() })),
+            deletion_origin: is_deleting.then(|| Box::new(origin)),
+            min_ready: Some(Millis(u64::MAX)),
+            site: None,
+            withdrawn: Vec::new(),
+            dependencies: None,
+            frozen_owners: Arc::default(),
+            argo_cd_namespace: None,
+            freeze: Some(FreezeRules {
+                ordinal: Ordinal(u64::MAX),
+                operation: OperationId(u64::MAX),
+                permits_deletion: true,
+                stops_older_agents: true,
+            }),
+        }
+    }
+
     /// Checks that the largest input that the API and the per-cluster limits allow fits into a document. Dependencies
-    /// can add 1 MiB, which does not fit if every other field is at its limit too.
+    /// can add 1 MiB, which does not fit if every other field is at its limit too. A site has more fields, so fewer such
+    /// Applications fit, and a larger export is refused.
     #[test]
     fn the_largest_inputs_fit() {
-        let mut rules = ClusterRules::default();
-        rules.settings.insert("resource.exclusions".to_owned(), "x".repeat(1024 * 1024));
         let limits = CheckLimits { min: Some("0.001".into()), max: Some("0.999".into()), passes_without_data: true };
-        let text = || "t".repeat(ORIGIN_TEXT_BYTES_MAX);
-        let approval = Some(StepApproval { user: text(), rollout: text(), step: text() });
-        let origin = DeletionOrigin { user: text(), owner: text(), revision: text(), approval };
-        for number in 0..1_000 {
-            let name = format!("{}/{number:0>253}", "n".repeat(63));
-            let said = ApplicationRules {
-                uid: "u".repeat(36),
-                skip_reconcile: true,
-                skips_in_older_agents: true,
-                observes: true,
-                is_withheld: true,
-                held: true,
-                unread: true,
-                unverified: true,
-                // These two are not set together with the larger `deletion_origin`.
-                verified_release: None,
-                first_verified_operation: None,
-                unread_beside: "argocd/other".to_owned(),
-                deletion_approved: Some(Millis(u64::MAX)),
-                windows: None,
-                acts_as: Some(SyncIdentity::User("u".repeat(320))),
-                project: "p".repeat(253),
-                permitted: None,
-                last: None,
-                asked: Some(AssignedChecks { questions: "q".repeat(12), ordinal: Ordinal(u64::MAX) }),
-                job_checks: Vec::new(),
-                // It is not set together with the larger `deletion_origin`.
-                finished_jobs: BTreeMap::new(),
-                check_limits: (0..10).map(|check| (format!("{check:0>20}"), limits.clone())).collect(),
-                way_back: Some(Digest::of(b"")),
-                user_rollback: Some(Digest::of(b"")),
-                keeps_data: true,
-                has_pending_prune: true,
-                keeps_data_in_older_agents: true,
-                approved_release: None,
-                deletion_origin: Some(Box::new(origin.clone())),
-                min_ready: Some(Millis(u64::MAX)),
-                site: Some(SiteRules { rolls_back: true, deadline: Millis(u64::MAX), soak: Millis(u64::MAX) }),
-                // Like `approved_release`, it is not set together with the larger `deletion_origin`.
-                withdrawn: Vec::new(),
-                dependencies: None,
-                frozen_owners: Arc::default(),
-                argo_cd_namespace: None,
-                freeze: Some(FreezeRules {
-                    ordinal: Ordinal(u64::MAX),
-                    operation: OperationId(u64::MAX),
-                    permits_deletion: true,
-                    stops_older_agents: true,
-                }),
-            };
-            rules.applications.insert(name, said);
+        for (is_site, is_deleting) in [(false, false), (false, true), (true, false), (true, true)] {
+            let mut rules = ClusterRules::default();
+            rules.settings.insert("resource.exclusions".to_owned(), "x".repeat(1024 * 1024));
+            let count = if is_site { 600 } else { 1_000 };
+            for number in 0..count {
+                let name = format!("{}/{number:0>253}", "n".repeat(63));
+                let mut own = largest_rules(&name, is_deleting);
+                if is_site {
+                    own.check_limits = (0..10).map(|check| (format!("{check:0>63}"), limits.clone())).collect();
+                    own.site = Some(SiteRules { rolls_back: true, deadline: Millis(u64::MAX), soak: Millis(u64::MAX) });
+                    own.withdrawn = vec![Digest::of(b""); if is_deleting { 0 } else { 8 }];
+                }
+                rules.applications.insert(name, own);
+            }
+            assert_eq!(rules.document().err().map(|error| error.to_string()), None, "{is_site} {is_deleting}");
         }
-        assert!(rules.document().is_ok());
     }
 }

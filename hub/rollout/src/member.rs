@@ -59,6 +59,10 @@ pub struct MemberExtension {
     /// the Jobs that run again after the rollout has succeeded are recorded before they end.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub jobs: BTreeMap<String, JobResult>,
+    /// The name of the last Job that was reported without a final result, by the name of the check. It keeps an agent with
+    /// an older checkpoint from creating that Job again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub started_jobs: BTreeMap<String, String>,
 }
 
 /// The properties by which a scope counts the members of a rollout. It is not stored.

@@ -123,9 +123,10 @@ pub(super) fn update_runs(view: View<'_>, record: &mut Record, history: &HealthH
             }
             continue;
         }
-        let end = rules.finished_jobs.get(run_id(&job.key.name)).map(|outcome| (*outcome, String::new()));
+        let recorded = rules.finished_jobs.get(run_id(&job.key.name)).copied();
+        let end = recorded.filter(|outcome| outcome.passes().is_some()).map(|outcome| (outcome, String::new()));
         if job.template.denied.is_none() && (end.is_some() || start_obstacle(view, record, history).is_none()) {
-            let (is_created, has_started) = (end.is_some() || is_uncertain, end.is_some());
+            let (is_created, has_started) = (recorded.is_some() || is_uncertain, end.is_some());
             runs.push(JobRun { is_created, has_started, end, kept: job.kept(), ..new_run(check, &job.key, release) });
         }
     }

@@ -141,6 +141,16 @@ fn a_job_that_the_hub_has_recorded_is_not_repeated_without_a_checkpoint() {
 }
 
 #[test]
+fn a_job_that_the_hub_has_seen_running_is_not_repeated_from_an_older_checkpoint() {
+    let mut active = released("ok:1", "ok:1");
+    assert_eq!(outcome(&mut active, "first"), Some(JobOutcome::Succeeded));
+    let finished_jobs = [(run_id(&jobs(&active)[0].name).to_owned(), JobOutcome::Running)].into();
+    let mut standby = released("ok:1", "ok:1");
+    let rules = ApplicationRules { finished_jobs, ..rules(&standby, "first") };
+    assert_eq!((outcome_with(&mut standby, rules), created(&standby)), (Some(JobOutcome::NoResult), 0));
+}
+
+#[test]
 fn a_crash_at_any_action_creates_one_job() {
     for action in 1..=8 {
         for is_performed in [false, true] {

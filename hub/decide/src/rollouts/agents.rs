@@ -1,11 +1,17 @@
 //! The rules that an agent gets for an Application whose rollout is not complete.
 
+use std::collections::BTreeMap;
+
 use windlass_hub_core::{
     legacy,
     rollouts::skips_job_checks,
     state::{AssignmentRecord, State},
 };
-use windlass_model::{ids::NamespacedName, job_checks::run_id, status::HealthStatus};
+use windlass_model::{
+    ids::NamespacedName,
+    job_checks::{JobOutcome, run_id},
+    status::HealthStatus,
+};
 use windlass_protocol::{
     checks::CheckLimits,
     rules::{ApplicationRules, SiteRules},
@@ -30,9 +36,13 @@ pub(crate) fn add_agent_rules(
         (rules.way_back, rules.keeps_data, rules.min_ready) = (guard.way_back, guard.keeps_data, guard.min_ready);
         rules.user_rollback = track.user_rollback();
         let member = guard.checks.and_then(|(rollout, _)| scope.member(rollout, application));
-        let jobs = member.into_iter().flat_map(|member| member.extension.jobs.values());
-        let jobs = jobs.filter(|job| !job.name.is_empty() && job.outcome.passes().is_some());
-        rules.finished_jobs = jobs.map(|job| (run_id(&job.name).to_owned(), job.outcome)).collect();
+        if let Some(recorded) = member.map(|member| &member.extension) {
+            let started = recorded.started_jobs.iter().map(|(check, job)| (check, (job, JobOutcome::Running)));
+            let results = recorded.jobs.iter().filter(|(_, job)| !job.name.is_empty());
+            let jobs: BTreeMap<_, _> =
+                started.chain(results.map(|(check, it)| (check, (&it.name, it.outcome)))).collect();
+            rules.finished_jobs = jobs.into_values().map(|(job, outcome)| (run_id(job).to_owned(), outcome)).collect();
+        }
         let step = guard.checks.filter(|_| state.air_gap(cluster).is_some());
         let step = step.and_then(|(rollout, step)| scope.rollout(rollout)?.rules(step));
         let checks = step.into_iter().flat_map(|step| &step.checks);

@@ -41,6 +41,13 @@ impl Pass<'_> {
             let others = scope.members_with_jobs(id).filter(|(_, it)| it.state != MemberState::Verified);
             for (name, member) in members.map(|(name, it)| (name, &**it)).chain(others) {
                 let mut results = self.fleet.job_results(name, checks);
+                for (check, job) in results.iter().filter(|(_, it)| it.outcome.passes().is_none()) {
+                    if !job.name.is_empty() && member.extension.started_jobs.get(check) != Some(&job.name) {
+                        self.edit_member(id, name, |member| {
+                            member.extension.started_jobs.insert(check.clone(), job.name.clone());
+                        });
+                    }
+                }
                 results.retain(|check, result| {
                     result.outcome.passes().is_some() && member.extension.jobs.get(check) != Some(&*result)
                 });

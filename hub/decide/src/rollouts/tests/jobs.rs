@@ -81,6 +81,17 @@ fn one_job_decides_the_step_and_its_result_stays_visible() {
 }
 
 #[test]
+fn the_agent_learns_of_a_job_that_has_no_result_yet() {
+    let mut site = checked("pause");
+    assert!(site.rules("a").finished_jobs.is_empty());
+    report(&mut site, JobOutcome::Running);
+    site.restart_from_snapshot();
+    assert_eq!(site.rules("a").finished_jobs.get("1"), Some(&JobOutcome::Running));
+    report(&mut site, JobOutcome::Failed);
+    assert_eq!(site.rules("a").finished_jobs.get("1"), Some(&JobOutcome::Failed));
+}
+
+#[test]
 fn verify_requests_new_jobs_and_continues_a_stopped_rollout() {
     let mut site = checked("pause");
     let first = run(&site);
