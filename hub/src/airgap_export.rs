@@ -20,7 +20,14 @@ use tokio::sync::{Semaphore, mpsc};
 use windlass_airgap::export::{
     BlobEntry, ExportOrder, ExportRequest, FORMAT_VERSION, Frame, INDEX_BYTES_MAX, PackError, SiteIndex, reads_format,
 };
-use windlass_decide::{agent_upgrade, desired, rules::CommonRules, site_description};
+use windlass_decide::{
+    agent_upgrade, desired,
+    rules::{
+        CommonRules,
+        older_agents::{AssignmentDelivery, SignatureRestrictions},
+    },
+    site_description,
+};
 use windlass_encryption::Recipient;
 use windlass_formats::json;
 use windlass_hub_api::BackendError;
@@ -205,6 +212,7 @@ impl Exporter {
             needed.into_values().partition(|blob| !request.full && is_confirmed(blob));
         let recipient = carried.iter().any(|blob| blob.is_secret).then(|| site.recipient()).transpose()?;
         let rules = CommonRules::new(state).document(state, &site.uid, calendar::moment(state));
+        let rules = rules.and_then(|rules| site.signature_restrictions().add_to(rules));
         let mut rules = rules.map_err(|error| BackendError::Invalid(error.to_string()))?;
         // An agent that has lost its checkpoint can import only an export that omits nothing.
         if omitted.is_empty() {
@@ -301,6 +309,11 @@ impl Exporter {
 }
 
 impl ExportedSite {
+    fn signature_restrictions(&self) -> SignatureRestrictions {
+        let missing = agent_upgrade::missing_for_manifests(&self.state, &self.name);
+        SignatureRestrictions::of(&self.state, &self.uid, &missing, AssignmentDelivery::Export(&self.desired))
+    }
+
     /// Returns the bundle that the site last reported as applied for an Application.
     fn reported_bundle(&self, assignment: &Assignment) -> Option<Digest> {
         self.state.on_agent(&assignment.application)?.receipt.as_ref()?.applied

@@ -13,13 +13,13 @@ use windlass_hub_core::{
     state::{ClusterRecord, ObjectKey, State},
 };
 use windlass_model::{
-    ids::{Generation, NamespacedName},
+    ids::{Digest, Generation, NamespacedName},
     resource::Kind,
     status::{Condition, conditions},
 };
 use windlass_protocol::{agent_feature::AgentFeature, message::Delta};
 
-use crate::{rules, windows};
+use crate::{projects::verification, rules, windows};
 
 /// Returns the setting of an Application that an agent without `feature` would violate.
 fn restriction(
@@ -190,6 +190,18 @@ pub fn sync_rejection(cluster: &str, missing: &[AgentFeature], manifests: &[serd
     ))
 }
 
+/// Checks a sync of a bundle that the hub cannot read. An assigned bundle already has a record of its features, and the agent
+/// may have a copy.
+///
+/// # Errors
+/// Returns the message that rejects the sync of any other bundle.
+pub fn check_unreadable_sync(state: &State, application: &NamespacedName, bundle: Digest) -> Result<(), String> {
+    if state.assignment(application).is_some_and(|record| record.bundles().any(|it| it.digest == bundle)) {
+        return Ok(());
+    }
+    Err("cannot sync: the hub cannot read the manifests of this revision; request the sync again".to_owned())
+}
+
 /// Returns the conditions of an Application whose agent lacks a feature that it uses. `assigned` is the cluster that runs it.
 pub(crate) fn conditions(
     state: &State,
@@ -228,6 +240,17 @@ pub(crate) fn conditions(
     {
         let message = withheld_message(name, AgentFeature::ClusterValues);
         found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
+    }
+    if lacks(verification::AGENT_FEATURE) {
+        let is_stored = state.is_air_gapped(&object.uid)
+            || state.assignment(application).is_some_and(|it| cluster.acknowledged >= it.changed_at);
+        if verification::may_have_refused_sync(state, application, is_stored) {
+            let message = format!(
+                "The agent of cluster {name} cannot stop a sync whose revision is not verified, so the hub has paused this \
+                 Application, and its status is not updated. Upgrade the agent, or terminate the sync."
+            );
+            found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
+        }
     }
     let has_query = windlass_hub_core::rollouts::requested_checks(state, application)
         .is_some_and(|(_, checks)| checks.iter().any(|it| !it.query.is_empty()));

@@ -12,6 +12,7 @@ mod freezes;
 mod holds;
 mod kinds;
 pub(crate) mod modes;
+pub mod older_agents;
 mod origins;
 mod orphans;
 pub mod redaction;

@@ -9,6 +9,7 @@ mod admission;
 mod blobs;
 mod compression;
 mod history;
+mod signatures;
 mod site_actions;
 
 use std::{collections::VecDeque, time::Duration};
@@ -20,7 +21,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use windlass_decide::{agent_upgrade, desired};
+use windlass_decide::{agent_upgrade, desired, rules::older_agents::SignatureRestrictions};
 use windlass_hub_core::{Command, State, command::ReceiptBatch, feature::Feature};
 use windlass_hub_state::blobs::BundleError;
 use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq};
@@ -133,6 +134,10 @@ struct Session {
     /// The time at which the agent's certificate expires and the session must end. A renewal in this session extends
     /// it.
     expiry: Instant,
+    /// The newest generation that the agent has stored during this session.
+    acknowledged: Option<(Epoch, Generation)>,
+    /// The restrictions in the rules that the agent has last received.
+    restrictions: SignatureRestrictions,
     rules_at: Instant,
     time_at: Instant,
     leave: Option<(Instant, GoAway)>,
@@ -180,6 +185,8 @@ pub(super) async fn serve(
         unstored: Vec::new(),
         histories: None,
         expiry: Instant::now() + left,
+        acknowledged: None,
+        restrictions: SignatureRestrictions::default(),
         rules_at: Instant::now() + RULES_EVERY,
         time_at: Instant::now() + TIME_EVERY,
         leave: None,
@@ -290,6 +297,8 @@ impl Session {
         }
         if self.time_at <= now {
             self.send_time();
+            // This hub may apply a status report only after the leader has confirmed it.
+            self.update_restrictions();
         }
         if self.rules_at <= now {
             self.send_rules(&self.gateway.replica.state());
@@ -349,7 +358,7 @@ impl Session {
         self.machine.reconsider_withheld();
         self.gateway.registry.rules_documents.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         if let Some(rules) = self.gateway.rules.document(state, &self.cluster) {
-            self.machine.handle_rules(&rules);
+            self.send_restricted(state, rules);
         }
     }
 
@@ -373,6 +382,7 @@ impl Session {
             OutboxResult::Admitted(CommitOutcome::Unknown(reason)) => Err(refused(&reason)),
             OutboxResult::Committed(up_to, CommitOutcome::Committed) => {
                 self.machine.handle_committed(up_to);
+                self.update_restrictions();
                 Ok(())
             }
             OutboxResult::Committed(_, CommitOutcome::Refused(reason) | CommitOutcome::Unknown(reason)) => {
@@ -401,6 +411,8 @@ impl Session {
                         Box::pin(self.compare_history(HistoryClaim::new((epoch, generation), None))).await?;
                     }
                     self.gateway.outbox.acknowledged(&self.cluster, epoch, generation);
+                    self.acknowledged = Some((epoch, generation));
+                    self.update_restrictions();
                 }
                 HubAction::Delta { epoch, generation } => Box::pin(self.send_delta(epoch, generation)).await,
                 HubAction::Serve(digests) => {
@@ -446,7 +458,7 @@ impl Session {
         // Rules go first and come from the same state, so that the agent never starts an Application that they restrict.
         if generation == Generation::ZERO {
             if let Some(rules) = self.gateway.rules.recalling(&self.gateway.bundles, &state, &self.cluster).await {
-                self.machine.handle_rules(&rules);
+                self.send_restricted(&state, rules);
             }
         } else {
             self.send_rules(&state);

@@ -115,6 +115,8 @@ pub struct RenderableApplication {
     pub is_preview: bool,
     /// The values of the destination cluster that the sources refer to, if they refer to any.
     pub cluster_values: Option<PublishedValues>,
+    /// The state version of the hubs. A rollback lowers only `state_version`.
+    hub_version: u32,
     change: TargetChange,
     /// Set if the destination is `in-cluster`, where some manifests may be for the hub's own API.
     in_cluster: Option<InCluster>,
@@ -246,6 +248,7 @@ impl Applications {
             build_options,
             rules,
             state_version: self.version,
+            hub_version: self.version,
             has_listed_sources: !spec.sources.is_empty(),
             allows_unresolved_secrets: allows_unresolved_secrets(record),
             is_preview: false,
@@ -386,6 +389,9 @@ impl RenderableApplication {
             {
                 change.conditions.push(invalid(error));
             }
+            Ok(observed) if let Some(problem) = unrecordable_feature(&observed.features, self.hub_version) => {
+                change.conditions.push(condition(conditions::COMPARISON_ERROR, problem.to_owned()));
+            }
             Ok(observed) => {
                 let denied = denied_kinds(&change.policy, &change.namespace, &observed.kinds);
                 if !denied.is_empty() {
@@ -420,6 +426,16 @@ impl RenderableApplication {
         change.conditions.push(condition(ComparisonReason::UnverifiedSignature.code(), error));
         change
     }
+}
+
+/// Returns why manifests with these features cannot be released at a state version. Without a record of the features, an
+/// older agent would get no bundle, and the Application no condition.
+#[must_use]
+pub fn unrecordable_feature(features: &[AgentFeature], state_version: u32) -> Option<&'static str> {
+    (features.contains(&AgentFeature::SecretReferences) && !Feature::NeededAgentFeatures.is_in(state_version)).then_some(
+        "the manifests have Secret references, which an older hub does not support: upgrade every hub, or remove the \
+         annotation windlass.io/secret-references",
+    )
 }
 
 /// Returns whether an Application has the annotation that permits ciphertext and placeholders. It affects rendering although it is not

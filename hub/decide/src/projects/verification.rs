@@ -20,8 +20,12 @@ use windlass_model::{
     resource::Kind,
     status::{ComparisonReason, Condition, conditions},
 };
+use windlass_protocol::agent_feature::AgentFeature;
 
 use super::SourceRules;
+
+/// A feature of the first agent version whose rules name the verified bundles.
+pub(crate) const AGENT_FEATURE: AgentFeature = AgentFeature::JobChecks;
 
 /// The signatures that a project requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +51,17 @@ pub(crate) enum ReleaseCheck {
 /// Returns whether a project may require signatures, without parsing it.
 pub(crate) fn has_signature_rules(project: &ObjectRecord) -> bool {
     project.spec_flags().has_signature_rules || project.has_annotation(ANNOTATION)
+}
+
+/// Returns whether the project with this name requires signatures.
+pub(crate) fn is_required(state: &State, project: &str) -> bool {
+    let key = ObjectKey::new(Kind::AppProject, state.control_namespace(), project);
+    state.object(&key).is_some_and(|it| has_signature_rules(it) && SourceRules::of(&it.value()).requires_signatures())
+}
+
+/// Returns whether the state version records verifications.
+pub(crate) fn is_recorded(state: &State) -> bool {
+    state.has(Feature::ChartSignatures)
 }
 
 /// Returns the key of the ConfigMap with the imported OpenPGP keys.
@@ -126,6 +141,40 @@ fn is_verified(
     });
     let status = application.brief_status();
     is_in_ledger || status.get("status").is_some_and(|it| verified_bundles::contains(it, requirement, bundle))
+}
+
+/// Returns whether an agent may have a waiting or running sync of a new bundle that is not verified. `is_stored` is whether
+/// the agent has the current assignment, which may terminate or supersede that sync.
+pub(crate) fn may_have_refused_sync(state: &State, name: &NamespacedName, is_stored: bool) -> bool {
+    let application = state.object(&ObjectKey::application(name)).filter(|it| !it.deleting);
+    let Some((application, record)) = application.zip(state.assignment(name)) else { return false };
+    let request = record.operation.as_ref().filter(|_| !record.has_ended());
+    let report = record.receipt.as_ref().and_then(|it| it.operation.as_ref()).filter(|it| !it.phase.is_final());
+    if (request.is_none() && report.is_none()) || !is_required(state, application.project()) {
+        return false;
+    }
+    if request.is_some_and(|it| it.terminate) {
+        return !is_stored;
+    }
+    let requirement = Requirement::named(state, application.project());
+    let applied = record.receipt.as_ref().and_then(|receipt| receipt.applied);
+    let is_new = |bundle: Digest| ![applied, record.last_good.as_ref().map(|it| it.digest)].contains(&Some(bundle));
+    let is_unverified = |bundle: Digest| {
+        requirement != Requirement::Unrecorded
+            && !requirement.digest().is_some_and(|it| is_verified(state, (name, application), it, bundle))
+    };
+    let own = request.filter(|it| !it.dry_run).and_then(|it| it.bundle.as_ref()).map(|it| it.digest);
+    if own.is_some_and(|bundle| is_new(bundle) && is_unverified(bundle)) {
+        return true;
+    }
+    report.is_some_and(|report| {
+        let is_checked = request.is_some_and(|it| report.id == Some(it.id) && (it.dry_run || it.bundle.is_some()));
+        let is_superseded = is_stored && record.released.as_ref().is_none_or(|it| it.digest != report.bundle);
+        !is_checked
+            && !is_superseded
+            && is_new(report.bundle)
+            && (is_unverified(report.bundle) || is_refused(application))
+    })
 }
 
 /// Returns whether the released bundle is neither the applied one nor the target of a rollback.

@@ -234,14 +234,18 @@ impl Planner {
         operation: &mut Operation,
     ) -> Result<(), String> {
         let Some(bundle) = operation.bundle.as_ref().map(|bundle| bundle.digest) else { return Ok(()) };
-        // A sync must not depend on this hub's copy of the bundle. The gateway checks the manifests again.
-        let Ok(manifests) = self.renderer.manifests(&bundle).await else { return Ok(()) };
+        let read = self.renderer.manifests(&bundle).await;
         let state = self.replica.state();
+        let Ok(manifests) = read else { return agent_upgrade::check_unreadable_sync(&state, application, bundle) };
+        let needed = AgentFeature::needed_by(&manifests);
+        if let Some(problem) = planner::unrecordable_feature(&needed, state.meta().version) {
+            return Err(format!("cannot sync: {problem}"));
+        }
         if let Some(cluster) = state.assignment(application).and_then(|record| state.cluster(&record.cluster)) {
             let missing = agent_upgrade::missing_for_manifests(&state, &cluster.name);
             agent_upgrade::sync_rejection(&cluster.name, &missing, &manifests).map_or(Ok(()), Err)?;
         }
-        agent_features::add_to_operation(operation, &AgentFeature::needed_by(&manifests), state.meta().version);
+        agent_features::add_to_operation(operation, &needed, state.meta().version);
         Ok(())
     }
 

@@ -367,3 +367,13 @@ fn a_sync_with_a_secret_reference_is_rejected_for_an_older_agent() {
     assert!(rejection(AgentFeature::SecretReferences).unwrap().contains("secret-references"));
     assert_eq!(rejection(AgentFeature::JobChecks), None);
 }
+
+#[test]
+fn a_sync_of_an_unreadable_bundle_is_rejected_unless_the_bundle_is_assigned() {
+    let mut hub = Hub::new();
+    hub.application("shop", "shop", &[]);
+    hub.target("shop", "shop", "v2", true).unwrap();
+    let name = NamespacedName::new("argocd", "shop");
+    let check = |content: &str| crate::agent_upgrade::check_unreadable_sync(&hub.state, &name, bundle(content).digest);
+    assert!(check("v2").is_ok() && check("v1").is_err());
+}

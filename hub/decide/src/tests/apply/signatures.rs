@@ -9,20 +9,24 @@ use windlass_hub_core::{
     status::verified_bundles,
 };
 use windlass_model::{
-    ids::NamespacedName,
+    ids::{Generation, NamespacedName},
     resource::Kind,
     status::{
-        Condition,
+        Condition, HealthStatus,
         conditions::{COMPARISON_ERROR, UNVERIFIED_SIGNATURE},
     },
     windows::Moment,
 };
+use windlass_protocol::{agent_feature::AgentFeature, rules::RulesDocument};
 
 use super::{CLUSTER, Hub, bundle};
 use crate::{
     planner::{self, Applications, PreparedApplication, RenderableApplication},
     rollouts::tests::app,
-    rules::{AffectedClusters, CommonRules, affected_clusters},
+    rules::{
+        AffectedClusters, CommonRules, affected_clusters,
+        older_agents::{AssignmentDelivery, SignatureRestrictions},
+    },
     status,
     windows::tests::Hours,
 };
@@ -282,5 +286,61 @@ fn the_text_of_a_url_cannot_hide_a_failed_verification() {
             plan(&mut hub, unverified, &UNSIGNED.replace("https://git/shop", url));
             assert!(is_blocked(&hub), "version {version}: {url}");
         }
+    }
+}
+
+/// Returns whether the restrictions block new bundles, and whether they pause the Application.
+fn restricted(hub: &Hub, missing: &[AgentFeature], stored: Generation) -> (bool, bool) {
+    let found = SignatureRestrictions::of(&hub.state, CLUSTER, missing, AssignmentDelivery::Session(stored));
+    let rules = found.add_to(RulesDocument::default()).unwrap().rules().unwrap().of(&app("shop"), "shop");
+    (rules.unverified, rules.skip_reconcile)
+}
+
+#[test]
+fn an_agent_without_verified_bundles_is_blocked_until_it_reports_the_release() {
+    let older: &[AgentFeature] = &AgentFeature::OF_VERIFIED_RELEASES;
+    assert_eq!(restricted(&hub(WITH_REASONS), older, Generation::ZERO), (false, false));
+    for version in [WITH_REASONS - 1, WITH_REASONS] {
+        let mut hub = hub_with_keys(version, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
+        plan(&mut hub, unverified, UNSIGNED);
+        let next = verified(&hub, "v2");
+        store(&mut hub, next);
+        assert_eq!(restricted(&hub, older, hub.generation()), (true, false));
+        assert_eq!(restricted(&hub, &[], hub.generation()), (version < WITH_REASONS, false));
+        hub.receipt(1, "shop", "v0", HealthStatus::Healthy).unwrap();
+        assert_eq!(restricted(&hub, older, hub.generation()), (false, false));
+    }
+}
+
+#[test]
+fn an_older_agent_is_paused_until_it_has_the_termination_of_a_refused_sync() {
+    let older: &[AgentFeature] = &AgentFeature::OF_VERIFIED_RELEASES;
+    let mut hub = hub_with_keys(WITH_REASONS, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
+    let mut operation = windlass_hub_core::operations::operation(&Default::default(), Some(bundle("v0")));
+    verified_bundles::add_to_operation(&mut operation, render(&hub).requirement);
+    hub.apply(Command::Operate { application: app("shop"), uid: "shop".to_owned(), operation }).unwrap();
+    let before = hub.generation();
+    assert!(!restricted(&hub, older, before).1);
+    edit_project(&mut hub, &["spec", "signatureKeys"], json!([{"keyID": "0123456789ABCDEF"}]));
+    assert!(restricted(&hub, older, before).1 && !restricted(&hub, &[], before).1);
+    let operation = planner::termination();
+    hub.apply(Command::Operate { application: app("shop"), uid: "shop".to_owned(), operation }).unwrap();
+    assert!(restricted(&hub, older, before).1 && !restricted(&hub, older, hub.generation()).1);
+}
+
+#[test]
+fn secret_references_get_no_target_until_the_state_version_records_them() {
+    for version in [WITH_REASONS - 1, WITH_REASONS] {
+        let change = render(&hub(version)).finish(Ok(planner::RenderedSources {
+            bundle: bundle("v2"),
+            source_type: String::new(),
+            images: Vec::new(),
+            kinds: Vec::new(),
+            shares: windlass_hub_core::app_of_apps::ApplyTargets { hub: false, agent: true },
+            features: vec![AgentFeature::SecretReferences],
+            warnings: Vec::new(),
+        }));
+        let is_explained = change.conditions.iter().any(|it| it.message.contains("upgrade every hub"));
+        assert_eq!((change.target.is_none(), is_explained), (version < WITH_REASONS, version < WITH_REASONS));
     }
 }
