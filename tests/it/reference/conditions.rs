@@ -277,7 +277,9 @@ fn defined_names(text: &str, is_agent: bool) -> BTreeSet<String> {
     }
     let pattern = if is_agent { ARGUMENT.to_owned() } else { [ARGUMENT, CONSTANT_OR_REASON, CAMEL_CASE].join("|") };
     let pattern = Regex::new(&pattern).unwrap();
-    let names = pattern.captures_iter(code).map(|found| found.extract::<1>().1[0]);
+    // A carrier takes a record to the state in the form of a condition, and users never see it.
+    let code = Regex::new("const CARRIER: .*").unwrap().replace_all(code, "");
+    let names = pattern.captures_iter(&code).map(|found| found.extract::<1>().1[0]);
     names.filter(|name| KINDS.iter().all(|info| info.name != *name)).map(str::to_owned).collect()
 }
 

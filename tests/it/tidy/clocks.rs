@@ -4,7 +4,7 @@
 use super::source::{SourceFile, within, without_tests};
 
 /// The modules that may read the machine's own clock.
-const OWN_CLOCK: [&str; 15] = [
+const OWN_CLOCK: [&str; 16] = [
     // The source itself, and the comparison with the other hubs.
     "hub/state/src/clock",
     "hub/src/group/clock",
@@ -19,7 +19,9 @@ const OWN_CLOCK: [&str; 15] = [
     "hub/outgoing/src",
     "hub/source/src/providers",
     "hub/source/src/credentials",
+    // The expiry of OpenPGP keys.
     "hub/source/src/git/signatures",
+    "hub/source/src/charts/signatures",
     // Caches that compare the modification times of files.
     "hub/source/src/charts/store",
     "hub/source/src/git/mirror",
