@@ -161,7 +161,7 @@ fn update_operation(
 pub fn apply_planned_change(
     status: &mut Value,
     change: &TargetChange,
-    assignment: Option<&crate::state::AssignmentRecord>,
+    assignment: Option<&AssignmentRecord>,
     version: u32,
     now: &str,
 ) {
