@@ -1,9 +1,9 @@
 //! The rights of the author of an Application or ApplicationSet, where they matter after the write.
 //!
-//! Invariant: an object has no effect that its author could not have. If the author is not recorded, the object has the least
-//! rights of anyone who could have written it.
+//! Invariant: an object has no effect that its author could not have. If the author is not recorded, the object has a right
+//! only on evidence that its writers had it.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{cell::OnceCell, collections::BTreeSet, sync::Arc};
 
 use serde::Deserialize as _;
 use serde_json::Value;
@@ -19,10 +19,11 @@ use windlass_model::{
 };
 
 use super::{
-    grants::{NO_ADOPTION, author_limits},
+    grants::{NO_ADOPTION, author_limits, has_administrators_spec},
     identity::Identity,
     need::{Need, Resource},
     objects::{Verb, qualified},
+    older_writers::WriteHistory,
     policy::Policy,
     rights::Rights,
     sets,
@@ -109,19 +110,61 @@ fn resolve(state: &State, destination: &Destination) -> ResolvedDestination {
     Destinations::new(entries).resolve(destination).unwrap_or_else(|_| ResolvedDestination::as_written(destination))
 }
 
-/// Returns whether an ApplicationSet without recorded rights could be the work of a user who may not adopt Applications.
-pub(super) fn may_lack_adoption(state: &State, key: &ObjectKey, set: &Value) -> bool {
-    if !matches!(Author::of(set), Some(Author::User | Author::Unknown)) {
-        return author_limits(set).any(|limit| limit == NO_ADOPTION);
+/// The evidence about the writers of the objects that predate state version 8. Reading it is slow, and rarely needed.
+#[derive(Debug, Default)]
+pub(super) struct AuthorEvidence {
+    users: OnceCell<Vec<Rights>>,
+    policy: OnceCell<Arc<Policy>>,
+    history: OnceCell<WriteHistory>,
+}
+
+impl AuthorEvidence {
+    fn history(&self, state: &State) -> &WriteHistory {
+        self.history.get_or_init(|| WriteHistory::read(state))
     }
-    possible_users(state).iter().any(|rights| {
-        let may = |verb| rights.have(&rights.authorizer(state).on(verb, key, set));
-        (may(Verb::Create) || may(Verb::Update)) && !rights.may_adopt(key, set)
-    })
+
+    /// Returns whether the audit log still names the writers of an object.
+    pub(super) fn has_writers(&self, state: &State, key: &ObjectKey) -> bool {
+        self.history(state).writers(state, key, &[]).is_some()
+    }
+
+    /// Returns whether every writer of an object of `projects` is shown to have a right.
+    pub(super) fn shows_right(
+        &self,
+        state: &State,
+        (key, object): (&ObjectKey, &Value),
+        projects: &[String],
+        has_right: &dyn Fn(&Rights) -> bool,
+    ) -> bool {
+        let Some(writers) = self.history(state).writers(state, key, projects) else { return false };
+        let policy = self.policy.get_or_init(|| Arc::new(Policy::of(state)));
+        let may_write = |rights: &Rights| {
+            let authorizer = rights.authorizer(state);
+            [Verb::Create, Verb::Update].into_iter().any(|verb| rights.have(&authorizer.on(verb, key, object)))
+        };
+        let is_implied = || {
+            let users = self.users.get_or_init(|| possible_users(state));
+            users.iter().all(|rights| has_right(rights) || !may_write(rights))
+        };
+        writers.iter().all(|writer| {
+            // The audit log has no groups, so a user whom the policy does not name may be any of its users.
+            has_right(&Rights::new(Arc::clone(policy), &Identity::named(writer.name, Vec::new())))
+                || (writer.has_same_policy && is_implied())
+        })
+    }
+
+    /// Returns whether an ApplicationSet without recorded rights could be the work of a user who may not adopt Applications.
+    pub(super) fn may_lack_adoption(&self, state: &State, key: &ObjectKey, set: &Value) -> bool {
+        if !matches!(Author::of(set), Some(Author::User | Author::Unknown)) {
+            return author_limits(set).any(|limit| limit == NO_ADOPTION);
+        }
+        !has_administrators_spec(state, set)
+            && !self.shows_right(state, (key, set), &sets::projects(set), &|rights| rights.may_adopt(key, set))
+    }
 }
 
 /// Returns the rights of each user and group that the policy names, and those of the default role.
-pub(super) fn possible_users(state: &State) -> Vec<Rights> {
+fn possible_users(state: &State) -> Vec<Rights> {
     let policy = Arc::new(Policy::of(state));
     let lines = std::iter::once(&policy.common).chain(policy.projects.values().map(|project| &project.lines));
     let named = lines.flat_map(|lines| lines.rules.keys().chain(lines.roles.keys())).map(String::as_str);

@@ -9,19 +9,16 @@ use std::cell::LazyCell;
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_generate::{GeneratedApplication, GeneratorRun};
-use windlass_hub_core::{
-    app_of_apps::AUTHOR_ANNOTATION,
-    state::{ObjectKey, ObjectRecord, State},
-};
+use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
 use windlass_model::{
     manifest,
     resource::{ApplicationSetSpec, Kind},
 };
 
 use super::{
-    authors::may_lack_adoption,
+    authors::AuthorEvidence,
     gate::WriteDenied,
-    grants::Delegate,
+    grants::{Delegate, approval_command, has_administrators_spec},
     need::Permission,
     objects::{Authorizer, Verb},
     rights::Rights,
@@ -48,7 +45,8 @@ pub fn authorize_run(
     let authorize = |key: &ObjectKey, permission: &dyn Fn(&Authorizer<'_>) -> Permission| {
         principals.iter().try_for_each(|rights| rights.authorize(key, &permission(&rights.authorizer(state))))
     };
-    let is_doubtful = LazyCell::new(|| may_lack_adoption(state, key, &set));
+    let is_doubtful = LazyCell::new(|| AuthorEvidence::default().may_lack_adoption(state, key, &set));
+    let approval = approval_command(key);
     let check = |key: &ObjectKey, one: &GeneratedApplication| -> Result<(), WriteDenied> {
         let stored = state.object(key);
         let old = stored.map(|stored| stored.value());
@@ -58,7 +56,7 @@ pub fn authorize_run(
             if is_adopted && *is_doubtful {
                 return Err(WriteDenied::Permission(format!(
                     "it already exists, and the author of this ApplicationSet may lack the right to adopt it; to allow \
-                     that, an administrator must remove the annotation {AUTHOR_ANNOTATION}"
+                     that, an administrator must run `{approval}`"
                 )));
             }
             return if is_adopted { authorize(key, &|objects| objects.on_adoption(key, old)) } else { Ok(()) };
@@ -81,8 +79,7 @@ pub fn authorize_run(
 /// Returns the rights that limit an ApplicationSet: those of the parent that wrote it, and those of its author.
 fn principals(state: &State, key: &ObjectKey, set: &Value) -> Vec<Rights> {
     let projects = sets::projects(set);
-    // Only an administrator can write a templated project.
-    let is_admin = projects.iter().any(|it| sets::is_template(it)) || adoption::is_by_administrator(state, set);
+    let is_admin = has_administrators_spec(state, set);
     let may_adopt = manifest::annotation(set, ADOPTION_ANNOTATION).is_none();
     let author = Delegate::Set { projects, namespace: key.name.namespace.clone(), may_adopt };
     let author = (!is_admin).then(|| Rights::of_delegate(state, author, false));

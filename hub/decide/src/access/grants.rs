@@ -19,7 +19,7 @@ use windlass_model::{
     ids::NamespacedName,
     manifest,
     permitted::{KindPattern, Permitted},
-    resource::{AppProjectSpec, IN_CLUSTER_NAME, Kind, own_server},
+    resource::{AppProjectSpec, IN_CLUSTER_NAME, own_server},
     sops::{KEYS_ANNOTATION, SHARED_KEYS_ANNOTATION},
 };
 
@@ -28,7 +28,10 @@ use super::{
     objects::scoped,
     sets,
 };
-use crate::projects::{self, ClusterEntry, ResolvedDestination};
+use crate::{
+    adoption,
+    projects::{self, ClusterEntry, ResolvedDestination},
+};
 
 /// The AppProject annotations that grant access outside the project.
 pub const GRANT_ANNOTATIONS: [&str; 5] =
@@ -36,7 +39,7 @@ pub const GRANT_ANNOTATIONS: [&str; 5] =
 
 /// The entry of an ApplicationSet's [`AUTHOR_ANNOTATION`] if a possible author could not adopt Applications.
 pub(super) const NO_ADOPTION: &str = "no-adoption";
-/// The start of the entry that names the project of a parent that could have written the ApplicationSet.
+/// The start of the entry that names the project whose rights limit an ApplicationSet with an unknown author.
 pub(super) const ASSUMED_PROJECT: &str = "project=";
 
 /// Returns the entries of an ApplicationSet's [`AUTHOR_ANNOTATION`].
@@ -53,6 +56,17 @@ pub fn assumed_project(set: &Value) -> Option<&str> {
 /// Returns whether the audit log has not shown if a parent wrote an ApplicationSet.
 pub(super) fn has_unknown_author(set: &Value) -> bool {
     Author::of(set) == Some(Author::Unknown) || assumed_project(set).is_some()
+}
+
+/// Returns whether an ApplicationSet itself shows that an administrator wrote its spec.
+pub(super) fn has_administrators_spec(state: &State, set: &Value) -> bool {
+    // Only an administrator can write a templated project.
+    sets::projects(set).iter().any(|it| sets::is_template(it)) || adoption::is_by_administrator(state, set)
+}
+
+/// Returns the command with which an administrator lifts the limits of an older ApplicationSet.
+pub(super) fn approval_command(key: &ObjectKey) -> String {
+    format!("kubectl -n {} annotate applicationset {} {AUTHOR_ANNOTATION}-", key.name.namespace, key.name.name)
 }
 
 /// A right that a parent has through its project. No RBAC policy grants one.
@@ -108,6 +122,8 @@ pub(super) struct ParentGrants {
     pub(super) binding: Option<String>,
     annotations: BTreeMap<&'static str, Vec<String>>,
     at_hub: Option<Permitted>,
+    /// The grants that any writer of an ApplicationSet with an unknown author must have had.
+    implied: Vec<ProjectGrant>,
 }
 
 impl ParentGrants {
@@ -118,19 +134,21 @@ impl ParentGrants {
     }
 
     /// Returns the grants that limit an ApplicationSet, if a parent wrote it or may have.
+    ///
+    /// The current grants cannot show that no parent could, because they may have been revoked since.
     pub(super) fn of_set(state: &State, set: &Value) -> Option<Self> {
         let name = binding_of(set).map_or_else(|| NamespacedName::new(state.control_namespace(), ""), |(name, _)| name);
-        let assumed = || assumed_project(set).filter(|project| !is_trusted(state, project));
-        if let Some(project) = limiting_project(state, set).or_else(assumed) {
+        if let Some(project) = limiting_project(state, set) {
             return Some(Self::of_project(state, name, Some(project)));
         }
-        let own = has_unknown_author(set).then(|| sets::projects(set))?;
-        let all = state.objects(Kind::AppProject, Some(state.control_namespace())).map(|(key, _)| &key.name.name);
-        let untrusted = own.iter().chain(all).filter(|project| !is_trusted(state, project));
-        untrusted.map(|project| Self::of_project(state, name.clone(), Some(project))).find(|grants| {
-            grants.has(&ProjectGrant::Namespace(manifest::namespace(set).to_owned()))
-                && own.iter().all(|project| grants.has(&ProjectGrant::Project(project.clone())))
-        })
+        if !has_unknown_author(set) || has_administrators_spec(state, set) {
+            return None;
+        }
+        let own = sets::projects(set);
+        let project = own.iter().find(|project| !is_trusted(state, project))?;
+        let namespace = ProjectGrant::Namespace(manifest::namespace(set).to_owned());
+        let implied = own.iter().cloned().map(ProjectGrant::Project).chain([namespace]).collect();
+        Some(Self { implied, ..Self::of_project(state, name, Some(project.as_str())) })
     }
 
     fn of_project(state: &State, name: NamespacedName, project: Option<&str>) -> Self {
@@ -141,10 +159,14 @@ impl ParentGrants {
             binding: None,
             annotations: project.into_iter().flat_map(listed).collect(),
             at_hub: project.and_then(|project| permitted_at_hub(state, project)),
+            implied: Vec::new(),
         }
     }
 
     fn has(&self, grant: &ProjectGrant) -> bool {
+        if self.implied.contains(grant) {
+            return true;
+        }
         let listed = |annotation: &str| self.annotations.get(annotation).into_iter().flatten();
         let lists = |annotation: &str, name: &str| {
             listed(annotation).any(|pattern| glob::matches(pattern, name, Dialect::Text))

@@ -5,8 +5,6 @@
 //!
 //! Other Secrets can change after a write, so the Secret also records a restricted author, which the hub checks at each use.
 
-use std::{cell::OnceCell, sync::Arc};
-
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_hub_core::{
@@ -20,14 +18,11 @@ use windlass_model::{
 };
 
 use super::{
-    authors::possible_users,
+    authors::AuthorEvidence,
     gate::with_texts,
     grants::ProjectGrant,
-    identity::Identity,
     need::{Permission, Resource},
-    objects::{Authorizer, Verb},
-    older_writers::WriteHistory,
-    policy::Policy,
+    objects::Authorizer,
     rights::Rights,
 };
 
@@ -148,10 +143,7 @@ impl Rights {
 /// The evaluation of the recorded authors of repository Secrets.
 #[derive(Debug, Default)]
 pub struct RouteAuthors {
-    /// The users who may not choose every route. Reading the policy is slow, and rarely needed.
-    restricted: OnceCell<Vec<Rights>>,
-    policy: OnceCell<Arc<Policy>>,
-    history: OnceCell<WriteHistory>,
+    evidence: AuthorEvidence,
 }
 
 impl RouteAuthors {
@@ -166,27 +158,8 @@ impl RouteAuthors {
         if RepositoryRoute::of_any_secret(&secret).is_some_and(|route| route.is_default()) {
             return false;
         }
-        let project = json::text(&secret, &["stringData", "project"]).trim();
-        let history = self.history.get_or_init(|| WriteHistory::read(state));
-        let Some(writers) = history.writers(state, key, project) else { return true };
-        let policy = self.policy.get_or_init(|| Arc::new(Policy::of(state)));
-        writers.iter().any(|writer| {
-            // The audit log has no groups, so a user whom the policy does not name may be any of its users.
-            let is_unrestricted =
-                Rights::new(Arc::clone(policy), &Identity::named(writer.name, Vec::new())).may_choose_routes();
-            !is_unrestricted && (!writer.has_same_policy || self.has_restricted_writer(state, key, &secret))
-        })
-    }
-
-    /// Returns whether the current policy lets a user who may not choose every route write a Secret.
-    fn has_restricted_writer(&self, state: &State, key: &ObjectKey, secret: &Value) -> bool {
-        let users = self
-            .restricted
-            .get_or_init(|| possible_users(state).into_iter().filter(|rights| !rights.may_choose_routes()).collect());
-        users.iter().any(|rights| {
-            let authorizer = rights.authorizer(state);
-            [Verb::Create, Verb::Update].into_iter().any(|verb| rights.have(&authorizer.on(verb, key, secret)))
-        })
+        let project = json::text(&secret, &["stringData", "project"]).trim().to_owned();
+        !self.evidence.shows_right(state, (key, &secret), &[project], &Rights::may_choose_routes)
     }
 }
 

@@ -9,15 +9,12 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use windlass_formats::json;
 use windlass_generate::{ClusterView, GenerateCause, GenerateError, GeneratorRun};
-use windlass_hub_core::{
-    app_of_apps::AUTHOR_ANNOTATION,
-    state::{ObjectKey, State},
-};
+use windlass_hub_core::state::{ObjectKey, State};
 use windlass_model::{resource::LabelSelector, secrets::MASK};
 
 use super::{
     gate::WriteDenied,
-    grants::has_unknown_author,
+    grants::{approval_command, has_unknown_author},
     need::Permission,
     objects::Verb,
     rights::Rights,
@@ -33,8 +30,8 @@ use crate::{
 pub struct SetLimits {
     /// Whether the parent's project is not trusted.
     is_restricted: bool,
-    /// Whether the limits apply only because a parent could have written the ApplicationSet.
-    is_assumed: bool,
+    /// The command that lifts the limits, if they apply only because a parent could have written the ApplicationSet.
+    approval: Option<String>,
     denial: Option<WriteDenied>,
     /// The likely reason for a failure: a Git generator names a repository whose credentials the project lacks.
     unreadable: Option<WriteDenied>,
@@ -70,7 +67,7 @@ impl SetLimits {
         });
         Self {
             is_restricted: true,
-            is_assumed: has_unknown_author(set),
+            approval: has_unknown_author(set).then(|| approval_command(key)),
             denial: rights
                 .authorize(key, &Permission::All(needed))
                 .err()
@@ -101,12 +98,10 @@ impl SetLimits {
     }
 
     fn describe(&self, denied: &WriteDenied) -> String {
-        if !self.is_assumed {
-            return denied.to_string();
-        }
+        let Some(approval) = &self.approval else { return denied.to_string() };
         format!(
-            "the author of this ApplicationSet is unknown: if it is not a tenant, an administrator must remove the \
-             annotation {AUTHOR_ANNOTATION}; otherwise {denied}"
+            "the author of this ApplicationSet is unknown: if it is not a tenant, an administrator must run \
+             `{approval}`; otherwise {denied}"
         )
     }
 

@@ -63,7 +63,7 @@ fn an_older_applicationset_is_limited_if_a_parent_wrote_it_or_could_have() {
         ("application:argocd/deleted", true, true),
         ("application:argocd/deleted", false, true),
         ("hub", true, true),
-        ("hub", false, false),
+        ("hub", false, true),
         ("user:ann", true, false),
         ("user:admin", true, false),
     ] {
@@ -117,6 +117,68 @@ fn a_revocation_does_not_lift_the_limits_of_an_older_applicationset() {
     resolve_authors(&mut hub, &|_| None);
     hub.store_object(&project("shop", &deploying_to("shop")));
     assert!(hub.set_denial(&manifest, &foreign_cluster()).is_some());
+}
+
+fn replace_as(hub: &mut Hub, subject: &str, object: &Value) {
+    let write = Write::Replace { key: key_of(object), part: Part::Main, body: object.to_string(), sealed: None };
+    let mut envelope = hub.envelope(Command::Write { writes: vec![write] }, Vec::new());
+    envelope.subject = subject.to_owned();
+    hub.state.apply(&envelope).result.unwrap();
+}
+
+#[test]
+fn an_older_applicationset_has_a_right_only_on_evidence_whenever_its_author_is_revoked() {
+    let policy = |csv: &str| config_map("argocd-rbac-cm", &json!({"policy.csv": format!("g, bob, role:admin\n{csv}")}));
+    let (first, manifest) =
+        (set("shop", &json!({"list": {"elements": [{"a": "b"}]}})), set("shop", &json!({"clusters": {}})));
+    // The audit log has no record of the subject `hub`.
+    for (creator, editor, may_adopt, is_limited) in [
+        ("user:ann", "user:ann", false, false),
+        ("user:bob", "user:bob", true, false),
+        ("hub", "hub", false, true),
+        ("hub", "user:ann", false, false),
+        ("hub", "user:bob", true, false),
+    ] {
+        for is_revoked_first in [true, false] {
+            let objects = [shop(), policy("p, ann, applicationsets, *, shop/*, allow"), application("prod", "shop")];
+            let mut hub = Hub::with_root(7, &objects);
+            let (key, body) = (key_of(&first), first.to_string());
+            let create = Write::Create { key, uid: "set".to_owned(), body, sealed: None };
+            let mut envelope = hub.envelope(Command::Write { writes: vec![create] }, Vec::new());
+            envelope.subject = creator.to_owned();
+            hub.state.apply(&envelope).result.unwrap();
+            replace_as(&mut hub, editor, &manifest);
+            if !is_revoked_first {
+                hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+            }
+            replace_as(&mut hub, "user:admin", &policy(""));
+            replace_as(&mut hub, "user:admin", &project("shop", &deploying_to("shop")));
+            hub.apply(Command::RaiseVersion { version: STATE_VERSION }).unwrap();
+            resolve_authors(&mut hub, &|_| None);
+
+            let case = format!("{creator} {editor} {is_revoked_first}");
+            assert_eq!(hub.may_generate(&manifest, &application("prod", "shop")), may_adopt, "{case}");
+            let denial = hub.set_denial(&manifest, &foreign_cluster()).map(|error| error.to_string());
+            let command = "kubectl -n argocd annotate applicationset set windlass.io/author-";
+            assert_eq!(denial.map(|text| text.contains(command)), is_limited.then_some(true), "{case}");
+            // It keeps generating within its own project.
+            assert!(hub.set_denial(&manifest, &[]).is_none(), "{case}");
+            assert!(hub.may_generate(&manifest, &application("new", "shop")), "{case}");
+        }
+    }
+}
+
+#[test]
+fn the_digest_of_an_administrators_spec_is_evidence_without_the_audit_log() {
+    let manifest = set("shop", &json!({"clusters": {}}));
+    let digest = windlass_model::ids::Digest::of(manifest["spec"].to_string().as_bytes()).to_string();
+    let manifest = annotated(manifest, crate::adoption::ADMINISTRATOR_SPEC, &digest);
+    let mut hub = upgraded("hub", &manifest, &[shop(), application("prod", "shop")]);
+    for _ in 0..2 {
+        assert!(hub.set_denial(&manifest, &foreign_cluster()).is_none());
+        assert!(hub.may_generate(&manifest, &application("prod", "shop")));
+        resolve_authors(&mut hub, &|_| None);
+    }
 }
 
 #[test]
