@@ -146,4 +146,6 @@ async fn skipping_argo_cd_is_refused_while_an_older_hub_could_lead() {
     assert!(refused.failure().contains("upgrade all hubs first"), "{}", refused.failure());
     hub.replica.propose("hub", "", Vec::new(), Command::RaiseVersion { version: STATE_VERSION }).await.unwrap();
     hub.create(MAPS, &settings).await;
+    let namespace = hub.get("/api/v1/namespaces/argocd").await;
+    assert_eq!(namespace.body["metadata"]["annotations"]["windlass.io/guarded-writes"], "1");
 }

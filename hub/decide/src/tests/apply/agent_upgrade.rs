@@ -270,6 +270,40 @@ fn no_write_makes_the_cluster_of_an_older_agent_that_of_a_skipped_argo_cd() {
 }
 
 #[test]
+fn the_setting_and_a_concurrent_move_of_an_older_agent_never_both_commit() {
+    use crate::rules::argo_cd::SkipGuard;
+
+    let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
+        "data": {"windlass.skipArgoCDComponents": "true"}});
+    let east = ObjectKey::new(Kind::Cluster, "", "east");
+    let replace = |cluster: &serde_json::Value| Write::Replace {
+        key: east.clone(),
+        part: Part::Main,
+        body: cluster.to_string(),
+        sealed: None,
+    };
+    for is_setting_first in [true, false] {
+        let mut hub = Hub::new();
+        let mut cluster = hub.state.object(&east).unwrap().value();
+        assert!(SkipGuard::of(&hub.state, &[], &[replace(&cluster)]).unwrap().is_none(), "an ordinary write");
+        cluster["spec"] = json!({"servers": [windlass_model::resource::IN_CLUSTER_SERVER]});
+        let key = ObjectKey::new(Kind::ConfigMap, "argocd", "argocd-cm");
+        let skip = Write::Create { key, uid: "cm".to_owned(), body: settings.to_string(), sealed: None };
+        let writes = if is_setting_first { [skip, replace(&cluster)] } else { [replace(&cluster), skip] };
+        let guarded = writes.map(|write| {
+            let guard = SkipGuard::of(&hub.state, &[], std::slice::from_ref(&write)).unwrap().unwrap();
+            (guard, write)
+        });
+        for ((guard, write), is_first) in guarded.into_iter().zip([true, false]) {
+            assert_eq!(guard.is_outdated(&hub.state), !is_first);
+            assert_eq!(SkipGuard::of(&hub.state, &[], std::slice::from_ref(&write)).is_ok(), is_first);
+            let envelope = hub.envelope(Command::Write { writes: vec![guard.write, write] }, guard.preconditions);
+            assert_eq!(hub.state.apply(&envelope).result.is_ok(), is_first, "{is_setting_first}");
+        }
+    }
+}
+
+#[test]
 fn an_export_for_an_older_agent_next_to_a_skipped_argo_cd_has_no_work() {
     for (is_skipped, is_current) in [(false, false), (true, false), (true, true)] {
         let mut hub = Hub::new();
