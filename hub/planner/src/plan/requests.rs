@@ -320,8 +320,7 @@ impl Planner {
                 match self.bundle_at(render, &named, commits, repositories).await? {
                     Some(bundle) => {
                         self.admit_revision(render, record, asked, &bundle)?;
-                        let digest = bundle.digest;
-                        begin(Some(bundle), None)?.with_values(&requested, &status, digest)
+                        begin(Some(bundle.clone()), None)?.with_values(&requested, &status, bundle.digest)
                     }
                     None => later(),
                 }
