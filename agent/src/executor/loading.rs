@@ -110,7 +110,7 @@ struct LoadRequest {
     /// Whether the bundle turned out to have encrypted values, or references to Secrets.
     is_encrypted: bool,
     sources: SourceReader,
-    /// The values that the bundle turned out to refer to.
+    /// The values that the bundle turned out to refer to, or the refusals of a source.
     values: Values,
 }
 
@@ -120,7 +120,11 @@ impl LoadRequest {
         if manifests.iter().any(decryption::is_encrypted) {
             manifests = decrypter.decrypt(manifests, &self.context).await?;
         }
-        (manifests, self.values) = self.sources.resolve(manifests).await.map_err(|error| error.to_string())?;
+        let resolved = self.sources.resolve(manifests).await;
+        if let Err(error) = &resolved {
+            self.values = self.sources.refusals(error);
+        }
+        (manifests, self.values) = resolved.map_err(|error| error.to_string())?;
         Ok(manifests)
     }
 

@@ -5,6 +5,7 @@
 //! - A value exists only in memory and in the cluster. Messages name Secrets and keys, never a value.
 //! - A reconciler has resolved manifests only while the [`ReferenceContext`] that permitted them is current.
 //! - A bundle has all of its values, or is not loaded.
+//! - Once a source has refused the access, only that source can supply the value again.
 
 mod reader;
 #[cfg(test)]
@@ -36,14 +37,16 @@ pub(super) struct FollowedReferences {
 }
 
 impl FollowedReferences {
-    /// Records the values of a bundle that was resolved in the current context.
+    /// Records the values of a bundle that was resolved in the current context, or the refusals that prevented it.
     pub(super) fn accept(&mut self, digest: Digest, context: ReferenceContext, values: Values, now: Millis) {
         if values.is_empty() {
             return;
         }
         self.context = context;
         self.last.extend(values.clone());
-        self.bundles.insert(digest, values);
+        if !values.values().any(reader::ResolvedValue::is_refused) {
+            self.bundles.insert(digest, values);
+        }
         if self.check_at.is_none() && !self.is_checking {
             self.check_at = Some(now.plus(CHECK_INTERVAL));
         }
@@ -87,7 +90,10 @@ impl Executor {
         }
         let bundles = followed.bundles.clone();
         if slot.loading.is_empty() {
-            followed.last.retain(|placed, _| bundles.values().any(|values| values.contains_key(placed)));
+            let is_blocked = slot.encrypted.digests.iter().any(|digest| slot.reconciler.has_failed_to_load(*digest));
+            followed.last.retain(|placed, last| {
+                (is_blocked && last.is_refused()) || bundles.values().any(|values| values.contains_key(placed))
+            });
         }
         followed.is_checking = true;
         let Some(reader) = self.source_reader(key) else { return };

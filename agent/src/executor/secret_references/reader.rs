@@ -76,8 +76,15 @@ pub(crate) struct PlacedReference {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct ResolvedValue {
     base64: Arc<str>,
-    /// The reason why this is an earlier value.
+    /// The reason why this is an earlier value, or none at all.
     kept: Option<SourceProblem>,
+}
+
+impl ResolvedValue {
+    /// Returns whether this is no value, but the record that its source has refused the access.
+    pub(super) fn is_refused(&self) -> bool {
+        self.kept.as_ref().is_some_and(|problem| !problem.keeps_value())
+    }
 }
 
 impl fmt::Debug for ResolvedValue {
@@ -181,6 +188,16 @@ impl SourceReader {
         Ok((manifests, values))
     }
 
+    /// Returns the records that replace the last values of a source, if `error` is its refusal.
+    pub(crate) fn refusals(&self, error: &ResolveError) -> Values {
+        let ResolveError::Source { placed, problem } = error else { return Values::new() };
+        let refusal = ResolvedValue { base64: Arc::from(""), kept: Some(problem.clone()) };
+        let is_refused = |it: &&PlacedReference| {
+            refusal.is_refused() && it.namespace == placed.namespace && it.reference.source == placed.reference.source
+        };
+        self.last.keys().chain([&**placed]).filter(is_refused).map(|it| (it.clone(), refusal.clone())).collect()
+    }
+
     fn references(&self, manifest: &Packed) -> Result<Vec<PlacedReference>, ResolveError> {
         if !has_references(manifest) {
             return Ok(Vec::new());
@@ -266,7 +283,7 @@ impl SourceReader {
     /// Returns the value that was last read. After a restart, only the Application's own live Secret has it.
     async fn earlier_value(&self, placed: &PlacedReference, problem: &SourceProblem) -> Option<Arc<str>> {
         if let Some(last) = self.last.get(placed) {
-            return Some(Arc::clone(&last.base64));
+            return (!last.is_refused()).then(|| Arc::clone(&last.base64));
         }
         if *problem == SourceProblem::Unavailable || !is_object_name(&placed.secret) {
             return None;

@@ -99,6 +99,20 @@ async fn without_its_source_a_reference_keeps_only_its_own_last_value() {
 }
 
 #[tokio::test]
+async fn a_refused_value_does_not_return_when_its_source_is_deleted() {
+    let last = resolve(&reader("rds", &json!({ALLOW_ANNOTATION: "*"})), "").await.unwrap();
+    let revoked = SourceReader { last, ..reader("rds", &json!({})) };
+    let manifest = Packed::of(&secret("", "db", &json!({REFERENCES_ANNOTATION: REFERENCE})));
+    let last = revoked.refusals(&revoked.resolve(vec![manifest]).await.err().unwrap());
+
+    let copy = json!({TRACKING_ANNOTATION: "web:/Secret:shop/db", REFERENCES_ANNOTATION: REFERENCE});
+    let deleted = SourceReader { last: last.clone(), ..reader("db", &copy) };
+    assert!(resolve(&deleted, "").await.unwrap_err().contains("does not exist"));
+    let allowed = SourceReader { last, ..reader("rds", &json!({ALLOW_ANNOTATION: "shop"})) };
+    assert_eq!(warnings(&resolve(&allowed, "").await.unwrap()).count(), 0);
+}
+
+#[tokio::test]
 async fn a_preview_of_a_secret_reference_equals_the_resolved_manifest() {
     let mut rendered = [secret("shop", "db", &json!({REFERENCES_ANNOTATION: REFERENCE}))];
     reserve_keys(&mut rendered);
