@@ -75,6 +75,11 @@ impl Decisions {
         self.blocked_reason.as_deref()
     }
 
+    /// Returns whether a resource has been in sync with the released bundle.
+    pub(super) fn is_settled(&self, key: &ResourceKey) -> bool {
+        self.settled.contains(key)
+    }
+
     /// Forgets which resources were in sync, because another bundle has been released.
     pub(super) fn forget_settled(&mut self) {
         self.settled.clear();

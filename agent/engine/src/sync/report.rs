@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use windlass_model::{
     manifest::ResourceKey,
     resource::SKIP_RECONCILE_ANNOTATION,
+    secret_references::REFERENCES_ANNOTATION,
     secrets,
     status::{Condition, HealthStatus, OperationPhase, ResourceStatus, SyncStatus, conditions},
 };
@@ -284,6 +285,36 @@ impl Reporter<'_> {
         if differs { SyncStatus::OutOfSync } else { SyncStatus::Synced }
     }
 
+    /// Returns a warning for each Secret with references that a failed sync has left behind. Updating it would apply a part
+    /// of the failed revision, so its values stay as they are.
+    fn unfollowed_secrets(&self) -> Vec<Condition> {
+        let assignment = &self.view.inputs.assignment;
+        let failed = self.record.attempt.as_ref().filter(|attempt| {
+            !attempt.succeeded
+                && assignment.policy.automated.is_some()
+                && assignment.released.as_ref().is_some_and(|released| released.digest == attempt.digest)
+        });
+        let Some(comparison) = failed.and_then(|attempt| self.view.bundles.comparison(attempt.digest)) else {
+            return Vec::new();
+        };
+        let mut warnings = Vec::new();
+        for (key, verdict) in comparison.unsynced() {
+            let item = comparison.placed.items.get(key);
+            if matches!(verdict, ResourceComparison::Different(_))
+                && !self.decisions.is_settled(key)
+                && item.is_some_and(|item| item.manifest.control_annotation(REFERENCES_ANNOTATION).is_some())
+            {
+                let text = format!(
+                    "Secret '{0}/{1}' gets no new values from its sources, because the last sync failed: fix or revert the \
+                     revision, or sync with `--resource :Secret:{0}/{1}`",
+                    key.namespace, key.name
+                );
+                warnings.push(Condition::new(conditions::SECRET_REFERENCE_WARNING, text));
+            }
+        }
+        warnings
+    }
+
     fn conditions(&self, comparison: Option<&Comparison>) -> Vec<Condition> {
         let mut conditions: Vec<Condition> = self.decisions.safeguard().into_iter().cloned().collect();
         for digest in self.view.bundles.needed(self.view.inputs, self.record) {
@@ -305,6 +336,7 @@ impl Reporter<'_> {
         conditions.extend(problems.map(|problem| Condition::new(conditions::SETTINGS_WARNING, problem.clone())));
         let kept = self.view.inputs.reference_warnings.iter();
         conditions.extend(kept.map(|text| Condition::new(conditions::SECRET_REFERENCE_WARNING, text.clone())));
+        conditions.extend(self.unfollowed_secrets());
         let Some(comparison) = comparison else { return conditions };
         conditions.extend(comparison.placed.conditions.iter().cloned());
         for item in comparison.placed.items.values() {

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 use windlass_formats::time::Millis;
-use windlass_model::secret_references::REFERENCES_ANNOTATION;
+use windlass_model::{secret_references::REFERENCES_ANNOTATION, status::conditions};
 use windlass_protocol::message::Automated;
 
-use super::driver::{ALL, Driver, config};
+use super::driver::{ALL, Driver, config, deployment};
 
 const MINUTE: Millis = Millis(60_000);
 
@@ -25,4 +25,21 @@ fn a_changed_value_is_applied_without_self_heal_and_nothing_else_is() {
     driver.run(MINUTE);
     assert_eq!(driver.live("Secret", "db").unwrap()["data"]["password"], "dHdv");
     assert_eq!(driver.live("ConfigMap", "a").cloned(), drifted);
+}
+
+#[test]
+fn a_secret_that_a_failed_sync_has_left_behind_is_reported() {
+    let is_reported =
+        |driver: &Driver| driver.status().conditions.iter().any(|it| it.kind == conditions::SECRET_REFERENCE_WARNING);
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[secret("b25l")]);
+    driver.run(MINUTE);
+    let mut malformed = deployment("web", "web:1");
+    malformed["spec"]["replicas"] = json!("many");
+    driver.release(&[secret("dHdv"), malformed]);
+    driver.run(MINUTE);
+    assert!(is_reported(&driver));
+    driver.release(&[secret("dHdv")]);
+    driver.run(MINUTE);
+    assert!(!is_reported(&driver));
 }
