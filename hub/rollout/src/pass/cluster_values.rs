@@ -3,15 +3,16 @@
 //! - A change of values alone gets a rollout for its cluster, for which no other rollout waits.
 //! - It waits while the Application is in a rollout with other clusters, which a new rollout would replace.
 //! - A commit carries such a change along. If the Application then fails, it is rolled back alone.
+//! - It never brings back a commit that a user has aborted or rolled back.
 //!
 //! No rule here takes an Application out of its step, so a cluster cannot make a commit skip a gate.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use windlass_model::ids::NamespacedName;
 
 use super::{Pass, start::Changes};
-use crate::{Member, MemberState, OnFailure, Rollout, RolloutId, Scope, Stage, Track, Version};
+use crate::{Entry, Inputs, Member, MemberState, OnFailure, Rollout, RolloutId, Scope, Stage, Track, Version};
 
 impl Version {
     /// Returns whether both versions read a key of the same cluster, and got different values.
@@ -101,6 +102,62 @@ impl Pass<'_> {
     pub(super) fn is_value_change(&self, names: &[NamespacedName]) -> bool {
         let mut clusters = names.iter().map(|name| self.scope.track(name)?.cluster_with_new_values());
         clusters.next().flatten().is_some_and(|first| clusters.all(|cluster| cluster == Some(first)))
+    }
+
+    pub(super) fn uses_values(&self, application: &NamespacedName) -> bool {
+        let target = self.scope.track(application).and_then(|track| track.target.as_ref());
+        target.is_some_and(|target| !target.extension.cluster_values.is_empty())
+            || self.fleet.has_new_or_missing_values(application)
+    }
+
+    /// Returns whether only cluster values set a version apart from the commit that a user has stopped in the rollout `id`.
+    pub(super) fn is_stopped_commit(
+        &self,
+        id: RolloutId,
+        application: &NamespacedName,
+        member: &Member,
+        version: &Version,
+    ) -> bool {
+        let Some(rollout) = self.scope.rollout(id).filter(|it| !it.extension.is_for_values) else { return false };
+        let Some(track) = self.scope.track(application) else { return false };
+        if let Some(own) = &member.version {
+            // The member's change may consist of values alone.
+            let is_earlier = |entry: &Entry| entry.rollout < id && entry.version.differs_only_in_values(own);
+            return own.differs_only_in_values(version) && !track.history.iter().any(is_earlier);
+        }
+        // The stopped commit does not concern this Application.
+        if track.running().is_some_and(|it| it.version.is_same(version) || it.version.differs_only_in_values(version)) {
+            return false;
+        }
+        // Without a version of its own, the other members show whether Git still has the stopped change.
+        let mut rendered = self.scope.members(id).filter_map(|(name, other)| {
+            let (own, target) = other.version.as_ref().zip(self.scope.track(name)?.target.as_ref())?;
+            Some((other, own.is_same(target) || own.differs_only_in_values(target)))
+        });
+        let (mut has_kept, mut has_replaced) = (false, false);
+        let is_read = rendered.any(|(other, is_kept)| {
+            (has_kept, has_replaced) = (has_kept || is_kept, has_replaced || !is_kept);
+            is_kept && other.changed_inputs().any(|input| version.inputs.contains(input))
+        });
+        track.reached <= id && (is_read || (has_kept && !has_replaced) || rollout.revision == version.bundle.revision)
+    }
+
+    /// Updates the inputs of an Application's stopped versions after a commit that left its manifests as they were. Otherwise
+    /// that commit would count as a fix when a value changes. `old` and `new` are its target before and after the commit.
+    pub(super) fn follow_stopped_inputs(&mut self, application: &NamespacedName, old: &Version, new: &Version) {
+        if new.extension.cluster_values.is_empty() || !old.is_same(new) {
+            return;
+        }
+        for id in self.rollouts(|rollout| rollout.quarantine.is_some()) {
+            let member = self.scope.member(id, application);
+            let stopped = member.filter(|member| member.hold.is_some() || member.extension.rejection.is_some());
+            let own = stopped.and_then(|member| member.version.clone());
+            let Some(own) = own.filter(|own| own.is_same(old) || own.differs_only_in_values(old)) else { continue };
+            let files = new.inputs.iter().filter(|input| new.extension.cluster_values.values().all(|it| it != input));
+            let inputs: Inputs = files.chain(own.extension.cluster_values.values().copied()).collect();
+            let version = Arc::new(Version { inputs, ..(*own).clone() });
+            self.edit_member(id, application, |member| member.version = Some(version));
+        }
     }
 
     /// Keeps members that failed with new cluster values from counting against a rollout of other clusters.

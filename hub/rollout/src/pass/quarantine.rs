@@ -69,11 +69,7 @@ impl Pass<'_> {
         let has_moved_on = track.settled().is_some_and(|entry| entry.rollout > id);
         let is_dependent = match member.and_then(|member| Some((member, member.hold?))) {
             Some((_, Hold::Exact)) if is_same => return Some(BlockCause::Aborted),
-            // A cluster must not revive an aborted commit by changing a value.
-            Some((member, Hold::Exact))
-                if !self.scope.rollout(id)?.extension.is_for_values
-                    && member.version.as_ref().is_some_and(|own| own.differs_only_in_values(version)) =>
-            {
+            Some((member, Hold::Exact)) if self.is_stopped_commit(id, application, member, version) => {
                 return Some(BlockCause::Aborted);
             }
             Some((_, Hold::Own { .. })) if is_same => return Some(BlockCause::Same),

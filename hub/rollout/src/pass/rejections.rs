@@ -115,6 +115,7 @@ impl Pass<'_> {
             return false;
         }
         bad.is_same(candidate)
+            || (candidate.key() != good && self.is_stopped_commit(id, application, member, candidate))
             || self.keeps_settings(application, good, bad, candidate)
             || self.keeps_manifests(good, bad, candidate)
     }

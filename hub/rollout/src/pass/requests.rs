@@ -149,6 +149,12 @@ impl Pass<'_> {
                 self.open_quarantine(id, &Inputs::default());
             }
         }
+        for (name, _) in self.members(id, |member| member.version.is_none() && member.state != MemberState::Gone) {
+            if self.uses_values(&name) {
+                self.edit_member(id, &name, |member| member.hold = Some(Hold::Exact));
+                self.open_quarantine(id, &Inputs::default());
+            }
+        }
         self.end(id, Outcome::Aborted(by.to_owned()));
     }
 

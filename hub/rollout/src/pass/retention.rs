@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Pass;
-use crate::{RolloutId, Write};
+use crate::{Hold, RolloutId, Write};
 
 /// The number of finished rollouts that are kept for each scope, in addition to those that are still needed.
 pub const FINISHED_MAX: usize = 10;
@@ -32,8 +32,18 @@ impl Pass<'_> {
             needed.extend(track.is_deferred.then(|| self.offer(name, track)).flatten());
         }
         needed.extend(old.iter().filter(|id| self.has_latent_rejection(**id)));
+        needed.extend(old.iter().filter(|id| self.holds_unrendered(**id)));
         for id in old.into_iter().filter(|id| !needed.contains(id)) {
             self.scope.store(&Write::RemoveRollout(id));
         }
+    }
+
+    /// Returns whether an aborted rollout has a member that had no render, and that no later change has reached.
+    fn holds_unrendered(&self, id: RolloutId) -> bool {
+        self.scope.members(id).any(|(name, member)| {
+            member.version.is_none()
+                && member.hold == Some(Hold::Exact)
+                && self.scope.track(name).is_some_and(|track| track.reached <= id)
+        })
     }
 }

@@ -101,6 +101,9 @@ impl Pass<'_> {
     }
 
     fn set_target(&mut self, application: &NamespacedName, version: &Arc<Version>) {
+        if let Some(old) = self.scope.track(application).and_then(|track| track.target.clone()) {
+            self.follow_stopped_inputs(application, &old, version);
+        }
         self.edit_track(application, |track| {
             let known = track.target.as_ref().filter(|target| target.is_same(version));
             track.target = Some(known.map_or_else(|| Arc::clone(version), |known| with_new_inputs(known, version)));
