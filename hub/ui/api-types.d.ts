@@ -177,6 +177,7 @@ declare namespace Api {
     id: number;
     deployedAt: string;
     initiatedBy?: Initiator;
+    clusterValues?: Record<string, string>;
   }
 
   interface RevisionMetadata {

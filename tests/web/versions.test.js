@@ -87,3 +87,8 @@ test("in every history of commits and parameter edits, exactly the steps backwar
       assert.deepEqual([...findRollbacks(versions.map((version, id) => ({ id, ...entry(version) })))], expected, versions.join());
     }
 });
+
+test("a return to earlier cluster values is a rollback", () => {
+  const history = ["a", "b", "a"].map((value, id) => ({ id, revision: "v1", source: {}, clusterValues: { KEY: value } }));
+  assert.deepEqual([...findRollbacks(history)], [[2, { restored: 0, undone: 1 }]]);
+});

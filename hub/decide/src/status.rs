@@ -33,7 +33,8 @@ const SET_RESOURCES_MAX: usize = 5_000;
 pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, now: Millis) {
     ApplicationStatusMut::of(value).remove_condition_reasons();
     windlass_hub_core::status::agent_features::hide(value);
-    windlass_hub_core::status::cluster_values::hide(value);
+    let synced = standing.assignment.and_then(|record| Some(record.receipt.as_ref()?.operation.as_ref()?.bundle));
+    windlass_hub_core::status::cluster_values::show(value, synced);
     windlass_hub_core::status::verified_bundles::hide(value);
     if standing.has_unknown_images(json::at(value, &["metadata", "deletionTimestamp"]).is_some()) {
         ApplicationStatusMut::of(value).remove_images();

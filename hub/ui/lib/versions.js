@@ -48,9 +48,9 @@ export function versionNamer(service, imageLists) {
  */
 export function findRollbacks(history) {
   const revisions = history.map((entry) => revisionsOf(entry).join());
-  // An edit of Helm parameters changes the source, but not the revision.
+  // An edit of Helm parameters or of cluster values does not change the revision.
   const versions = history.map((entry, index) =>
-    JSON.stringify([revisions[index], sourcesOf(entry).map(({ targetRevision, ...rest }) => rest)]),
+    JSON.stringify([revisions[index], sourcesOf(entry).map(({ targetRevision, ...rest }) => rest), entry.clusterValues]),
   );
   const rollbacks = new Map();
   for (let index = 1; index < history.length; index++) {

@@ -92,10 +92,14 @@ class History extends View {
     const [before, after] = await Promise.all(entries.map((entry) => this.#manifests(entry)));
     const titles = [...new Set([...before.keys(), ...after.keys()])].sort();
     const versions = titles.map((title) => ({ title, before: before.get(title), after: after.get(title) }));
+    // Both sides are rendered with the cluster's current values.
+    const [old, current] = entries.map((entry) => entry.clusterValues ?? {});
+    const changed = Object.keys(current).filter((key) => key in old && old[key] !== current[key]);
+    const values = changed.map((key) => `The cluster value ${key} changed from ${old[key]} to ${current[key]}. `).join("");
     return manifestDiffs(
       versions,
-      "− was removed, + was added. Secret values are not compared.",
-      "No differences. Secret values are not compared.",
+      `${values}− was removed, + was added. Secret values are not compared.`,
+      `${values}No ${values && "other "}differences. Secret values are not compared.`,
     );
   }
 

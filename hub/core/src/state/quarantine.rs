@@ -11,12 +11,12 @@ use super::{ObjectKey, State};
 /// The reason why a bundle is not deployed to an Application. The bundle's digest is in the map key.
 ///
 /// The quarantine lasts until a user lifts it or, unless a Rollout failed on this bundle, until the Application has a
-/// new target.
+/// new target with the same cluster values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QuarantineRecord {
     /// The UID of the Application.
     pub uid: String,
-    /// The commit that the bundle was rendered from.
+    /// The commit that the bundle was rendered from, or the one from whose bundle it has inherited the quarantine.
     pub revision: String,
     /// The user who rolled the bundle back, or `rollout NAMESPACE/NAME` if a Rollout did.
     pub by: String,

@@ -1,5 +1,5 @@
 //! Records in an Application's stored status the cluster values with which its latest bundles were rendered, so that a
-//! rollback can restore them. The API does not show the records.
+//! rollback can restore them. The API shows only the values of each deployment.
 //!
 //! The values travel in commands in the same way as [agent features](super::agent_features).
 
@@ -76,11 +76,32 @@ pub fn of_entry(application: &Value, entry: &Value, cluster: &str) -> Option<Pub
     record.get("values").map(PublishedValues::parse)
 }
 
-/// Removes the records from an Application that is about to be shown.
-pub fn hide(application: &mut Value) {
-    if json::remove(application, &["status", FIELD]).is_some() {
-        for entry in application.pointer_mut("/status/history").and_then(Value::as_array_mut).into_iter().flatten() {
-            json::remove(entry, &[BUNDLE]);
+/// Returns whether a change was rendered with another value of a key than the Application's bundle `earlier`.
+pub(crate) fn has_other_values(application: &Value, earlier: Digest, change: &TargetChange) -> bool {
+    let carried = change.conditions.iter().find(|condition| condition.kind == CARRIER);
+    let new = carried.and_then(|carried| serde_json::from_str::<Value>(&carried.message).ok());
+    let old =
+        of_entry(application, &json!({BUNDLE: earlier.to_string()}), change.cluster.as_deref().unwrap_or_default());
+    old.zip(new.as_ref().map(PublishedValues::parse))
+        .is_some_and(|(old, new)| old.iter().any(|(key, value)| new.get(key).is_ok_and(|new| new != value)))
+}
+
+/// Replaces the records of an Application that is about to be shown with the values of each history entry, and of the
+/// last operation, which applied the bundle `synced`.
+pub fn show(application: &mut Value, synced: Option<Digest>) {
+    let Some(Value::Array(records)) = json::remove(application, &["status", FIELD]) else { return };
+    let add_values = |holder: &mut Value, bundle: &Value| {
+        let record = records.iter().find(|record| record.get(BUNDLE) == Some(bundle));
+        if let Some(values) = record.and_then(|record| record.get("values")).map(PublishedValues::parse) {
+            json::set(holder, &[FIELD], values.iter().collect::<Value>());
         }
+    };
+    for entry in application.pointer_mut("/status/history").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(bundle) = json::remove(entry, &[BUNDLE]) {
+            add_values(entry, &bundle);
+        }
+    }
+    if let Some((result, synced)) = application.pointer_mut("/status/operationState/syncResult").zip(synced) {
+        add_values(result, &Value::from(synced.to_string()));
     }
 }

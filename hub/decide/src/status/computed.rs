@@ -48,6 +48,14 @@ fn compute(
     if let Some(held @ QuarantineRecord { revision, by, at, .. }) = inputs.quarantine {
         let is_legacy = inputs.stored.is_some_and(|(state, _)| state.has_legacy_rollouts());
         let message = held.legacy_message(inputs.may_retry).filter(|_| is_legacy).unwrap_or_else(|| {
+            let target = inputs.assignment.and_then(|record| record.target.as_ref());
+            if let Some(newer) = target.map(|it| &it.revision).filter(|newer| !is_legacy && *newer != revision) {
+                return format!(
+                    "Revision {revision} was rolled back by {by}. Revision {newer} may still contain its changes and \
+                     will not be synced automatically, because new cluster values do not end a rollback. Push a commit \
+                     that changes the manifests. To deploy this revision anyway, sync manually"
+                );
+            }
             format!(
                 "Revision {revision} was rolled back by {by} and will not be synced automatically. Push a commit \
                  that changes the manifests. To deploy this revision anyway, sync manually"

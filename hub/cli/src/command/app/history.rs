@@ -24,6 +24,9 @@ use crate::{
     view,
 };
 
+/// The field of a history entry or a sync result with the cluster values that it deployed.
+const VALUES: &str = "clusterValues";
+
 #[derive(Args, Debug)]
 pub(crate) struct History {
     /// Application name, as NAME or NAMESPACE/NAME
@@ -111,6 +114,7 @@ fn tables(entries: &[&Value], output: &mut Output) -> Result<()> {
                 own if own == target => own.to_owned(),
                 own => format!("{target} ({own})"),
             };
+            let revision = format!("{revision}{}", varying_values(entries, entry));
             let line = [id(entry), json::text(entry, &["deployedAt"]).to_owned(), revision];
             let repository = windlass_decide::access::without_password(json::text(source, &["repoURL"]));
             match by_repository.iter_mut().find(|(known, _)| *known == repository) {
@@ -131,6 +135,17 @@ fn tables(entries: &[&Value], output: &mut Output) -> Result<()> {
         output.table(&table)?;
     }
     Ok(())
+}
+
+/// Returns the cluster values of an entry that differ in another entry, each as ` KEY=VALUE`.
+fn varying_values(entries: &[&Value], entry: &Value) -> String {
+    let mut text = String::new();
+    for (key, value) in entry.get(VALUES).and_then(Value::as_object).into_iter().flatten() {
+        if entries.iter().filter_map(|other| other.get(VALUES)?.get(key)).any(|other| other != value) {
+            text.extend([" ", key.as_str(), "=", value.as_str().unwrap_or_default()]);
+        }
+    }
+    text
 }
 
 pub(super) fn id(entry: &Value) -> String {
@@ -179,13 +194,20 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
         // A rollback can be unfinished too, for example in a sync window. It must not select the revision that it undoes.
         let status = ApplicationStatus::of(app);
         let is_quarantined = status.conditions().any(|condition| condition.kind() == conditions::QUARANTINED);
-        let is_usable = |entry: &Value| !is_quarantined || json::text(entry, &["revision"]) != status.sync().revision();
+        // After a rollback of cluster values alone, that revision still runs, and its earlier values are usable.
+        let running = entries.last().filter(|last| json::text(last, &["revision"]) == status.sync().revision());
+        let running = running.filter(|last| !has_unfinished_sync(app, last));
+        let is_usable = |entry: &Value| {
+            !is_quarantined
+                || json::text(entry, &["revision"]) != status.sync().revision()
+                || running.is_some_and(|running| running.get(VALUES) != entry.get(VALUES))
+        };
         if let Some(last) = entries.last().filter(|last| is_usable(last) && has_unfinished_sync(app, last)) {
             return Ok(last);
         }
         // The current revision can appear several times, after manual syncs or a rollback. Choose the entry before its
         // first appearance, so that a second rollback goes further back instead of undoing the first.
-        let source = |entry: &&Value| ["revision", "source", "sources"].map(|field| entry.get(field).cloned());
+        let source = |entry: &&Value| ["revision", "source", "sources", VALUES].map(|field| entry.get(field).cloned());
         let now = entries.last().map(source);
         let first = entries.iter().position(|entry| Some(source(entry)) == now);
         let before = entries.iter().take(first.unwrap_or_default()).copied().rfind(|entry| is_usable(entry));
@@ -210,8 +232,8 @@ pub(super) fn find<'a>(app: &'a Value, to: Option<&str>) -> Result<&'a Value> {
     found.ok_or_else(|| Failure::new(message).into())
 }
 
-/// Returns whether a sync to a revision other than the `last` history entry has failed or is still running. In that
-/// case `last` itself is the rollback target.
+/// Returns whether a sync to another revision or other cluster values than those of the `last` history entry has failed
+/// or is still running. In that case `last` itself is the rollback target.
 fn has_unfinished_sync(app: &Value, last: &Value) -> bool {
     let state = ApplicationStatus::of(app).operation_state();
     let revision = state.sync_result().revision();
@@ -222,7 +244,9 @@ fn has_unfinished_sync(app: &Value, last: &Value) -> bool {
     let is_reverted =
         view::sync_status(app) == "Synced" && ![revision, ""].contains(&ApplicationStatus::of(app).sync().revision());
     let is_unfinished = !state.phase_text().is_empty() && state.phase() != Some(OperationPhase::Succeeded);
-    is_unfinished && revision != json::text(last, &["revision"]) && !is_reverted
+    let values = json::at(app, &["status", "operationState", "syncResult", VALUES]);
+    let has_other_values = values.zip(last.get(VALUES)).is_some_and(|(tried, deployed)| tried != deployed);
+    is_unfinished && (revision != json::text(last, &["revision"]) || has_other_values) && !is_reverted
 }
 
 #[cfg(test)]
@@ -252,6 +276,26 @@ ID  DATE                  REVISION
 5   2026-01-01T00:00:00Z  main (1111111)
 ";
         assert_eq!(data.text(), expected);
+    }
+
+    #[test]
+    fn cluster_values_tell_the_deployments_of_one_revision_apart() {
+        let entry = |id: u32, revision: &str, value: &str| {
+            let values = json!({"KEY": value, "SAME": "s"});
+            json!({"id": id, "revision": revision, "clusterValues": values})
+        };
+        let history = [entry(0, "v1", "a"), entry(1, "v2", "a"), entry(2, "v2", "b"), entry(3, "v2", "c")];
+        assert_eq!(varying_values(&history.iter().collect::<Vec<_>>(), &history[2]), " KEY=b");
+        let mut app = json!({"status": {"history": history, "sync": {"revision": "v2"}}});
+        assert_eq!(id(find(&app, None).unwrap()), "2");
+
+        let mut failed = app.clone();
+        failed["status"]["operationState"] = json!({"phase": "Failed", "syncResult": entry(0, "v2", "d")});
+        assert_eq!(id(find(&failed, None).unwrap()), "3", "the sync of a new value has failed");
+
+        app["status"]["history"].as_array_mut().unwrap().push(entry(4, "v2", "b"));
+        app["status"]["conditions"] = json!([{"type": conditions::QUARANTINED}]);
+        assert_eq!(id(find(&app, None).unwrap()), "1", "a second rollback goes further back");
     }
 
     #[test]

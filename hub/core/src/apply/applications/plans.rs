@@ -185,7 +185,8 @@ impl Transaction {
         let same = known.and_then(|record| record.target.as_ref()).is_some_and(|bundle| bundle.digest == target.digest);
         let same = same && !self.state.has_postponed_target(&change.application);
         let is_held = self.state.is_held_rendering(&change.application, &change.uid, &target.digest)
-            || self.state.restraint(&change.application).is_some();
+            || self.state.restraint(&change.application).is_some()
+            || self.inherited_quarantine(change).is_some();
         (!same && !is_held && self.is_current(planned)).then(|| RolloutMember {
             application: change.application.clone(),
             cluster: cluster.clone(),
@@ -231,6 +232,7 @@ impl Transaction {
         self.hold_namesake(change);
         let is_restrained = self.state.restraint(&change.application).is_some();
         let requested = rollouts::requested_placement(change).filter(|_| is_restrained && !is_gated);
+        let inherited = self.inherited_quarantine(change);
         let mut change = Cow::Borrowed(change);
         if is_gated || is_restrained {
             rollouts::keep_placement(&self.state, change.to_mut());
@@ -247,7 +249,7 @@ impl Transaction {
         let mut state = None;
         let is_held =
             |target: &BundleRef| self.state.is_held_rendering(&change.application, &change.uid, &target.digest);
-        if is_restrained || (draft.is_new && change.target.as_ref().is_some_and(is_held)) {
+        if is_restrained || inherited.is_some() || (draft.is_new && change.target.as_ref().is_some_and(is_held)) {
             state = Some(MemberState::Superseded);
         } else if draft.is_new && (is_gated || self.legacy_target(&change.application, &draft.record)) {
             // The Application got a rollout policy after this change was planned.
@@ -272,6 +274,9 @@ impl Transaction {
         self.restrict_policy(&change.application, &mut draft.record, released.as_ref());
         let has_new_target = draft.is_new;
         self.keep_draft(&change.application, draft);
+        if let Some((target, record)) = inherited {
+            self.state.quarantined.insert_mut((ObjectKey::application(&change.application), target), Arc::new(record));
+        }
         if requested.is_some() {
             self.postpone_change(&change.application, has_new_target, requested);
         } else if change.target.is_some() {

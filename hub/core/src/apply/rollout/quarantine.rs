@@ -3,15 +3,22 @@
 
 use std::sync::Arc;
 
-use windlass_model::ids::{Digest, NamespacedName};
+use windlass_formats::json;
+use windlass_model::{
+    application_status::ApplicationStatus,
+    ids::{Digest, NamespacedName},
+};
 use windlass_protocol::message::Operation;
+use windlass_rollout::Sources;
 
 use crate::{
     apply::Transaction,
+    command::TargetChange,
     feature::Feature,
     legacy::MemberEvent,
     rollouts,
     state::{AssignmentRecord, ObjectKey, QuarantineRecord, State},
+    status::cluster_values,
 };
 
 impl Transaction {
@@ -126,6 +133,27 @@ impl Transaction {
             self.release_bundle(application, &mut record, target, None);
             self.put_assignment(application, record);
         }
+    }
+
+    /// Returns the quarantine that passes to the new target of a change, with that target's digest.
+    ///
+    /// A cluster must not undo a user's rollback, so a target with other cluster values inherits the quarantine, unless it
+    /// has the revision and sources that the user chose. A newer revision proves nothing: it may have changed other files.
+    pub(in crate::apply) fn inherited_quarantine(&self, change: &TargetChange) -> Option<(Digest, QuarantineRecord)> {
+        let (record, target) = self.state.assignment(&change.application).zip(change.target.as_ref())?;
+        let old = record.target.as_ref().map(|old| old.digest).filter(|old| *old != target.digest)?;
+        let owner = ObjectKey::application(&change.application);
+        let quarantine = self.state.quarantine(&owner, &old).filter(|it| it.uid == change.uid)?;
+        let chosen = record.released.as_ref().map(|it| it.digest).filter(|chosen| *chosen != target.digest)?;
+        let application = self.state.object(&owner)?.value();
+        let sources = Sources::of(application.get("spec")?);
+        let is_chosen = ApplicationStatus::of(&application).history().iter().any(|entry| {
+            cluster_values::has_deployed(entry, chosen)
+                && json::text(entry, &["revision"]) == target.revision
+                && Sources::of(entry) == sources
+        });
+        (!is_chosen && cluster_values::has_other_values(&application, old, change))
+            .then(|| (target.digest, quarantine.clone()))
     }
 
     /// Removes the quarantine records of an Application that has a new target or was deleted.

@@ -172,6 +172,9 @@ fn a_rollback_renders_with_the_cluster_values_of_its_history_entry() {
     let mut shown = record.value();
     crate::status::add_computed_conditions(&mut shown, &state.status_inputs(&name, "b"), site.hub.clock);
     assert!(shown["status"]["clusterValues"].is_null() && !shown["status"]["history"].to_string().contains("bundle"));
+    let values = shown["status"]["history"].as_array().unwrap().iter().map(|entry| &entry["clusterValues"]["key"]);
+    assert_eq!(values.rev().take(2).collect::<Vec<_>>(), ["y", "x"]);
+    assert_eq!(shown["status"]["operationState"]["syncResult"]["clusterValues"], json!({"key": "y"}));
 }
 
 #[test]
@@ -216,4 +219,63 @@ fn a_gated_rollback_restores_the_release_with_the_earlier_cluster_values() {
     let operation = Site::operation(None, false);
     let restored = restore_release(state, (&name, record), &rollback(&site), operation).unwrap();
     assert_eq!(restored.bundle, Some(bundle("v2+@x")));
+}
+
+#[test]
+fn cluster_values_do_not_undo_the_rollback_of_a_commit() {
+    // An unrelated commit gives the target a newer revision.
+    for revision in [bundle("v2+@x").revision, "unrelated".to_owned()] {
+        let mut site = Site::without_policy(STATE_VERSION);
+        for commit in ["v1+@x", "v2+@x"] {
+            site.commit(commit);
+            site.work(20);
+        }
+        assert_eq!(site.operate("b", Site::operation(Some("v1+@x"), false)), None);
+        site.work(20);
+        for content in ["v2+@y", "v2+@z"] {
+            site.set_target("b", content, &revision);
+            site.plan();
+            site.work(20);
+            assert_eq!(site.content("b"), "v1+@x");
+            assert!(site.condition("b", conditions::QUARANTINED).contains("was rolled back"));
+        }
+        site.commit("v3+@z");
+        assert_eq!(site.content("b"), "v3+@z");
+    }
+}
+
+#[test]
+fn cluster_values_that_were_rolled_back_can_be_corrected() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    site.commit("v1+@x");
+    site.work(20);
+    change_values(&mut site, &["b"], "v1");
+    site.work(20);
+    assert_eq!(site.operate("b", Site::operation(Some("v1+@x"), false)), None);
+    site.work(20);
+    site.set_target("b", "v1+@z", &bundle("v1+@x").revision);
+    site.plan();
+    assert_eq!(site.content("b"), "v1+@z");
+}
+
+#[test]
+fn cluster_values_that_arrive_do_not_restart_an_aborted_rollout() {
+    for revision in [bundle("v2+@x").revision, "unrelated".to_owned()] {
+        let mut site = site_with_values();
+        site.push(&["a", "b", "c"], "v2+@x");
+        let record = site.hub.state.object(&ObjectKey::application(&app("d"))).unwrap();
+        site.renders.record(&app("d"), record, ApplicationRender::failed(record));
+        site.run();
+        site.work(20);
+        site.decide("abort");
+        let aborted = site.newest();
+        site.set_target("d", "v2+@y", &revision);
+        site.plan();
+        site.work(300);
+        assert_eq!((site.newest(), site.runs().as_str()), (aborted, "v2+@x v1+@x v1+@x v1+@x"));
+        assert!(site.condition("d", conditions::QUARANTINED).contains("was aborted"));
+        site.commit("v3+@x");
+        site.work(300);
+        assert_eq!(site.runs(), "v3+@x v3+@x v3+@x v3+@x");
+    }
 }
