@@ -21,7 +21,7 @@ use windlass_airgap::export::{
     BlobEntry, ExportOrder, ExportRequest, FORMAT_VERSION, Frame, INDEX_BYTES_MAX, PackError, SiteIndex, reads_format,
 };
 use windlass_decide::{
-    agent_upgrade, desired,
+    agent_upgrade, desired, planner,
     rules::{
         CommonRules,
         older_agents::{AssignmentDelivery, SignatureRestrictions},
@@ -149,7 +149,8 @@ impl Exporter {
         }
         let mut parts = desired::delta_with_deletions(&state, &uid, Epoch::ZERO, Generation::ZERO);
         let missing = agent_upgrade::missing_for_manifests(&state, name);
-        let others = self.features.applications(&self.bundles, &missing, &parts).await;
+        let mut others = self.features.applications(&self.bundles, &missing, &parts).await;
+        others.extend(planner::awaiting_site_values(&state, &uid));
         agent_upgrade::withhold_from_export(&state, &uid, &missing, &others, &mut parts);
         let assignments: Vec<Assignment> =
             parts.iter_mut().flat_map(|part| std::mem::take(&mut part.assignments)).collect();

@@ -54,6 +54,7 @@ pub use self::{
         build_options, change_to_propose, initial_skipped_status, unrecordable_feature, with_sources,
     },
     cluster_cache::ClusterCache,
+    cluster_values::awaiting_site_values,
     generated::{GeneratedApplications, WrittenApplication},
     lost_bundles::{LostBundle, LostBundles},
     operations::{

@@ -48,6 +48,16 @@ impl Forecast {
         Self { cluster, image_fields: BTreeMap::new(), warnings }
     }
 
+    /// Names the Applications that the export for the Cluster with this UID omits because of their cluster values.
+    pub(super) fn check_values(&mut self, state: &State, cluster: &str) {
+        for application in windlass_decide::planner::awaiting_site_values(state, cluster) {
+            self.warnings.push(format!(
+                "the export omits {application}, because its release has cluster values that the site has not reported; \
+                 import the export, bring a report back, check `windlass app get {application}`, and export again"
+            ));
+        }
+    }
+
     /// Checks that the site accepts the keys of its groups. `rules` are those that it has after the import.
     pub(super) fn check_groups(&mut self, rules: &ClusterRules) {
         for (group, membership) in GroupMembership::of_cluster(&self.cluster) {

@@ -41,6 +41,7 @@ impl Exporter {
         let mut planned = effects.as_ref().map(planned_bundles);
         let (mut found, mut new_images): (BTreeSet<String>, BTreeSet<String>) = Default::default();
         let mut forecast = Forecast::new(&site.state, cluster);
+        forecast.check_values(&site.state, &site.uid);
         if let Some(effects) = &effects {
             forecast.check_groups(&effects.rules);
         }

@@ -6,7 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use windlass_model::ids::NamespacedName;
+use windlass_formats::time::Millis;
+use windlass_model::{ids::NamespacedName, status::OperationPhase};
 use windlass_protocol::{
     message::OperationReport,
     site_status::{PART_ACTIONS_MAX, SITE_ACTIONS_MAX, SiteAction},
@@ -52,6 +53,20 @@ impl State {
         let syncs = &self.site_delivery(cluster).filter(|_| operation.id.is_none())?.user_syncs;
         let site = self.cluster(cluster).filter(|_| syncs.contains(&(application.clone(), operation.started_at)))?;
         Some(site_user(&site.name))
+    }
+
+    /// Returns the user and the time of a rollback of an Application's release, if its site's last report has one that a
+    /// user requested there.
+    pub(crate) fn site_rollback(&self, application: &NamespacedName) -> Option<(String, Millis)> {
+        let record = self.assignment(application)?;
+        let (report, released) = record.receipt.as_ref()?.operation.as_ref().zip(record.released.as_ref())?;
+        // An agent reports it as a sync of the release that failed at the moment of the request.
+        let is_rollback = report.bundle == released.digest
+            && report.phase == OperationPhase::Failed
+            && report.finished_at == Some(report.started_at)
+            && self.site_delivery(&record.cluster)?.user_syncs.contains(&(application.clone(), report.started_at));
+        let site = self.cluster(&record.cluster).filter(|_| is_rollback)?;
+        Some((site_user(&site.name), report.started_at))
     }
 
     fn unaudited<'a>(&self, cluster: &str, actions: &'a [SiteAction]) -> Vec<&'a SiteAction> {

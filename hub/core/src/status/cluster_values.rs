@@ -76,12 +76,17 @@ pub fn of_entry(application: &Value, entry: &Value, cluster: &str) -> Option<Pub
     record.get("values").map(PublishedValues::parse)
 }
 
+/// Returns the values of the Cluster with this UID with which a bundle of an Application was rendered, if they are known.
+#[must_use]
+pub fn of_bundle(application: &Value, bundle: Digest, cluster: &str) -> Option<PublishedValues> {
+    of_entry(application, &json!({BUNDLE: bundle.to_string()}), cluster)
+}
+
 /// Returns whether a change was rendered with another value of a key than the Application's bundle `earlier`.
 pub(crate) fn has_other_values(application: &Value, earlier: Digest, change: &TargetChange) -> bool {
     let carried = change.conditions.iter().find(|condition| condition.kind == CARRIER);
     let new = carried.and_then(|carried| serde_json::from_str::<Value>(&carried.message).ok());
-    let old =
-        of_entry(application, &json!({BUNDLE: earlier.to_string()}), change.cluster.as_deref().unwrap_or_default());
+    let old = of_bundle(application, earlier, change.cluster.as_deref().unwrap_or_default());
     old.zip(new.as_ref().map(PublishedValues::parse))
         .is_some_and(|(old, new)| old.iter().any(|(key, value)| new.get(key).is_ok_and(|new| new != value)))
 }

@@ -11,6 +11,7 @@ use std::{
 use windlass_hub_core::{
     feature::Feature,
     state::{ObjectKey, ObjectRecord, State},
+    status::cluster_values::of_bundle,
 };
 use windlass_model::{
     cluster_values::{PublishedValues, ValueProblem, ValueReferences},
@@ -80,4 +81,26 @@ pub(crate) fn has_new_or_missing_values(state: &State, name: &NamespacedName) ->
     let running = state.ledger().track(name).and_then(|(.., track)| track.running());
     let deployed = |key: &str| running.and_then(|entry| entry.version.extension.cluster_values.get(key));
     used.into_iter().any(|key| current.get(key).is_none_or(|value| deployed(key).is_some_and(|old| old != value)))
+}
+
+/// Returns the Applications that an export for the Cluster with this UID omits: the site has applied nothing of them, and
+/// they were rendered with values that it does not report. Such a value may end up in an immutable field.
+#[must_use]
+pub fn awaiting_site_values(state: &State, cluster: &str) -> BTreeSet<NamespacedName> {
+    let object =
+        state.cluster(cluster).and_then(|it| state.object(&ObjectKey::new(Kind::Cluster, "", it.name.as_str())));
+    let Some(current) = object.map(|object| object.published_values()) else { return BTreeSet::new() };
+    let mut waiting = BTreeSet::new();
+    for (name, record) in state.assignments_of(cluster) {
+        if record.receipt.as_ref().is_some_and(|receipt| receipt.applied.is_some()) {
+            continue;
+        }
+        let Some(application) = state.object(&ObjectKey::application(name)).map(|it| it.value()) else { continue };
+        let requested = record.operation.as_ref().and_then(|operation| operation.bundle.as_ref());
+        let used = requested.or(record.released.as_ref()).and_then(|it| of_bundle(&application, it.digest, cluster));
+        if used.is_some_and(|used| used.iter().any(|(key, value)| current.get(key) != Ok(value))) {
+            waiting.insert(name.clone());
+        }
+    }
+    waiting
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use windlass_formats::json;
 use windlass_model::{
+    cluster_values::VALUES_FIELD,
     ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq},
     resource::Kind,
     sops::KIT_KEYS_FACT,
@@ -249,6 +250,8 @@ impl Transaction {
         if let Some(cluster) = self.state.cluster(uid).cloned() {
             self.edit_status(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str()), |status| {
                 json::remove(status, &["facts", KIT_KEYS_FACT]);
+                // The new agent may run on another machine.
+                json::remove(status, &[VALUES_FIELD]);
             });
         }
         let names: Vec<NamespacedName> = self.state.assignments_of(uid).map(|(name, _)| name.clone()).collect();

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use windlass_formats::json;
+use windlass_formats::{json, time::Millis};
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::{Digest, NamespacedName},
@@ -44,17 +44,7 @@ impl Transaction {
         let leaves_step = (self.legacy_is_in_step(record) || track.is_some())
             && record.released.as_ref().is_some_and(|released| released.digest != chosen.digest);
         if is_back && (record.policy.automated.is_some() || leaves_step) {
-            let (uid, by) = (record.uid.clone(), operation.initiated_by.clone());
-            let quarantine = QuarantineRecord {
-                uid,
-                revision: target.revision,
-                by,
-                at: self.wall,
-                is_left_out: false,
-                repeats: None,
-                is_partial: false,
-                is_uncompared: false,
-            };
+            let quarantine = manual_quarantine(record, target.revision, operation.initiated_by.clone(), self.wall);
             self.state.quarantined.insert_mut((owner.clone(), target.digest), Arc::new(quarantine));
         } else if is_back {
             // Without automated sync, each operation names its own bundle, so nothing needs to be quarantined.
@@ -137,23 +127,31 @@ impl Transaction {
 
     /// Returns the quarantine that passes to the new target of a change, with that target's digest.
     ///
-    /// A cluster must not undo a user's rollback, so a target with other cluster values inherits the quarantine, unless it
-    /// has the revision and sources that the user chose. A newer revision proves nothing: it may have changed other files.
+    /// A cluster must not undo a user's rollback, at the hub or at a site. A target with other cluster values therefore
+    /// inherits the quarantine, unless it has the revision and sources that the user chose. A newer revision proves
+    /// nothing: it may have changed other files.
     pub(in crate::apply) fn inherited_quarantine(&self, change: &TargetChange) -> Option<(Digest, QuarantineRecord)> {
         let (record, target) = self.state.assignment(&change.application).zip(change.target.as_ref())?;
-        let old = record.target.as_ref().map(|old| old.digest).filter(|old| *old != target.digest)?;
+        let old = record.target.as_ref().filter(|old| old.digest != target.digest && record.uid == change.uid)?;
         let owner = ObjectKey::application(&change.application);
-        let quarantine = self.state.quarantine(&owner, &old).filter(|it| it.uid == change.uid)?;
-        let chosen = record.released.as_ref().map(|it| it.digest).filter(|chosen| *chosen != target.digest)?;
+        let at_site = self.state.site_rollback(&change.application);
+        let released = record.released.as_ref().map(|it| it.digest).filter(|released| *released != target.digest)?;
+        // A rollback at a site leaves the hub's release as it is.
+        let applied = record.receipt.as_ref().and_then(|receipt| receipt.applied).filter(|it| *it != released);
+        let chosen = if at_site.is_some() { applied } else { Some(released) };
+        let quarantine = self.state.quarantine(&owner, &old.digest).cloned().or_else(|| {
+            let (by, at) = at_site.filter(|_| old.digest == released)?;
+            Some(manual_quarantine(record, old.revision.clone(), by, at))
+        })?;
         let application = self.state.object(&owner)?.value();
         let sources = Sources::of(application.get("spec")?);
         let is_chosen = ApplicationStatus::of(&application).history().iter().any(|entry| {
-            cluster_values::has_deployed(entry, chosen)
+            chosen.is_some_and(|chosen| cluster_values::has_deployed(entry, chosen))
                 && json::text(entry, &["revision"]) == target.revision
                 && Sources::of(entry) == sources
         });
-        (!is_chosen && cluster_values::has_other_values(&application, old, change))
-            .then(|| (target.digest, quarantine.clone()))
+        (!is_chosen && cluster_values::has_other_values(&application, old.digest, change))
+            .then_some((target.digest, quarantine))
     }
 
     /// Removes the quarantine records of an Application that has a new target or was deleted.
@@ -168,5 +166,20 @@ impl Transaction {
         for key in over.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.state.quarantined.remove_mut(&key);
         }
+    }
+}
+
+/// Returns the record of a user's rollback from `revision`.
+fn manual_quarantine(record: &AssignmentRecord, revision: String, by: String, at: Millis) -> QuarantineRecord {
+    let uid = record.uid.clone();
+    QuarantineRecord {
+        uid,
+        revision,
+        by,
+        at,
+        is_left_out: false,
+        repeats: None,
+        is_partial: false,
+        is_uncompared: false,
     }
 }

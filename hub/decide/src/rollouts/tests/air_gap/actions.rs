@@ -166,3 +166,42 @@ fn a_rollback_at_the_hub_withdraws_a_release_until_it_is_deployed_again() {
         }
     }
 }
+
+#[test]
+fn cluster_values_do_not_end_a_rollback_that_a_user_requested_at_the_site() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    for commit in ["v1+@x", "v2+@x"] {
+        site.tick();
+        site.commit(commit);
+        report(&mut site, Healthy, 1);
+    }
+    site.tick();
+    let mut receipt = site.receipt("a", Healthy);
+    receipt.applied = Some(bundle("v1+@x").digest);
+    let operation = receipt.operation.as_mut().unwrap();
+    operation.phase = windlass_model::status::OperationPhase::Failed;
+    let syncs = [(app("a"), operation.started_at)].into_iter().collect();
+    let listed = DeliveryChange::Listed { report: header(&site, 3), snapshot: None, syncs };
+    site.hub.apply(listed.command("a")).unwrap();
+    let current = SiteStatus { current: Receipt::V1(receipt), ..status(&site, Healthy, 1) };
+    import_next(&mut site, current);
+    for content in ["v2+@y", "v2+@z"] {
+        site.set_target("a", content, &bundle("v2+@x").revision);
+        site.plan();
+        assert_eq!(site.content("a"), "v2+@x", "another release would end the rollback");
+        assert!(site.condition("a", "Quarantined").contains("site:a"));
+    }
+    site.commit("v3+@z");
+    assert_eq!(site.content("a"), "v3+@z");
+}
+
+#[test]
+fn a_new_agent_gets_no_release_with_the_cluster_values_of_the_old_one() {
+    let mut site = air_gapped(Site::without_policy(STATE_VERSION), "14d");
+    site.commit("v1+@x");
+    report(&mut site, Healthy, 1);
+    assert!(crate::planner::awaiting_site_values(site.state(), "a").is_empty());
+    let (key, replaces) = (Digest::of(b"new"), Some(Digest::of(b"a")));
+    site.hub.apply(AirGapCommand::Enrol { cluster: "a".to_owned(), key, replaces }.into()).unwrap();
+    assert_eq!(Vec::from_iter(crate::planner::awaiting_site_values(site.state(), "a")), [app("a")]);
+}
