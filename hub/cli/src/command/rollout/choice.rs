@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 use windlass_model::{
-    resource::{Decision, RolloutPhase, WaitingFor},
+    resource::{Decision, RolloutCause, RolloutPhase, WaitingFor},
     sources,
     views::RolloutRef,
 };
@@ -103,6 +103,26 @@ impl Candidates {
         rollouts.into_iter().map(|rollout| Candidate { rollout, must_accept: must_accept(rollout) }).collect()
     }
 
+    /// Returns the chosen rollout, unless it changes one cluster's values and the decision also fits another change. Any
+    /// cluster can start such a rollout at any time, so the user may not know of it.
+    pub(super) fn unambiguous<'a>(
+        &self,
+        chosen: RolloutRef<'a>,
+        decision: Decision,
+    ) -> Result<RolloutRef<'a>, Failure> {
+        // A pause applies to all rollouts of the owner.
+        if !is_for_values(chosen) || matches!(decision, Decision::Pause | Decision::Resume) {
+            return Ok(chosen);
+        }
+        let mut others = self.for_decision(decision).into_iter().map(|candidate| candidate.rollout);
+        let Some(other) = others.find(|rollout| !is_for_values(*rollout)) else { return Ok(chosen) };
+        Err(Failure::new(format!(
+            "cannot choose between the rollouts {} and {}: pass the name of one of them",
+            label(chosen),
+            label(other)
+        )))
+    }
+
     /// Keeps the rollouts that `wanted` selects: a rollout name, a revision or an abbreviated commit ID. `named` is the
     /// name that the user gave for all candidates.
     pub(super) fn with_revision(&self, named: &str, wanted: &str) -> Result<Self, Failure> {
@@ -137,7 +157,12 @@ impl Candidates {
 
 /// Returns a rollout's name and abbreviated revision.
 pub(super) fn label(rollout: RolloutRef<'_>) -> String {
-    format!("{} (commit {})", rollout.qualified_name(), view::brief(rollout.spec().revision()))
+    let change = if is_for_values(rollout) { "cluster values at commit" } else { "commit" };
+    format!("{} ({change} {})", rollout.qualified_name(), view::brief(rollout.spec().revision()))
+}
+
+fn is_for_values(rollout: RolloutRef<'_>) -> bool {
+    rollout.spec().cause() == RolloutCause::ClusterValues
 }
 
 pub(super) fn is_numbered(rollout: RolloutRef<'_>) -> bool {
@@ -151,4 +176,27 @@ fn awaits_approval(rollout: RolloutRef<'_>) -> bool {
 /// Returns whether a rollback is in progress. Every other unfinished rollout reports what it is waiting for.
 fn is_rolling_back(rollout: RolloutRef<'_>) -> bool {
     is_numbered(rollout) && !rollout.is_finished() && rollout.status().waiting_for().is_missing()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_rollout_of_cluster_values_is_not_chosen_in_place_of_a_commit() {
+        let rollout = |number: u64, cause: &str| {
+            let metadata = json!({"namespace": "argocd", "name": format!("shop-{number}")});
+            let status = json!({"number": number, "phase": "Succeeded", "released": true});
+            json!({"metadata": metadata, "spec": {"cause": cause, "revision": "v2"}, "status": status})
+        };
+        let is_chosen = |all: Vec<Value>| {
+            let all = Candidates::new(all);
+            all.unambiguous(all.latest().unwrap(), Decision::Rollback).is_ok()
+        };
+        assert!(!is_chosen(vec![rollout(1, "Commit"), rollout(2, "ClusterValues")]));
+        assert!(is_chosen(vec![rollout(1, "ClusterValues"), rollout(2, "Commit")]));
+        assert!(is_chosen(vec![rollout(2, "ClusterValues")]));
+    }
 }

@@ -48,11 +48,11 @@ pub(super) async fn choose<'a>(
 ) -> Result<RolloutRef<'a>> {
     for Candidate { rollout, must_accept } in candidates.for_decision(decision) {
         if !must_accept {
-            return Ok(rollout);
+            return Ok(candidates.unambiguous(rollout, decision)?);
         }
         let explanation = explain::find(client, rollout).await?.unwrap_or_default();
         if ExplanationRef::of(&explanation).decisions().into_iter().any(|accepted| accepted == decision) {
-            return Ok(rollout);
+            return Ok(candidates.unambiguous(rollout, decision)?);
         }
     }
     // If no rollout accepts the decision, the hub's refusal for the likeliest one gives the reason.

@@ -92,7 +92,7 @@ async fn running_in<'a>(client: &Client, all: &'a Candidates, (name, step): (&st
         let Some(explanation) = explain::find(client, rollout).await? else { continue };
         let steps = RollbackRef::of(&explanation).ok_or_else(|| unsupported("--step", rollout))?.running_in();
         if steps.contains(&step) {
-            return Ok(rollout);
+            return Ok(all.unambiguous(rollout, Decision::Rollback)?);
         }
         others.extend(steps.into_iter().map(clean));
     }
