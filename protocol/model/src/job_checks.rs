@@ -53,6 +53,12 @@ pub fn run_id(job: &str) -> &str {
 pub fn hide_templates(manifests: &mut [Value]) -> Option<String> {
     for template in manifests.iter_mut().filter(|object| template_name(object).is_some()) {
         json::set(template, &["metadata", "annotations", "argocd.argoproj.io/hook"], Value::from("Skip"));
+        // Agents accept `generateName` only on hooks that they run.
+        if manifest::name(template).is_empty() {
+            let name = format!("{}check", json::text(template, &["metadata", "generateName"]));
+            json::set(template, &["metadata", "name"], Value::from(name));
+            json::remove(template, &["metadata", "generateName"]);
+        }
     }
     let is_marked = |object: &Value| manifest::annotation(object, JOB_TEMPLATE_ANNOTATION).is_some();
     let other = manifests.iter().find(|object| is_marked(object) && template_name(object).is_none())?;
@@ -84,5 +90,15 @@ mod tests {
         assert_eq!(after.each_ref().map(template_name), [Some("smoke"), None, None]);
         assert_eq!(manifest::annotation(&after[0], "argocd.argoproj.io/hook"), Some("Skip"));
         assert_eq!(after[1..], before[1..]);
+    }
+
+    #[test]
+    fn a_template_gets_a_name_from_its_generate_name() {
+        let mut jobs = [("generateName", "smoke-"), ("name", "smoke")].map(|(field, name)| {
+            let metadata = json!({field: name, "annotations": {JOB_TEMPLATE_ANNOTATION: "smoke"}});
+            json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata})
+        });
+        assert_eq!(hide_templates(&mut jobs), None);
+        assert_eq!(jobs.each_ref().map(manifest::name), ["smoke-check", "smoke"]);
     }
 }
