@@ -3,7 +3,7 @@
 //! Invariants:
 //! - A run is one release, step and `rollout verify`. The name of its Job follows from those, so a restart finds the Job
 //!   instead of creating another, even without a checkpoint. The record and the hub keep the outcome after the Job is gone.
-//! - Only a Job that completed passes. One that could not start, or that disappeared, has no result.
+//! - Only a Job that completed passes. One that could not start, or whose Job or Pod was removed, has no result.
 //! - A Job is deleted only once the hub can no longer request its result: at once if a later run replaces it or its
 //!   release is replaced before it ends, and otherwise after a time in which users can read its log.
 //! - An agent without a checkpoint creates no Job that was already requested, because that Job may have failed.
@@ -234,17 +234,19 @@ impl JobChecks {
             | (_, Outcome::Failed(Failure { reason: FailureReason::Unavailable, .. })) => {}
             (JobRequest::Pods | JobRequest::LastPods, outcome) => {
                 // An agent that may not list Pods relies on the status of the Job.
-                let pods = pod_list::parse(&outcome).unwrap_or_default();
-                run.has_started |= pods.iter().any(|pod| job::has_started(pod));
-                attempts.problem = job::pod_problem(&pods).unwrap_or_default();
+                let listed = pod_list::parse(&outcome);
+                let pods = listed.as_deref().unwrap_or_default();
+                let has_started_pod = pods.iter().any(|pod| job::has_started(pod));
+                run.has_started |= has_started_pod;
+                attempts.problem = job::pod_problem(pods).unwrap_or_default();
                 if request == JobRequest::LastPods
                     && let Some(JobEnd::Failed { is_timeout, message }) = cache.object(key).and_then(job::end)
                 {
-                    // Kubernetes deletes the Pods of a Job that reaches its deadline, or its limit of restarts.
-                    let has_run = run.has_started || (pods.is_empty() && !is_timeout);
+                    // Kubernetes deletes the Pods of a Job that reaches its deadline, and keeps those that have failed.
+                    let has_run = if is_timeout { run.has_started } else { has_started_pod || listed.is_none() };
                     let outcome = if has_run { JobOutcome::Failed } else { JobOutcome::NoResult };
                     let cause = if attempts.problem.is_empty() { &message } else { &attempts.problem };
-                    let prefix = if has_run { "" } else { "it could not start: " };
+                    let prefix = if has_run { "" } else { "it could not start, or its Pod was removed: " };
                     run.end = Some((outcome, format!("{prefix}{cause}")));
                 }
             }

@@ -223,3 +223,30 @@ fn a_site_rolls_back_a_release_whose_job_fails() {
         assert_eq!((driver.reconciler.site_rollback().unwrap().progress, created(&driver)), (expected, 1));
     }
 }
+
+#[test]
+fn a_pod_that_is_deleted_or_evicted_does_not_fail_the_release() {
+    let killed = json!([{"name": "main", "state": {"terminated": {"exitCode": 137}}}]);
+    for (metadata, conditions, expected) in [
+        (json!({"name": "p"}), json!([]), JobOutcome::Failed),
+        (json!({"name": "p", "deletionTimestamp": "2026-01-01T00:00:00Z"}), json!([]), JobOutcome::NoResult),
+        (json!({"name": "p"}), json!([{"type": "DisruptionTarget", "status": "True"}]), JobOutcome::NoResult),
+    ] {
+        let mut driver = released("ok:1", "bad:1");
+        let status = json!({"conditions": conditions, "containerStatuses": killed});
+        driver.pods = vec![json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": status}).into()];
+        assert_eq!(outcome(&mut driver, "first"), Some(expected));
+    }
+}
+
+#[test]
+fn a_job_keeps_its_failed_pod() {
+    let mut manifests = manifests("ok:1", "ok:1");
+    manifests[1]["spec"]["template"]["spec"]["restartPolicy"] = json!("OnFailure");
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&manifests);
+    driver.run(MINUTE);
+    assert_eq!(outcome(&mut driver, "first"), Some(JobOutcome::Succeeded));
+    let (_, job) = driver.cluster.iter().find(|(key, _)| key.kind == "Job").unwrap();
+    assert_eq!(job["spec"]["template"]["spec"]["restartPolicy"], "Never");
+}

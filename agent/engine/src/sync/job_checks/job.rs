@@ -64,6 +64,8 @@ impl RequestedJob<'_> {
         json::set(&mut job, &["metadata", "name"], Value::from(self.key.name.as_str()));
         // Kubernetes cannot know whether the hub has the result, so the agent deletes the Job itself.
         json::remove(&mut job, &["spec", "ttlSecondsAfterFinished"]);
+        // With `OnFailure`, Kubernetes deletes the failed Pod, which is the evidence that the test ran, and has its log.
+        json::set(&mut job, &["spec", "template", "spec", "restartPolicy"], Value::from("Never"));
         if let Some(retries) = retries {
             json::set(&mut job, &["spec", "backoffLimit"], Value::from(retries));
         }
@@ -153,10 +155,14 @@ pub(super) fn end(job: &Packed) -> Option<JobEnd> {
 }
 
 /// Returns whether a Pod has begun the test: a container has run its command, or an init container has failed in it.
+/// A Pod that is deleted, evicted or preempted is no evidence about the release.
 pub(super) fn has_started(pod: &Value) -> bool {
     let has_run =
         |container: &Value| json::at(container, &["state", "running"]).is_some() || exit_code(container).is_some();
+    let is_disruption =
+        |it: &Value| json::text(it, &["type"]) == "DisruptionTarget" && json::text(it, &["status"]) == "True";
     !pod.is_terminating()
+        && !status_items(pod, "conditions").any(is_disruption)
         && (status_items(pod, "containerStatuses").any(has_run)
             || status_items(pod, "initContainerStatuses").any(|it| exit_code(it).is_some_and(|code| code != 0)))
 }
