@@ -5,7 +5,7 @@ use windlass_model::{ids::NamespacedName, job_checks::JobOutcome};
 use windlass_protocol::checks::JobResult;
 
 use super::Pass;
-use crate::{Action, Member, MemberState, Rollout, RolloutId, Stage, StepRun, Wait};
+use crate::{Action, CheckState, Member, MemberState, Rollout, RolloutId, Rules, Stage, StepRun, Wait};
 
 /// Returns the wall-clock time of a rollout's last accepted `rollout verify`.
 pub(super) fn verified_at(rollout: &Rollout) -> Option<Millis> {
@@ -22,6 +22,23 @@ const fn is_open(job: &JobResult) -> bool {
 }
 
 impl Pass<'_> {
+    /// Returns the healthy members of the current step whose Jobs have not passed. They keep their place in `maxUpdate`.
+    pub(super) fn members_under_test(&self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Vec<NamespacedName> {
+        let jobs: Vec<_> = rules.checks.iter().filter(|check| check.question.job().is_some()).cloned().collect();
+        if jobs.is_empty() || rollout.run.is_promoted {
+            return Vec::new();
+        }
+        // A member at an air-gapped site is verified only after its checks.
+        let tested = self.scope.members(id).filter(|(name, member)| {
+            member.step == rollout.step
+                && member.state == MemberState::Verified
+                && !member.is_late
+                && self.site(name).is_none()
+                && self.fleet.checks(name, &jobs) != CheckState::Within
+        });
+        tested.map(|(name, _)| name.clone()).collect()
+    }
+
     /// Copies the final results to the members, because the hub forgets an agent's results when the step ends.
     pub(super) fn record_job_results(&mut self) {
         let scope = self.scope.clone();

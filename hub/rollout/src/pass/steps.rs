@@ -170,12 +170,13 @@ impl Pass<'_> {
     /// Updates as many members of the current step as `maxUpdate` allows. Returns a wait until all have an outcome.
     fn release_step(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<Wait> {
         let (mut size, mut updating, mut failed, mut has_led, mut is_leading) = (0, 0, 0, false, false);
+        let tested = self.members_under_test(id, rollout, rules);
         for (name, member) in self.scope.members(id).filter(|(_, member)| !member.is_late) {
             size += usize::from(member.step == rollout.step);
             updating += usize::from(member.state == MemberState::Updating);
             failed += usize::from(member.state == MemberState::Failed && rollout.is_plain());
             let is_first = member.is_first && member.step == rollout.step;
-            has_led |= is_first && member.state == MemberState::Verified && self.is_ready(rollout, name, member);
+            has_led |= is_first && member.state == MemberState::Verified && self.is_ready(rollout, name, member) && !tested.contains(name);
             is_leading |= is_first && matches!(member.state, MemberState::Updating | MemberState::Verified);
         }
         let mut waiting =
@@ -196,7 +197,7 @@ impl Pass<'_> {
                 self.set_state(id, &name, MemberState::Unchanged);
             } else if is_away {
                 self.set_state(id, &name, MemberState::Deferred);
-            } else if has_it || (is_its_turn && updating + failed < most) {
+            } else if has_it || (is_its_turn && updating + failed + tested.len() < most) {
                 self.release(id, &name, version);
                 is_leading |= member.is_first;
                 updating += 1;
@@ -207,6 +208,8 @@ impl Pass<'_> {
         match (updating, failed, left) {
             (0, 0, 0) => None,
             (0, 0, _) if rules.is_manual() => Some(Wait::ManualSync),
+            // This applies the step's deadline to the Jobs.
+            (0, 0, _) if !tested.is_empty() => self.soak(id, rollout, rules).or(Some(Wait::Checks)),
             (0, 1.., _) => Some(Wait::Unhealthy),
             _ => Some(self.progress_wait(id, rollout.resumed_at)),
         }

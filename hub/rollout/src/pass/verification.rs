@@ -137,7 +137,7 @@ impl Pass<'_> {
     }
 
     /// Runs the soak, `minReady` and the checks. Returns a wait until all of them are complete.
-    fn soak(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<Wait> {
+    pub(super) fn soak(&mut self, id: RolloutId, rollout: &Rollout, rules: &Rules) -> Option<Wait> {
         let (mut healthy_since, mut count, mut disconnected, mut checks) = (None, 0_usize, 0_usize, CheckState::Within);
         let step =
             self.scope.members(id).filter(|(_, it)| it.step == rollout.step && it.state == MemberState::Verified);

@@ -81,6 +81,19 @@ fn one_job_decides_the_step_and_its_result_stays_visible() {
 }
 
 #[test]
+fn an_application_keeps_its_place_in_max_update_until_its_job_has_passed() {
+    let mut site = site(&format!(r#"{{"steps": [{{"name": "all", "maxUpdate": 1, "deadline": "5m", {CHECKS}}}]}}"#));
+    site.commit("v2");
+    site.work(60);
+    report(&mut site, JobOutcome::Running);
+    assert_eq!(site.runs(), "v2 v1 v1 v1");
+    report(&mut site, JobOutcome::Succeeded);
+    assert_eq!(site.runs(), "v2 v2 v1 v1");
+    site.work(400);
+    assert_eq!((site.runs().as_str(), site.phase().as_str()), ("v2 v2 v1 v1", "Degraded"));
+}
+
+#[test]
 fn the_agent_learns_of_a_job_that_has_no_result_yet() {
     let mut site = checked("pause");
     assert!(site.rules("a").finished_jobs.is_empty());
