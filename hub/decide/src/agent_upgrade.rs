@@ -202,6 +202,18 @@ pub fn check_unreadable_sync(state: &State, application: &NamespacedName, bundle
     Err("cannot sync: the hub cannot read the manifests of this revision; request the sync again".to_owned())
 }
 
+/// Returns the reason and the message, if an agent does not get an Application's release for lack of a feature.
+pub(crate) fn release_block(state: &State, application: &NamespacedName) -> Option<String> {
+    let record = state.assignment(application)?;
+    if record.receipt.as_ref().is_some_and(|receipt| receipt.ordinal == record.ordinal) {
+        return None;
+    }
+    let cluster: &ClusterRecord = state.cluster(&record.cluster)?;
+    let mut found = conditions(state, application, Some(cluster)).into_iter();
+    let block = found.find(|it| it.kind == conditions::AGENT_UPGRADE_REQUIRED)?;
+    Some(format!("{}: {}", block.kind, block.message.trim_end_matches('.')))
+}
+
 /// Returns the conditions of an Application whose agent lacks a feature that it uses. `assigned` is the cluster that runs it.
 pub(crate) fn conditions(
     state: &State,

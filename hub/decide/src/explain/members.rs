@@ -71,6 +71,9 @@ impl MemberExplainer<'_> {
         if is_frozen && !crate::freezes::has_started_release(record) {
             return Wait::new(self.state.freeze_message(application)).and(exits);
         }
+        if let Some(block) = crate::agent_upgrade::release_block(self.state, application) {
+            return Wait::new(block).or(format!("windlass app get {application}"), "shows details").and(exits);
+        }
         if let Some(silence) = self.disconnection_message(&record.cluster) {
             return Wait::new(silence).and(exits);
         }

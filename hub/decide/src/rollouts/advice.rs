@@ -12,7 +12,7 @@ use windlass_rollout::{Halt, MemberState, RolloutId, ScopeId, Stage, Wait as Rea
 
 use super::RolloutView;
 
-/// The maximum number of rollouts that are examined to find the one that others wait for.
+/// The maximum number of rollouts, or of members, that are examined to find an obstacle.
 const EXAMINED_MAX: usize = 32;
 
 /// The recommendation for a rollout.
@@ -76,6 +76,9 @@ impl<'a> RolloutView<'a> {
         let manual = |text: &str| Advice::Manual(text.to_owned());
         let or_nothing = |obstacle: Option<Wait>| obstacle.map_or(Advice::Nothing, Advice::Elsewhere);
         match &self.rollout.wait {
+            Reason::Updating | Reason::Reports | Reason::ReportsOverdue if let Some(wait) = self.blocked_release() => {
+                Advice::Elsewhere(wait)
+            }
             Reason::Approval
             | Reason::ManualSync
             | Reason::Misconfigured
@@ -111,6 +114,16 @@ impl<'a> RolloutView<'a> {
                 Advice::Manual,
             ),
         }
+    }
+
+    /// Returns the wait of a member whose release the hub keeps from its agent. The first members suffice, because only
+    /// blocked ones stay in progress.
+    fn blocked_release(&self) -> Option<Wait> {
+        let updating = self.members_where(|class| class.state == MemberState::Updating && !class.is_late);
+        updating.take(EXAMINED_MAX).find_map(|(name, _)| {
+            let wait = Wait::new(format!("{name} is blocked by {}", self.release_block(name)?));
+            Some(wait.or(format!("windlass app get {name}"), "shows details"))
+        })
     }
 
     /// Returns the wait of the first member whose rollback needs a user's confirmation to prune.

@@ -15,6 +15,7 @@ use super::{
     RolloutView,
     messages::{reported, some},
 };
+use crate::{agent_upgrade, projects::verification};
 
 /// The reason why the agent of an Application does not deploy the version that a rollout has for it.
 #[derive(Clone, Copy, Debug)]
@@ -107,9 +108,16 @@ impl<'a> RolloutView<'a> {
         }
     }
 
+    /// Returns why the hub keeps an Application's release from its agent, if it does.
+    pub(super) fn release_block(&self, name: &NamespacedName) -> Option<String> {
+        agent_upgrade::release_block(self.state, name).or_else(|| verification::release_block(self.state, name))
+    }
+
     pub(super) fn inaction_message(&self, name: &NamespacedName, inaction: Inaction<'_>) -> String {
         match inaction {
-            Inaction::Unstarted => format!("{inaction} ({})", reported(self.state, name)),
+            Inaction::Unstarted => {
+                self.release_block(name).unwrap_or_else(|| format!("{inaction} ({})", reported(self.state, name)))
+            }
             Inaction::Terminating
             | Inaction::PausedApplication
             | Inaction::PausedCluster(_)
@@ -182,6 +190,9 @@ impl<'a> RolloutView<'a> {
                 )
             }
             Inaction::Restrained(..) => format!("run `windlass recovery review {name}`"),
+            Inaction::Unstarted if agent_upgrade::release_block(self.state, name).is_some() => {
+                format!("upgrade the agent that deploys {name}")
+            }
             Inaction::Unstarted => format!("remove the obstacle that `windlass app get {name}` shows"),
         })
     }

@@ -129,6 +129,7 @@ fn member_wait(
         MemberState::Updating if view.rollout.is_finished() && !member.is_late => {
             look(format!("keeps the change: {}", reported(view.state, name)))
         }
+        MemberState::Updating if let Some(why) = crate::agent_upgrade::release_block(view.state, name) => look(why),
         MemberState::Updating => view
             .site_wait(name, member)
             .unwrap_or_else(|| in_progress(&deadline(view, member), if member.is_late { own_exits() } else { exits })),

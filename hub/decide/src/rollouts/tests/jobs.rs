@@ -239,6 +239,24 @@ fn only_a_template_in_a_step_with_a_job_needs_the_agent_feature() {
 }
 
 #[test]
+fn a_rollout_names_the_agent_upgrade_that_it_waits_for() {
+    let mut site = with_job_check("rollback");
+    site.report_facts("a", json!({"missingFeatures": ["job-checks"]}));
+    site.commit("v2+job");
+    // The second wait passes the deadline.
+    for seconds in [10, 900] {
+        site.wait(seconds);
+        let name = site.newest();
+        let explanation = site.explain(&name);
+        let canary = explanation.members.iter().find(|it| it.application == "argocd/a").unwrap();
+        for why in [&explanation.rollout.why, &canary.wait.why] {
+            assert!(why.contains(conditions::AGENT_UPGRADE_REQUIRED), "{why}");
+        }
+        assert!(!RolloutView::find(site.state(), &name).unwrap().outlook().automatic);
+    }
+}
+
+#[test]
 fn an_older_agent_skips_the_check_only_without_a_template() {
     for (content, is_skipped) in [("v2", true), ("v2+job", false)] {
         let mut site = with_job_check("rollback");
