@@ -33,6 +33,18 @@ pub fn add(change: &mut TargetChange, requirement: Option<Digest>) {
     }
 }
 
+/// Marks a refusal as being only about `revision`, so that the earlier bundles stay verified.
+pub fn limit_refusal(change: &mut TargetChange, revision: &str) {
+    change.conditions.push(Condition::new(CARRIER, revision));
+}
+
+/// Undoes [`limit_refusal`] if the refused revision satisfies `is_known`.
+pub fn widen_refusal(change: &mut TargetChange, is_known: impl Fn(&str) -> bool) {
+    if change.target.is_none() {
+        change.conditions.retain(|it| it.kind != CARRIER || !is_known(&it.message));
+    }
+}
+
 /// Adds the digest of the requirement under which its bundle was rendered to an operation.
 pub fn add_to_operation(operation: &mut Operation, requirement: Option<Digest>) {
     if let Some(requirement) = requirement.filter(|_| operation.bundle.is_some()) {
@@ -61,8 +73,8 @@ fn listed<'a>(status: &'a Value, field: &str, requirement: &str) -> impl Iterato
     record.and_then(|record| record.get(BUNDLES)?.as_array()).into_iter().flatten().filter_map(Value::as_str)
 }
 
-/// Records the target of a change in a `status`. A refusal removes the whole record, because its cause, such as an expired
-/// key, may apply to the earlier bundles too.
+/// Records the target of a change in a `status`. A refusal that is not limited to its revision removes the whole record,
+/// because its cause, such as an expired key, may apply to the earlier bundles too.
 pub(super) fn write(status: &mut Value, change: &TargetChange) {
     if let Some((requirement, bundle)) = planned(change) {
         let bundle = bundle.to_string();
@@ -71,7 +83,9 @@ pub(super) fn write(status: &mut Value, change: &TargetChange) {
         all.drain(..all.len().saturating_sub(BUNDLES_MAX - 1));
         all.push(bundle);
         json::set(status, &[FIELD], json!({REQUIREMENT: requirement, BUNDLES: all}));
-    } else if change.conditions.iter().any(|it| it.kind == ComparisonReason::UnverifiedSignature.code()) {
+    } else if change.conditions.iter().any(|it| it.kind == ComparisonReason::UnverifiedSignature.code())
+        && change.conditions.iter().all(|it| it.kind != CARRIER)
+    {
         json::remove(status, &[FIELD]);
     }
 }

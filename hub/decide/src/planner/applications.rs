@@ -426,6 +426,19 @@ impl RenderableApplication {
         change.conditions.push(condition(ComparisonReason::UnverifiedSignature.code(), error));
         change
     }
+
+    /// Does the same as [`Self::finish_unverified`], but a refused chart or artifact blocks only its own `revision`. A
+    /// refusal that may be about a commit blocks every new bundle. `has_git` is whether a source is a Git repository.
+    #[must_use]
+    pub fn finish_unverified_at(self, error: String, revision: &str, has_git: bool) -> TargetChange {
+        let may_be_commit = has_git && self.rules.requires_signed_commits();
+        let is_limited = self.requirement.is_some() && !may_be_commit;
+        let mut change = self.finish_unverified(error);
+        if is_limited {
+            verified_bundles::limit_refusal(&mut change, revision);
+        }
+        change
+    }
 }
 
 /// Returns why manifests with these features cannot be released at a state version. Without a record of the features, an
@@ -514,6 +527,7 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
         let (conditions, policy, images) = (vec![invalid(message)], AssignmentPolicy::default(), Vec::new());
         change = TargetChange { cluster: None, target: None, conditions, policy, images, ..change };
     }
+    projects::verification::widen_refusal_of_known_revision(state, &mut change);
     keep_failed_verification(state, record, &mut change);
     encode_comparison_errors(state, &mut change.conditions);
     if state.is_tracked(&change.application) {
@@ -552,6 +566,9 @@ fn keep_failed_verification(state: &State, record: &ObjectRecord, change: &mut T
     // A change without a cluster may have a missing or invalid project, which waives no signature.
     if change.cluster.is_none() || SourceRules::named(state, record.project()).requires_signatures() {
         change.conditions.push(Condition::new(reason.code(), failure.message()));
+        if stored.verified_bundles().is_some() {
+            verified_bundles::limit_refusal(change, "");
+        }
     }
 }
 

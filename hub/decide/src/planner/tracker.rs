@@ -60,6 +60,10 @@ pub struct Tracker<S: SourceTypes> {
     context: Option<Digest>,
     /// The Applications whose planning is incomplete and must be retried in the next pass.
     incomplete: BTreeSet<NamespacedName>,
+    /// The Applications that have failed the signature verification, by the URLs of their sources. Some may have passed since.
+    unverified: BTreeMap<String, BTreeSet<NamespacedName>>,
+    /// Whether such Applications were added to `incomplete` since the caller last took this flag.
+    has_due_verifications: bool,
     /// The Applications that were paused when they were last planned.
     paused: BTreeSet<NamespacedName>,
     /// The state revision at which this hub became the leader. Objects that were written later are planned only after a
@@ -86,6 +90,8 @@ impl<S: SourceTypes> Tracker<S> {
             planned: BTreeMap::new(),
             context: None,
             incomplete: BTreeSet::new(),
+            unverified: BTreeMap::new(),
+            has_due_verifications: false,
             paused: BTreeSet::new(),
             led_from: None,
             fresh: BTreeMap::new(),
@@ -120,6 +126,7 @@ impl<S: SourceTypes> Tracker<S> {
         self.paused.retain(|name| living(name).is_some());
         if self.context.replace(context) != Some(context) {
             self.planned.retain(|name, _| living(name).is_some());
+            self.unverified.clear();
             self.renders.remove_deleted_applications(state);
             let all = state.objects(Kind::Application, None).filter(|(_, record)| !record.deleting);
             return all.map(|(key, _)| key.name.clone()).collect();
@@ -227,6 +234,11 @@ impl<S: SourceTypes> Tracker<S> {
     /// Records an outcome whose change is committed.
     pub fn commit(&mut self, outcome: PlanOutcome<S>) {
         let PlanOutcome { name, record, seen, result, .. } = outcome;
+        if let Some(seen) = &seen {
+            let rendered = result.as_ref().and_then(ApplicationRender::version).map(|version| version.bundle.digest);
+            let is_new = rendered.is_some() && rendered != self.rendered_bundle(&name, &record);
+            self.note_verification(&name, seen, is_new);
+        }
         if let Some(result) = result {
             self.renders.record(&name, &record, if self.is_paused(&name) { result.unstored() } else { result });
         }
@@ -237,6 +249,25 @@ impl<S: SourceTypes> Tracker<S> {
             }
             None => self.retry([name]),
         }
+    }
+
+    /// Notes a failed verification. If the Application has new manifests instead, makes the next pass verify the refused
+    /// Applications of its repositories again. A late signature must reach them in the same rollout, which waits for them.
+    fn note_verification(&mut self, name: &NamespacedName, seen: &PlannedInputs<S>, has_new_manifests: bool) {
+        for url in seen.sources.iter().map(|source| S::name(&source.key).url) {
+            if seen.is_unverified {
+                self.unverified.entry(url.to_owned()).or_default().insert(name.clone());
+            } else if has_new_manifests && let Some(mut others) = self.unverified.remove(url) {
+                others.retain(|other| other != name && self.planned.get(other).is_some_and(|it| it.is_unverified));
+                self.has_due_verifications |= !others.is_empty();
+                self.retry(others);
+            }
+        }
+    }
+
+    /// Returns whether a pass is due that verifies refused Applications again, and resets that flag.
+    pub fn take_due_verifications(&mut self) -> bool {
+        std::mem::take(&mut self.has_due_verifications)
     }
 
     /// Makes the next pass plan an Application again, and makes requests wait for that result.

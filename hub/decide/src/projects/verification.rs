@@ -2,11 +2,13 @@
 //!
 //! Invariant: it may only if a leader has verified that very bundle under the project's current requirement. The absence
 //! of a record blocks, so a removed key needs no new render to take effect, and a release by an older hub is not trusted.
+//! A refused chart version that was never verified leaves the records valid. Any other refusal removes them.
 //! Agents exempt the bundle that they run and the target of a rollback.
 
 use serde_json::json;
 use windlass_formats::json;
 use windlass_hub_core::{
+    command::TargetChange,
     feature::Feature,
     state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
     status::verified_bundles,
@@ -96,9 +98,14 @@ impl Requirement {
         }
     }
 
+    /// Returns whether a refusal of an Application's newest revision blocks its earlier bundles too.
+    fn refuses_all(self, application: &ObjectRecord) -> bool {
+        is_refused(application) && (self.digest().is_none() || application.verified_bundles().is_none())
+    }
+
     /// Checks the released bundle of an Application of the project.
     pub(crate) fn check(self, state: &State, name: &NamespacedName, application: &ObjectRecord) -> ReleaseCheck {
-        if self == Self::Unenforceable || is_refused(application) {
+        if self == Self::Unenforceable || self.refuses_all(application) {
             return ReleaseCheck::Blocked;
         }
         let released = state.assignment(name).and_then(|record| record.released.as_ref()).map(|it| it.digest);
@@ -173,7 +180,7 @@ pub(crate) fn may_have_refused_sync(state: &State, name: &NamespacedName, is_sto
         !is_checked
             && !is_superseded
             && is_new(report.bundle)
-            && (is_unverified(report.bundle) || is_refused(application))
+            && (is_unverified(report.bundle) || requirement.refuses_all(application))
     })
 }
 
@@ -188,7 +195,27 @@ fn has_new_release(record: &AssignmentRecord) -> bool {
 pub(crate) fn release_block(state: &State, name: &NamespacedName) -> Option<String> {
     let is_new = state.assignment(name).is_some_and(|record| has_new_release(record));
     let block = is_new.then(|| condition(state, name)).flatten()?;
-    Some(format!("{}: {}", block.kind, block.message))
+    is_release_blocked(state, name, state.object(&ObjectKey::application(name))?)
+        .then(|| format!("{}: {}", block.kind, block.message))
+}
+
+fn is_release_blocked(state: &State, name: &NamespacedName, application: &ObjectRecord) -> bool {
+    Requirement::named(state, application.project()).check(state, name, application) == ReleaseCheck::Blocked
+}
+
+/// Makes a refusal apply to all bundles of an Application if one of them has the refused revision, which has therefore lost
+/// its signature.
+pub(crate) fn widen_refusal_of_known_revision(state: &State, change: &mut TargetChange) {
+    let name = change.application.clone();
+    verified_bundles::widen_refusal(change, |revision| {
+        let is_assigned =
+            state.assignment(&name).is_some_and(|record| record.bundles().any(|it| it.revision == revision));
+        is_assigned
+            || state.ledger().track(&name).is_some_and(|(_, scope, _)| {
+                let mut versions = scope.rollouts().filter_map(|(id, _)| scope.member(id, &name)?.version.as_ref());
+                versions.any(|version| version.bundle.revision == revision)
+            })
+    });
 }
 
 /// Returns the message with which the newest revision of an Application has failed the signature verification.
@@ -214,7 +241,10 @@ pub(crate) fn reason_suffix(state: &State, name: &NamespacedName) -> String {
 pub(crate) fn condition(state: &State, name: &NamespacedName) -> Option<Condition> {
     let application = state.object(&ObjectKey::application(name)).filter(|it| !it.deleting)?;
     let message = match refusal(application) {
-        Some(refusal) => format!("nothing new is deployed, because {refusal}"),
+        Some(refusal) if is_release_blocked(state, name, application) => {
+            format!("nothing new is deployed, because {refusal}")
+        }
+        Some(refusal) => format!("the newest revision is not deployed, because {refusal}"),
         None => blocked_release_message(state, name, application)?,
     };
     Some(Condition::new(conditions::UNVERIFIED_SIGNATURE, message))
@@ -232,8 +262,7 @@ fn blocked_release_message(state: &State, name: &NamespacedName, application: &O
     }
     let record = state.assignment(name)?;
     let released = record.released.as_ref()?;
-    let is_blocked = has_new_release(record)
-        && Requirement::named(state, project).check(state, name, application) == ReleaseCheck::Blocked;
+    let is_blocked = has_new_release(record) && is_release_blocked(state, name, application);
     is_blocked.then(|| {
         format!(
             "revision {} is not applied, because it was not verified with the current signature rules and keys of \

@@ -121,6 +121,24 @@ fn a_commit_affects_only_the_applications_that_read_a_changed_path() {
 }
 
 #[test]
+fn a_late_signature_is_verified_for_every_refused_application_before_a_rollout_starts() {
+    let mut leader = Leader::new();
+    let signed = || RenderAttempt::Rendered { observed: rendered("c2"), read: None, files: &[] };
+    let unsigned = || RenderAttempt::Unverified("no signature".to_owned());
+    leader.plan("a", 2, unsigned());
+    leader.plan("b", 2, unsigned());
+    assert!(leader.wanted("context").is_empty());
+    leader.plan("a", 2, signed());
+    assert!(!leader.is_consistent() && leader.tracker.take_due_verifications());
+    assert_eq!(leader.wanted("context"), ["b"]);
+
+    // An Application that is still refused is not planned again and again.
+    leader.plan("b", 2, unsigned());
+    leader.plan("a", 2, signed());
+    assert!(leader.is_consistent() && leader.wanted("context").is_empty());
+}
+
+#[test]
 fn only_a_transient_failure_is_retried() {
     for is_transient in [false, true] {
         let mut leader = Leader::new();

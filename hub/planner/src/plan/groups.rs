@@ -243,6 +243,9 @@ impl Planner {
             };
             self.tracker.commit(outcome);
         }
+        if self.tracker.take_due_verifications() {
+            self.watches.schedule_pass();
+        }
         let held = Vec::from_iter(held);
         if !held.is_empty() {
             self.report_throttling(&held, Some(Throttling::Receiver)).await;

@@ -53,6 +53,8 @@ pub(super) struct PlannedInputs<S: SourceTypes> {
     pub(super) stable_head: Option<HeadId>,
     /// The UID of the Cluster whose values the render read.
     pub(super) values_of: Option<Box<str>>,
+    /// Whether the sources have failed the signature verification.
+    pub(super) is_unverified: bool,
 }
 
 impl<S: SourceTypes> PlannedInputs<S> {
@@ -74,6 +76,7 @@ impl<S: SourceTypes> PlannedInputs<S> {
             read,
             stable_head: None,
             values_of: None,
+            is_unverified: false,
         }
     }
 
@@ -154,10 +157,14 @@ impl<S: SourceTypes> PlanOutcome<S> {
         poll_errors: Vec<String>,
         attempt: RenderAttempt<'_>,
     ) -> Self {
-        let mut found = SourceResolution::Commit(revision);
+        let mut found = SourceResolution::Commit(revision.clone());
         let (outcome, read, files) = match attempt {
             RenderAttempt::Unverified(error) => {
-                return Self::unrendered(record, render.finish_unverified(error), found, sources);
+                let has_git = sources.iter().any(|source| S::name(&source.key).is_git);
+                let change = render.finish_unverified_at(error, &revision, has_git);
+                let seen = PlannedInputs { is_unverified: true, ..PlannedInputs::new(&record, sources, None) };
+                let result = ApplicationRender::failed(&record);
+                return Self::new(record, (change, found), Some(seen), result);
             }
             RenderAttempt::Unreadable(error) => {
                 let change = render.finish(Err(vec![unreadable_message(&error, None::<&S::Commit>)]));

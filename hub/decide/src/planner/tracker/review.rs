@@ -123,7 +123,7 @@ impl<S: SourceTypes> Tracker<S> {
         self.retry(volatile);
     }
 
-    fn rendered_bundle(&self, name: &NamespacedName, record: &ObjectRecord) -> Option<Digest> {
+    pub(super) fn rendered_bundle(&self, name: &NamespacedName, record: &ObjectRecord) -> Option<Digest> {
         let Render::Done(version) = self.renders.render(name, record) else { return None };
         Some(version.bundle.digest)
     }

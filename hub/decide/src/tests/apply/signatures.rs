@@ -204,6 +204,34 @@ fn a_verification_frees_only_its_own_bundle_under_its_own_keys() {
     assert!(prepared.is_err_and(|message| message.starts_with(UNVERIFIED_SIGNATURE)));
 }
 
+fn unverified_at(hub: &Hub, revision: &str) -> TargetChange {
+    render(hub).finish_unverified_at(format!("{UNSIGNED} at {revision}"), revision, true)
+}
+
+#[test]
+fn a_refused_chart_blocks_a_verified_release_only_if_it_has_its_revision() {
+    let mut hub = hub(WITH_REASONS);
+    let annotations = json!({"windlass.io/chart-signatures": "[{repos: [h], unsigned: true}]"});
+    edit_project(&mut hub, &["metadata", "annotations"], annotations);
+    plan(&mut hub, verified, "v1");
+    plan(&mut hub, unverified_at, "commit-of-v2");
+    assert!(!is_blocked(&hub) && shown_block(&hub).contains("the newest revision is not deployed"));
+    plan(&mut hub, failed, "connection refused");
+    assert!(!is_blocked(&hub));
+    plan(&mut hub, unverified_at, "commit-of-v1");
+    assert!(is_blocked(&hub) && updates_agent(&hub));
+    plan(&mut hub, unverified_at, "commit-of-v3");
+    assert!(is_blocked(&hub), "another refusal verifies nothing");
+}
+
+#[test]
+fn a_refused_commit_blocks_every_release() {
+    let mut hub = hub_with_keys(WITH_REASONS, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
+    plan(&mut hub, verified, "v1");
+    plan(&mut hub, unverified_at, "commit-of-v2");
+    assert!(is_blocked(&hub));
+}
+
 #[test]
 fn a_waiting_sync_of_another_revision_loses_its_verification_with_the_keys() {
     let mut hub = hub_with_keys(WITH_REASONS, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
