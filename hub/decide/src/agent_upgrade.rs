@@ -208,8 +208,8 @@ pub(crate) fn release_block(state: &State, application: &NamespacedName) -> Opti
     if record.receipt.as_ref().is_some_and(|receipt| receipt.ordinal == record.ordinal) {
         return None;
     }
-    let cluster: &ClusterRecord = state.cluster(&record.cluster)?;
-    let mut found = conditions(state, application, Some(cluster)).into_iter();
+    let cluster = state.cluster(&record.cluster)?;
+    let mut found = conditions(state, application, Some(cluster.as_ref())).into_iter();
     let block = found.find(|it| it.kind == conditions::AGENT_UPGRADE_REQUIRED)?;
     Some(format!("{}: {}", block.kind, block.message.trim_end_matches('.')))
 }

@@ -176,7 +176,10 @@ impl Pass<'_> {
             updating += usize::from(member.state == MemberState::Updating);
             failed += usize::from(member.state == MemberState::Failed && rollout.is_plain());
             let is_first = member.is_first && member.step == rollout.step;
-            has_led |= is_first && member.state == MemberState::Verified && self.is_ready(rollout, name, member) && !tested.contains(name);
+            has_led |= is_first
+                && member.state == MemberState::Verified
+                && self.is_ready(rollout, name, member)
+                && !tested.contains(name);
             is_leading |= is_first && matches!(member.state, MemberState::Updating | MemberState::Verified);
         }
         let mut waiting =
