@@ -170,7 +170,8 @@ impl Scope {
     }
 
     /// Returns whether a rollback may return an Application to a version: it ran healthy, and has not been undone.
-    pub(crate) fn can_restore(&self, application: &NamespacedName, entry: &Entry) -> bool {
+    #[must_use]
+    pub fn can_restore(&self, application: &NamespacedName, entry: &Entry) -> bool {
         let is_undone = !entry.is_settled
             && self.member(entry.rollout, application).is_some_and(|member| member.hold.is_some())
             && self.rollout(entry.rollout).is_some_and(|rollout| rollout.rollback_cause().is_some());

@@ -542,6 +542,7 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
         // Enabling automated sync would deploy the existing target, which may predate the project's signature keys.
         change.policy.automated = None;
     }
+    projects::verification::keep_namespace(state, record, &mut change);
     let target = state.assignment(&change.application).and_then(|assignment| assignment.target.as_ref());
     let (generation, replaces) = (record.generation, target.map(|bundle| bundle.digest));
     differs_from_state(state, &change).then_some(PlannedChange { generation, replaces, change })

@@ -142,7 +142,7 @@ fn unchanged(state: &State, name: &NamespacedName) -> Option<PlannedChange> {
     let conditions = ApplicationStatus::of(&status)
         .conditions()
         .map(|it| Condition::new(it.stored_reason().map_or_else(|| it.kind(), |reason| reason.code()), it.message()));
-    let change = TargetChange {
+    let mut change = TargetChange {
         application: name.clone(),
         uid: record.uid.clone(),
         cluster: None,
@@ -154,6 +154,10 @@ fn unchanged(state: &State, name: &NamespacedName) -> Option<PlannedChange> {
         source_type: String::new(),
         images: Vec::new(),
     };
+    if record.verified_bundles().is_some() {
+        // Repeating a stored refusal must not remove the verifications that it has left.
+        windlass_hub_core::status::verified_bundles::limit_refusal(&mut change, "");
+    }
     let replaces = state.assignment(name).and_then(|known| Some(known.target.as_ref()?.digest));
     Some(PlannedChange { generation: record.generation, replaces, change })
 }

@@ -5,6 +5,7 @@ use windlass_model::resource::{DECISION_ANNOTATION, Decision};
 use windlass_rollout::{Action, HISTORY_MAX, Refusal};
 
 use super::RolloutView;
+use crate::projects::verification;
 
 impl RolloutView<'_> {
     /// Returns the action that a value of the decision annotation requests.
@@ -28,6 +29,43 @@ impl RolloutView<'_> {
                 Err(format!("metadata.annotations.{DECISION_ANNOTATION}: {text:?}: must be one of {valid}, {step}"))
             }
         }
+    }
+
+    /// Returns the message that refuses a user's rollback to a version which the project's chart rules have not verified.
+    /// Only the previous deployment is exempt, and only once, so that repeated rollbacks cannot reach a revoked version.
+    pub(super) fn unverified_rollback(&self, action: Action) -> Option<String> {
+        let first_step = match action {
+            Action::RollBackTo => None,
+            Action::RollBackStep(step) => Some(step),
+            Action::Decide(Decision::Rollback) => Some(0),
+            Action::Decide(_) | Action::Verify => return None,
+        };
+        self.scope.tracks().find_map(|(name, track)| {
+            let (running, earlier) = track.history.split_last()?;
+            let undone = match first_step {
+                Some(first) => {
+                    let member = self.scope.member(self.id, name);
+                    Some(member.filter(|it| it.step >= first && running.rollout >= self.id)?)
+                }
+                None if running.rollout > self.id => None,
+                None => return None,
+            };
+            let restored = earlier.iter().rfind(|entry| {
+                entry.rollout <= self.id
+                    && undone.is_none_or(|member| !member.deploys(&entry.version))
+                    && self.scope.can_restore(name, entry)
+            })?;
+            let previous = track.healthy_before(&running.version).filter(|_| !track.is_rolled_back);
+            let is_exempt = previous.into_iter().chain(track.settled()).any(|it| it.version.is_same(&restored.version));
+            let bundle = &restored.version.bundle;
+            (!is_exempt && !verification::passes_chart_rules(self.state, name, bundle.digest)).then(|| {
+                format!(
+                    "cannot roll back: {name} would return to revision {}, which was not verified with the current \
+                     signature rules of its project; set that revision in the source, so that the hub verifies it",
+                    bundle.revision
+                )
+            })
+        })
     }
 
     pub(super) fn refusal_message(&self, action: Action, refusal: Refusal) -> String {

@@ -116,7 +116,8 @@ impl<'a> RolloutView<'a> {
     /// Returns why the rollout does not accept an action now, as a message for users.
     #[must_use]
     pub fn refusal(&self, action: Action) -> Option<String> {
-        refusal(self.scope, self.id, action).map(|refusal| self.refusal_message(action, refusal))
+        let refused = refusal(self.scope, self.id, action).map(|refusal| self.refusal_message(action, refusal));
+        refused.or_else(|| self.unverified_rollback(action))
     }
 
     /// Returns the state of the latest request for an action.

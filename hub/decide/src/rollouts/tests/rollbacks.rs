@@ -218,3 +218,27 @@ fn a_finished_rollback_does_not_call_a_cluster_unreachable_while_it_receives_a_l
     let message = site.explain(&undone).rollout.why;
     assert!(!message.contains("could not be reached"), "{message}");
 }
+
+#[test]
+fn only_the_previous_deployment_is_exempt_from_chart_signatures() {
+    let mut site = site(CANARY);
+    let [first, second, third] = ["v2", "v3", "v4"].map(|content| {
+        site.commit(content);
+        site.work(300);
+        site.newest()
+    });
+    let refusal = |site: &Site, rollout: &NamespacedName, decision: &str| {
+        let view = RolloutView::find(site.state(), rollout).unwrap();
+        view.refusal(view.action(decision).unwrap())
+    };
+    assert_eq!(refusal(&site, &first, "rollback-to"), None);
+    let annotations = json!({"windlass.io/chart-signatures": "[{repos: [h], unsigned: true}]"});
+    let project = json!({
+        "apiVersion": "argoproj.io/v1alpha1", "kind": "AppProject",
+        "metadata": {"name": "signed", "annotations": annotations}, "spec": {},
+    });
+    site.hub.create(Kind::AppProject, "argocd", "signed", "signed", project).unwrap();
+    site.edit(Kind::Application, "a", |value| value["spec"]["project"] = json!("signed"));
+    assert!(refusal(&site, &first, "rollback-to").is_some_and(|why| why.contains("commit-of-v2")));
+    assert_eq!((refusal(&site, &second, "rollback-to"), refusal(&site, &third, "rollback")), (None, None));
+}
