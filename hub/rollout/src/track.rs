@@ -207,7 +207,16 @@ impl Track {
         (self.is_rolled_back, self.extension.is_rolled_back_by_user) = (false, false);
         if self.history.len() > HISTORY_MAX {
             let settled = self.history.iter().rposition(|entry| entry.is_settled);
-            self.history.remove(usize::from(settled == Some(0)));
+            // A series of changed cluster values must not displace the commits that a rollback may need.
+            let is_series = |three: &[Entry]| {
+                three
+                    .iter()
+                    .zip(three.iter().skip(1))
+                    .all(|(old, new)| old.version.differs_only_in_values(&new.version))
+            };
+            let middle = self.history.windows(3).position(is_series).map(|first| first + 1);
+            let middle = middle.filter(|middle| Some(*middle) < settled);
+            self.history.remove(middle.unwrap_or_else(|| usize::from(settled == Some(0))));
         }
     }
 }

@@ -110,7 +110,9 @@ impl Pass<'_> {
             return false;
         };
         // Once a replacement is complete, a later commit may set a single field to the same value again.
-        let is_replaced = self.scope.track(application).and_then(|it| it.settled()).is_some_and(|it| it.rollout > id);
+        let settled = self.scope.track(application).and_then(|it| it.settled());
+        let is_replaced =
+            settled.is_some_and(|it| it.rollout > id && !self.is_stopped_commit(id, application, member, &it.version));
         if is_replaced || self.is_latent(application, member) {
             return false;
         }

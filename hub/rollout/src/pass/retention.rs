@@ -5,19 +5,23 @@ use std::collections::BTreeSet;
 use super::Pass;
 use crate::{Hold, RolloutId, Write};
 
-/// The number of finished rollouts that are kept for each scope, in addition to those that are still needed.
+/// The number of finished rollouts that are kept for each scope, in addition to those that are still needed. Rollouts
+/// of cluster values are counted separately, so that no cluster can remove the rollout of a commit.
 pub const FINISHED_MAX: usize = 10;
 
 impl Pass<'_> {
     pub(super) fn forget_finished(&mut self) {
         let finished = self.rollouts(|it| it.is_finished() && !it.has_late_members && it.pause.is_none());
         let is_abandoned = self.scope.tracks().next().is_none();
-        let excess = finished.len().saturating_sub(FINISHED_MAX);
+        let is_for_values = |id: &&RolloutId| self.scope.rollout(**id).is_some_and(|it| it.extension.is_for_values);
+        let (values, others): (Vec<&RolloutId>, Vec<&RolloutId>) = finished.iter().partition(is_for_values);
+        let excess: BTreeSet<&RolloutId> =
+            [values, others].into_iter().flat_map(|ids| ids.into_iter().rev().skip(FINISHED_MAX)).collect();
         let is_hidden = |id: &RolloutId| self.scope.rollout(*id).is_some_and(|rollout| rollout.name.is_none());
-        let old = finished.iter().enumerate().filter(|(index, id)| *index < excess || (is_abandoned && is_hidden(id)));
+        let old = finished.iter().filter(|id| excess.contains(id) || (is_abandoned && is_hidden(id)));
         // The outcome of a rollout is stored before the rollout is removed.
         let was_finished = |id: &RolloutId| self.before.rollout(*id).is_some_and(|rollout| rollout.is_finished());
-        let old: Vec<RolloutId> = old.map(|(_, id)| *id).filter(was_finished).collect();
+        let old: Vec<RolloutId> = old.copied().filter(was_finished).collect();
         if old.is_empty() {
             return;
         }

@@ -279,3 +279,20 @@ fn cluster_values_that_arrive_do_not_restart_an_aborted_rollout() {
         assert_eq!(site.runs(), "v3+@x v3+@x v3+@x v3+@x");
     }
 }
+
+#[test]
+fn cluster_values_do_not_remove_the_rollout_of_a_commit() {
+    let mut site = site_with_values();
+    site.commit("v2+@x");
+    site.work(300);
+    let commit = site.newest();
+    for value in 0..12 {
+        site.set_target("d", &format!("v2+@{value}"), &bundle("v2+@x").revision);
+        site.plan();
+        site.work(30);
+    }
+    assert_eq!(site.content("d"), "v2+@11");
+    site.decide_about(&commit, "rollback");
+    site.work(60);
+    assert_eq!(site.runs(), "v1+@x v1+@x v1+@x v1+@x");
+}
