@@ -124,6 +124,11 @@ pub trait Fleet {
         None
     }
 
+    /// Returns whether a new Application refers to cluster values that the hub does not have yet.
+    fn awaits_values(&self, _application: &NamespacedName) -> bool {
+        false
+    }
+
     /// Returns whether an Application lacks a cluster value, or has other values than its running version.
     fn has_new_or_missing_values(&self, _application: &NamespacedName) -> bool {
         false

@@ -179,7 +179,8 @@ impl Controller {
             {
                 recorded_gates.insert(selection);
             }
-            is_joining |= !joins.is_empty() || scope.tracks().any(|(_, track)| track.is_joining);
+            let awaits_values = |name: &NamespacedName| windlass_rollout::Fleet::awaits_values(&fleet, name);
+            is_joining |= !joins.is_empty() || scope.tracks().any(|(name, it)| it.is_joining && !awaits_values(name));
             work.comparisons.extend(comparisons);
             work.joins.extend(self.join_work((id, &scope), joins));
             let transition = match transition {

@@ -563,6 +563,14 @@ impl Fleet for HubFleet<'_> {
         (id != self.scope && track.uid == self.applications.get(application)?.uid).then_some((scope, track))
     }
 
+    fn awaits_values(&self, application: &NamespacedName) -> bool {
+        let state = self.hub.state;
+        match state.assignment(application) {
+            Some(_) => crate::planner::has_new_or_missing_values(state, application),
+            None => state.object(&ObjectKey::application(application)).is_some_and(|it| it.uses_cluster_values()),
+        }
+    }
+
     fn has_new_or_missing_values(&self, application: &NamespacedName) -> bool {
         crate::planner::has_new_or_missing_values(self.hub.state, application)
     }

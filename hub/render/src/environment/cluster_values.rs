@@ -135,6 +135,12 @@ impl Substitution<'_> {
             let is_end = |next: char| !next.is_ascii_alphanumeric() && !matches!(next, '.' | '_' | '-');
             let (key, tail) = after.split_at_checked(after.find(is_end).unwrap_or(after.len())).unwrap_or(("", after));
             rest = after;
+            // A name can contain hyphens, so `${KEY-default}` has been read as one name.
+            let mut prefixes = key.match_indices('-').filter_map(|(end, _)| key.get(..end));
+            let (key, tail) = match prefixes.find(|it| !self.values.contains_key(key) && self.values.contains_key(it)) {
+                Some(listed) => (listed, "-"),
+                None => (key, tail),
+            };
             match self.values.get(key) {
                 None => result.push_str("${"),
                 // `$${KEY}` is the escape, and its first dollar sign is already in the result.
@@ -247,6 +253,7 @@ mod tests {
             ("  namespace: ${ZONE}", "ZONE", "metadata.namespace"),
             ("data:\n  ${ZONE}: a", "ZONE", "the name of a field"),
             ("data:\n  a: ${ZONE:=us}", "ZONE", "has a default"),
+            ("data:\n  a: ${ZONE-us}", "ZONE", "has a default"),
         ] {
             let error = substituted(fields, &[key]).unwrap_err();
             assert!(error.contains(expected), "{error}");

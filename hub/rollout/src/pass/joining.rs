@@ -36,6 +36,8 @@ impl Pass<'_> {
     pub(super) fn enrol_joiners(&mut self) {
         let is_rendered = |name: &NamespacedName| self.facts(name).is_some_and(|facts| facts.render != Render::Pending);
         let joining = self.scope.tracks().filter(|(name, track)| track.is_joining && is_rendered(name));
+        // A new cluster's values arrive after its Applications, which cannot be rendered at any commit until then.
+        let joining = joining.filter(|(name, _)| !self.fleet.awaits_values(name));
         let names: Vec<NamespacedName> = joining.map(|(name, _)| name.clone()).collect();
         if names.is_empty() {
             return;

@@ -69,7 +69,10 @@ impl Pass<'_> {
         let has_moved_on = track.settled().is_some_and(|entry| entry.rollout > id);
         let is_dependent = match member.and_then(|member| Some((member, member.hold?))) {
             Some((_, Hold::Exact)) if is_same => return Some(BlockCause::Aborted),
-            Some((member, Hold::Exact)) if self.is_stopped_commit(id, application, member, version) => {
+            Some((member, Hold::Exact))
+                if (is_later || member.version.is_some())
+                    && self.is_stopped_commit(id, application, member, version) =>
+            {
                 return Some(BlockCause::Aborted);
             }
             Some((_, Hold::Own { .. })) if is_same => return Some(BlockCause::Same),

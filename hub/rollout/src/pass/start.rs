@@ -59,7 +59,8 @@ impl<'a> Pass<'a> {
     }
 
     fn is_gathered(&self) -> bool {
-        self.fleet.is_consistent() && !self.scope.tracks().any(|(_, track)| track.is_joining)
+        self.fleet.is_consistent()
+            && !self.scope.tracks().any(|(name, track)| track.is_joining && !self.fleet.awaits_values(name))
     }
 
     pub(super) fn rendered_revision(&self, application: &NamespacedName) -> Option<&'a str> {

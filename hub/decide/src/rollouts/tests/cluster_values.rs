@@ -296,3 +296,15 @@ fn cluster_values_do_not_remove_the_rollout_of_a_commit() {
     site.work(60);
     assert_eq!(site.runs(), "v1+@x v1+@x v1+@x v1+@x");
 }
+
+#[test]
+fn a_new_cluster_joins_only_once_it_has_cluster_values_and_holds_no_commit() {
+    let mut site = site_with_values();
+    site.add("e");
+    refer_to_values(&mut site, "e");
+    fail_to_render(&mut site, &["e"]);
+    site.push(&["a", "b", "c", "d"], "v2+@x");
+    site.run();
+    assert_eq!(site.runs(), "v2+@x v1+@x v1+@x v1+@x -");
+    assert!(site.state().ledger().track(&app("e")).unwrap().2.is_joining);
+}
