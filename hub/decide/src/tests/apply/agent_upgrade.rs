@@ -250,7 +250,7 @@ fn no_write_makes_the_cluster_of_an_older_agent_that_of_a_skipped_argo_cd() {
 
     let server = format!("{IN_CLUSTER_SERVER}/");
     let moved = json!({"spec": {"servers": [server]}});
-    let is_refused = |hub: &Hub, name: &str, cluster: &serde_json::Value| {
+    let is_refused = |hub: &Hub, name: &str, cluster: &Value| {
         write_obstacle(&hub.state, &ObjectKey::new(Kind::Cluster, "", name), cluster).is_some()
     };
     let mut hub = Hub::new();
@@ -276,7 +276,7 @@ fn the_setting_and_a_concurrent_move_of_an_older_agent_never_both_commit() {
     let settings = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "argocd-cm"},
         "data": {"windlass.skipArgoCDComponents": "true"}});
     let east = ObjectKey::new(Kind::Cluster, "", "east");
-    let replace = |cluster: &serde_json::Value| Write::Replace {
+    let replace = |cluster: &Value| Write::Replace {
         key: east.clone(),
         part: Part::Main,
         body: cluster.to_string(),
