@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use windlass_model::{
-    manifest,
+    chart_signatures, manifest,
     resource::{Kind, SECRET_TYPE_LABEL},
 };
 
@@ -99,6 +99,9 @@ pub(super) fn check(kind: Option<Kind>, object: &Value) -> Vec<SettingWarning> {
 
 impl Section {
     fn check(&self, key: &str, value: &Value, kind: Option<Kind>, object: &Value) -> Vec<SettingWarning> {
+        if let Some(warning) = self.ineffective_signatures(key, kind) {
+            return vec![warning];
+        }
         let Some((domain, name)) = key.split_once('/').filter(|(domain, _)| domain.starts_with("ar")) else {
             return Vec::new();
         };
@@ -122,6 +125,18 @@ impl Section {
             _ => return Vec::new(),
         };
         vec![warning]
+    }
+
+    /// Returns a warning for a misspelt or misplaced annotation for chart signatures, which leaves charts unverified.
+    fn ineffective_signatures(&self, key: &str, kind: Option<Kind>) -> Option<SettingWarning> {
+        let known = chart_signatures::ANNOTATION;
+        let is_effective = key == known && self.field == "annotations" && kind == Some(Kind::AppProject);
+        let is_alike = || closest(key, [known, "chart-signatures"]).is_some();
+        (kind.is_some() && !is_effective && is_alike()).then(|| {
+            let subject = format!("{} {}", self.noun, shorten(key));
+            let message = format!("{subject} has no effect: use the annotation {known} on an AppProject");
+            SettingWarning::unsupported(&[], message)
+        })
     }
 
     fn unknown(&self, subject: &str, name: &str) -> SettingWarning {

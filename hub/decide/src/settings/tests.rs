@@ -42,6 +42,17 @@ fn annotated(name: &str, value: &str) -> Value {
 }
 
 #[test]
+fn a_misspelt_or_misplaced_annotation_for_chart_signatures_is_reported() {
+    let with = |field: &str, key: &str| json!({"metadata": {field: {key: "[]"}}});
+    let (known, warning) = ("windlass.io/chart-signatures", ["windlass.io/chart-signatures on an AppProject"]);
+    expect(Kind::AppProject, &with("annotations", known), &[]);
+    expect(Kind::AppProject, &with("annotations", "windlass.io/child-projects"), &[]);
+    expect(Kind::AppProject, &with("annotations", "windlass.io/chart-signature"), &warning);
+    expect(Kind::AppProject, &with("labels", known), &warning);
+    expect(Kind::Application, &with("annotations", known), &warning);
+}
+
+#[test]
 fn keys_of_argocd_cm_are_implemented_or_reported() {
     for (key, value, expected) in [
         ("accounts.ci", "apiKey", &[][..]),
