@@ -542,10 +542,20 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
         // Enabling automated sync would deploy the existing target, which may predate the project's signature keys.
         change.policy.automated = None;
     }
-    projects::verification::keep_namespace(state, record, &mut change);
+    keep_namespace(state, &mut change);
     let target = state.assignment(&change.application).and_then(|assignment| assignment.target.as_ref());
     let (generation, replaces) = (record.generation, target.map(|bundle| bundle.digest));
     differs_from_state(state, &change).then_some(PlannedChange { generation, replaces, change })
+}
+
+/// Keeps the namespace of an automated Application until its sources render. Self-heal would otherwise install the old
+/// manifests, which may be refused, in the new namespace, and prune the old one.
+fn keep_namespace(state: &State, change: &mut TargetChange) {
+    let Some(record) = state.assignment(&change.application) else { return };
+    let is_moving = change.cluster.as_ref() == Some(&record.cluster) && change.namespace != record.namespace;
+    if is_moving && change.target.is_none() && change.policy.automated.is_some() {
+        windlass_hub_core::rollouts::keep_placement(state, change);
+    }
 }
 
 /// Carries a stored failure of the signature verification over to a change that keeps the old target.

@@ -161,21 +161,6 @@ pub(crate) fn passes_chart_rules(state: &State, name: &NamespacedName, bundle: D
     requirement.is_some_and(|it| is_verified(state, (name, application), it, bundle))
 }
 
-/// Keeps the namespace of an automated Application whose project requires signatures, until a verified revision renders.
-/// Self-heal would otherwise install the old manifests in the new namespace, and prune the old one.
-pub(crate) fn keep_namespace(state: &State, application: &ObjectRecord, change: &mut TargetChange) {
-    let Some(record) = state.assignment(&change.application).filter(|it| it.uid == change.uid) else { return };
-    let is_moving = change.cluster.as_ref() == Some(&record.cluster) && change.namespace != record.namespace;
-    if is_moving
-        && change.target.is_none()
-        && change.policy.automated.is_some()
-        && record.released.is_some()
-        && is_required(state, application.project())
-    {
-        windlass_hub_core::rollouts::keep_placement(state, change);
-    }
-}
-
 /// Returns whether an agent may have a waiting or running sync of a new bundle that is not verified. `is_stored` is whether
 /// the agent has the current assignment, which may terminate or supersede that sync.
 pub(crate) fn may_have_refused_sync(state: &State, name: &NamespacedName, is_stored: bool) -> bool {

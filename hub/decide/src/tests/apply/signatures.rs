@@ -225,14 +225,15 @@ fn a_refused_chart_blocks_a_verified_release_only_if_it_has_its_revision() {
 }
 
 #[test]
-fn an_automated_application_moves_to_another_namespace_only_with_a_verified_revision() {
-    let hub = hub_with_keys(WITH_REASONS, &[json!({"keyID": "4AEE18F83AFDEB23"})]);
+fn an_automated_application_moves_to_another_namespace_only_with_a_rendered_revision() {
+    let hub = hub(WITH_REASONS);
     let namespace = |mut change: TargetChange| {
         change.policy.automated = super::change("shop", "shop", "v1", true).policy.automated;
         to_propose(&hub, TargetChange { namespace: "other".to_owned(), ..change }).unwrap().namespace
     };
     assert_eq!(namespace(unverified(&hub, UNSIGNED)), "shop");
-    assert_eq!(namespace(verified(&hub, "v1")), "other");
+    assert_eq!(namespace(failed(&hub, "app path does not exist")), "shop");
+    assert_eq!(namespace(verified(&hub, "v2")), "other");
 }
 
 #[test]
