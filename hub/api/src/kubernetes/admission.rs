@@ -103,6 +103,7 @@ pub(crate) fn check(
     if let Some(old) = old {
         wording::restore_status(key.kind, old, value);
     }
+    let edited_values = edited_cluster_values(key.kind, value, old).filter(|_| part == TargetPart::Status);
     let unknown = prune(key.kind, scope, value);
     set_initiator(request, key, value, old);
     if part == TargetPart::Whole {
@@ -119,7 +120,7 @@ pub(crate) fn check(
     errors.extend(unsupported_air_gap(state, key, value).or_else(|| connected_kit(state, key, value)));
     errors.extend(unsupported_observe_mode(state, key, value).or_else(|| unsupported_skip(state, key, value)));
     errors.extend(unsupported_termination(state, key, value, old));
-    errors.extend(unsupported_cluster_values(state, key, value));
+    errors.extend(unsupported_cluster_values(state, key, value).or(edited_values));
     errors.extend(unsupported_chart_signatures(state, key, value, old));
     errors.extend(invalid_bandwidth(key, value, old));
     errors.extend(invalid_connection_schedule(state, key, value, old));
@@ -274,6 +275,14 @@ fn unsupported_cluster_values(state: &State, key: &ObjectKey, value: &Value) -> 
         .then(|| FieldError::new("spec", format!("Forbidden: {}", ValueProblem::OldHubs)))
 }
 
+/// Returns an error for an edit of the values that a cluster has published. Its agent would not correct them.
+fn edited_cluster_values(kind: Kind, new: &Value, old: Option<&Value>) -> Option<FieldError> {
+    let path = ["status", windlass_model::cluster_values::VALUES_FIELD];
+    let message = "Forbidden: only the agent reports values: edit the ConfigMap windlass-values in the cluster";
+    (kind == Kind::Cluster && json::at(new, &path) != old.and_then(|old| json::at(old, &path)))
+        .then(|| FieldError::new("status.values", message))
+}
+
 /// Returns an error for an air-gapped Cluster while an older hub is a member, because the setting would have no effect.
 fn unsupported_air_gap(state: &State, key: &ObjectKey, value: &Value) -> Option<FieldError> {
     let is_set = key.kind == Kind::Cluster && ClusterRef::new(value).spec().is_air_gapped();
@@ -372,5 +381,17 @@ pub(crate) fn given_revision(value: &Value) -> Result<Option<StateRevision>, Api
     match json::text(value, &["metadata", "resourceVersion"]) {
         "" | "0" => Ok(None),
         text => parse_revision(text).map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_agent_changes_the_values_of_a_cluster() {
+        let cluster = |value: &str| json!({"status": {"values": {"data": {"KEY": value}}}});
+        assert!(edited_cluster_values(Kind::Cluster, &cluster("b"), Some(&cluster("a"))).is_some());
+        assert!(edited_cluster_values(Kind::Cluster, &cluster("a"), Some(&cluster("a"))).is_none());
     }
 }
