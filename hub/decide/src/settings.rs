@@ -27,6 +27,7 @@ use windlass_hub_core::{
     state::Body,
 };
 use windlass_model::{
+    chart_signatures::ChartPolicy,
     manifest,
     resource::{Kind, SETTINGS_CONFIG_MAP},
     status::{Condition, conditions},
@@ -240,7 +241,12 @@ fn check_namespace(control_namespace: &str, key: &ObjectKey, object: &Value) -> 
 /// which a manifest ends up or whether it is complete.
 fn check_hub_object(key: &ObjectKey, object: &Value) -> Vec<String> {
     match key.kind {
-        Kind::AppProject | Kind::Application => misconfiguration::misconfiguration_warnings(object),
+        Kind::AppProject => {
+            let problem = ChartPolicy::of_project(object).and_then(Result::err);
+            let problem = problem.map(|error| format!("{error}; the hub refuses every chart of the project"));
+            problem.into_iter().chain(misconfiguration::misconfiguration_warnings(object)).collect()
+        }
+        Kind::Application => misconfiguration::misconfiguration_warnings(object),
         Kind::ApplicationSet => {
             let problem = Rolling::read(json::at(object, &["spec", "strategy"]).unwrap_or(&Value::Null)).err();
             let problem =

@@ -97,6 +97,8 @@ pub(super) fn describe(
         let last = effects.rules.of(&assignment.application, &assignment.uid).last.filter(|_| point.is_none());
         live.extend(last.iter().flat_map(|last| last.resources.keys()).cloned());
         live.extend(adopted.iter().filter_map(|found| found.get(&assignment.tracking_name)).flatten().cloned());
+        // No sync prunes the Jobs of rollout checks.
+        live.retain(|key| point.is_none_or(|it| it.job_runs.iter().all(|run| *run.job != *key)));
         // An unreadable bundle is not applied.
         let bundles = bundles_to_apply(assignment).into_iter().filter_map(|it| resources(disk, Some(it), limits).ok());
         let bundles: Vec<BTreeSet<ResourceKey>> = bundles.map(|bundle| bundle.into_keys().collect()).collect();

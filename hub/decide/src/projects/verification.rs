@@ -277,7 +277,8 @@ fn blocked_release_message(state: &State, name: &NamespacedName, application: &O
     is_blocked.then(|| {
         format!(
             "revision {} is not applied, because it was not verified with the current signature rules and keys of \
-             project {project}. Roll out the newest revision, or run `windlass app sync {name}`",
+             project {project}. Abort the rollout of that revision so that a newer one can start, or run \
+             `windlass app sync {name}`",
             released.revision
         )
     })

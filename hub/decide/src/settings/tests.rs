@@ -43,11 +43,12 @@ fn annotated(name: &str, value: &str) -> Value {
 
 #[test]
 fn a_misspelt_or_misplaced_annotation_for_chart_signatures_is_reported() {
-    let with = |field: &str, key: &str| json!({"metadata": {field: {key: "[]"}}});
+    let with = |field: &str, key: &str| json!({"metadata": {field: {key: "[{repos: [h], unsigned: true}]"}}});
     let (known, warning) = ("windlass.io/chart-signatures", ["windlass.io/chart-signatures on an AppProject"]);
     expect(Kind::AppProject, &with("annotations", known), &[]);
     expect(Kind::AppProject, &with("annotations", "windlass.io/child-projects"), &[]);
     expect(Kind::AppProject, &with("annotations", "windlass.io/chart-signature"), &warning);
+    expect(Kind::AppProject, &json!({"metadata": {"annotations": {known: "[]"}}}), &["refuses every chart"]);
     expect(Kind::AppProject, &with("labels", known), &warning);
     expect(Kind::Application, &with("annotations", known), &warning);
 }
