@@ -6,6 +6,7 @@
 //! - A reconciler has resolved manifests only while the [`ReferenceContext`] that permitted them is current.
 //! - A bundle has all of its values, or is not loaded.
 //! - Once a source has refused the access, only that source can supply the value again.
+//! - A value whose source is gone is written only to a Secret that still has it, because a restart forgets refusals.
 
 mod reader;
 #[cfg(test)]
@@ -78,6 +79,10 @@ impl Executor {
         }
         followed.bundles.retain(|digest, _| reconciler.has_loaded(*digest));
         reconciler.handle_reference_warnings(followed.bundles.values().flat_map(reader::warnings).collect());
+        let kept = followed.bundles.iter().flat_map(|(digest, values)| {
+            reader::without_source(values).map(move |(secret, field)| (*digest, secret, field))
+        });
+        reconciler.handle_kept_values(kept.collect());
     }
 
     /// Starts reading the sources of the loaded bundles, if that is due.

@@ -10,7 +10,7 @@ use serde_json::Value;
 use windlass_model::jsonnet::Evaluator;
 
 pub use self::{capabilities::ClusterCapabilities, cluster_values::ClusterValues, recorded::EnvironmentReads};
-pub(crate) use self::{cluster_values::check_images, recorded::RecordedEnvironment};
+pub(crate) use self::{cluster_values::check_choices, recorded::RecordedEnvironment};
 use crate::{corrections::Corrections, helm::Randomness, sops::SopsOptions};
 
 /// The Application details, destination cluster details and hub settings that affect rendering.

@@ -9,7 +9,7 @@ use crate::{
     build_options,
     detect::{self, SourceType},
     directory,
-    environment::{BuildEnvironment, EnvironmentReads, RecordedEnvironment, check_images},
+    environment::{BuildEnvironment, EnvironmentReads, RecordedEnvironment, check_choices},
     error::{Problem, ProblemKind, RenderError},
     helm,
     kustomize::build_adjusted,
@@ -73,8 +73,8 @@ pub struct RenderedSource {
 /// # Errors
 /// The source cannot be rendered. The error contains all problems that could be found in one pass.
 pub fn render(request: &Request<'_>) -> Result<RenderedSource, RenderError> {
-    let rendered = render_source(request)?;
-    check_images(request, &rendered)?;
+    let mut rendered = render_source(request)?;
+    check_choices(request, &mut rendered)?;
     Ok(rendered)
 }
 

@@ -58,6 +58,14 @@ impl Forecast {
         }
     }
 
+    /// Names an Application whose images the export omits, because the site may have chosen them.
+    pub(super) fn warn_of_unchecked_images(&mut self, application: &windlass_model::ids::NamespacedName) {
+        self.warnings.push(format!(
+            "the export omits the images of {application}, because its release uses cluster values and was not checked \
+             for an air-gapped site; name its images in Git, sync it, and export again"
+        ));
+    }
+
     /// Checks that the site accepts the keys of its groups. `rules` are those that it has after the import.
     pub(super) fn check_groups(&mut self, rules: &ClusterRules) {
         for (group, membership) in GroupMembership::of_cluster(&self.cluster) {

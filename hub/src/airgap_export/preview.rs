@@ -7,7 +7,7 @@ use windlass_airgap::export::ExportPreview;
 use windlass_decide::rules::{CommonRules, reported_resources::last_reports};
 use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundles_to_apply, extraneous_resources};
 use windlass_hub_api::BackendError;
-use windlass_hub_core::ObjectKey;
+use windlass_hub_core::{ObjectKey, status::cluster_values::may_choose_images};
 use windlass_hub_state::calendar;
 use windlass_model::{
     ids::{Digest, NamespacedName},
@@ -53,10 +53,16 @@ impl Exporter {
                     PlannedBundles { before: site.reported_bundle(assignment), after: applicable_bundles(assignment) }
                 }
             };
+            let application = site.state.object(&ObjectKey::application(&assignment.application)).map(|it| it.value());
+            let target = assignment.target.as_ref().map(|target| target.digest);
             for bundle in applicable_bundles(assignment) {
                 let manifests = self.bundles.manifests(&bundle).await.map_err(unavailable)?;
                 forecast.note_image_fields(&manifests);
-                let needed = images_of(&manifests);
+                let mut needed = images_of(&manifests);
+                if !needed.is_empty() && application.as_ref().is_some_and(|it| may_choose_images(it, bundle, target)) {
+                    forecast.warn_of_unchecked_images(&assignment.application);
+                    needed.clear();
+                }
                 if after.contains(&bundle) {
                     forecast.check_keys(&site.state, assignment, &manifests);
                     if before != Some(bundle) {
@@ -65,9 +71,7 @@ impl Exporter {
                 }
                 found.extend(needed);
             }
-            if let Some(application) = site.state.object(&ObjectKey::application(&assignment.application)) {
-                found.extend(images::find(&application.value()));
-            }
+            found.extend(application.iter().flat_map(images::find));
         }
         let mut changes = effects.as_ref().map(ImportEffects::lines).unwrap_or_default();
         let changed: Vec<&Assignment> = match &effects {

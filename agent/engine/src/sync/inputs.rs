@@ -1,9 +1,9 @@
 //! The values that the caller has supplied to a reconciler, and the facts that follow from them alone.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use windlass_formats::time::Millis;
-use windlass_model::{ids::Digest, windows::BlockedPeriod};
+use windlass_formats::{json, time::Millis};
+use windlass_model::{ids::Digest, manifest::ResourceKey, windows::BlockedPeriod};
 use windlass_protocol::{
     dependencies::DependencyRules,
     message::{Assignment, BundleRef, Operation as RequestedOperation},
@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     options::SyncOptions,
+    packed::Packed,
     resume::{Attempt, Cause},
     settings::Environment,
 };
@@ -35,6 +36,8 @@ pub(super) struct Inputs {
     pub(super) is_on_hold: bool,
     /// The messages about Secrets that keep a value whose source is gone.
     pub(super) reference_warnings: Vec<String>,
+    /// The bundle, the Secret and the data key of each value whose source is gone.
+    pub(super) kept_values: BTreeSet<(Digest, ResourceKey, String)>,
     /// The time of the last poll.
     pub(super) polled_at: Millis,
 }
@@ -49,8 +52,24 @@ impl Inputs {
             time: TimeOfDay::default(),
             is_on_hold: false,
             reference_warnings: Vec::new(),
+            kept_values: BTreeSet::new(),
             polled_at: Millis(0),
         }
+    }
+
+    /// Returns whether applying `manifest` would write a value whose source is gone, and that the `live` Secret lacks. The
+    /// source may have revoked the access before it disappeared, so such a value is never written again.
+    pub(super) fn restores_kept_value(
+        &self,
+        bundle: Digest,
+        key: &ResourceKey,
+        manifest: &Packed,
+        live: Option<&Packed>,
+    ) -> bool {
+        let value = |secret: &Packed, field: &str| json::at(&secret.parse(), &["data", field]).cloned();
+        self.kept_values.iter().any(|(digest, secret, field)| {
+            *digest == bundle && secret == key && live.is_none_or(|live| value(live, field) != value(manifest, field))
+        })
     }
 
     /// Returns whether the released bundle is new to the cluster, and has not passed the project's signature verification.

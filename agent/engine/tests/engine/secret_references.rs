@@ -1,8 +1,13 @@
 //! Tests how a reconciler follows the values that Secrets refer to.
 
 use serde_json::{Value, json};
+use windlass_engine::Propagation;
 use windlass_formats::time::Millis;
-use windlass_model::{secret_references::REFERENCES_ANNOTATION, status::conditions};
+use windlass_model::{
+    manifest::ResourceKey,
+    secret_references::REFERENCES_ANNOTATION,
+    status::{OperationPhase, conditions},
+};
 use windlass_protocol::message::Automated;
 
 use super::driver::{ALL, Driver, config, deployment};
@@ -42,4 +47,24 @@ fn a_secret_that_a_failed_sync_has_left_behind_is_reported() {
     driver.release(&[secret("dHdv")]);
     driver.run(MINUTE);
     assert!(!is_reported(&driver));
+}
+
+#[test]
+fn a_value_without_a_source_is_kept_but_never_written_again() {
+    let mut driver = Driver::new(Some(ALL));
+    let digest = driver.release(&[secret("b25l")]);
+    driver.run(MINUTE);
+    let key = ResourceKey::of(driver.live("Secret", "db").unwrap());
+    driver.reconciler.handle_kept_values([(digest, key.clone(), "password".to_owned())].into());
+    driver.sync(|_| {});
+    driver.run(MINUTE);
+    assert_eq!(driver.phase().0, OperationPhase::Succeeded);
+
+    driver.cluster.delete(&key, None, Propagation::Background).unwrap();
+    driver.run(MINUTE);
+    assert!(driver.live("Secret", "db").is_none());
+    driver.sync(|_| {});
+    driver.run(MINUTE);
+    assert!(driver.live("Secret", "db").is_none());
+    assert_ne!(driver.phase().0, OperationPhase::Succeeded);
 }

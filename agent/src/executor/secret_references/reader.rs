@@ -85,6 +85,10 @@ impl ResolvedValue {
     pub(super) fn is_refused(&self) -> bool {
         self.kept.as_ref().is_some_and(|problem| !problem.keeps_value())
     }
+
+    const fn is_source_gone(&self) -> bool {
+        matches!(self.kept, Some(SourceProblem::Missing | SourceProblem::MissingKey))
+    }
 }
 
 impl fmt::Debug for ResolvedValue {
@@ -98,7 +102,7 @@ impl fmt::Debug for ResolvedValue {
 pub(crate) enum ResolveError {
     #[error("{kind} '{name}': {error}")]
     Invalid { kind: String, name: String, error: ReferenceError },
-    #[error("cannot resolve {} in Secret '{}/{}': {problem}", .placed.reference, .placed.namespace, .placed.secret)]
+    #[error("cannot resolve {} in Secret '{}/{}': {problem}; meanwhile, no resource of this revision is synced or self-healed, and its delete hooks cannot run", .placed.reference, .placed.namespace, .placed.secret)]
     Source { placed: Box<PlacedReference>, problem: SourceProblem },
     #[error("the Secrets have more than {REFERENCES_MAX} references: split the Application")]
     TooMany,
@@ -327,7 +331,17 @@ pub(crate) fn has_references(manifest: &Packed) -> bool {
 pub(super) fn warnings(values: &Values) -> impl Iterator<Item = String> {
     values.iter().filter_map(|(PlacedReference { namespace, reference, secret }, value)| {
         let problem = value.kept.as_ref()?;
-        Some(format!("Secret '{namespace}/{secret}' keeps the last value of {reference}, because {problem}"))
+        let effect =
+            if value.is_source_gone() { "; its last value is not restored if you delete or edit it" } else { "" };
+        Some(format!("Secret '{namespace}/{secret}' no longer follows {reference}, because {problem}{effect}"))
+    })
+}
+
+/// Returns the Secret and the data key of each value whose source is gone.
+pub(super) fn without_source(values: &Values) -> impl Iterator<Item = (ResourceKey, String)> {
+    values.iter().filter(|(_, value)| value.is_source_gone()).map(|(placed, _)| {
+        let (namespace, name) = (placed.namespace.clone(), placed.secret.clone());
+        (ResourceKey { group: String::new(), kind: "Secret".to_owned(), namespace, name }, placed.reference.key.clone())
     })
 }
 

@@ -12,7 +12,10 @@ use windlass_model::{
 };
 use windlass_protocol::rules::SyncIdentity;
 
-use super::{ReferenceContext, SourceReader, Values, reader::warnings};
+use super::{
+    ReferenceContext, SourceReader, Values,
+    reader::{warnings, without_source},
+};
 use crate::cluster::EmbeddedCluster;
 
 /// `hunter2` in base64.
@@ -66,7 +69,8 @@ async fn a_source_must_allow_the_project_even_if_a_value_is_known() {
         (json!({ALLOW_ANNOTATION: "*", REFERENCES_ANNOTATION: "password=a/b"}), "has references itself"),
     ] {
         let reader = SourceReader { last: last.clone(), ..reader("rds", &annotations) };
-        assert!(resolve(&reader, "").await.unwrap_err().contains(words), "{annotations}");
+        let error = resolve(&reader, "").await.unwrap_err();
+        assert!(error.contains(words) && error.contains("self-healed") && error.contains("delete hooks"), "{error}");
     }
 }
 
@@ -93,6 +97,9 @@ async fn without_its_source_a_reference_keeps_only_its_own_last_value() {
         reader("db", &json!({TRACKING_ANNOTATION: tracking, REFERENCES_ANNOTATION: reference}))
     };
     assert_eq!(warnings(&resolve(&restarted("web", REFERENCE), "").await.unwrap()).count(), 1);
+    let recovered = resolve(&restarted("web", REFERENCE), "").await.unwrap();
+    let (copy, field) = without_source(&recovered).next().unwrap();
+    assert_eq!((copy.namespace.as_str(), copy.name.as_str(), field.as_str()), ("shop", "db", "password"));
     for other in [restarted("bank", REFERENCE), restarted("web", "password=old/password")] {
         assert!(resolve(&other, "").await.unwrap_err().contains("does not exist"));
     }

@@ -18,14 +18,45 @@ pub(super) const CARRIER: &str = "RenderedClusterValues";
 const FIELD: &str = "clusterValues";
 /// The field of a record, and of a history entry, with the digest of its bundle.
 const BUNDLE: &str = "bundle";
+/// The field of the values that marks a render for an air-gapped site, which refuses images that depend on a value.
+const AIR_GAPPED: &str = "airGapped";
 /// The number of records. It exceeds the default length of the history, because not every target is deployed.
 const RECORDS_MAX: usize = 16;
 
 /// Adds the values with which its target was rendered to a change. Only state version 8 renders with values.
-pub fn add(change: &mut TargetChange, values: Option<&PublishedValues>) {
+pub fn add(change: &mut TargetChange, values: Option<&PublishedValues>, is_air_gapped: bool) {
     if let Some(values) = values.filter(|_| change.target.is_some()) {
-        change.conditions.push(Condition::new(CARRIER, values.to_json().to_string()));
+        change.conditions.push(Condition::new(CARRIER, encode(values, is_air_gapped)));
     }
+}
+
+fn encode(values: &PublishedValues, is_air_gapped: bool) -> String {
+    let mut encoded = values.to_json();
+    if is_air_gapped {
+        json::set(&mut encoded, &[AIR_GAPPED], Value::Bool(true));
+    }
+    encoded.to_string()
+}
+
+/// Returns whether a cluster value may have chosen an image of an Application's bundle. `target` is its newest bundle.
+#[must_use]
+pub fn may_choose_images(application: &Value, bundle: Digest, target: Option<Digest>) -> bool {
+    let Some(all) = json::at(application, &["status", FIELD]).and_then(Value::as_array) else { return false };
+    match all.iter().find(|record| has_deployed(record, bundle)) {
+        Some(record) => json::at(record, &["values", AIR_GAPPED]).is_none(),
+        // The record of an earlier bundle may have been evicted.
+        None => all.len() >= RECORDS_MAX && target != Some(bundle),
+    }
+}
+
+/// Returns whether a change is the first render of its target for an air-gapped site, which the status must record.
+#[must_use]
+pub fn clears_images(change: &TargetChange, application: impl FnOnce() -> Value) -> bool {
+    let carried = change.conditions.iter().find(|condition| condition.kind == CARRIER);
+    let values = carried.and_then(|carried| serde_json::from_str::<Value>(&carried.message).ok());
+    let Some(target) = change.target.as_ref().map(|target| target.digest) else { return false };
+    values.is_some_and(|values| values.get(AIR_GAPPED).is_some())
+        && may_choose_images(&application(), target, Some(target))
 }
 
 /// Makes the values of a change the newest record of a `status`.
@@ -36,8 +67,8 @@ pub(super) fn write(status: &mut Value, change: &TargetChange) {
 }
 
 /// Adds the values with which its bundle was rendered to an operation.
-pub fn add_to_operation(operation: &mut Operation, values: &PublishedValues) {
-    add_note(operation, CARRIER, &values.to_json().to_string());
+pub fn add_to_operation(operation: &mut Operation, values: &PublishedValues, is_air_gapped: bool) {
+    add_note(operation, CARRIER, &encode(values, is_air_gapped));
 }
 
 /// Removes the values from an operation, and returns them for [`record`].
@@ -108,5 +139,26 @@ pub fn show(application: &mut Value, synced: Option<Digest>) {
     }
     if let Some((result, synced)) = application.pointer_mut("/status/operationState/syncResult").zip(synced) {
         add_values(result, &Value::from(synced.to_string()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_render_for_an_air_gapped_site_clears_the_images_of_a_bundle() {
+        let (bundle, values) = (Digest::of(b"a"), PublishedValues::new([("KEY".to_owned(), "x".to_owned())]));
+        let mut application = json!({"status": {}});
+        assert!(!may_choose_images(&application, bundle, None));
+        for is_air_gapped in [false, true] {
+            record(&mut application["status"], bundle, "site", &encode(&values, is_air_gapped));
+            assert_eq!(may_choose_images(&application, bundle, Some(bundle)), !is_air_gapped);
+            assert_eq!(of_bundle(&application, bundle, "site").as_ref(), Some(&values));
+        }
+        for index in 0..RECORDS_MAX {
+            record(&mut application["status"], Digest::of(&index.to_le_bytes()), "site", &encode(&values, true));
+        }
+        assert!(may_choose_images(&application, bundle, None));
     }
 }

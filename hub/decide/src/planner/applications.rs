@@ -115,6 +115,8 @@ pub struct RenderableApplication {
     pub is_preview: bool,
     /// The values of the destination cluster that the sources refer to, if they refer to any.
     pub cluster_values: Option<PublishedValues>,
+    /// Whether the destination is an air-gapped site that publishes values. They may then choose no image.
+    pub has_site_values: bool,
     /// The state version of the hubs. A rollback lowers only `state_version`.
     hub_version: u32,
     change: TargetChange,
@@ -242,6 +244,7 @@ impl Applications {
         let (project, build_options) = (project_name.to_owned(), Arc::clone(&self.build_options));
         let mut render = RenderableApplication {
             cluster_values: self.values.select(&sources, change.cluster.as_ref()),
+            has_site_values: self.values.is_air_gapped(change.cluster.as_ref()),
             sources,
             requirement: self.requirements.get(&project).copied(),
             project,
@@ -627,6 +630,9 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
         {
             return true;
         }
+    }
+    if windlass_hub_core::status::cluster_values::clears_images(change, || record.value()) {
+        return true;
     }
     let status = json::remove(&mut record.brief_status(), &["status"]).unwrap_or_default();
     if has_no_status(Some(&status)) {

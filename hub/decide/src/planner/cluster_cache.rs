@@ -76,6 +76,10 @@ impl ClusterCache {
 
     fn note(&mut self, name: &str, record: &ObjectRecord) {
         let has_same_head = self.clusters.get(name).is_some_and(|known| known.head == record.head_id());
+        if !has_same_head && record.publishes_values() {
+            // The spec decides whether the values may choose an image, so their readers are planned again.
+            self.values.remove(name);
+        }
         if !has_same_head || self.values.contains_key(name) {
             self.note_values(name, record);
         }

@@ -256,7 +256,7 @@ impl RequestedSync {
             );
         }
         if !operation.dry_run {
-            add_to_operation(operation, values);
+            add_to_operation(operation, values, self.render.has_site_values);
         }
         Ok(())
     }

@@ -63,7 +63,10 @@ impl EnvironmentBuilder {
 
 fn cluster_values(state: &State, application: &RenderableApplication) -> Option<ClusterValues> {
     let published = application.cluster_values.clone()?;
-    Some(ClusterValues { published, is_air_gapped: application.cluster().is_some_and(|uid| state.is_air_gapped(uid)) })
+    // The status records the render as checked if `has_site_values` is set, even if the Cluster has changed since.
+    let is_air_gapped =
+        application.has_site_values || application.cluster().is_some_and(|uid| state.is_air_gapped(uid));
+    Some(ClusterValues { published, is_air_gapped })
 }
 
 /// Returns the Kubernetes version and APIs that a cluster's agent has reported.

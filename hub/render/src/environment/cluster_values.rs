@@ -13,7 +13,7 @@ use windlass_model::{
     resource::ApplicationSource,
 };
 
-use super::BuildEnvironment;
+use super::{BuildEnvironment, EnvironmentReads};
 use crate::{
     detect::SourceType,
     error::{Problem, RenderError},
@@ -157,18 +157,24 @@ impl Substitution<'_> {
     }
 }
 
-/// Refuses manifests in which an air-gapped site chooses an image, because an export would fetch it with the
-/// credentials of the hub's operator.
+/// Refuses manifests in which a cluster chooses a namespace, or an air-gapped site chooses an image. An export would fetch
+/// that image with the credentials of the hub's operator.
 ///
-/// A template can encode a value in any way, so searching the names for it is no test. Instead, every image must also result
-/// from two sets of stand-ins, which keep only the punctuation of the site's values.
-pub(crate) fn check_images(request: &Request<'_>, rendered: &RenderedSource) -> Result<(), Problem> {
+/// A template can encode a value in any way, so searching the names for it is no test. Instead, every namespace and image
+/// must also result from two sets of stand-ins, which keep only the punctuation of the cluster's values.
+pub(crate) fn check_choices(request: &Request<'_>, rendered: &mut RenderedSource) -> Result<(), Problem> {
     let ClusterValues { published, is_air_gapped } = &request.environment.cluster_values;
-    if !is_air_gapped || request.source.cluster_values.is_none() {
-        return Ok(());
-    }
-    let exported = exported_images(rendered);
-    if exported.is_empty() {
+    let Some(references) = &request.source.cluster_values else { return Ok(()) };
+    let destination = request.environment.app_namespace.as_str();
+    let exported = if *is_air_gapped { exported_images(rendered) } else { BTreeSet::new() };
+    // A substitution in a namespace has been refused already.
+    let placed = if references.helm.is_empty() {
+        BTreeMap::new()
+    } else {
+        rendered.environment_reads = rendered.environment_reads | EnvironmentReads::NAMESPACE;
+        count_outside(rendered, destination)
+    };
+    if exported.is_empty() && placed.is_empty() {
         return Ok(());
     }
     let mut source = request.source.clone();
@@ -180,15 +186,24 @@ pub(crate) fn check_images(request: &Request<'_>, rendered: &RenderedSource) -> 
     let refuse = |message: String| Problem::field(message).in_field(FIELD);
     for fill in [('a', '1'), ('b', '2')] {
         let stand_ins = published.iter().map(|(key, value)| (key.to_owned(), stand_in(value, fill)));
-        let cluster_values = ClusterValues { published: PublishedValues::new(stand_ins), is_air_gapped: true };
+        let cluster_values =
+            ClusterValues { published: PublishedValues::new(stand_ins), is_air_gapped: *is_air_gapped };
         let environment = BuildEnvironment { cluster_values, ..request.environment.clone() };
         let probe = render_source(&Request { source: &source, environment: &environment, ..*request });
         let probe = probe.map_err(|error| {
             refuse(format!(
-                "cannot check that the air-gapped site chooses no image, because the source does not render with other \
-                 values: {error}"
+                "cannot check that the cluster chooses no namespace and no exported image, because the source does not \
+                 render with other values: {error}"
             ))
         })?;
+        let expected = count_outside(&probe, destination);
+        let chosen = placed.iter().find(|&(place, count)| expected.get(place).is_none_or(|most| most < count));
+        if let Some(((kind, namespace), _)) = chosen {
+            return Err(refuse(format!(
+                "a cluster value puts a {kind} into the namespace {namespace:?}, which a cluster may not choose; name the \
+                 namespace in Git"
+            )));
+        }
         if let Some(image) = exported.difference(&exported_images(&probe)).next() {
             return Err(refuse(format!(
                 "the image {image:?} depends on a cluster value, which an air-gapped site may not choose; name the image in Git"
@@ -196,6 +211,18 @@ pub(crate) fn check_images(request: &Request<'_>, rendered: &RenderedSource) -> 
         }
     }
     Ok(())
+}
+
+/// Returns the number of manifests of each kind in each namespace other than the destination. Names may depend on values.
+fn count_outside(rendered: &RenderedSource, destination: &str) -> BTreeMap<(String, String), usize> {
+    let mut counts = BTreeMap::new();
+    for resource in &rendered.manifests {
+        let namespace = manifest::namespace(resource);
+        if !namespace.is_empty() && namespace != destination {
+            *counts.entry((manifest::kind(resource).to_owned(), namespace.to_owned())).or_insert(0_usize) += 1;
+        }
+    }
+    counts
 }
 
 fn exported_images(rendered: &RenderedSource) -> BTreeSet<String> {
@@ -273,6 +300,21 @@ mod tests {
         let references = json!({"helm": [{"key": "ID", "parameter": "cloud.id"}]});
         assert_eq!(rendered(&chart, &references, false).unwrap()["data"], json!({"id": "0012"}));
         assert!(rendered(&[("a.yaml", POD)], &references, false).unwrap_err().contains("not rendered by Helm"));
+    }
+
+    #[test]
+    fn cluster_values_choose_no_namespace_through_a_template() {
+        let with = |namespace: &str| {
+            let object = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: a-{{ .Values.zone }}\n  namespace: ";
+            let template = format!("{object}{namespace}\n---\n{object}eu\n");
+            let chart =
+                [("Chart.yaml", "{apiVersion: v2, name: a, version: 1.0.0}"), ("templates/a.yaml", template.as_str())];
+            rendered(&chart, &json!({"helm": [{"key": "ZONE", "parameter": "zone"}]}), false)
+        };
+        for namespace in ["{{ .Values.zone }}", "team-{{ trunc 1 .Values.zone }}"] {
+            assert!(with(namespace).unwrap_err().contains("which a cluster may not choose"), "{namespace}");
+        }
+        with("monitoring").unwrap();
     }
 
     #[test]

@@ -115,13 +115,19 @@ impl Decider<'_> {
             let item = comparison.placed.items.get(key);
             item.is_some_and(|item| item.manifest.control_annotation(REFERENCES_ANNOTATION).is_some())
         };
+        let is_writable = |key: &ResourceKey| {
+            comparison.placed.items.get(key).is_none_or(|item| {
+                let live = self.cache.get(key).map(|live| &live.object);
+                item.denied.is_none() && !self.inputs.restores_kept_value(bundle.digest, key, &item.manifest, live)
+            })
+        };
         let drifted = comparison
             .unsynced()
             .filter(|(key, verdict)| heals || (matches!(verdict, ResourceComparison::Different(_)) && follows(key)))
             .filter(|(_, verdict)| matches!(verdict, ResourceComparison::Missing | ResourceComparison::Different(_)))
             .map(|(key, _)| key)
             .filter(|key| succeeded || self.decisions.settled.contains(*key))
-            .filter(|key| comparison.placed.items.get(*key).is_none_or(|item| item.denied.is_none()));
+            .filter(|key| is_writable(key));
         let extra = prunable
             .iter()
             .filter(|_| heals && succeeded && self.inputs.rules.freeze.is_none() && !self.inputs.is_on_hold);

@@ -142,7 +142,24 @@ impl Runner<'_> {
             run: &run,
             namespace,
         };
-        Some(planner.tasks())
+        let mut tasks = planner.tasks();
+        self.deny_kept_values(&running.bundle, &mut tasks);
+        Some(tasks)
+    }
+
+    /// Fails the tasks that would write a value again whose source is gone.
+    fn deny_kept_values(&self, bundle: &BundleRef, tasks: &mut [Task]) {
+        for task in tasks {
+            let (TaskWork::Apply { manifest, .. } | TaskWork::Hook { manifest, .. }) = &task.work else { continue };
+            let live = self.cache.get(&task.key).map(|live| &live.object);
+            if self.inputs.restores_kept_value(bundle.digest, &task.key, manifest, live) {
+                let message = format!(
+                    "cannot restore a value of {}, because its source is gone: restore the source, or remove the reference",
+                    task.key
+                );
+                plan::deny_task(task, Some(&message));
+            }
+        }
     }
 
     /// Returns which hooks the operation runs. A rollback applies only configuration hooks, because the others have

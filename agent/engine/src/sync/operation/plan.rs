@@ -215,7 +215,7 @@ pub(super) fn hooks(comparison: &Comparison, run: &str, is_due: impl Fn(Phase) -
 }
 
 /// Fails the task with the message `denied`, if there is one.
-fn deny_task(task: &mut Task, denied: Option<&str>) {
+pub(super) fn deny_task(task: &mut Task, denied: Option<&str>) {
     if let Some(denied) = denied {
         task.state = TaskState::Failed;
         task.is_refused = true;

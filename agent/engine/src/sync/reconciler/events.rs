@@ -1,6 +1,6 @@
 //! The methods with which the caller supplies the desired state, manifests, live objects and settings.
 
-use std::{mem, sync::Arc};
+use std::{collections::BTreeSet, mem, sync::Arc};
 
 use serde_json::Value;
 use windlass_formats::time::Millis;
@@ -150,6 +150,12 @@ impl Reconciler {
     /// Replaces the messages about Secrets that keep a value whose source is gone. Each is reported as a condition.
     pub fn handle_reference_warnings(&mut self, warnings: Vec<String>) {
         self.inputs.reference_warnings = warnings;
+    }
+
+    /// Replaces the bundle, the Secret and the data key of each value whose source is gone. Such a value is written only to
+    /// a Secret that still has it.
+    pub fn handle_kept_values(&mut self, values: BTreeSet<(Digest, ResourceKey, String)>) {
+        self.inputs.kept_values = values;
     }
 
     /// Discards the manifests of a bundle, so that nothing of it is applied until they are supplied again.

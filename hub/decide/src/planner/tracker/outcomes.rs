@@ -186,7 +186,8 @@ impl<S: SourceTypes> PlanOutcome<S> {
         let (specified, values) = (render.sources.clone(), render.cluster_values.clone());
         let values_of = render.cluster().filter(|_| values.is_some()).map(Box::from);
         let features = outcome.as_ref().map(|observed| observed.features.clone()).unwrap_or_default();
-        let (version, requirement) = (render.state_version, render.requirement);
+        let (version, requirement, has_site_values) =
+            (render.state_version, render.requirement, render.has_site_values);
         let mut change = render.finish(outcome);
         change
             .conditions
@@ -197,7 +198,7 @@ impl<S: SourceTypes> PlanOutcome<S> {
             .with_values(&change.application, values.as_ref())
             .with_features(&features, version);
         windlass_hub_core::status::agent_features::add(&mut change, &features, version);
-        windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref());
+        windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref(), has_site_values);
         windlass_hub_core::status::verified_bundles::add(&mut change, requirement);
         Self::new(record, (change, found), seen, result)
     }

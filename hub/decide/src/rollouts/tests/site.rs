@@ -227,7 +227,7 @@ impl Site {
         for change in self.git.values().filter(|change| change.target.is_some()) {
             let Some(record) = state.object(&ObjectKey::application(&change.application)) else { continue };
             let (mut change, values) = (change.clone(), change.target.as_ref().and_then(|it| self.values(it.digest)));
-            windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref());
+            windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref(), false);
             let Some(planned) = planner::change_to_propose(&state, record, change) else { continue };
             let name = |owner: &ObjectKey| format!("{uid}-{}", owner.name.name);
             commands.extend(plans.add(record, planned, |owner| (app(&name(owner)), name(owner))));
