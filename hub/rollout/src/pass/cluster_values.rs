@@ -110,7 +110,7 @@ impl Pass<'_> {
             || self.fleet.has_new_or_missing_values(application)
     }
 
-    /// Returns whether only cluster values set a version apart from the commit that a user has stopped in the rollout `id`.
+    /// Returns whether a version is the commit that a user has stopped in the rollout `id`, with any cluster values.
     pub(super) fn is_stopped_commit(
         &self,
         id: RolloutId,
@@ -139,7 +139,12 @@ impl Pass<'_> {
             (has_kept, has_replaced) = (has_kept || is_kept, has_replaced || !is_kept);
             is_kept && other.changed_inputs().any(|input| version.inputs.contains(input))
         });
-        track.reached <= id && (is_read || (has_kept && !has_replaced) || rollout.revision == version.bundle.revision)
+        let is_same_commit = rollout.revision == version.bundle.revision;
+        if version.extension.cluster_values.is_empty() {
+            // Any later commit or edit may be the one that has fixed the render, and so counts as a new change.
+            return track.reached <= id && is_same_commit && (has_kept || !has_replaced);
+        }
+        track.reached <= id && (is_read || (has_kept && !has_replaced) || is_same_commit)
     }
 
     /// Updates the inputs of an Application's stopped versions after a commit that left its manifests as they were. Otherwise

@@ -149,8 +149,8 @@ impl Pass<'_> {
                 self.open_quarantine(id, &Inputs::default());
             }
         }
-        for (name, _) in self.members(id, |member| member.version.is_none() && member.state != MemberState::Gone) {
-            if self.uses_values(&name) {
+        for (name, member) in self.members(id, |member| member.version.is_none() && member.state != MemberState::Gone) {
+            if (member.state != MemberState::Unchanged && member.hold.is_none()) || self.uses_values(&name) {
                 self.edit_member(id, &name, |member| member.hold = Some(Hold::Exact));
                 self.open_quarantine(id, &Inputs::default());
             }
