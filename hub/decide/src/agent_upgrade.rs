@@ -166,8 +166,9 @@ fn deleting_cluster<'a>(state: &'a State, application: &NamespacedName) -> Optio
 #[must_use]
 pub fn withheld_message(cluster: &str, feature: AgentFeature) -> String {
     format!(
-        "The manifests need the feature {}, which the agent of cluster {cluster} lacks, so the hub withholds them. The agent \
-         keeps running the last version that it received. Upgrade the agent.",
+        "The manifests need the feature {}, which the agent of cluster {cluster} lacks, so the hub withholds them. Deployed \
+         resources stay, but the agent cannot compare or self-heal a release that it is unable to load, as after a \
+         downgrade. Upgrade the agent.",
         feature.name()
     )
 }
@@ -238,7 +239,8 @@ pub(crate) fn conditions(
     if let Some(setting) = lacked.find_map(|it| restriction(state, &object.uid, application, it)) {
         let message = format!(
             "The agent of cluster {name} does not support {setting}, so the hub withholds new revisions, syncs and the deletion of \
-             this Application. The agent keeps running the last version that it received. Upgrade the agent."
+             this Application. Deployed resources stay, but the agent cannot compare or self-heal a release that it is \
+             unable to load, as after a downgrade. Upgrade the agent."
         );
         found.push(Condition::new(conditions::AGENT_UPGRADE_REQUIRED, message));
     }

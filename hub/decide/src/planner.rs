@@ -54,7 +54,7 @@ pub use self::{
         build_options, change_to_propose, initial_skipped_status, unrecordable_feature, with_sources,
     },
     cluster_cache::ClusterCache,
-    cluster_values::awaiting_site_values,
+    cluster_values::{awaiting_agent_values, awaiting_site_values},
     generated::{GeneratedApplications, WrittenApplication},
     lost_bundles::{LostBundle, LostBundles},
     operations::{
@@ -69,7 +69,7 @@ pub use self::{
     tried::{SourceResolution, refreshed_revision, tried},
 };
 pub(crate) use self::{
-    cluster_values::has_new_or_missing_values,
+    cluster_values::{awaits_agent_values, has_new_or_missing_values},
     repeats::{keeps_any_field, repeats},
 };
 pub use crate::legacy::{Comparison, begin, comparisons};

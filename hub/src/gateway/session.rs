@@ -12,7 +12,10 @@ mod history;
 mod signatures;
 mod site_actions;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
@@ -21,10 +24,10 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
-use windlass_decide::{agent_upgrade, desired, rules::older_agents::SignatureRestrictions};
+use windlass_decide::{agent_upgrade, desired, planner, rules::older_agents::SignatureRestrictions};
 use windlass_hub_core::{Command, State, command::ReceiptBatch, feature::Feature};
 use windlass_hub_state::blobs::BundleError;
-use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, ReceiptSeq};
+use windlass_model::ids::{Digest, Epoch, Generation, Incarnation, NamespacedName, ReceiptSeq};
 use windlass_protocol::{
     handshake,
     history::HistoryClaim,
@@ -138,6 +141,8 @@ struct Session {
     acknowledged: Option<(Epoch, Generation)>,
     /// The restrictions in the rules that the agent has last received.
     restrictions: SignatureRestrictions,
+    /// The Applications that are withheld until the agent reports the cluster values of their releases.
+    awaiting_values: BTreeSet<NamespacedName>,
     rules_at: Instant,
     time_at: Instant,
     leave: Option<(Instant, GoAway)>,
@@ -187,6 +192,7 @@ pub(super) async fn serve(
         expiry: Instant::now() + left,
         acknowledged: None,
         restrictions: SignatureRestrictions::default(),
+        awaiting_values: BTreeSet::new(),
         rules_at: Instant::now() + RULES_EVERY,
         time_at: Instant::now() + TIME_EVERY,
         leave: None,
@@ -299,6 +305,7 @@ impl Session {
             self.send_time();
             // This hub may apply a status report only after the leader has confirmed it.
             self.update_restrictions();
+            self.reconsider_values();
         }
         if self.rules_at <= now {
             self.send_rules(&self.gateway.replica.state());
@@ -338,6 +345,18 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Requests a new delta if cluster values have arrived. Unchanged values lead to no new generation.
+    fn reconsider_values(&mut self) {
+        if self.awaiting_values.is_empty() {
+            return;
+        }
+        let awaiting = planner::awaiting_agent_values(&self.gateway.replica.state(), &self.cluster);
+        if awaiting != self.awaiting_values {
+            self.awaiting_values = awaiting;
+            self.machine.reconsider_withheld();
+        }
     }
 
     fn send_time(&mut self) {
@@ -383,6 +402,7 @@ impl Session {
             OutboxResult::Committed(up_to, CommitOutcome::Committed) => {
                 self.machine.handle_committed(up_to);
                 self.update_restrictions();
+                self.reconsider_values();
                 Ok(())
             }
             OutboxResult::Committed(_, CommitOutcome::Refused(reason) | CommitOutcome::Unknown(reason)) => {
@@ -468,7 +488,9 @@ impl Session {
         let mut parts = delta(&state, &self.cluster, epoch, from);
         let newest = parts.last().map(|part| (part.epoch, part.to));
         let missing = self.machine.missing_features().to_vec();
-        let others = self.gateway.features.applications(&self.gateway.bundles, &missing, &parts).await;
+        let mut others = self.gateway.features.applications(&self.gateway.bundles, &missing, &parts).await;
+        self.awaiting_values = planner::awaiting_agent_values(&state, &self.cluster);
+        others.extend(self.awaiting_values.iter().cloned());
         if agent_upgrade::withhold_with(&state, &self.cluster, &missing, &others, &mut parts)
             && let Some((epoch, generation)) = newest
         {

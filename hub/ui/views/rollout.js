@@ -232,7 +232,8 @@ function waitNotice(explanation) {
 function rollbackEffects({ steps, queued, dependants, deleted }) {
   const groups = steps.flatMap(({ name, groups }) =>
     groups.map(({ from, to, applications }) => {
-      const effect = to ? `will return from ${from} to ${to}` : `will stay on ${from}`;
+      const path = to === from ? "to earlier cluster values or settings of" : `from ${from} to`;
+      const effect = to ? `will return ${path} ${to}` : `will stay on ${from}`;
       return shortenShas(`Step ${name}: ${count(applications, "Application")} ${effect}.`);
     }),
   );

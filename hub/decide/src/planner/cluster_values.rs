@@ -10,13 +10,14 @@ use std::{
 
 use windlass_hub_core::{
     feature::Feature,
-    state::{ObjectKey, ObjectRecord, State},
+    state::{AssignmentRecord, ObjectKey, ObjectRecord, State},
     status::cluster_values::of_bundle,
 };
 use windlass_model::{
     cluster_values::{PublishedValues, ValueProblem, ValueReferences},
     ids::NamespacedName,
     resource::{ApplicationSource, ApplicationSpec, Kind, parse},
+    status::SyncStatus,
 };
 use windlass_rollout::Input;
 
@@ -97,20 +98,37 @@ pub(crate) fn has_new_or_missing_values(state: &State, name: &NamespacedName) ->
 /// they were rendered with values that it does not report. Such a value may end up in an immutable field.
 #[must_use]
 pub fn awaiting_site_values(state: &State, cluster: &str) -> BTreeSet<NamespacedName> {
-    let object =
-        state.cluster(cluster).and_then(|it| state.object(&ObjectKey::new(Kind::Cluster, "", it.name.as_str())));
-    let Some(current) = object.map(|object| object.published_values()) else { return BTreeSet::new() };
-    let mut waiting = BTreeSet::new();
-    for (name, record) in state.assignments_of(cluster) {
-        if record.receipt.as_ref().is_some_and(|receipt| receipt.applied.is_some()) {
-            continue;
-        }
-        let Some(application) = state.object(&ObjectKey::application(name)).map(|it| it.value()) else { continue };
-        let requested = record.operation.as_ref().and_then(|operation| operation.bundle.as_ref());
-        let used = requested.or(record.released.as_ref()).and_then(|it| of_bundle(&application, it.digest, cluster));
-        if used.is_some_and(|used| used.iter().any(|(key, value)| current.get(key) != Ok(value))) {
-            waiting.insert(name.clone());
-        }
+    let waiting = state.assignments_of(cluster).filter(|(name, record)| has_unreported_values(state, name, record));
+    waiting.map(|(name, _)| name.clone()).collect()
+}
+
+/// Returns the Applications that the connected Cluster with this UID does not get, by the rule of [`awaiting_site_values`].
+#[must_use]
+pub fn awaiting_agent_values(state: &State, cluster: &str) -> BTreeSet<NamespacedName> {
+    let waiting = state.assignments_of(cluster).filter(|(name, record)| awaits_agent_values(state, name, record));
+    waiting.map(|(name, _)| name.clone()).collect()
+}
+
+/// Returns whether an Application is one of [`awaiting_agent_values`]. An agent that reports on an Application already has
+/// its release, and must still get requests such as the termination of a sync.
+pub(crate) fn awaits_agent_values(state: &State, name: &NamespacedName, record: &AssignmentRecord) -> bool {
+    record.receipt.as_ref().is_none_or(|receipt| receipt.sync == SyncStatus::Unknown && receipt.applied.is_none())
+        && state.object(&ObjectKey::application(name)).is_some_and(|it| it.uses_cluster_values())
+        && has_unreported_values(state, name, record)
+}
+
+/// Returns whether an agent has applied nothing of an Application, and does not report the values of its release.
+fn has_unreported_values(state: &State, name: &NamespacedName, record: &AssignmentRecord) -> bool {
+    if record.receipt.as_ref().is_some_and(|receipt| receipt.applied.is_some()) {
+        return false;
     }
-    waiting
+    let cluster = state.cluster(&record.cluster);
+    let cluster = cluster.and_then(|it| state.object(&ObjectKey::new(Kind::Cluster, "", it.name.as_str())));
+    let Some((cluster, application)) = cluster.zip(state.object(&ObjectKey::application(name))) else { return false };
+    let requested = record.operation.as_ref().and_then(|operation| operation.bundle.as_ref());
+    let bundle = requested.or(record.released.as_ref());
+    bundle.and_then(|it| of_bundle(&application.value(), it.digest, &record.cluster)).is_some_and(|used| {
+        let current = cluster.published_values();
+        used.iter().any(|(key, value)| current.get(key) != Ok(value))
+    })
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     gating::{Opening, duration},
-    state::Wait,
+    state::{TriedOutcome, Wait},
 };
 use windlass_model::{ids::NamespacedName, resource::Decision};
 use windlass_rollout::{Action, DEGRADED_MAX, Member, MemberState, Outcome, Rules, Stage, Wait as Reason, refusal};
@@ -156,12 +156,7 @@ fn member_wait(
             })
         }
         MemberState::Skipped => Wait::new(format!("skipped by a user; {}", reported(view.state, name))),
-        MemberState::Unrendered => {
-            let reason = crate::projects::verification::reason_suffix(view.state, name);
-            look(format!(
-                "the Application cannot be rendered at this revision{reason}, so it stays on its current revision"
-            ))
-        }
+        MemberState::Unrendered => look(unrendered_reason(view, name)),
         MemberState::Excluded => Wait::new(
             "not updated, because no earlier step could test this Application's change; a new rollout \
                  deploys the change when the cluster reconnects",
@@ -170,6 +165,19 @@ fn member_wait(
         MemberState::Waiting => unreleased(view, name, member, own),
         MemberState::Unchanged | MemberState::Superseded | MemberState::Gone => Wait::default(),
     }
+}
+
+/// Returns why a member without a version is not updated. It may have been rendered since, as when a value has arrived.
+fn unrendered_reason(view: &RolloutView<'_>, name: &NamespacedName) -> String {
+    let pending = view.scope.track(name).and_then(|track| track.pending());
+    let is_rendered = pending.is_some_and(|target| target.bundle.revision == view.rollout.revision)
+        && view.state.tried(name).is_none_or(|tried| tried.outcome != TriedOutcome::Failed);
+    if is_rendered {
+        return "the Application was rendered only after this rollout had started, so this rollout does not update it"
+            .to_owned();
+    }
+    let reason = crate::projects::verification::reason_suffix(view.state, name);
+    format!("the Application cannot be rendered at this revision{reason}, so it stays on its current revision")
 }
 
 /// Returns why a member is quarantined.

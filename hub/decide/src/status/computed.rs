@@ -1,11 +1,18 @@
 //! The conditions of an Application that follow from the current state.
 
-use windlass_formats::time::Millis;
-use windlass_hub_core::{State, state::QuarantineRecord, status_inputs::StatusInputs};
+use windlass_formats::{json, time::Millis};
+use windlass_hub_core::{
+    State,
+    state::{ObjectKey, QuarantineRecord},
+    status::cluster_values::{has_deployed, of_bundle},
+    status_inputs::StatusInputs,
+};
 use windlass_model::{
+    application_status::ApplicationStatus,
     ids::NamespacedName,
     status::{Condition, conditions},
 };
+use windlass_rollout::Sources;
 
 use crate::agent_upgrade;
 
@@ -45,23 +52,13 @@ fn compute(
         conditions.push(Condition { last_transition_time, ..Condition::new(conditions::COMPARISON_ERROR, message) });
     }
     conditions.extend(age_condition(inputs, now));
-    if let Some(held @ QuarantineRecord { revision, by, at, .. }) = inputs.quarantine {
+    if let Some(held) = inputs.quarantine {
         let is_legacy = inputs.stored.is_some_and(|(state, _)| state.has_legacy_rollouts());
-        let message = held.legacy_message(inputs.may_retry).filter(|_| is_legacy).unwrap_or_else(|| {
-            let target = inputs.assignment.and_then(|record| record.target.as_ref());
-            if let Some(newer) = target.map(|it| &it.revision).filter(|newer| !is_legacy && *newer != revision) {
-                return format!(
-                    "Revision {revision} was rolled back by {by}. Revision {newer} may still contain its changes and \
-                     will not be synced automatically, because new cluster values do not end a rollback. Push a commit \
-                     that changes the manifests. To deploy this revision anyway, sync manually"
-                );
-            }
-            format!(
-                "Revision {revision} was rolled back by {by} and will not be synced automatically. Push a commit \
-                 that changes the manifests. To deploy this revision anyway, sync manually"
-            )
-        });
-        let last_transition_time = Some(at.rfc3339());
+        let message = held
+            .legacy_message(inputs.may_retry)
+            .filter(|_| is_legacy)
+            .unwrap_or_else(|| rollback_message(inputs, held, is_legacy));
+        let last_transition_time = Some(held.at.rfc3339());
         conditions.push(Condition { last_transition_time, ..Condition::new(conditions::QUARANTINED, message) });
     }
     if let (Some((state, application)), Some(target)) =
@@ -98,7 +95,57 @@ fn compute(
         conditions.extend(windlass_hub_core::dependencies::condition(state, application));
         conditions.extend(state.notification_conditions(application));
     }
+    conditions.extend(values_condition(inputs));
     conditions
+}
+
+/// Returns the message of the `Quarantined` condition after a user's rollback.
+fn rollback_message(inputs: &StatusInputs<'_>, held: &QuarantineRecord, is_legacy: bool) -> String {
+    let QuarantineRecord { revision, by, .. } = held;
+    if is_value_rollback(inputs) {
+        return format!(
+            "The cluster values of revision {revision} were rolled back by {by} and will not be synced \
+             automatically. Fix the ConfigMap windlass-values on the cluster. To deploy these values anyway, \
+             sync manually"
+        );
+    }
+    let target = inputs.assignment.and_then(|record| record.target.as_ref());
+    if let Some(newer) = target.map(|it| &it.revision).filter(|newer| !is_legacy && *newer != revision) {
+        return format!(
+            "Revision {revision} was rolled back by {by}. Revision {newer} may still contain its changes and \
+             will not be synced automatically, because new cluster values do not end a rollback. Push a commit \
+             that changes the manifests. To deploy this revision anyway, sync manually"
+        );
+    }
+    format!(
+        "Revision {revision} was rolled back by {by} and will not be synced automatically. Push a commit \
+         that changes the manifests. To deploy this revision anyway, sync manually"
+    )
+}
+
+/// Returns whether the target differs from the release only in cluster values, so that other values end its quarantine.
+fn is_value_rollback(inputs: &StatusInputs<'_>) -> bool {
+    let Some(((state, name), record)) = inputs.stored.zip(inputs.assignment) else { return false };
+    let Some((released, target)) = record.released.as_ref().zip(record.target.as_ref()) else { return false };
+    let Some(application) = state.object(&ObjectKey::application(name)).map(|it| it.value()) else { return false };
+    let Some(sources) = application.get("spec").map(Sources::of) else { return false };
+    let is_same_commit = ApplicationStatus::of(&application).history().iter().any(|entry| {
+        has_deployed(entry, released.digest)
+            && json::text(entry, &["revision"]) == target.revision
+            && Sources::of(entry) == sources
+    });
+    let old = of_bundle(&application, released.digest, &record.cluster);
+    let new = of_bundle(&application, target.digest, &record.cluster);
+    is_same_commit && old.zip(new).is_some_and(|(old, new)| old != new)
+}
+
+/// Returns the condition of an Application whose release is withheld because of its cluster values.
+fn values_condition(inputs: &StatusInputs<'_>) -> Option<Condition> {
+    let ((state, name), record) = inputs.stored.zip(inputs.assignment)?;
+    let message = "The release is withheld, because it has cluster values that the cluster's agent does not report. Check \
+                   the ConfigMap windlass-values, or sync manually to deploy the current values";
+    crate::planner::awaits_agent_values(state, name, record)
+        .then(|| Condition::new(conditions::ROLLOUT_PENDING, message.to_owned()))
 }
 
 /// Returns the age of the status while the Application's cluster is between two scheduled connections, or

@@ -166,6 +166,11 @@ fn print_steps(preview: RollbackPreviewRef<'_>, output: &mut Output) -> Result<(
             let (count, from) = (group.applications(), view::brief(group.from()));
             let (plural, singular) = if count == 1 { ("", "s") } else { ("s", "") };
             match group.to().map(view::brief) {
+                Some(to) if to == from => {
+                    format!(
+                        "{count} Application{plural} return{singular} to earlier cluster values or settings of {to}"
+                    )
+                }
                 Some(to) => format!("{count} Application{plural} return{singular} from {from} to {to}"),
                 None => format!("{count} Application{plural} stay{singular} on {from}"),
             }

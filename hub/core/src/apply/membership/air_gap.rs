@@ -244,17 +244,24 @@ impl Transaction {
             let replaced = self.state.cluster(uid).and_then(|record| record.key);
             self.edit_delivery(uid, |record| *record = record.restarted(replaced));
         }
-        if self.state.air_gap(uid).is_none() || !self.state.has(Feature::SiteDeliveries) {
+        let is_site = self.state.air_gap(uid).is_some() && self.state.has(Feature::SiteDeliveries);
+        let is_replaced = self.state.cluster(uid).is_some_and(|record| record.key.is_some());
+        let forgets_values = is_replaced && self.state.has(Feature::ClusterValues);
+        if !is_site && !forgets_values {
             return;
         }
-        if let Some(cluster) = self.state.cluster(uid).cloned() {
+        if let Some(cluster) = self.state.cluster(uid).filter(|_| is_site || self.state.publishes_values(uid)).cloned()
+        {
             self.edit_status(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str()), |status| {
                 json::remove(status, &["facts", KIT_KEYS_FACT]);
                 // The new agent may run on another machine.
                 json::remove(status, &[VALUES_FIELD]);
             });
         }
-        let names: Vec<NamespacedName> = self.state.assignments_of(uid).map(|(name, _)| name.clone()).collect();
+        let mut names: Vec<NamespacedName> = self.state.assignments_of(uid).map(|(name, _)| name.clone()).collect();
+        names.retain(|name| {
+            is_site || self.state.object(&ObjectKey::application(name)).is_some_and(|it| it.uses_cluster_values())
+        });
         for name in names {
             if let Some(record) = self.state.assignment(&name).filter(|record| record.cluster == uid).cloned() {
                 let mut record = with_unknown_status(&record);

@@ -1,9 +1,11 @@
 //! Tests that the values of one cluster leave the rollouts of other clusters alone. `v1+@x` is `v1` with the value `x`.
 
 use serde_json::Value;
+use windlass_formats::time::Millis;
 use windlass_hub_core::status::cluster_values::of_entry;
 use windlass_model::{
     cluster_values::PublishedValues,
+    ids::Digest,
     resource::{ApplicationOperation, HISTORY_ID_INFO},
     status::conditions,
 };
@@ -253,6 +255,7 @@ fn cluster_values_that_were_rolled_back_can_be_corrected() {
     site.work(20);
     assert_eq!(site.operate("b", Site::operation(Some("v1+@x"), false)), None);
     site.work(20);
+    assert!(site.condition("b", conditions::QUARANTINED).contains("Fix the ConfigMap windlass-values"));
     site.set_target("b", "v1+@z", &bundle("v1+@x").revision);
     site.plan();
     assert_eq!(site.content("b"), "v1+@z");
@@ -307,4 +310,38 @@ fn a_new_cluster_joins_only_once_it_has_cluster_values_and_holds_no_commit() {
     site.run();
     assert_eq!(site.runs(), "v2+@x v1+@x v1+@x v1+@x -");
     assert!(site.state().ledger().track(&app("e")).unwrap().2.is_joining);
+}
+
+#[test]
+fn a_late_render_without_cluster_values_does_not_restart_an_aborted_rollout() {
+    let mut site = site(CANARY);
+    site.push(&["a", "b", "c"], "v2");
+    let record = site.hub.state.object(&ObjectKey::application(&app("d"))).unwrap();
+    site.renders.record(&app("d"), record, ApplicationRender::failed(record));
+    site.run();
+    site.work(20);
+    site.decide("abort");
+    let aborted = site.newest();
+    site.set_target("d", "v2", &bundle("v2").revision);
+    site.plan();
+    site.work(300);
+    assert_eq!((site.newest(), site.runs().as_str()), (aborted, "v2 v1 v1 v1"));
+    site.commit("v3");
+    site.work(300);
+    assert_eq!(site.runs(), "v3 v3 v3 v3");
+}
+
+#[test]
+fn a_connected_agent_gets_no_release_with_the_cluster_values_of_the_one_that_it_replaces() {
+    let mut site = Site::without_policy(STATE_VERSION);
+    refer_to_values(&mut site, "b");
+    site.commit("v1+@x");
+    site.work(20);
+    for key in ["old", "new"] {
+        let (hash, expires_at) = (Digest::of(key.as_bytes()), Millis(u64::MAX / 2));
+        site.hub.apply(Command::AddToken { hash, cluster: "b".to_owned(), expires_at }).unwrap();
+        site.hub.apply(Command::RedeemToken { hash, key: hash, serial: [7; 16] }).unwrap();
+    }
+    assert_eq!(Vec::from_iter(crate::planner::awaiting_agent_values(site.state(), "b")), [app("b")]);
+    assert!(site.condition("b", conditions::ROLLOUT_PENDING).contains("does not report"));
 }
