@@ -204,10 +204,11 @@ impl Scope {
         (is_calm && self.tested_members(id).any(|(_, member)| member.step == step)).then_some(step)
     }
 
-    /// Returns whether an Application runs the version that it received from a rollout.
+    /// Returns whether an Application runs the version that it received from a rollout, with any cluster values.
     fn runs(&self, id: RolloutId, application: &NamespacedName, member: &Member) -> bool {
         let running = self.track(application).and_then(|track| track.running());
         running.is_some_and(|entry| entry.rollout == id && member.deploys(&entry.version))
+            || self.runs_commit_with_later_values(id, application, member)
     }
 
     /// Returns whether a user's rollback would restart a member's rollback: it has failed, or it is an automatic one

@@ -3,7 +3,7 @@
 //! - A change of values alone gets a rollout for its cluster, for which no other rollout waits.
 //! - It waits while the Application is in a rollout with other clusters, which a new rollout would replace.
 //! - A commit carries such a change along. If the Application then fails, it is rolled back alone.
-//! - It never brings back a commit that a user has aborted or rolled back.
+//! - It never brings back a commit that a user has aborted or rolled back, and never keeps one from being rolled back.
 //!
 //! No rule here takes an Application out of its step, so a cluster cannot make a commit skip a gate.
 
@@ -69,6 +69,40 @@ impl Scope {
         awaited
     }
 
+    /// Returns whether an Application still runs the commit of the rollout `id`, although its cluster values have
+    /// changed since.
+    pub(crate) fn runs_commit_with_later_values(
+        &self,
+        id: RolloutId,
+        application: &NamespacedName,
+        member: &Member,
+    ) -> bool {
+        let Some((track, own)) = self.track(application).zip(member.version.as_deref()) else { return false };
+        let is_commit = |entry: &Entry| {
+            entry.rollout > id && (own.is_same(&entry.version) || own.differs_only_in_values(&entry.version))
+        };
+        // The member's change may consist of values alone.
+        let is_earlier = |entry: &Entry| entry.rollout < id && entry.version.differs_only_in_values(own);
+        !own.extension.cluster_values.is_empty()
+            && self.rollout(id).is_some_and(|it| !it.extension.is_for_values)
+            && track.running().is_some_and(is_commit)
+            && !track.history.iter().any(is_earlier)
+    }
+
+    /// Returns the version that an Application runs, if that is the commit of the rollout `id` and the Application
+    /// could render it only after a missing cluster value had arrived.
+    fn late_version(&self, id: RolloutId, application: &NamespacedName) -> Option<Arc<Version>> {
+        let rollout = self.rollout(id).filter(|it| !it.extension.is_for_values)?;
+        let track = self.track(application)?;
+        let running = &track.running().filter(|entry| entry.rollout > id)?.version;
+        let is_like = |entry: &Entry| entry.version.is_same(running) || entry.version.differs_only_in_values(running);
+        let has_commit = |entry: &Entry| entry.version.bundle.revision == rollout.revision && is_like(entry);
+        let is_late = !running.extension.cluster_values.is_empty()
+            && track.history.iter().any(has_commit)
+            && !track.history.iter().any(|entry| entry.rollout <= id && is_like(entry));
+        is_late.then(|| Arc::clone(running))
+    }
+
     fn has_other_cluster(&self, id: RolloutId, cluster: &str) -> bool {
         self.members(id).any(|(_, member)| cluster_of(member).is_some_and(|own| own != cluster))
     }
@@ -102,6 +136,17 @@ impl Pass<'_> {
     pub(super) fn is_value_change(&self, names: &[NamespacedName]) -> bool {
         let mut clusters = names.iter().map(|name| self.scope.track(name)?.cluster_with_new_values());
         clusters.next().flatten().is_some_and(|first| clusters.all(|cluster| cluster == Some(first)))
+    }
+
+    /// Records the versions of members that received a rollout's commit only with a cluster value that arrived later,
+    /// so that a rollback from the step `first` on includes them.
+    pub(super) fn record_late_versions(&mut self, id: RolloutId, first: usize) {
+        let is_unrendered = |it: &Member| it.version.is_none() && it.state != MemberState::Gone && it.step >= first;
+        for (name, _) in self.members(id, is_unrendered) {
+            if let Some(version) = self.scope.late_version(id, &name) {
+                self.edit_member(id, &name, |member| member.version = Some(version));
+            }
+        }
     }
 
     pub(super) fn uses_values(&self, application: &NamespacedName) -> bool {
@@ -149,13 +194,15 @@ impl Pass<'_> {
 
     /// Updates the inputs of an Application's stopped versions after a commit that left its manifests as they were. Otherwise
     /// that commit would count as a fix when a value changes. `old` and `new` are its target before and after the commit.
+    /// The versions of finished commits are updated too, because a user may still roll them back.
     pub(super) fn follow_stopped_inputs(&mut self, application: &NamespacedName, old: &Version, new: &Version) {
         if new.extension.cluster_values.is_empty() || !old.is_same(new) {
             return;
         }
-        for id in self.rollouts(|rollout| rollout.quarantine.is_some()) {
+        for id in self.rollouts(|rollout| rollout.quarantine.is_some() || rollout.is_finished()) {
+            let is_finished = self.scope.rollout(id).is_some_and(|it| it.is_finished() && !it.extension.is_for_values);
             let member = self.scope.member(id, application);
-            let stopped = member.filter(|member| member.hold.is_some() || member.extension.rejection.is_some());
+            let stopped = member.filter(|it| is_finished || it.hold.is_some() || it.extension.rejection.is_some());
             let own = stopped.and_then(|member| member.version.clone());
             let Some(own) = own.filter(|own| own.is_same(old) || own.differs_only_in_values(old)) else { continue };
             let files = new.inputs.iter().filter(|input| new.extension.cluster_values.values().all(|it| it != input));

@@ -33,7 +33,9 @@ impl Pass<'_> {
             false => {
                 let is_newer = running.rollout > id && !running.is_manual;
                 let is_carried = running.rollout < id && !running.is_manual && !is_clean(running);
+                let is_rejected = self.scope.member(id, application).is_some_and(|it| it.extension.rejection.is_some());
                 is_carried
+                    || (is_rejected && self.scope.runs_commit_with_later_values(id, application, member))
                     || (is_newer && self.block_by(id, application, &running.version, Some(running.rollout)).is_some())
             }
         };
@@ -69,6 +71,9 @@ impl Pass<'_> {
     /// Undoes a rollout for a user, and quarantines its change.
     pub(super) fn undo_for_user(&mut self, id: RolloutId, by: &str, extent: Extent) {
         let Some(rollout) = self.rollout(id) else { return };
+        if let Extent::FromStep(first) = extent {
+            self.record_late_versions(id, first);
+        }
         let is_meant = |member: &Member| match extent {
             Extent::FromStep(first) => member.step >= first,
             Extent::BackTo(_) => true,

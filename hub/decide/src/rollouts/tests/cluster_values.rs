@@ -301,6 +301,24 @@ fn cluster_values_do_not_remove_the_rollout_of_a_commit() {
 }
 
 #[test]
+fn the_rollback_of_a_commit_includes_clusters_whose_values_have_changed() {
+    for changed in [&["c"][..], &["a", "b", "c", "d"][..]] {
+        let mut site = site_with_values();
+        site.commit("v2+@x");
+        site.work(300);
+        let commit = site.newest();
+        for &name in changed {
+            change_values(&mut site, &[name], "v2");
+            site.work(300);
+            assert_eq!(site.content(name), "v2+@y");
+        }
+        site.decide_about(&commit, "rollback");
+        site.work(300);
+        assert_eq!(site.runs(), "v1+@x v1+@x v1+@x v1+@x");
+    }
+}
+
+#[test]
 fn a_new_cluster_joins_only_once_it_has_cluster_values_and_holds_no_commit() {
     let mut site = site_with_values();
     site.add("e");
