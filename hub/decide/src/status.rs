@@ -54,7 +54,10 @@ pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, n
     let status = ApplicationStatus::of(value);
     let tried = status.operation_state().sync_result().revision();
     let is_other = status.operation_state().is_dry_run() || tried != status.sync().revision();
-    if let Some(revision) = standing.unsynced_revision().filter(|_| is_other && !tried.is_empty()) {
+    let has_failed_check = || standing.stored.is_some_and(|(state, name)| is_quarantined_by_check(state, name));
+    if let Some(revision) =
+        standing.unsynced_revision().filter(|_| is_other && !tried.is_empty() && !has_failed_check())
+    {
         computed.push(Condition::new(conditions::SYNC_ERROR, format!("{UNFINISHED}: sync revision {revision} again")));
     }
     let agent_pending = standing.agent_pending().map(|condition| json!(condition));
@@ -64,6 +67,14 @@ pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, n
         let conditions = computed.iter().map(|condition| json!(condition)).chain(stored).collect();
         ApplicationStatusMut::of(value).set_conditions(conditions);
     }
+}
+
+/// Returns whether an Application's target is quarantined because it failed a check. A check runs only after a
+/// successful sync.
+fn is_quarantined_by_check(state: &State, name: &NamespacedName) -> bool {
+    let Some((_, scope, track)) = state.ledger().track(name) else { return false };
+    let failure = track.block.and_then(|block| scope.member(block.rollout, name)?.failure.as_ref());
+    failure.is_some_and(|failure| failure.reason == windlass_rollout::FailureReason::Check)
 }
 
 /// Fills in an ApplicationSet's `status.resources` and `status.resourcesCount` from its Applications, sorted by name.

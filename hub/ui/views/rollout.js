@@ -281,7 +281,7 @@ function steps(found, explanation) {
       `${number(proven)} of ${number(size)} verified`,
       onWay && `${number(onWay)} in progress`,
       failed && `${number(failed)} failed`,
-      leftOut && `${number(leftOut)} skipped or unreachable`,
+      leftOut && `${number(leftOut)} skipped, blocked or unreachable`,
     ];
     const budget = typeof maxFailures === "number" && `${count(maxFailures, "failure")} allowed`;
     const about = h(

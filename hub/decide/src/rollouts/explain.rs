@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     gating::{Opening, duration},
-    state::{TriedOutcome, Wait},
+    state::Wait,
 };
 use windlass_model::{ids::NamespacedName, resource::Decision};
 use windlass_rollout::{Action, DEGRADED_MAX, Member, MemberState, Outcome, Rules, Stage, Wait as Reason, refusal};
@@ -29,7 +29,8 @@ pub(crate) fn explain(view: &RolloutView<'_>, hub: MemberExplainer<'_>) -> Expla
     let own = with_opening(view, hub, view.advised_wait(&view.advice()));
     let exits = view.offer(Wait::default(), Decision::Rollback, "rolls back all updated Applications now");
     let exits = view.offer(exits, Decision::Skip, "continues without this Application, regardless of its health");
-    let mut members: Vec<_> = view.members().map(|(name, member)| (progress(member), name, member)).collect();
+    let mut members: Vec<_> =
+        view.members().map(|(name, member)| (shown_progress(view, hub, name, member), name, member)).collect();
     members.sort_by_key(|(state, _, member)| (*state, member.step));
     let more = members.len().saturating_sub(MEMBERS_MAX) + view.removals().count().saturating_sub(MEMBERS_MAX);
     let report = |(state, name, member): (MemberProgress, &NamespacedName, &Member)| MemberReport {
@@ -75,6 +76,22 @@ fn with_opening(view: &RolloutView<'_>, hub: MemberExplainer<'_>, wait: Wait) ->
             ..wait
         },
         None => wait,
+    }
+}
+
+/// Returns the state that users see. A healthy member may still wait for a Job, and a deferred one may be connected.
+fn shown_progress(
+    view: &RolloutView<'_>,
+    hub: MemberExplainer<'_>,
+    name: &NamespacedName,
+    member: &Member,
+) -> MemberProgress {
+    let is_connected =
+        || view.state.assignment(name).is_some_and(|record| hub.disconnection_message(&record.cluster).is_none());
+    match progress(member) {
+        MemberProgress::Proven if view.is_under_test(member) => MemberProgress::Progressing,
+        MemberProgress::Unreachable if view.release_block(name).is_some() && is_connected() => MemberProgress::Waiting,
+        state => state,
     }
 }
 
@@ -139,7 +156,7 @@ fn member_wait(
             let check = checks.and_then(|rules| failing_check(view.state, name, &rules.checks));
             let hooks = member
                 .has_unverified_hooks
-                .then(|| "no sync was needed, so any changed hook has not run and is unverified".to_owned());
+                .then(|| "no sync was needed, so sync hooks, if there are any, did not run".to_owned());
             Wait::new(check.or(hooks).unwrap_or_default())
         }
         MemberState::Deferred => {
@@ -169,10 +186,7 @@ fn member_wait(
 
 /// Returns why a member without a version is not updated. It may have been rendered since, as when a value has arrived.
 fn unrendered_reason(view: &RolloutView<'_>, name: &NamespacedName) -> String {
-    let pending = view.scope.track(name).and_then(|track| track.pending());
-    let is_rendered = pending.is_some_and(|target| target.bundle.revision == view.rollout.revision)
-        && view.state.tried(name).is_none_or(|tried| tried.outcome != TriedOutcome::Failed);
-    if is_rendered {
+    if view.has_rendered_since(name) {
         return "the Application was rendered only after this rollout had started, so this rollout does not update it"
             .to_owned();
     }
@@ -259,13 +273,14 @@ fn step_report(view: &RolloutView<'_>, step: usize) -> StepReport {
         (std::cmp::Ordering::Greater, true) => StepState::Later,
         (std::cmp::Ordering::Greater, false) => StepState::Dropped,
     };
+    let under_test = if step == rollout.step { view.count_under_test() } else { 0 };
     StepReport {
         name: view.step_name(step).to_owned(),
         state,
         members: size + view.count_removals(Some(step), &super::removals::COUNTED),
-        proven: count(&[MemberState::Verified, MemberState::Unchanged])
+        proven: count(&[MemberState::Verified, MemberState::Unchanged]).saturating_sub(under_test)
             + view.count_removals(Some(step), &[MemberProgress::Deleted]),
-        on_way: count(&[MemberState::Updating, MemberState::RollingBack]),
+        on_way: count(&[MemberState::Updating, MemberState::RollingBack]) + under_test,
         failed: view.failed().filter(|(_, member)| member.step == step).count(),
         left_out: count(&[
             MemberState::Deferred,

@@ -296,7 +296,7 @@ impl RolloutView<'_> {
     fn unverified_hooks(&self) -> Wait {
         let hooks = self
             .some(|member| member.has_unverified_hooks)
-            .map(|names| format!("no sync was needed on {names}, so any changed hook has not run and is unverified"));
+            .map(|names| format!("no sync was needed on {names}, so sync hooks, if there are any, did not run"));
         Wait::new(hooks.unwrap_or_default())
     }
 
@@ -356,17 +356,28 @@ impl RolloutView<'_> {
         }
     }
 
+    /// Returns whether a member without a version has been rendered at the rollout's revision since the rollout started.
+    pub(super) fn has_rendered_since(&self, name: &NamespacedName) -> bool {
+        let pending = self.scope.track(name).and_then(|track| track.pending());
+        pending.is_some_and(|target| target.bundle.revision == self.rollout.revision)
+            && self.state.tried(name).is_none_or(|tried| tried.outcome != TriedOutcome::Failed)
+    }
+
     /// Returns a suffix that names the members of the current step that could not verify the change.
     fn unverified_hint(&self) -> String {
         let reasons = [
-            (MemberState::Unrendered, "cannot be rendered"),
-            (MemberState::Quarantined, "is quarantined"),
-            (MemberState::Deferred, "cannot be reached"),
-            (MemberState::Gone, "was deleted"),
+            (MemberState::Unrendered, false, "cannot be rendered"),
+            (MemberState::Unrendered, true, "was rendered only after this rollout had started"),
+            (MemberState::Quarantined, false, "is quarantined"),
+            (MemberState::Deferred, false, "cannot be reached"),
+            (MemberState::Gone, false, "was deleted"),
         ];
-        let hints = reasons.into_iter().filter_map(|(state, why)| {
+        let hints = reasons.into_iter().filter_map(|(state, is_rendered, why)| {
             let members = self.members().filter(|(name, member)| {
-                member.step == self.rollout.step && member.state == state && self.inaction(name, member).is_none()
+                member.step == self.rollout.step
+                    && member.state == state
+                    && self.inaction(name, member).is_none()
+                    && is_rendered == (state == MemberState::Unrendered && self.has_rendered_since(name))
             });
             Some(format!("; {} {why}", some(members.map(|(name, _)| name))?))
         });

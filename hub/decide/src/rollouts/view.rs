@@ -233,9 +233,32 @@ impl<'a> RolloutView<'a> {
         self.scope.count_members(self.id, |class| states.contains(&class.state))
     }
 
-    /// Returns the number of Applications that are healthy with the rollout's version.
+    /// Returns the number of Applications that are healthy with the rollout's version, and wait for no Job.
     pub(super) fn proven(&self) -> usize {
-        self.count(&[MemberState::Verified, MemberState::Unchanged])
+        self.count(&[MemberState::Verified, MemberState::Unchanged]).saturating_sub(self.count_under_test())
+    }
+
+    /// Returns whether a healthy member of the current step has a Job check that has not passed.
+    pub(super) fn is_under_test(&self, member: &Member) -> bool {
+        let has_passed =
+            |check: &str| member.extension.jobs.get(check).is_some_and(|job| job.outcome.passes() == Some(true));
+        member.state == MemberState::Verified
+            && member.step == self.rollout.step
+            && !member.is_late
+            && !self.rollout.has_succeeded()
+            && self.rollout.rules(member.step).is_some_and(|rules| {
+                rules
+                    .checks
+                    .iter()
+                    .any(|check| check.question.job().is_some() && !has_passed(check.question.name.as_str()))
+            })
+    }
+
+    pub(super) fn count_under_test(&self) -> usize {
+        if !self.rollout.rules(self.rollout.step).is_some_and(windlass_rollout::Rules::has_job_checks) {
+            return 0;
+        }
+        self.members().filter(|(_, member)| self.is_under_test(member)).count()
     }
 
     pub(super) fn failed(&self) -> impl Iterator<Item = (&'a NamespacedName, &'a Member)> + use<'a> {

@@ -41,6 +41,7 @@ pub(super) const PHRASES: &[(&str, &str)] = &[
     ),
     ("and nobody knows when it opens", "but the window's next opening time cannot be calculated"),
     ("its sync is not over", "the Application's sync has not finished"),
+    ("its sync failed|: |rolled back at the site", "rolled back at the site"),
     ("its agent has not applied it", "the Application's agent has not applied the change"),
     ("windlass rollout |approve| {rollout}", "run `windlass rollout approve {rollout}`"),
     ("windlass rollout |resume| {rollout}", "run `windlass rollout resume {rollout}`"),

@@ -94,6 +94,16 @@ fn an_application_keeps_its_place_in_max_update_until_its_job_has_passed() {
 }
 
 #[test]
+fn an_application_is_verified_only_after_its_job_has_passed() {
+    let mut site = checked("rollback");
+    for (outcome, expected) in [(JobOutcome::Running, (0, 1)), (JobOutcome::Succeeded, (1, 0))] {
+        report(&mut site, outcome);
+        let steps = site.explain(&site.newest()).steps;
+        assert_eq!((steps[0].proven, steps[0].on_way), expected);
+    }
+}
+
+#[test]
 fn the_agent_learns_of_a_job_that_has_no_result_yet() {
     let mut site = checked("pause");
     assert!(site.rules("a").finished_jobs.is_empty());
