@@ -7,7 +7,10 @@ use windlass_airgap::export::ExportPreview;
 use windlass_decide::rules::{CommonRules, reported_resources::last_reports};
 use windlass_engine::site::plan::{ImportEffects, SiteSnapshot, SiteTrust, bundles_to_apply, extraneous_resources};
 use windlass_hub_api::BackendError;
-use windlass_hub_core::{ObjectKey, status::cluster_values::may_choose_images};
+use windlass_hub_core::{
+    ObjectKey,
+    status::cluster_values::{may_choose_images, of_bundle},
+};
 use windlass_hub_state::calendar;
 use windlass_model::{
     ids::{Digest, NamespacedName},
@@ -55,11 +58,13 @@ impl Exporter {
             };
             let application = site.state.object(&ObjectKey::application(&assignment.application)).map(|it| it.value());
             let target = assignment.target.as_ref().map(|target| target.digest);
+            let has_values = uses_values(&site, &assignment.application);
             for bundle in applicable_bundles(assignment) {
                 let manifests = self.bundles.manifests(&bundle).await.map_err(unavailable)?;
                 forecast.note_image_fields(&manifests);
                 let mut needed = images_of(&manifests);
-                if !needed.is_empty() && application.as_ref().is_some_and(|it| may_choose_images(it, bundle, target)) {
+                let is_unchecked = |it: &Value| has_unchecked_images(it, &site.uid, bundle, target, has_values);
+                if !needed.is_empty() && application.as_ref().is_some_and(is_unchecked) {
                     forecast.warn_of_unchecked_images(&assignment.application);
                     needed.clear();
                 }
@@ -141,6 +146,25 @@ impl Exporter {
     }
 }
 
+/// Returns whether an Application's spec or its running version refers to cluster values.
+fn uses_values(site: &ExportedSite, name: &NamespacedName) -> bool {
+    let running = site.state.ledger().track(name).and_then(|(.., track)| track.running());
+    running.is_some_and(|entry| !entry.version.extension.cluster_values.is_empty())
+        || site.state.object(&ObjectKey::application(name)).is_some_and(|it| it.uses_cluster_values())
+}
+
+/// Returns whether a cluster value may have chosen an image of a bundle. An earlier commit that was rendered for a newly
+/// added cluster has no record of its values, so an Application with values needs a record to pass.
+fn has_unchecked_images(
+    application: &Value,
+    cluster: &str,
+    bundle: Digest,
+    target: Option<Digest>,
+    has_values: bool,
+) -> bool {
+    may_choose_images(application, bundle, target) || (has_values && of_bundle(application, bundle, cluster).is_none())
+}
+
 /// Returns the bundles of each Application in an import.
 fn planned_bundles(effects: &ImportEffects) -> BTreeMap<&NamespacedName, PlannedBundles> {
     let changes: BTreeMap<_, _> = effects.applications.iter().map(|change| (&change.application, change)).collect();
@@ -173,6 +197,17 @@ mod tests {
     use windlass_protocol::message::{Cascade, Tombstone};
 
     use super::*;
+
+    #[test]
+    fn an_application_with_values_needs_a_record_of_a_render_for_the_site() {
+        let (checked, earlier) = (Digest::of(b"a"), Digest::of(b"b"));
+        let record =
+            serde_json::json!({"bundle": checked.to_string(), "cluster": "site", "values": {"airGapped": true}});
+        let application = serde_json::json!({"status": {"clusterValues": [record]}});
+        assert!(!has_unchecked_images(&application, "site", checked, Some(checked), true));
+        assert!(has_unchecked_images(&application, "site", earlier, Some(checked), true));
+        assert!(!has_unchecked_images(&application, "site", earlier, Some(checked), false));
+    }
 
     #[test]
     fn a_reported_resource_that_the_manifests_lack_is_named() {
