@@ -233,7 +233,6 @@ impl JobChecks {
             (JobRequest::Create | JobRequest::Delete, _)
             | (_, Outcome::Failed(Failure { reason: FailureReason::Unavailable, .. })) => {}
             (JobRequest::Pods | JobRequest::LastPods, outcome) => {
-                // An agent that may not list Pods relies on the status of the Job.
                 let listed = pod_list::parse(&outcome);
                 let pods = listed.as_deref().unwrap_or_default();
                 let has_started_pod = pods.iter().any(|pod| job::has_started(pod));
@@ -243,10 +242,15 @@ impl JobChecks {
                     && let Some(JobEnd::Failed { is_timeout, message }) = cache.object(key).and_then(job::end)
                 {
                     // Kubernetes deletes the Pods of a Job that reaches its deadline, and keeps those that have failed.
-                    let has_run = if is_timeout { run.has_started } else { has_started_pod || listed.is_none() };
+                    let has_run = if is_timeout { run.has_started } else { has_started_pod };
                     let outcome = if has_run { JobOutcome::Failed } else { JobOutcome::NoResult };
                     let cause = if attempts.problem.is_empty() { &message } else { &attempts.problem };
-                    let prefix = if has_run { "" } else { "it could not start, or its Pod was removed: " };
+                    // Only the Pods tell a failed test from a Pod that was removed.
+                    let prefix = match (has_run, listed.is_some()) {
+                        (true, _) => "",
+                        (false, true) => "it could not start, or its Pod was removed: ",
+                        (false, false) => "the agent needs permission to list Pods to know whether it ran: ",
+                    };
                     run.end = Some((outcome, format!("{prefix}{cause}")));
                 }
             }
