@@ -6,7 +6,8 @@
 //! - A reconciler has resolved manifests only while the [`ReferenceContext`] that permitted them is current.
 //! - A bundle has all of its values, or is not loaded.
 //! - Once a source has refused the access, only that source can supply the value again.
-//! - A value whose source is gone is written only to a Secret that still has it, because a restart forgets refusals.
+//! - A value is written only if its source allows that at the time of the write, or if the Secret already has it. Delete
+//!   hooks rely on the last check.
 
 mod reader;
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use serde_json::Value;
 use tokio::time::sleep;
 use windlass_engine::{
-    Action, ActionId, Failure, FailureReason, GroupKind, Outcome, Packed, Work,
+    Action, ActionId, Apply, Failure, FailureReason, GroupKind, Outcome, Packed, Work,
     hook::finalizer_removal_patch,
     neighbours::{DeletingApplication, MoveCheck, Neighbour, UnknownManifestsReason, are_siblings, check_moved},
     tracking::untracking_patch,
@@ -17,6 +17,7 @@ use windlass_protocol::rules::SyncIdentity;
 use super::{
     Executor, Key, TaskResult,
     perform::{self, Performer},
+    secret_references::has_references,
     watches::PendingRead,
 };
 use crate::cluster::{ClusterError, Freshness};
@@ -146,10 +147,7 @@ impl Executor {
             }
             Work::RefreshKinds => self.discover(Freshness::Fresh, Some((key.clone(), id)), Duration::ZERO),
             Work::Persist(point) => self.persist(key, id, *point),
-            Work::Apply(apply) => {
-                let (apply, budget) = (apply.pack(), Arc::clone(&self.write_budget));
-                self.perform(key, id, async move { acting.apply(apply, &budget).await });
-            }
+            Work::Apply(apply) => self.start_apply(key, id, acting, apply.pack()),
             Work::Delete { key: object, version, uid, propagation, cause } => {
                 let leaver = self.leaver(key, &object);
                 // An object that this Application deletes in order to recreate it, such as a hook, is not moving to
@@ -176,6 +174,22 @@ impl Executor {
                 self.perform(key, id, async move { performer.pods(&owner, &uid, selector).await });
             }
         }
+    }
+
+    /// Starts a write. The sources that a Secret refers to are read first.
+    fn start_apply(&mut self, key: &Key, id: ActionId, acting: Performer, apply: Apply<Packed>) {
+        // A deletion removes the sources and the rights to read them, and its hooks must still run.
+        let has_sources = has_references(&apply.manifest) && self.slots.get(key).is_some_and(|slot| !slot.ending);
+        let reader = if has_sources { self.source_reader(key).map(Box::new) } else { None };
+        let budget = Arc::clone(&self.write_budget);
+        self.perform(key, id, async move {
+            if let Some(reader) = &reader
+                && let Err(failure) = Box::pin(reader.confirm(&apply.manifest)).await
+            {
+                return Outcome::Failed(failure);
+            }
+            acting.apply(apply, &budget).await
+        });
     }
 
     /// Returns the performer for an Application's writes, which impersonates the project's service account if one is

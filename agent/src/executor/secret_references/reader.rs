@@ -13,7 +13,7 @@ use std::{
 use serde_json::Value;
 use tokio::time::timeout;
 use windlass_engine::{
-    Metadata as _, Packed,
+    Failure, FailureReason, Metadata as _, Packed,
     hook::{self, Role},
     tracking,
 };
@@ -84,10 +84,6 @@ impl ResolvedValue {
     /// Returns whether this is no value, but the record that its source has refused the access.
     pub(super) fn is_refused(&self) -> bool {
         self.kept.as_ref().is_some_and(|problem| !problem.keeps_value())
-    }
-
-    const fn is_source_gone(&self) -> bool {
-        matches!(self.kept, Some(SourceProblem::Missing | SourceProblem::MissingKey))
     }
 }
 
@@ -190,6 +186,38 @@ impl SourceReader {
             *manifest = Packed::of(&secret);
         }
         Ok((manifests, values))
+    }
+
+    /// Reads the sources of a resolved Secret that is about to be written, because one may have revoked the access since
+    /// the last check. Without the consent of its source, a value is written only to a Secret that already has it.
+    pub(crate) async fn confirm(&self, manifest: &Packed) -> Result<(), Failure> {
+        let mut unresolved = manifest.parse();
+        let data = json::remove(&mut unresolved, &["data"]).unwrap_or_default();
+        let wanted = self.references(&Packed::of(&unresolved));
+        let mut wanted = wanted.map_err(|error| Failure::new(FailureReason::Rejected, error.to_string()))?;
+        wanted.sort();
+        let (mut source, mut problem) = (String::new(), None::<SourceProblem>);
+        let mut live: Option<Value> = None;
+        for placed in &wanted {
+            self.check_namespace(&placed.namespace)
+                .map_err(|it| Failure::new(FailureReason::Rejected, it.to_string()))?;
+            if source != placed.reference.source {
+                source.clone_from(&placed.reference.source);
+                problem = self.source(placed).await.err();
+            }
+            let Some(problem) = problem.clone() else { continue };
+            if live.is_none() && is_object_name(&placed.secret) {
+                live = self.secret(&placed.namespace, &placed.secret).await.ok();
+            }
+            let field = placed.reference.key.as_str();
+            let current = live.as_ref().and_then(|live| json::at(live, &["data", field]));
+            if current.is_none() || current != data.get(field) {
+                let is_transient = problem == SourceProblem::Unavailable;
+                let reason = if is_transient { FailureReason::Unavailable } else { FailureReason::Rejected };
+                return Err(Failure::new(reason, format!("cannot write {}: {problem}", placed.reference)));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the records that replace the last values of a source, if `error` is its refusal.
@@ -331,15 +359,14 @@ pub(crate) fn has_references(manifest: &Packed) -> bool {
 pub(super) fn warnings(values: &Values) -> impl Iterator<Item = String> {
     values.iter().filter_map(|(PlacedReference { namespace, reference, secret }, value)| {
         let problem = value.kept.as_ref()?;
-        let effect =
-            if value.is_source_gone() { "; its last value is not restored if you delete or edit it" } else { "" };
+        let effect = "; its last value is not restored if you delete or edit it";
         Some(format!("Secret '{namespace}/{secret}' no longer follows {reference}, because {problem}{effect}"))
     })
 }
 
-/// Returns the Secret and the data key of each value whose source is gone.
+/// Returns the Secret and the data key of each value whose source is gone or cannot be read.
 pub(super) fn without_source(values: &Values) -> impl Iterator<Item = (ResourceKey, String)> {
-    values.iter().filter(|(_, value)| value.is_source_gone()).map(|(placed, _)| {
+    values.iter().filter(|(_, value)| value.kept.is_some()).map(|(placed, _)| {
         let (namespace, name) = (placed.namespace.clone(), placed.secret.clone());
         (ResourceKey { group: String::new(), kind: "Secret".to_owned(), namespace, name }, placed.reference.key.clone())
     })

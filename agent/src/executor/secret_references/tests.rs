@@ -120,6 +120,22 @@ async fn a_refused_value_does_not_return_when_its_source_is_deleted() {
 }
 
 #[tokio::test]
+async fn a_write_needs_the_consent_of_the_source_unless_the_secret_has_the_value() {
+    let mut resolved = secret("shop", "db", &json!({REFERENCES_ANNOTATION: REFERENCE}));
+    resolved["data"] = json!({"password": VALUE});
+    let manifest = Packed::of(&resolved);
+    for (stored, annotations, is_allowed) in [
+        ("rds", json!({ALLOW_ANNOTATION: "shop"}), true),
+        ("rds", json!({}), false),
+        ("other", json!({}), false),
+        ("db", json!({}), true),
+    ] {
+        let reader = reader(stored, &annotations);
+        assert_eq!(reader.confirm(&manifest).await.is_ok(), is_allowed, "{stored} {annotations}");
+    }
+}
+
+#[tokio::test]
 async fn a_preview_of_a_secret_reference_equals_the_resolved_manifest() {
     let mut rendered = [secret("shop", "db", &json!({REFERENCES_ANNOTATION: REFERENCE}))];
     reserve_keys(&mut rendered);

@@ -154,7 +154,7 @@ impl Runner<'_> {
             let live = self.cache.get(&task.key).map(|live| &live.object);
             if self.inputs.restores_kept_value(bundle.digest, &task.key, manifest, live) {
                 let message = format!(
-                    "cannot restore a value of {}, because its source is gone: restore the source, or remove the reference",
+                    "cannot restore a value of {}, because its source is gone or cannot be read: restore the source, or remove the reference",
                     task.key
                 );
                 plan::deny_task(task, Some(&message));
