@@ -6,7 +6,9 @@ use http::{Method, Response, StatusCode};
 use serde_json::json;
 use windlass_decide::rules::access::masked_annotations;
 use windlass_hub_core::ObjectKey;
-use windlass_model::{application_status::ApplicationStatus, ids::NamespacedName, resource::Kind, secrets};
+use windlass_model::{
+    application_status::ApplicationStatus, ids::NamespacedName, resource::Kind, secrets, status::conditions,
+};
 
 use crate::server::{
     body,
@@ -37,7 +39,11 @@ impl ApiServer {
             let state = self.context.replica.state();
             let record = state.object(&key).ok_or_else(|| ApiError::not_found(&key))?;
             let application = record.value();
-            if revision.is_empty() || revision == ApplicationStatus::of(&application).sync().revision() {
+            let status = ApplicationStatus::of(&application);
+            // After an error, the status may name a revision that the stored manifests are not from.
+            let is_stored = revision == status.sync().revision()
+                && status.conditions().all(|it| it.kind() != conditions::COMPARISON_ERROR);
+            if revision.is_empty() || is_stored {
                 backend.manifests(&name).await?
             } else {
                 backend.preview(&name, application, revision).await?
