@@ -6,8 +6,7 @@
 //! - A reconciler has resolved manifests only while the [`ReferenceContext`] that permitted them is current.
 //! - A bundle has all of its values, or is not loaded.
 //! - Once a source has refused the access, only that source can supply the value again.
-//! - A value is written only if its source allows that at the time of the write, or if the Secret already has it. Delete
-//!   hooks rely on the last check.
+//! - A value is written only if its source allows that at the time of the write, or if the Secret already has it.
 
 mod reader;
 #[cfg(test)]

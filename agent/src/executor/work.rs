@@ -178,9 +178,7 @@ impl Executor {
 
     /// Starts a write. The sources that a Secret refers to are read first.
     fn start_apply(&mut self, key: &Key, id: ActionId, acting: Performer, apply: Apply<Packed>) {
-        // A deletion removes the sources and the rights to read them, and its hooks must still run.
-        let has_sources = has_references(&apply.manifest) && self.slots.get(key).is_some_and(|slot| !slot.ending);
-        let reader = if has_sources { self.source_reader(key).map(Box::new) } else { None };
+        let reader = if has_references(&apply.manifest) { self.source_reader(key).map(Box::new) } else { None };
         let budget = Arc::clone(&self.write_budget);
         self.perform(key, id, async move {
             if let Some(reader) = &reader
