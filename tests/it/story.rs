@@ -10,7 +10,7 @@ use windlass_test_support::short_or_long;
 use windlass_tests::Binaries;
 
 /// The kinds of actions that get an episode of their own, because a short story ends before it would choose them.
-const LATE_KINDS: [&str; 11] = [
+const LATE_KINDS: [&str; 10] = [
     "site-release",
     "late-drive",
     "late-report",
@@ -21,7 +21,6 @@ const LATE_KINDS: [&str; 11] = [
     "trespass",
     "trespass-by-object",
     "trespass-by-parent",
-    "trespass-by-reference",
 ];
 /// A seed with which each of those kinds has something to do in its first turn.
 const LATE_SEED: u64 = 9;
@@ -60,5 +59,11 @@ fn cluster_values_reach_their_cluster_in_a_story() -> Result<()> {
 #[test]
 fn an_unsigned_chart_is_never_deployed_in_a_story() -> Result<()> {
     ensure!(play_story(1, &["unsigned-chart"], Duration::ZERO)?.played.contains("unsigned-chart"));
+    Ok(())
+}
+
+#[test]
+fn a_tenant_gets_only_the_secrets_that_allow_it_in_a_story() -> Result<()> {
+    ensure!(play_story(1, &["trespass-by-reference"], Duration::ZERO)?.played.contains("trespass-by-reference"));
     Ok(())
 }
