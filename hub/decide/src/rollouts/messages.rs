@@ -92,6 +92,7 @@ impl RolloutView<'_> {
                     .without_earlier_revision()
                     .map(|names| format!("; the change stays on {names}, where no earlier revision was deployed"));
                 let exceptions = format!("{}{}", self.unconfirmed_rollbacks(), kept.unwrap_or_default());
+                let exceptions = exceptions + self.unreturned_with_values().as_str();
                 let done = if self.count(&[MemberState::RolledBack]) > 0 {
                     format!("rolled back{}", alone(cause))
                 } else {
@@ -162,6 +163,21 @@ impl RolloutView<'_> {
             found.is_some_and(|(track, version)| track.runs(version) && track.healthy_before(version).is_none())
         };
         some(self.members().filter(is_left).map(|(name, _)| name))
+    }
+
+    /// Returns a suffix that names the members that the rollback has not returned and that run a later release with
+    /// cluster values. Such a release cannot be compared with the change, so it may contain it.
+    fn unreturned_with_values(&self) -> String {
+        let is_left = |(name, member): &(&NamespacedName, &Member)| {
+            let running = self.scope.track(name).and_then(|track| track.running());
+            !matches!(member.state, MemberState::RolledBack | MemberState::Gone)
+                && (member.version.is_none() || member.hold.is_some())
+                && running.is_some_and(|it| it.rollout > self.id && !it.version.extension.cluster_values.is_empty())
+        };
+        let names = some(self.members().filter(is_left).map(|(name, _)| name));
+        names
+            .map(|names| format!("; a later release on {names} was not rolled back and may contain the change"))
+            .unwrap_or_default()
     }
 
     fn wait_of_step(&self) -> Wait {

@@ -319,6 +319,21 @@ fn the_rollback_of_a_commit_includes_clusters_whose_values_have_changed() {
 }
 
 #[test]
+fn a_rollback_names_a_cluster_with_new_values_and_no_earlier_revision() {
+    let mut site = site_with_values();
+    site.add("e");
+    site.commit("v2+@x");
+    site.work(300);
+    let commit = site.newest();
+    change_values(&mut site, &["e"], "v2");
+    site.work(300);
+    site.decide_about(&commit, "rollback");
+    site.work(300);
+    let message = site.explain(&commit).rollout.to_string();
+    assert!(message.contains("a later release on argocd/e was not rolled back"), "{message}");
+}
+
+#[test]
 fn a_new_cluster_joins_only_once_it_has_cluster_values_and_holds_no_commit() {
     let mut site = site_with_values();
     site.add("e");
