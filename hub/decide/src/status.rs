@@ -58,7 +58,9 @@ pub fn add_computed_conditions(value: &mut Value, standing: &StatusInputs<'_>, n
     if let Some(revision) =
         standing.unsynced_revision().filter(|_| is_other && !tried.is_empty() && !has_failed_check())
     {
-        computed.push(Condition::new(conditions::SYNC_ERROR, format!("{UNFINISHED}: sync revision {revision} again")));
+        // The report does not show the cause. Older clients recognize the condition by the start of its message.
+        let message = format!("{UNFINISHED}, was rolled back, or none has run: sync revision {revision}");
+        computed.push(Condition::new(conditions::SYNC_ERROR, message));
     }
     let agent_pending = standing.agent_pending().map(|condition| json!(condition));
     if !computed.is_empty() || agent_pending.is_some() {

@@ -30,7 +30,7 @@ pub(crate) fn explain(view: &RolloutView<'_>, hub: MemberExplainer<'_>) -> Expla
     let exits = view.offer(Wait::default(), Decision::Rollback, "rolls back all updated Applications now");
     let exits = view.offer(exits, Decision::Skip, "continues without this Application, regardless of its health");
     let mut members: Vec<_> =
-        view.members().map(|(name, member)| (shown_progress(view, hub, name, member), name, member)).collect();
+        view.members().map(|(name, member)| (shown_progress(view, name, member), name, member)).collect();
     members.sort_by_key(|(state, _, member)| (*state, member.step));
     let more = members.len().saturating_sub(MEMBERS_MAX) + view.removals().count().saturating_sub(MEMBERS_MAX);
     let report = |(state, name, member): (MemberProgress, &NamespacedName, &Member)| MemberReport {
@@ -80,17 +80,20 @@ fn with_opening(view: &RolloutView<'_>, hub: MemberExplainer<'_>, wait: Wait) ->
 }
 
 /// Returns the state that users see. A healthy member may still wait for a Job, and a deferred one may be connected.
-fn shown_progress(
-    view: &RolloutView<'_>,
-    hub: MemberExplainer<'_>,
-    name: &NamespacedName,
-    member: &Member,
-) -> MemberProgress {
-    let is_connected =
-        || view.state.assignment(name).is_some_and(|record| hub.disconnection_message(&record.cluster).is_none());
+fn shown_progress(view: &RolloutView<'_>, name: &NamespacedName, member: &Member) -> MemberProgress {
+    let is_connected = || {
+        view.state.assignment(name).is_some_and(|record| {
+            let uid = record.cluster.as_str();
+            view.state.cluster(uid).is_some()
+                && view.state.offline_site(uid).is_none()
+                && view.state.silent(uid).is_none()
+                && view.state.between_connections(uid).is_none()
+                && !view.state.has_no_session(uid)
+        })
+    };
     match progress(member) {
         MemberProgress::Proven if view.is_under_test(member) => MemberProgress::Progressing,
-        MemberProgress::Unreachable if view.release_block(name).is_some() && is_connected() => MemberProgress::Waiting,
+        MemberProgress::Unreachable if is_connected() => MemberProgress::Waiting,
         state => state,
     }
 }
@@ -157,7 +160,11 @@ fn member_wait(
             let hooks = member
                 .has_unverified_hooks
                 .then(|| "no sync was needed, so sync hooks, if there are any, did not run".to_owned());
-            Wait::new(check.or(hooks).unwrap_or_default())
+            let wait = Wait::new(check.or(hooks).unwrap_or_default());
+            match unpassed_job(view, member) {
+                Some(note) => wait.and(&Wait::new(note)),
+                None => wait,
+            }
         }
         MemberState::Deferred => {
             let why = view
@@ -192,6 +199,19 @@ fn unrendered_reason(view: &RolloutView<'_>, name: &NamespacedName) -> String {
     }
     let reason = crate::projects::verification::reason_suffix(view.state, name);
     format!("the Application cannot be rendered at this revision{reason}, so it stays on its current revision")
+}
+
+/// Returns a note if a member is shown as verified although a Job check of its step is not recorded as passed or skipped.
+fn unpassed_job(view: &RolloutView<'_>, member: &Member) -> Option<String> {
+    let rules = view.rollout.rules(member.step).filter(|_| !view.is_under_test(member))?;
+    rules.checks.iter().filter(|check| check.question.job().is_some()).find_map(|check| {
+        let name = check.question.name.as_str();
+        match member.extension.jobs.get(name).and_then(|job| job.outcome.passes()) {
+            Some(true) => None,
+            Some(false) => Some(format!("the Job of check {name} has failed")),
+            None => Some(format!("the Job of check {name} has no result")),
+        }
+    })
 }
 
 /// Returns why a member is quarantined.
