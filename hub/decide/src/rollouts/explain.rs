@@ -81,19 +81,9 @@ fn with_opening(view: &RolloutView<'_>, hub: MemberExplainer<'_>, wait: Wait) ->
 
 /// Returns the state that users see. A healthy member may still wait for a Job, and a deferred one may be connected.
 fn shown_progress(view: &RolloutView<'_>, name: &NamespacedName, member: &Member) -> MemberProgress {
-    let is_connected = || {
-        view.state.assignment(name).is_some_and(|record| {
-            let uid = record.cluster.as_str();
-            view.state.cluster(uid).is_some()
-                && view.state.offline_site(uid).is_none()
-                && view.state.silent(uid).is_none()
-                && view.state.between_connections(uid).is_none()
-                && !view.state.has_no_session(uid)
-        })
-    };
     match progress(member) {
         MemberProgress::Proven if view.is_under_test(member) => MemberProgress::Progressing,
-        MemberProgress::Unreachable if is_connected() => MemberProgress::Waiting,
+        MemberProgress::Unreachable if view.is_connected(name) => MemberProgress::Waiting,
         state => state,
     }
 }

@@ -165,14 +165,16 @@ impl RolloutView<'_> {
         some(self.members().filter(is_left).map(|(name, _)| name))
     }
 
-    /// Returns a suffix that names the members that the rollback has not returned and that run a later release with
-    /// cluster values. Such a release cannot be compared with the change, so it may contain it.
+    /// Returns a suffix that names the members that the rollback has not returned and that run a later release. If
+    /// either version has cluster values, that release cannot be compared with the change, so it may contain it.
     fn unreturned_with_values(&self) -> String {
         let is_left = |(name, member): &(&NamespacedName, &Member)| {
-            let running = self.scope.track(name).and_then(|track| track.running());
+            let Some(running) = self.scope.track(name).and_then(|track| track.running()) else { return false };
+            let is_later = running.rollout >= self.id && member.version.as_ref() != Some(&running.version);
+            let mut versions = member.version.iter().chain([&running.version]);
             !matches!(member.state, MemberState::RolledBack | MemberState::Gone)
-                && (member.version.is_none() || member.hold.is_some())
-                && running.is_some_and(|it| it.rollout > self.id && !it.version.extension.cluster_values.is_empty())
+                && is_later
+                && versions.any(|it| !it.extension.cluster_values.is_empty())
         };
         let names = some(self.members().filter(is_left).map(|(name, _)| name));
         names
@@ -386,14 +388,17 @@ impl RolloutView<'_> {
             (MemberState::Unrendered, true, "was rendered only after this rollout had started"),
             (MemberState::Quarantined, false, "is quarantined"),
             (MemberState::Deferred, false, "cannot be reached"),
+            (MemberState::Deferred, true, "has not reported the change"),
             (MemberState::Gone, false, "was deleted"),
         ];
-        let hints = reasons.into_iter().filter_map(|(state, is_rendered, why)| {
+        let hints = reasons.into_iter().filter_map(|(state, is_available, why)| {
             let members = self.members().filter(|(name, member)| {
+                let is_rendered = || state == MemberState::Unrendered && self.has_rendered_since(name);
+                let is_connected = || state == MemberState::Deferred && self.is_connected(name);
                 member.step == self.rollout.step
                     && member.state == state
                     && self.inaction(name, member).is_none()
-                    && is_rendered == (state == MemberState::Unrendered && self.has_rendered_since(name))
+                    && is_available == (is_rendered() || is_connected())
             });
             Some(format!("; {} {why}", some(members.map(|(name, _)| name))?))
         });

@@ -238,6 +238,18 @@ impl<'a> RolloutView<'a> {
         self.count(&[MemberState::Verified, MemberState::Unchanged]).saturating_sub(self.count_under_test())
     }
 
+    /// Returns whether the cluster of a member is connected and reports.
+    pub(super) fn is_connected(&self, name: &NamespacedName) -> bool {
+        self.state.assignment(name).is_some_and(|record| {
+            let uid = record.cluster.as_str();
+            self.state.cluster(uid).is_some()
+                && self.state.offline_site(uid).is_none()
+                && self.state.silent(uid).is_none()
+                && self.state.between_connections(uid).is_none()
+                && !self.state.has_no_session(uid)
+        })
+    }
+
     /// Returns whether a healthy member of the current step has a Job check that has not passed.
     pub(super) fn is_under_test(&self, member: &Member) -> bool {
         let has_passed =
