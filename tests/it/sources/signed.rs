@@ -131,7 +131,7 @@ fn only_charts_that_cosign_accepts_are_deployed() -> Result<()> {
             site.runs("web", "2.0.0 default").await?;
         }
 
-        site.windlass("app set web --sync-policy none")?.expect_success()?;
+        site.windlass("app set web --sync-policy none --validate=false")?.expect_success()?;
         site.windlass("app sync web --revision 4.0.0 --timeout 120")?.expect_failure(&["no valid signature"])?;
         site.windlass("app rollback web --timeout 120")?.expect_success()?;
         site.runs("web", "1.0.0 default").await?;
