@@ -4,6 +4,7 @@
 //! watches report those edits like any other change.
 
 mod exec;
+mod job_pods;
 mod logs;
 mod unlabelled;
 
@@ -180,6 +181,9 @@ impl ClusterPort for EmbeddedCluster {
         selector: &'a str,
     ) -> BoxFuture<'a, Result<Vec<Value>, ClusterError>> {
         Box::pin(self.request(move |simulated| {
+            if let Some(pods) = job_pods::list(&mut simulated.cluster, &kind_of(resource), selector) {
+                return Ok(pods.iter().map(|pod| (**pod).clone()).collect());
+            }
             let objects = simulated.cluster.list(&kind_of(resource));
             let in_namespace = |object: &Value| namespace.is_empty() || manifest::namespace(object) == namespace;
             let chosen = objects.iter().filter(|object| in_namespace(object) && selected(object, selector));
