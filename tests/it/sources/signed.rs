@@ -133,7 +133,7 @@ fn only_charts_that_cosign_accepts_are_deployed() -> Result<()> {
 
         site.windlass("app set web --sync-policy none --validate=false")?.expect_success()?;
         site.windlass("app sync web --revision 4.0.0 --timeout 120")?.expect_failure(&["no valid signature"])?;
-        site.windlass("app rollback web --timeout 120")?.expect_success()?;
+        site.windlass("app rollback web 1.0.0 --timeout 120")?.expect_success()?;
         site.runs("web", "1.0.0 default").await?;
 
         publisher.sign("web:3.0.0", "own", BUNDLE)?;
