@@ -137,10 +137,13 @@ impl ObjectRecord {
     }
 
     /// Parses an Application with null in place of `status.history`, which is most of its JSON. Also returns the history
-    /// as raw JSON, if there is one.
+    /// as raw JSON, if there is one. A history that is not shown as it is stored is parsed with the rest.
     #[must_use]
     pub fn value_without_history(&self) -> (Value, Option<&RawValue>) {
-        let Some(status) = self.partial_status().filter(PartialStatus::has_only_history) else {
+        let is_shown_as_stored = |status: &PartialStatus<'_>| {
+            status.has_only_history() && !crate::status::cluster_values::is_recorded(&status.value)
+        };
+        let Some(status) = self.partial_status().filter(is_shown_as_stored) else {
             return (self.value(), None);
         };
         let (mut value, history) = (self.value_without_status(), status.history());

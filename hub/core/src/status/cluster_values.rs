@@ -86,9 +86,14 @@ pub(crate) fn record(status: &mut Value, bundle: Digest, cluster: &str, values: 
     json::set(status, &[FIELD], Value::Array(all));
 }
 
+/// Returns whether a `status` has records, in which case [`show`] changes its history.
+pub(crate) fn is_recorded(status: &Value) -> bool {
+    status.get(FIELD).is_some()
+}
+
 /// Names the bundle in a new history entry of an Application with values, whose revision and sources do not identify it.
 pub(super) fn mark_entry(status: &Value, entry: &mut Value, bundle: Digest) {
-    if status.get(FIELD).is_some() {
+    if is_recorded(status) {
         json::set(entry, &[BUNDLE], Value::from(bundle.to_string()));
     }
 }

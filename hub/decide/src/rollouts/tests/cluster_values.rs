@@ -171,7 +171,8 @@ fn a_rollback_renders_with_the_cluster_values_of_its_history_entry() {
         RequestedSync::prepare(state, &Applications::new(state), (&name, record), &rollback(&site)).unwrap();
     assert_eq!(requested.render.cluster_values.as_ref().unwrap().get("key"), Ok("x"));
 
-    let mut shown = record.value();
+    let (mut shown, unparsed_history) = record.value_without_history();
+    assert!(unparsed_history.is_none(), "the API would send this history as it is stored");
     crate::status::add_computed_conditions(&mut shown, &state.status_inputs(&name, "b"), site.hub.clock);
     assert!(shown["status"]["clusterValues"].is_null() && !shown["status"]["history"].to_string().contains("bundle"));
     let values = shown["status"]["history"].as_array().unwrap().iter().map(|entry| &entry["clusterValues"]["key"]);
