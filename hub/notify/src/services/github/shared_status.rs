@@ -35,6 +35,16 @@ const ADVICE: &str = "give this installation its own labels: set statusPrefix in
 /// The newest status of each label, by that label in lower case.
 type NewestStatuses = BTreeMap<String, Value>;
 
+/// The result of reading the statuses of a commit.
+enum Search {
+    /// The newest statuses, which are empty if none is a failure.
+    Found(NewestStatuses),
+    /// The commit has a failure among too many labels.
+    TooMany,
+    /// The server acknowledges a read without returning statuses, as a relay for writes does.
+    WriteOnly,
+}
+
 /// The status of one installation.
 #[derive(Clone, Copy)]
 pub(super) struct SharedStatus<'a> {
@@ -48,8 +58,12 @@ pub(super) struct SharedStatus<'a> {
 impl<'a> SharedStatus<'a> {
     pub(super) async fn send(self, api: &mut Api<'_, impl Transport>) -> Result<(), Failure> {
         let path = format!("statuses/{}", percent::encode_path(self.revision));
-        let found = self.read_newest(api).await?;
-        let (is_known, mut newest) = (found.is_some(), found.unwrap_or_default());
+        let search = self.read_newest(api).await?;
+        let is_write_only = matches!(search, Search::WriteOnly);
+        let (is_known, mut newest) = match search {
+            Search::Found(newest) => (true, newest),
+            Search::TooMany | Search::WriteOnly => (false, NewestStatuses::new()),
+        };
         let (own_label, is_failed) = (self.label_of(&self.name()), is_failure(self.status));
         let is_foreign = self.foreign_failure(&newest).is_some();
         let has_failed = newest.get(&own_label.to_lowercase()).is_some_and(is_failure);
@@ -60,6 +74,10 @@ impl<'a> SharedStatus<'a> {
         }
         if is_foreign {
             return Ok(());
+        }
+        if is_write_only {
+            // The failures of other installations stay on the commit, under their own labels.
+            return api.write("POST", &path, &self.own_body(self.label())).await.map(drop);
         }
         if !is_known && !is_failed {
             return Err(Failure::permanent(format!(
@@ -137,8 +155,7 @@ impl<'a> SharedStatus<'a> {
         (!is_recorded && !is_own).then_some(shown)
     }
 
-    /// Returns the newest statuses, which are empty if none is a failure. Returns `None` if there are too many.
-    async fn read_newest(self, api: &mut Api<'_, impl Transport>) -> Result<Option<NewestStatuses>, Failure> {
+    async fn read_newest(self, api: &mut Api<'_, impl Transport>) -> Result<Search, Failure> {
         let commit = percent::encode_path(self.revision);
         let mut all: BTreeMap<String, Value> = BTreeMap::new();
         for page in 1..=PAGES_MAX {
@@ -146,20 +163,25 @@ impl<'a> SharedStatus<'a> {
                 api.note_extra_write();
             }
             let combined = api.read(&format!("commits/{commit}/status?per_page={PAGE_STATUSES}&page={page}")).await?;
+            if page == 1 && combined.is_null() {
+                return Ok(Search::WriteOnly);
+            }
             if matches!(combined.text("state"), "success" | "pending") {
-                return Ok(Some(NewestStatuses::new()));
+                return Ok(Search::Found(NewestStatuses::new()));
             }
             let total = combined.get("total_count").and_then(Value::as_u64).ok_or_else(|| {
                 Failure::permanent("GitHub's response is not the status of a commit; check enterpriseBaseURL")
             })?;
             let total = usize::try_from(total).unwrap_or(usize::MAX);
             if total > PAGES_MAX * PAGE_STATUSES {
-                return Ok(None);
+                return Ok(Search::TooMany);
             }
             let statuses = combined.list("statuses");
             all.extend(statuses.iter().map(|status| (status.text("context").to_owned(), status.clone())));
             if all.len() >= total {
-                return Ok(Some(all.into_iter().map(|(label, status)| (label.to_lowercase(), status)).collect()));
+                return Ok(Search::Found(
+                    all.into_iter().map(|(label, status)| (label.to_lowercase(), status)).collect(),
+                ));
             }
             if statuses.len() < PAGE_STATUSES {
                 break;

@@ -250,6 +250,15 @@ fn a_search_that_cannot_finish_sets_no_success_under_the_shared_label() {
 }
 
 #[test]
+fn a_server_that_returns_no_statuses_gets_both_labels() {
+    for state in ["success", "failure"] {
+        let (outcome, writes) = send_shared(state, &[Value::Null]);
+        assert_eq!(outcome, SENT);
+        assert_eq!(writes, [format!("cd (test) {state} [test] up"), format!("cd {state} [test] up")]);
+    }
+}
+
+#[test]
 fn a_failure_is_found_on_a_late_page_and_the_pages_count_against_the_limits() {
     let mut all: Vec<Value> = (0..600).map(|number| listed(&format!("other/{number}"), "success", "")).collect();
     all.push(listed("cd (live)", "failure", "[live] down"));
