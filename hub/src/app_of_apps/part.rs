@@ -486,6 +486,9 @@ fn release(
     }
     let uid = assignment.uid.clone();
     if state.has(Feature::ParentSettings) {
+        if !is_observed {
+            hooks.suspend_self_heal(&mut policy);
+        }
         let seen = assignment.operation.as_ref().map(|it| it.id).unwrap_or_default();
         let release = Some(PartRelease { operation, seen });
         let update = PartUpdate { application, uid, incarnation, cluster, target: bundle, policy, release };

@@ -59,7 +59,9 @@ impl AgentWaves {
                 let progress = progress(machine, part, self.wave_state(part));
                 let mut policy = followed(&parent.policy, &part.policy, progress, may_widen);
                 policy.sync_options.extend(follows.then(|| FOLLOWS_OPTION.to_owned()));
-                self.hook_record(part).write(&mut policy.sync_options);
+                let hooks = self.hook_record(part);
+                hooks.write(&mut policy.sync_options);
+                hooks.suspend_self_heal(&mut policy);
                 policy
             }
             None => AssignmentPolicy { automated: None, prune_approval: None, parameters: 0, ..parent.policy.clone() },

@@ -8,7 +8,7 @@ use serde_json::Value;
 use windlass_formats::{json, time::Millis};
 use windlass_hub_core::state::AssignmentRecord;
 use windlass_model::status::OperationPhase;
-use windlass_protocol::message::Detail;
+use windlass_protocol::message::{AssignmentPolicy, Detail};
 
 /// The prefix of the sync option for [`HookRecord::awaited`].
 const AWAITED_OPTION: &str = "windlass.io/awaited-hooks=";
@@ -101,6 +101,14 @@ impl HookRecord {
         Self { had_older_agent: may_be_older && self.awaited.is_some(), ..self }
     }
 
+    /// Turns self-heal off while the hub waits for an older agent's hooks, because it would replace the report on them. The
+    /// caller must be able to update the policy after the wave.
+    pub(super) fn suspend_self_heal(&self, policy: &mut AssignmentPolicy) {
+        if let Some(automated) = policy.automated.as_mut().filter(|_| self.had_older_agent) {
+            automated.self_heal = false;
+        }
+    }
+
     /// Replaces the record in a part's sync options.
     pub(super) fn write(&self, options: &mut Vec<String>) {
         options.retain(|it| {
@@ -115,7 +123,7 @@ impl HookRecord {
     pub(super) fn warning(&self) -> Option<String> {
         let names = self.skipped.join(", ");
         (!names.is_empty()).then(|| {
-            format!("the agent of the Cluster named in-cluster reported no run of the hooks {names}: upgrade it, then sync again")
+            format!("the agent of the Cluster named in-cluster reported no run of the hooks {names}, so they may not have run: upgrade it, then sync again")
         })
     }
 }

@@ -111,7 +111,8 @@ pub(super) fn has_sent_wave(view: &StatusView) -> bool {
     lines.any(|line| !matches!(line.status.as_str(), "" | "SyncFailed"))
 }
 
-/// Fails a successful `operation` whose agent has `skipped` hooks. Returns whether hooks of the last sync have not run.
+/// Ends a successful `operation` as Error if hooks were `skipped`, and returns whether the last sync has such hooks. The phase
+/// is not Failed, because the hub only knows that no report shows their run.
 ///
 /// A committed result is final, because a later report of the agent may no longer show whether the hooks have run.
 pub(super) fn require_hooks(
@@ -128,7 +129,7 @@ pub(super) fn require_hooks(
         (_, Some(warning)) => format!("{INCOMPLETE} {warning}"),
         (_, None) => return false,
     };
-    set(operation, OperationPhase::Failed, &message);
+    set(operation, OperationPhase::Error, &message);
     true
 }
 

@@ -36,7 +36,8 @@ fn merge_operation(
         }
         None => {
             phase::follow_removal(operation, history);
-            view.applied.take_if(|_| has_sent && operation.phase == OperationPhase::Failed);
+            view.applied
+                .take_if(|_| has_sent && matches!(operation.phase, OperationPhase::Failed | OperationPhase::Error));
         }
     }
 }

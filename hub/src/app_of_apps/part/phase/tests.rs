@@ -139,7 +139,7 @@ fn only_a_successful_sync_shows_that_an_older_agent_has_run_its_hooks() {
 }
 
 #[test]
-fn a_sync_fails_and_names_the_hooks_of_each_wave_without_a_reported_sync() {
+fn a_sync_ends_as_error_and_names_the_hooks_of_each_wave_without_a_reported_sync() {
     let hook = serde_json::json!({"kind": "Job", "metadata": {"generateName": "migrate-"}});
     let names = hooks::list_names(std::iter::once(&hook));
     let earlier = report(Succeeded, 20);
@@ -165,15 +165,32 @@ fn a_sync_fails_and_names_the_hooks_of_each_wave_without_a_reported_sync() {
         let mut own = report(Succeeded, 50);
         let skipped = HookRecord::of(&part).warning();
         assert_eq!(require_hooks(&mut own, skipped.as_deref(), SENT), !has_run);
-        assert_eq!(own.phase, if has_run { Succeeded } else { Failed });
+        assert_eq!(own.phase, if has_run { Succeeded } else { OperationPhase::Error });
         // A self-heal of the hub's own objects does not make the bundle count as applied.
         let healing = OperationHistory { has_sent: false, shown: None };
         assert_eq!(require_hooks(&mut report(Succeeded, 60), skipped.as_deref(), healing), !has_run);
-        assert_eq!(own.message.contains("no run of the hooks Job/migrate-: upgrade"), !has_run);
+        assert_eq!(own.message.contains("no run of the hooks Job/migrate-, so they may not have run"), !has_run);
         let mut later = report(Succeeded, 50);
         let changed = has_run.then_some("a later report hides the sync");
         assert_eq!(require_hooks(&mut later, changed, OperationHistory { shown: Some(&own), ..SENT }), !has_run);
         assert_eq!(later, own);
+    }
+}
+
+#[test]
+fn an_older_agent_heals_only_after_the_hub_has_read_the_result_of_its_hooks() {
+    let heals = |record: &HookRecord| {
+        let automated = windlass_protocol::message::Automated { self_heal: true, prune: true, allow_empty: true };
+        let mut policy = part(wave()).policy;
+        policy.automated = Some(automated);
+        record.suspend_self_heal(&mut policy);
+        assert!(policy.automated.unwrap().prune);
+        policy.automated.unwrap().self_heal
+    };
+    for (names, is_older) in [("Job/migrate", true), ("Job/migrate", false), ("", true), ("", false)] {
+        let record = HookRecord::default().start_wave(None, names, &[]).for_agent(is_older);
+        assert_eq!(heals(&record), names.is_empty() || !is_older, "{names} {is_older}");
+        assert!(heals(&record.clone().finish_wave(true)) && heals(&record.finish_wave(false)));
     }
 }
 
