@@ -273,7 +273,8 @@ impl Notifier {
         });
         let Some(attempt) = attempts.running.remove(&id) else { return };
         let state = self.replica.state();
-        let (to, is_sent) = (&attempt.destination, matches!(result, AttemptResult::Sent { .. }));
+        let (to, is_sent) =
+            (&attempt.destination, matches!(result, AttemptResult::Sent { .. } | AttemptResult::Adjusted { .. }));
         let headers = || attempt.queued(state.notifications()).map(|(_, message)| &message.header);
         if !matches!(result, AttemptResult::Replaced | AttemptResult::Identified(_)) {
             headers().for_each(|header| self.counters.count_delivery(&header.trigger, &to.service, is_sent));
@@ -287,6 +288,9 @@ impl Notifier {
             };
             let (trigger, attempt) = (&header.trigger, attempt.earlier + 1);
             tracing::warn!(application, trigger, recipient = %to, attempt, reason, "failed to deliver a notification");
+        }
+        if let AttemptResult::Adjusted { warning } = &result {
+            tracing::warn!(recipient = %to, warning, "delivered a notification with a warning");
         }
         attempts.finished.push((attempt, result, effects));
     }

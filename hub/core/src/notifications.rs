@@ -184,9 +184,12 @@ pub struct DeliveryRecord {
 }
 
 impl DeliveryRecord {
+    /// The start of a header's `error` that is a warning about a successful delivery. The stored layout has no other field for it.
+    pub const WARNING: &'static str = "delivered with a warning: ";
+
     #[must_use]
-    pub const fn has_failed(&self) -> bool {
-        !self.header.error.is_empty()
+    pub fn has_failed(&self) -> bool {
+        !self.header.error.is_empty() && !self.header.error.starts_with(Self::WARNING)
     }
 }
 

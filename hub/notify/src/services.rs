@@ -52,7 +52,10 @@ pub async fn deliver(delivery: &Delivery<'_>, transport: &mut impl Transport) ->
     let sent: Sent = match &delivery.service.settings {
         Settings::Alertmanager(service) => service.send(delivery, transport).await,
         Settings::Email(service) => service.send(delivery, transport).await,
-        Settings::Github(service) => service.send(delivery, transport).await,
+        Settings::Github(service) => match service.send(delivery, transport).await {
+            Ok(Some(warning)) => return Outcome::Adjusted { warning: delivery.service.redact(&warning) },
+            result => result.map(|_| StateChange::Keep),
+        },
         Settings::GoogleChat(service) => service.send(delivery, transport).await,
         Settings::Grafana(service) => service.send(delivery, transport).await,
         Settings::Mattermost(service) => service.send(delivery, transport).await,

@@ -81,7 +81,7 @@ impl Courier {
         let service = Arc::clone(settings.service(&repetition.destination.service)?);
         let rendering = tokio::task::spawn_blocking(move || render_alerts(&settings, repetition, now, &repository));
         match Box::pin(self.sender.repeat(&service, &rendering.await.ok()?, &certificates)).await {
-            Outcome::Sent { .. } => None,
+            Outcome::Sent { .. } | Outcome::Adjusted { .. } => None,
             Outcome::Retry { reason, retry_after } => Some((reason, retry_after)),
             Outcome::Failed { reason } => Some((reason, None)),
         }
@@ -167,6 +167,12 @@ pub(super) fn conclude(
         Outcome::Sent { state } => {
             let thread = message.state_key(kind, &prepared.recipient).map(|key| (key, state));
             return (AttemptResult::Sent { thread }, AttemptEffects { github_writes, ..AttemptEffects::default() });
+        }
+        Outcome::Adjusted { warning } => {
+            return (
+                AttemptResult::Adjusted { warning },
+                AttemptEffects { github_writes, ..AttemptEffects::default() },
+            );
         }
         Outcome::Retry { reason, retry_after } => {
             AttemptResult::Unavailable { reason, retry_after: retry_after.map(millis) }

@@ -134,6 +134,8 @@ impl Attempt {
 pub(super) enum AttemptResult {
     /// The service accepted the message. `thread` is the key of the message's thread, and the change to it.
     Sent { thread: Option<(String, StateChange)> },
+    /// The service accepted the message in another form than the settings ask for.
+    Adjusted { warning: String },
     /// The attempt failed in a way that may be temporary.
     Unavailable { reason: String, retry_after: Option<Millis> },
     /// The service rejected the message, or the message cannot be rendered.
@@ -356,6 +358,10 @@ impl Outbox {
                 thread.iter().for_each(|thread| self.acknowledge(to, &oldest.header.subject, attempt.first, thread));
                 return self.retire(to, messages, exists);
             }
+            AttemptResult::Adjusted { warning } => {
+                oldest.header.error = shorten(&format!("{}{warning}", DeliveryRecord::WARNING));
+                return self.retire(to, messages, exists);
+            }
             AttemptResult::Replaced => return self.dequeue(to, attempt.first),
             AttemptResult::Identified(identity) => return self.identify(to, &oldest.header.subject, identity),
             // A service that requests a pause will accept the message later, so only its age is limited.
@@ -400,8 +406,9 @@ impl Outbox {
     /// Moves messages from the queue to the list of deliveries. They have failed if the first one has an error.
     fn retire(&mut self, to: &Destination, messages: Vec<(u64, QueuedMessage)>, exists: Exists<'_>) {
         let Some(header) = messages.first().map(|(_, message)| message.header.clone()) else { return };
-        let (count, error) = (u32::try_from(messages.len()).unwrap_or(u32::MAX), header.error.clone());
+        let count = u32::try_from(messages.len()).unwrap_or(u32::MAX);
         let record = DeliveryRecord { header, destination: to.clone(), messages: count, finished_at: self.wall };
+        let error = if record.has_failed() { record.header.error.clone() } else { String::new() };
         self.abandoned += if record.has_failed() { u64::from(count) } else { 0 };
         let number = self.next_number();
         self.write(NotificationWrite::Delivery(number, Some(record)));

@@ -210,7 +210,7 @@ impl Pacer {
         let retry_at = now.plus(RETRY.delay(attempt.earlier));
         lane.is_busy = false;
         match result {
-            AttemptResult::Sent { .. } | AttemptResult::Replaced => {}
+            AttemptResult::Sent { .. } | AttemptResult::Adjusted { .. } | AttemptResult::Replaced => {}
             AttemptResult::Identified(_) => {
                 // No request was made.
                 pace.rested_at = pace.rested_at.since(Audience::Programs.rate().1);

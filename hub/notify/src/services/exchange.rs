@@ -36,6 +36,10 @@ pub enum Outcome {
     Sent {
         state: StateChange,
     },
+    /// The service has accepted the message, but in another form than the settings ask for.
+    Adjusted {
+        warning: String,
+    },
     /// The attempt failed, but a later one can succeed.
     Retry {
         reason: String,

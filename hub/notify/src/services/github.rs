@@ -9,7 +9,7 @@ use windlass_formats::{json::at, percent, time::Millis};
 use self::{api::Api, shared_status::SharedStatus};
 use super::{
     escape::Format,
-    exchange::{Delivery, Failure, Sent, StateChange, Transport, encode_query},
+    exchange::{Delivery, Failure, Transport, encode_query},
     fields::{Field, Fields as _, InvalidField, Shape, TEXT},
     message::truncate,
     settings::{SettingsReader, host_of},
@@ -144,7 +144,12 @@ impl Github {
         Ok(Self { app, ignores_rate_limits: settings.values.flag("ignoreRateLimits") })
     }
 
-    pub(super) async fn send(&self, delivery: &Delivery<'_>, transport: &mut impl Transport) -> Sent {
+    /// Returns a warning if the commit status has another label than its template asks for.
+    pub(super) async fn send(
+        &self,
+        delivery: &Delivery<'_>,
+        transport: &mut impl Transport,
+    ) -> Result<Option<String>, Failure> {
         let part = &delivery.message.part;
         if !part.values().any(Value::is_object) {
             return Err(Failure::permanent(
@@ -165,9 +170,11 @@ impl Github {
         let description = truncate(&format!("{prefix}{}", delivery.message.text), DESCRIPTION_CHARS_MAX);
         let check_run = part.get("checkRun").map(|check_run| check_run_body(check_run, revision)).transpose()?;
         let mut api = Api::authenticate(&self.app, repository, transport).await?;
+        let shared = part.get("status").zip(installation).filter(|_| delivery.message.shares_status);
+        let text = &delivery.message.text;
+        let shared = shared.map(|(status, installation)| SharedStatus { status, revision, installation, text });
         let status = part.get("status").filter(|_| !api.has_delivered("status"));
-        if let Some((status, installation)) = status.zip(installation).filter(|_| delivery.message.shares_status) {
-            let shared = SharedStatus { status, revision, installation, text: &delivery.message.text };
+        if let Some(shared) = shared.filter(|_| status.is_some()) {
             Box::pin(shared.send(&mut api)).await?;
             api.note_delivered("status");
         } else if let Some(status) = status {
@@ -193,7 +200,7 @@ impl Github {
             let body = json!({"event_type": dispatch.text("event_type"), "client_payload": payload});
             api.deliver("repositoryDispatch", "POST", "dispatches", &body).await?;
         }
-        Ok(StateChange::Keep)
+        Ok(shared.and_then(|shared| shared.warning(&mut api)))
     }
 }
 

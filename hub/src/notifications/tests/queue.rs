@@ -196,6 +196,16 @@ fn a_failing_message_backs_off_and_sets_a_condition_until_the_next_success() {
 }
 
 #[test]
+fn an_adjusted_message_is_delivered_once_and_keeps_its_warning() {
+    let mut model = Model::default();
+    model.event(&to("hook", "")).unwrap();
+    assert_eq!(model.drain(&AttemptResult::Adjusted { warning: "another label".to_owned() }).len(), 1);
+    let (_, delivery) = model.records.deliveries().next().unwrap();
+    assert!(!delivery.has_failed() && delivery.header.error.ends_with("warning: another label"), "{delivery:?}");
+    assert!(model.warnings().is_empty());
+}
+
+#[test]
 fn a_service_that_hangs_neither_delays_nor_displaces_another() {
     let mut model = Model::default();
     let mut recipients = (0..).map(|number: u32| to("slow", &(number % 50).to_string()));

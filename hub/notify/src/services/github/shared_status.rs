@@ -30,6 +30,9 @@ const NAME_CHARS_MAX: usize = 100;
 /// The longest label that leaves room for that name. GitHub accepts 255 characters.
 const LABEL_CHARS_MAX: usize = 150;
 
+/// The entry among the delivered parts for a status that was set only under the installation's own label.
+const OWN_LABEL_ONLY: &str = "ownLabelOnly";
+
 const ADVICE: &str = "give this installation its own labels: set statusPrefix in context to the value of installation";
 
 /// The newest status of each label, by that label in lower case.
@@ -56,10 +59,26 @@ pub(super) struct SharedStatus<'a> {
 }
 
 impl<'a> SharedStatus<'a> {
+    /// Returns the warning for a message whose status, in this attempt or an earlier one, has not set the shared label.
+    pub(super) fn warning(self, api: &mut Api<'_, impl Transport>) -> Option<String> {
+        api.has_delivered(OWN_LABEL_ONLY).then(|| {
+            format!(
+                "the status has the label {}, because the server returns no statuses, and another installation may have set \
+                 a failure under the shared label; {ADVICE}",
+                self.label_of(&self.name())
+            )
+        })
+    }
+
     pub(super) async fn send(self, api: &mut Api<'_, impl Transport>) -> Result<(), Failure> {
         let path = format!("statuses/{}", percent::encode_path(self.revision));
         let search = self.read_newest(api).await?;
         let is_write_only = matches!(search, Search::WriteOnly);
+        if is_write_only && !is_failure(self.status) {
+            api.deliver("ownStatus", "POST", &path, &self.own_body(&self.label_of(&self.name()))).await?;
+            api.note_delivered(OWN_LABEL_ONLY);
+            return Ok(());
+        }
         let (is_known, mut newest) = match search {
             Search::Found(newest) => (true, newest),
             Search::TooMany | Search::WriteOnly => (false, NewestStatuses::new()),
@@ -76,7 +95,7 @@ impl<'a> SharedStatus<'a> {
             return Ok(());
         }
         if is_write_only {
-            // The failures of other installations stay on the commit, under their own labels.
+            // A failure hides no other failure.
             return api.write("POST", &path, &self.own_body(self.label())).await.map(drop);
         }
         if !is_known && !is_failed {

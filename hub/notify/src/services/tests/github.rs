@@ -250,11 +250,19 @@ fn a_search_that_cannot_finish_sets_no_success_under_the_shared_label() {
 }
 
 #[test]
-fn a_server_that_returns_no_statuses_gets_both_labels() {
-    for state in ["success", "failure"] {
+fn a_server_that_returns_no_statuses_gets_only_failures_under_the_shared_label() {
+    for state in ["failure", "error"] {
         let (outcome, writes) = send_shared(state, &[Value::Null]);
         assert_eq!(outcome, SENT);
         assert_eq!(writes, [format!("cd (test) {state} [test] up"), format!("cd {state} [test] up")]);
+    }
+    for state in ["success", "pending"] {
+        let (outcome, writes) = send_shared(state, &[Value::Null]);
+        assert!(
+            matches!(&outcome, Outcome::Adjusted { warning } if warning.contains("the label cd (test),")),
+            "{outcome:?}"
+        );
+        assert_eq!(writes, [format!("cd (test) {state} [test] up")]);
     }
 }
 

@@ -72,7 +72,9 @@ pub(super) async fn notify(
             Some(sending) => sending,
             None => sending.insert(Sending::new(inputs.config_map(TLS_CERTS_CONFIG_MAP).await?)),
         };
-        sending.send(&prepared).await.with_context(failed)?;
+        if let Some(warning) = sending.send(&prepared).await.with_context(failed)? {
+            output.print_message(format!("warning: {}", clean(&warning)));
+        }
         output.print_message(format!("Sent {} to {recipient}", trial.name));
     }
     Ok(())
@@ -110,7 +112,8 @@ impl Sending {
         Self { sender: Sender::new(Addresses::default()), certificates, states: BTreeMap::new() }
     }
 
-    async fn send(&mut self, prepared: &Prepared) -> Result<()> {
+    /// Returns the warning about the delivery, if there is one.
+    async fn send(&mut self, prepared: &Prepared) -> Result<Option<String>> {
         let key = prepared.message.state_key(prepared.service.kind(), &prepared.recipient);
         let key = key.map(|key| (prepared.service.name().to_owned(), key));
         let delivery = prepared.delivery(key.as_ref().and_then(|key| self.states.get(key)).map(String::as_str));
@@ -120,8 +123,9 @@ impl Sending {
             (Outcome::Sent { state: StateChange::Set(state) }, Some(key)) => _ = self.states.insert(key, state),
             (Outcome::Sent { state: StateChange::Remove }, Some(key)) => _ = self.states.remove(&key),
             (Outcome::Sent { .. }, _) => {}
+            (Outcome::Adjusted { warning }, _) => return Ok(Some(warning)),
         }
-        Ok(())
+        Ok(None)
     }
 }
 
