@@ -49,7 +49,7 @@ use windlass_protocol::{
 };
 
 pub(crate) use self::descriptions::describe_sites;
-use crate::gateway::{bundle_features::BundleFeatures, rules::with_reported_resources};
+use crate::gateway::rules::with_reported_resources;
 
 /// The maximum number of sites that one hub exports at the same time.
 const EXPORTS_MAX: usize = 8;
@@ -64,7 +64,6 @@ pub(crate) struct Exporter {
     replica: Replica,
     bundles: Bundles,
     trust: Arc<Trust>,
-    features: BundleFeatures,
     permits: Arc<Semaphore>,
 }
 
@@ -96,13 +95,7 @@ struct PreparedExport {
 
 impl Exporter {
     pub(crate) fn new(replica: Replica, bundles: Bundles, trust: Arc<Trust>) -> Self {
-        Self {
-            replica,
-            bundles,
-            trust,
-            features: BundleFeatures::default(),
-            permits: Arc::new(Semaphore::new(EXPORTS_MAX)),
-        }
+        Self { replica, bundles, trust, permits: Arc::new(Semaphore::new(EXPORTS_MAX)) }
     }
 
     /// Checks an [`ExportRequest`], and returns the encoded [`Frame`]s of the export.
@@ -149,8 +142,7 @@ impl Exporter {
         }
         let mut parts = desired::delta_with_deletions(&state, &uid, Epoch::ZERO, Generation::ZERO);
         let missing = agent_upgrade::missing_for_manifests(&state, name);
-        let mut others = self.features.applications(&self.bundles, &missing, &parts).await;
-        others.extend(planner::awaiting_site_values(&state, &uid));
+        let others = planner::awaiting_site_values(&state, &uid);
         agent_upgrade::withhold_from_export(&state, &uid, &missing, &others, &mut parts);
         let assignments: Vec<Assignment> =
             parts.iter_mut().flat_map(|part| std::mem::take(&mut part.assignments)).collect();

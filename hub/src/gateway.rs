@@ -7,8 +7,8 @@
 mod ask;
 mod balance;
 mod bandwidth;
-pub(crate) mod bundle_features;
 mod contact;
+mod encrypted_bundles;
 mod enrol;
 mod outbox;
 mod registry;
@@ -61,7 +61,7 @@ pub struct Gateway {
     pub replica: Replica,
     pub trust: Arc<Trust>,
     pub bundles: Bundles,
-    features: bundle_features::BundleFeatures,
+    encrypted: encrypted_bundles::EncryptedBundles,
     pub registry: Arc<Registry>,
     /// This hub's node id.
     pub node: u64,
@@ -93,7 +93,7 @@ impl Gateway {
             replica,
             trust,
             bundles,
-            features: bundle_features::BundleFeatures::default(),
+            encrypted: encrypted_bundles::EncryptedBundles::default(),
             registry,
             node,
             hubs: hubs.into(),

@@ -74,7 +74,8 @@ fn lacked_by_manifests(
     if ![AgentFeature::Sops, AgentFeature::SecretReferences].into_iter().any(&is_missing) {
         return None;
     }
-    let (object, record) = state.object(&ObjectKey::application(application)).zip(state.on_agent(application))?;
+    // The features of a parent are recorded for its whole bundles, not for the agent's shares of them.
+    let (object, record) = state.object(&ObjectKey::application(application)).zip(state.assignment(application))?;
     let requested = record.operation.as_ref().filter(|_| !record.has_ended()).and_then(|it| it.bundle.as_ref());
     let bundles = [record.target.as_ref(), record.released.as_ref(), requested];
     let mut used = object.agent_features_of(bundles.into_iter().flatten().map(|bundle| bundle.digest));

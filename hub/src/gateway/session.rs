@@ -488,7 +488,7 @@ impl Session {
         let mut parts = delta(&state, &self.cluster, epoch, from);
         let newest = parts.last().map(|part| (part.epoch, part.to));
         let missing = self.machine.missing_features().to_vec();
-        let mut others = self.gateway.features.applications(&self.gateway.bundles, &missing, &parts).await;
+        let mut others = self.gateway.encrypted.applications(&self.gateway.bundles, &missing, &parts).await;
         self.awaiting_values = planner::awaiting_agent_values(&state, &self.cluster);
         others.extend(self.awaiting_values.iter().cloned());
         if agent_upgrade::withhold_with(&state, &self.cluster, &missing, &others, &mut parts)

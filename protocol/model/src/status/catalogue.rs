@@ -161,8 +161,9 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
     },
     CatalogueEntry {
         name: conditions::SYNC_ERROR,
-        meaning: "A sync failed, or a safeguard blocked an automated sync.",
-        next_step: "Fix the resource that the message names, or [approve the \
+        meaning: "A sync failed, a safeguard blocked an automated sync, or the resources match a revision whose sync has \
+                  not finished or not run.",
+        next_step: "Fix the resource or sync the revision that the message names, or [approve the \
                     prune](../how-to/deletion-safeguard.md#approve-a-large-prune).",
     },
     CatalogueEntry {

@@ -55,7 +55,7 @@ pub const SHARED_RESOURCE_WARNING: &str = "SharedResourceWarning";
 pub const SOURCE_WARNING: &str = "SourceWarning";
 /// Windlass only: the status is from the cluster's last contact, because the cluster is not always connected.
 pub const STATUS_OUTDATED: &str = "StatusOutdated";
-/// An automated sync has failed or was blocked by a safeguard.
+/// A sync has failed, was blocked by a safeguard, or is missing for the revision that the resources match.
 pub const SYNC_ERROR: &str = "SyncError";
 /// Windlass only: a sync is waiting, for example for a sync window or another Application.
 pub const SYNC_PENDING: &str = "SyncPending";

@@ -395,6 +395,27 @@ fn a_secret_reference_outside_the_target_is_both_withheld_and_reported() {
 }
 
 #[test]
+fn a_secret_reference_of_a_parent_is_both_withheld_and_reported() {
+    let (mut hub, mut agent, needed) = (Hub::new(), AgentModel::default(), [AgentFeature::SecretReferences]);
+    hub.application("all", "all", &[]);
+    let on_hub = windlass_hub_core::app_of_apps::CLUSTER.to_owned();
+    let mut planned = TargetChange { cluster: Some(on_hub.clone()), ..change("all", "all", "whole", true) };
+    windlass_hub_core::status::agent_features::add(&mut planned, &needed, hub.state.meta().version);
+    let (application, incarnation) = (NamespacedName::new("argocd", "all"), Incarnation(1));
+    hub.activate(NamespacedName::new("argocd", "first"), ObjectKey::application(&application), planned).unwrap();
+    hub.apply(Command::Receipts { cluster: on_hub, incarnation, up_to: ReceiptSeq(1), receipts: Vec::new() }).unwrap();
+    let (uid, cluster, policy) = ("all".to_owned(), CLUSTER.to_owned(), Box::default());
+    hub.apply(Command::AssignPart { application, uid, incarnation, cluster, bundle: bundle("share"), policy }).unwrap();
+
+    report_missing(&mut hub, &needed);
+    assert_eq!(upgrade_messages(&hub, "all").len(), 1);
+    assert_eq!(agent.pull(&hub, &needed), [""; 0]);
+    report_missing(&mut hub, &[]);
+    assert_eq!(upgrade_messages(&hub, "all").len(), 0);
+    assert_eq!(agent.pull(&hub, &[]), ["all"]);
+}
+
+#[test]
 fn a_sync_with_a_secret_reference_is_rejected_for_an_older_agent() {
     let manifests = [json!({"metadata": {"annotations": {"windlass.io/secret-references": "a=b/c"}}})];
     let rejection = |missing| crate::agent_upgrade::sync_rejection("east", &[missing], &manifests);
