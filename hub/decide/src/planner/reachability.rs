@@ -75,9 +75,17 @@ impl ReachabilityMonitor {
         now: Millis,
         changed: BTreeSet<String>,
     ) -> Vec<Command> {
+        // After an outage, thousands of clusters only wait for their timeout. They need no check until they change.
+        let limit = self.limit;
+        let is_waiting = |uid: &String, since: &mut Millis| now.since(*since) < limit && !changed.contains(uid);
+        let mut waiting: BTreeMap<String, Millis> = self.disconnected_since.extract_if(.., is_waiting).collect();
+        let mut skipped: BTreeSet<String> = self.absent.extract_if(.., |uid| waiting.contains_key(uid)).collect();
         self.absent.extend(changed);
         self.absent.retain(|uid| state.cluster(uid).is_some_and(|record| is_absent(state, uid, record)));
-        self.check_absent(state, calendar, now)
+        let commands = self.check_absent(state, calendar, now);
+        self.absent.append(&mut skipped);
+        self.disconnected_since.append(&mut waiting);
+        commands
     }
 
     /// Returns the monotonic time at which a poll of an unchanged state next returns a command.
