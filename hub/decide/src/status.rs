@@ -129,10 +129,12 @@ pub fn application_set(value: &mut Value, state: &State, key: &ObjectKey, set: &
 /// adds the changes that are blocked outside it.
 pub fn rollout(value: &mut Value, state: &State, name: &NamespacedName, held: Option<&BlockedCommit>) {
     if let Some(view) = crate::rollouts::RolloutView::find(state, name) {
-        // A watch event describes an earlier moment, for which the stored message is the right one.
+        // A watch event describes an earlier moment, for which the stored message is the right one and no reason is known.
         let stored = state.object(&ObjectKey { kind: Kind::Rollout, name: name.clone() });
         if stored.is_some_and(|it| it.revision.to_string() == json::text(value, &["metadata", "resourceVersion"])) {
-            json::set(value, &["status", "message"], json!(view.message().quoted()));
+            let message = view.message();
+            json::set(value, &["status", "why"], json!(message.why));
+            json::set(value, &["status", "message"], json!(message.quoted()));
         }
         return;
     }

@@ -12,7 +12,6 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Map, Value, json};
 use windlass_decide::{
     access::{Authorizer, Permission, Rights, Verb, without_password},
-    rollouts::RolloutView,
     rules::{access::masked_annotations, redaction::Corrections},
     settings, status, wording,
 };
@@ -190,14 +189,7 @@ impl View {
                 status::application_set(&mut value, &self.state, key, record);
                 status::derived::add_set_health(&mut value);
             }
-            Kind::Rollout => {
-                status::rollout(&mut value, &self.state, &key.name, self.held(&key.name));
-                // A watch event can describe an earlier moment, to which the current reason does not apply.
-                let is_current = self.state.object(key).is_some_and(|current| current.revision == record.revision);
-                if let Some(view) = RolloutView::find(&self.state, &key.name).filter(|_| is_current) {
-                    json::set(&mut value, &["status", "why"], json!(view.message().why));
-                }
-            }
+            Kind::Rollout => status::rollout(&mut value, &self.state, &key.name, self.held(&key.name)),
             Kind::Cluster => {
                 if self.is_stale {
                     json::set(&mut value, &["status", "stale"], json!(true));
