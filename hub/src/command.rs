@@ -96,6 +96,7 @@ pub fn run(cli: Cli) -> ExitCode {
     let result = Config::load(&flags).map_err(anyhow::Error::from).and_then(|config| {
         telemetry::install(config.log_format);
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
+        crate::node::priority::lower_in_large_fleet(&mut runtime);
         let runtime = runtime.enable_all().thread_stack_size(windlass_render::STACK_BYTES).build()?;
         let done = runtime.block_on(async {
             match cli.command {

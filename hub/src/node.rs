@@ -1,6 +1,7 @@
 //! Starts a hub's components and background tasks, and shuts them down in order.
 
 mod api_runtime;
+pub(crate) mod priority;
 mod sockets;
 
 use std::{io::ErrorKind, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
@@ -145,6 +146,7 @@ impl Node {
             hub.address = reachable(peers_address).to_string();
         }
         tasks.spawn(announce(replica.clone(), trust.issuer_digest(), hub, shutdown.clone()));
+        tasks.spawn(priority::watch_fleet_size(replica.clone(), shutdown.clone()));
         tasks.spawn(members::follow(replica.clone(), bundles, shutdown.clone()));
         let (failed, failure) = watch::channel(None);
         tasks.spawn(watch_failure(replica.clone(), config.data.join("store"), failed, shutdown.clone()));
