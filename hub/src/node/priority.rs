@@ -58,7 +58,8 @@ pub(super) async fn watch_fleet_size(replica: Replica, shutdown: CancellationTok
     shutdown.run_until_cancelled(watching).await;
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

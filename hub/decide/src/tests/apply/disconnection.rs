@@ -176,7 +176,8 @@ fn polls_of_changed_clusters_at_deadlines_equal_continuous_full_polls() {
                     _ => None,
                 }));
             }
-            if !changed.is_empty() || indexed.next_deadline().is_some_and(|due| due <= now) {
+            // Other commands also start polls.
+            if second % 7 == 0 || !changed.is_empty() || indexed.next_deadline().is_some_and(|due| due <= now) {
                 commands = indexed.poll_changed(&hub.state, &rules::Hourly, now, std::mem::take(&mut changed));
             }
             assert_eq!(commands, full.poll(&hub.state, &rules::Hourly, now), "{sessions:06b} at {second} s");

@@ -165,7 +165,7 @@ fn a_sync_ends_as_error_and_names_the_hooks_of_each_wave_without_a_reported_sync
         let mut own = report(Succeeded, 50);
         let skipped = HookRecord::of(&part).warning();
         assert_eq!(require_hooks(&mut own, skipped.as_deref(), SENT), !has_run);
-        assert_eq!(own.phase, if has_run { Succeeded } else { OperationPhase::Error });
+        assert_eq!(own.phase, if has_run { Succeeded } else { Error });
         // A self-heal of the hub's own objects does not make the bundle count as applied.
         let healing = OperationHistory { has_sent: false, shown: None };
         assert_eq!(require_hooks(&mut report(Succeeded, 60), skipped.as_deref(), healing), !has_run);
@@ -180,7 +180,7 @@ fn a_sync_ends_as_error_and_names_the_hooks_of_each_wave_without_a_reported_sync
 #[test]
 fn an_older_agent_heals_only_after_the_hub_has_read_the_result_of_its_hooks() {
     let heals = |record: &HookRecord| {
-        let automated = windlass_protocol::message::Automated { self_heal: true, prune: true, allow_empty: true };
+        let automated = Automated { self_heal: true, prune: true, allow_empty: true };
         let mut policy = part(wave()).policy;
         policy.automated = Some(automated);
         record.suspend_self_heal(&mut policy);
