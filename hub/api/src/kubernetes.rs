@@ -22,6 +22,7 @@ pub(crate) mod openapi;
 pub(crate) mod pace;
 pub(crate) mod paging;
 pub(crate) mod patch;
+pub(crate) mod pins;
 pub(crate) mod protobuf;
 pub(crate) mod query;
 pub(crate) mod read;

@@ -1,14 +1,9 @@
-//! Paginated lists: the paging parameters, continue tokens, and the state snapshots that are retained for those tokens.
+//! Paginated lists: the paging parameters and continue tokens.
 //!
-//! The state consists of persistent maps, so a retained snapshot costs only the data that has changed since. A token
-//! contains a revision and the last returned object. Any hub that has that revision can continue the list. Other hubs
-//! respond as Kubernetes does: with HTTP 410 and a token that continues on the latest state.
+//! A token contains a revision and the last returned object. Any hub that has that revision can continue the list. Other
+//! hubs respond as Kubernetes does: with HTTP 410 and a token that continues on the latest state.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
@@ -25,10 +20,6 @@ use super::{
 };
 use crate::server::error::ApiError;
 
-/// How long a snapshot is retained, and therefore how long a continue token returns consistent pages.
-pub(crate) const PIN_TIME: Duration = Duration::from_secs(300);
-/// The maximum number of retained snapshots. In the worst case, each uses as much memory as the whole state.
-const PINS_MAX: usize = 32;
 /// The maximum length of a continue token.
 const TOKEN_BYTES_MAX: usize = 4 * 1024;
 /// The version field of a continue token, as in Kubernetes.
@@ -214,46 +205,6 @@ impl Page {
     }
 }
 
-/// The state snapshots that this hub retains for continue tokens, by revision.
-#[derive(Debug, Default)]
-pub(crate) struct PinnedSnapshots {
-    pinned: Mutex<BTreeMap<StateRevision, PinnedSnapshot>>,
-}
-
-#[derive(Debug)]
-struct PinnedSnapshot {
-    state: Arc<State>,
-    until: Instant,
-}
-
-impl PinnedSnapshots {
-    /// Retains a snapshot for [`PIN_TIME`], and evicts the oldest one if there are too many. Returns whether the
-    /// snapshot is new.
-    pub(crate) fn pin(&self, state: &Arc<State>, now: Instant) -> bool {
-        let mut pinned = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
-        pinned.retain(|_, pin| pin.until > now);
-        let revision = state.meta().revision;
-        // The retention starts with the first page. Later pages do not extend it.
-        let new = !pinned.contains_key(&revision);
-        pinned.entry(revision).or_insert_with(|| PinnedSnapshot { state: Arc::clone(state), until: now + PIN_TIME });
-        while pinned.len() > PINS_MAX {
-            pinned.pop_first();
-        }
-        new
-    }
-
-    pub(crate) fn find(&self, revision: StateRevision, now: Instant) -> Option<Arc<State>> {
-        let mut pinned = self.pinned.lock().unwrap_or_else(PoisonError::into_inner);
-        pinned.retain(|_, pin| pin.until > now);
-        pinned.get(&revision).map(|pin| Arc::clone(&pin.state))
-    }
-
-    /// Releases the snapshots whose retention time has passed.
-    pub(crate) fn release_expired(&self, now: Instant) {
-        self.pinned.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, pin| pin.until > now);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -267,18 +218,5 @@ mod tests {
         for bad in ["x", "e30", "!"] {
             assert!(ContinueToken::parse(bad).unwrap_err().message.starts_with("invalid continue token: "), "{bad}");
         }
-    }
-
-    #[test]
-    fn snapshots_are_pinned_for_a_while_and_bounded() {
-        let (pins, start) = (PinnedSnapshots::default(), Instant::now());
-        let state = Arc::new(State::default());
-        pins.pin(&state, start);
-        assert!(pins.find(StateRevision::ZERO, start + PIN_TIME / 2).is_some());
-        pins.pin(&state, start + PIN_TIME / 2);
-        assert!(
-            pins.find(StateRevision::ZERO, start + PIN_TIME).is_none(),
-            "a later page must not extend the retention"
-        );
     }
 }

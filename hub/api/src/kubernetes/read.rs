@@ -17,7 +17,8 @@ use super::{
     derived_events::EventList,
     list_stream::ListStream,
     object::View,
-    paging::{self, PIN_TIME, Page, Paging, RevisionMatch},
+    paging::{self, Page, Paging, RevisionMatch},
+    pins::CHECK_INTERVAL,
     selector::Selector,
     table::{Header, Presentation},
 };
@@ -140,10 +141,13 @@ impl ApiServer {
     /// Retains the snapshot of a page that has further pages, until its continue token expires.
     pub(crate) fn pin(&self, page: &Page, state: &Arc<State>) {
         if page.last.is_some() && self.snapshots.pin(state, Instant::now()) {
-            let pins = Arc::clone(&self.snapshots);
+            let (pins, revision) = (Arc::clone(&self.snapshots), state.meta().revision);
+            let revisions = self.context.replica.live().revision();
+            let newest = move || *revisions.borrow();
             tokio::spawn(async move {
-                tokio::time::sleep(PIN_TIME).await;
-                pins.release_expired(Instant::now());
+                while pins.check(revision, newest(), Instant::now()) {
+                    tokio::time::sleep(CHECK_INTERVAL).await;
+                }
             });
         }
     }

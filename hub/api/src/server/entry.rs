@@ -31,8 +31,7 @@ use crate::{
     authentication::Authenticator,
     authorization::{self, ForArgo, PolicyCache},
     kubernetes::{
-        definitions, discovery, encoded_events::EncodedEvents, key_groups, openapi, paging::PinnedSnapshots,
-        query::Query,
+        definitions, discovery, encoded_events::EncodedEvents, key_groups, openapi, pins::PinnedSnapshots, query::Query,
     },
     subresources::live::terminal,
 };
