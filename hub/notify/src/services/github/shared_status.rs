@@ -72,16 +72,10 @@ impl<'a> SharedStatus<'a> {
 
     pub(super) async fn send(self, api: &mut Api<'_, impl Transport>) -> Result<(), Failure> {
         let path = format!("statuses/{}", percent::encode_path(self.revision));
-        let search = self.read_newest(api).await?;
-        let is_write_only = matches!(search, Search::WriteOnly);
-        if is_write_only && !is_failure(self.status) {
-            api.deliver("ownStatus", "POST", &path, &self.own_body(&self.label_of(&self.name()))).await?;
-            api.note_delivered(OWN_LABEL_ONLY);
-            return Ok(());
-        }
-        let (is_known, mut newest) = match search {
+        let (is_known, mut newest) = match self.read_newest(api).await? {
             Search::Found(newest) => (true, newest),
-            Search::TooMany | Search::WriteOnly => (false, NewestStatuses::new()),
+            Search::TooMany => (false, NewestStatuses::new()),
+            Search::WriteOnly => return self.send_without_reads(api, &path).await,
         };
         let (own_label, is_failed) = (self.label_of(&self.name()), is_failure(self.status));
         let is_foreign = self.foreign_failure(&newest).is_some();
@@ -93,10 +87,6 @@ impl<'a> SharedStatus<'a> {
         }
         if is_foreign {
             return Ok(());
-        }
-        if is_write_only {
-            // A failure hides no other failure.
-            return api.write("POST", &path, &self.own_body(self.label())).await.map(drop);
         }
         if !is_known && !is_failed {
             return Err(Failure::permanent(format!(
@@ -117,6 +107,21 @@ impl<'a> SharedStatus<'a> {
             }
         }
         Err(Failure::temporary(format!("other installations keep changing the commit status; {ADVICE}")))
+    }
+
+    /// Sets the status under the installation's own label. The shared label gets no result: a success could hide another
+    /// installation's failure, and a failure would outlast its recovery. A failure makes it pending, so that it passes no check.
+    async fn send_without_reads(self, api: &mut Api<'_, impl Transport>, path: &str) -> Result<(), Failure> {
+        let own_label = self.label_of(&self.name());
+        api.deliver("ownStatus", "POST", path, &self.own_body(&own_label)).await?;
+        if is_failure(self.status) {
+            let description = truncate(&format!("see {own_label}"), DESCRIPTION_CHARS_MAX);
+            let body = json!({"state": "pending", "description": description, "context": self.label()});
+            api.note_extra_write();
+            api.write("POST", path, &body).await?;
+        }
+        api.note_delivered(OWN_LABEL_ONLY);
+        Ok(())
     }
 
     fn name(self) -> String {

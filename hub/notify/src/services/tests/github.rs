@@ -250,19 +250,15 @@ fn a_search_that_cannot_finish_sets_no_success_under_the_shared_label() {
 }
 
 #[test]
-fn a_server_that_returns_no_statuses_gets_only_failures_under_the_shared_label() {
-    for state in ["failure", "error"] {
-        let (outcome, writes) = send_shared(state, &[Value::Null]);
-        assert_eq!(outcome, SENT);
-        assert_eq!(writes, [format!("cd (test) {state} [test] up"), format!("cd {state} [test] up")]);
-    }
-    for state in ["success", "pending"] {
+fn a_server_that_returns_no_statuses_gets_no_result_under_the_shared_label() {
+    for (state, is_failed) in [("failure", true), ("error", true), ("success", false), ("pending", false)] {
         let (outcome, writes) = send_shared(state, &[Value::Null]);
         assert!(
             matches!(&outcome, Outcome::Adjusted { warning } if warning.contains("the label cd (test),")),
             "{outcome:?}"
         );
-        assert_eq!(writes, [format!("cd (test) {state} [test] up")]);
+        let shared = is_failed.then(|| "cd pending see cd (test)".to_owned());
+        assert_eq!(writes, Vec::from_iter([format!("cd (test) {state} [test] up")].into_iter().chain(shared)));
     }
 }
 
