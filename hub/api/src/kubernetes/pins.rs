@@ -16,11 +16,11 @@ use windlass_model::ids::StateRevision;
 const PIN_TIME: Duration = Duration::from_secs(300);
 /// The time without a read after which an expensive snapshot is released.
 const UNREAD_TIME_MAX: Duration = Duration::from_secs(30);
-/// The number of later object changes from which a snapshot is expensive. They take about 100 MiB.
+/// The number of later object changes from which a snapshot is expensive.
 const CHANGES_MAX: u64 = 20_000;
 /// The maximum number of retained snapshots. In the worst case, each uses as much memory as the whole state.
 const PINS_MAX: usize = 32;
-/// The interval at which a retained snapshot is checked.
+/// The interval at which a retained snapshot is checked. Waiting for changes would wake its task for every log entry.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state snapshots that this hub retains for continue tokens, by revision.
