@@ -50,9 +50,25 @@ impl<'a> CaseRun<'a> {
     pub(super) async fn run(&self) -> Result<()> {
         self.fleet.hub.apply(&self.project()).await?;
         for (number, step) in self.script.steps.iter().enumerate() {
-            self.step(step).await.with_context(|| format!("step {} ({})", number + 1, word(step)))?;
+            if let Err(error) = self.step(step).await {
+                bail!("step {} ({}): {error:#}\nthe objects are:{}", number + 1, word(step), self.objects().await);
+            }
         }
         Ok(())
+    }
+
+    /// Returns the status of the case's Application, and its Jobs and Pods.
+    async fn objects(&self) -> String {
+        let mut found = String::new();
+        for (get, path) in [(format!("application/{}", self.script.name), ".status")]
+            .into_iter()
+            .chain(["jobs", "pods"].map(|kind| (kind.to_owned(), ".items")))
+        {
+            let query = Query { get: get.clone(), namespace: None, path: path.to_owned() };
+            let text = self.look.text(&query, &self.script.name).await.unwrap_or_default();
+            found.push_str(&format!("\n{get}: {text}"));
+        }
+        found
     }
 
     async fn step(&self, step: &CaseStep) -> Result<()> {
@@ -196,20 +212,7 @@ impl<'a> CaseRun<'a> {
     /// Polls until all expectations are met, and returns the query results.
     async fn until(&self, expectations: &[Expectation]) -> Result<Vec<String>> {
         let check = async || self.check(expectations).await.map(Some);
-        let error = match poll_every(PAUSE, WAIT_DEADLINE, "the expectations", check).await {
-            Ok(texts) => return Ok(texts),
-            Err(error) => error,
-        };
-        let mut found = String::new();
-        for (get, path) in [(format!("application/{}", self.script.name), ".status")]
-            .into_iter()
-            .chain(["jobs", "pods"].map(|kind| (kind.to_owned(), ".items")))
-        {
-            let query = Query { get: get.clone(), namespace: None, path: path.to_owned() };
-            let text = self.look.text(&query, &self.script.name).await.unwrap_or_default();
-            found.push_str(&format!("\n{get}: {text}"));
-        }
-        Err(error.context(format!("the objects are:{found}")))
+        poll_every(PAUSE, WAIT_DEADLINE, "the expectations", check).await
     }
 
     async fn check(&self, expectations: &[Expectation]) -> Result<Vec<String>> {
