@@ -17,8 +17,8 @@ use windlass_tests::{scenario, workspace_root};
 use self::{look::QueryClient, play::CaseRun, script::Script};
 use crate::fleet::{AgentOptions, FleetBuilder};
 
-/// The number of cases that run concurrently. Cases mostly wait, so two cores can handle this many.
-const AT_ONCE: usize = 24;
+/// The number of cases that run concurrently. They saturate two cores, so more would only bring each closer to its deadlines.
+const AT_ONCE: usize = 14;
 /// Every commit sends a webhook. Polling each case's repository every second would take most of two cores.
 const GIT_POLLING: &str = "[git]\npoll_seconds = 15\njitter_seconds = 5\n";
 
