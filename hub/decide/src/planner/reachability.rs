@@ -8,7 +8,7 @@ use windlass_formats::{json, time::Millis};
 use windlass_hub_core::{
     app_of_apps,
     command::{Command, ReachabilityChange},
-    state::{ClusterRecord, ObjectKey, State},
+    state::{BetweenConnections, ClusterRecord, ObjectKey, State},
 };
 use windlass_model::{resource::Kind, site::ConnectionSchedule, windows::Calendar};
 
@@ -26,7 +26,7 @@ const APPLICATIONS_MAX: usize = 1_000;
 pub struct ReachabilityMonitor {
     /// How long a cluster may be without a session before it is marked as unreachable.
     limit: Millis,
-    /// The UIDs of the clusters that have no session or are marked as unreachable. No other cluster needs a check.
+    /// The UIDs of the clusters whose reachability can change with time alone. Any other needs a check only when it changes.
     absent: BTreeSet<String>,
     /// The time since which each cluster, by UID, has had no session.
     disconnected_since: BTreeMap<String, Millis>,
@@ -98,11 +98,13 @@ impl ReachabilityMonitor {
     fn check_absent(&mut self, state: &State, calendar: &dyn Calendar, now: Millis) -> Vec<Command> {
         self.expected.retain(|uid, _| state.has_no_session(uid));
         let (mut away, mut back, mut changes) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
-        let absent = std::mem::take(&mut self.absent);
+        let (absent, mut scheduled) = (std::mem::take(&mut self.absent), BTreeSet::new());
         let agents = absent.iter().filter_map(|uid| Some((uid, state.cluster(uid)?)));
         let agents = agents.filter(|(uid, record)| *uid != app_of_apps::CLUSTER && record.key.is_some());
         for (uid, record) in agents.filter(|(uid, _)| state.air_gap(uid).is_none()) {
-            if self.is_absent_on_schedule(state, uid, calendar) {
+            let absence = state.scheduled_absence(uid);
+            scheduled.extend(absence.map(|_| uid.clone()));
+            if absence.is_some_and(|absence| self.is_on_schedule(state, uid, absence, calendar)) {
                 changes.extend(state.silent(uid).map(|_| ReachabilityChange::Ends { cluster: uid.clone() }));
                 continue;
             }
@@ -127,16 +129,22 @@ impl ReachabilityMonitor {
                 (Some(_), None) | (None, Some(_)) => {}
             }
         }
-        (self.absent, self.disconnected_since, self.reconnected_at) = (absent, away, back);
+        self.absent = away.keys().chain(back.keys()).cloned().chain(scheduled).collect();
+        (self.disconnected_since, self.reconnected_at) = (away, back);
         commands(state, changes)
     }
 
-    /// Returns whether a cluster has no session and its schedule does not require one yet.
-    fn is_absent_on_schedule(&mut self, state: &State, cluster: &str, calendar: &dyn Calendar) -> bool {
-        let absence = state.scheduled_absence(cluster);
-        let Some(absence) = absence.filter(|it| if_past(it.last_contact, state.meta().wall).is_some()) else {
+    /// Returns whether the schedule of an absent cluster does not require a session yet.
+    fn is_on_schedule(
+        &mut self,
+        state: &State,
+        cluster: &str,
+        absence: BetweenConnections<'_>,
+        calendar: &dyn Calendar,
+    ) -> bool {
+        if if_past(absence.last_contact, state.meta().wall).is_none() {
             return false;
-        };
+        }
         let known = self.expected.get(cluster);
         let known = known.filter(|it| it.last_contact == absence.last_contact && it.schedule == *absence.schedule);
         let known = known.map(|it| it.due);
