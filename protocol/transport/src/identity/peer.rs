@@ -27,7 +27,8 @@ pub struct PeerIdentity {
     pub not_after_unix: u64,
     /// The SHA-256 digest of the public key, as returned by [`SubjectKey::digest`].
     pub key_digest: [u8; 32],
-    /// The SHA-256 digest of the public key that signed the certificate, or `None` if only the leaf was parsed.
+    /// The SHA-256 digest of the public key that signed a hub's certificate. It is `None` if only the leaf was parsed, and for
+    /// an agent, because finding it costs a signature check.
     pub issuer_digest: Option<[u8; 32]>,
 }
 
@@ -60,7 +61,9 @@ impl PeerIdentity {
     /// Parses a certificate chain (DER, leaf first). Returns `None` if the chain is empty.
     pub(crate) fn from_chain(chain: &[CertificateDer<'_>]) -> Result<Option<Self>, IdentityError> {
         let Some((leaf, others)) = chain.split_first() else { return Ok(None) };
-        Ok(Some(Self { issuer_digest: signer(leaf, others), ..Self::from_der(leaf)? }))
+        let identity = Self::from_der(leaf)?;
+        let issuer_digest = matches!(identity.subject, Subject::Hub { .. }).then(|| signer(leaf, others)).flatten();
+        Ok(Some(Self { issuer_digest, ..identity }))
     }
 
     /// Returns the time in Unix seconds at which to renew the certificate: after two thirds of its lifetime.
