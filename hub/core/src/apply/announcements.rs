@@ -26,6 +26,7 @@ use crate::{
         ObjectKey, ObjectRecord, State,
         announcements::{StatusGroup, is_waiting},
     },
+    status_inputs::StatusInputs,
 };
 
 /// The records that an envelope has changed, whether or not it has written their objects.
@@ -171,10 +172,8 @@ impl Marks<'_> {
         }
         let Some(object) = after.object(&key).filter(|it| it.revision <= before.meta.revision) else { return };
         self.groups.extend(object.owners.iter().cloned().map(StatusGroup::Set));
-        if has_open_conditions(before, name, object)
-            || has_open_conditions(after, name, object)
-            || application_view(before, name, object) != application_view(after, name, object)
-        {
+        let old = application_view(before, name, object);
+        if old.is_none() || old != application_view(after, name, object) {
             self.groups.insert(StatusGroup::Object(key));
         }
     }
@@ -236,8 +235,7 @@ impl Marks<'_> {
 }
 
 /// Returns whether an Application has a condition that any of its records can change.
-fn has_open_conditions(state: &State, name: &NamespacedName, object: &ObjectRecord) -> bool {
-    let inputs = state.status_inputs(name, &object.uid);
+fn has_open_conditions(state: &State, name: &NamespacedName, inputs: &StatusInputs<'_>) -> bool {
     let is_parent = inputs.assignment.is_some_and(|it| it.cluster == app_of_apps::CLUSTER);
     let cluster = || state.object(&ObjectKey::new(Kind::Cluster, "", inputs.cluster?.name.as_str()));
     inputs.waiting.is_some()
@@ -248,13 +246,26 @@ fn has_open_conditions(state: &State, name: &NamespacedName, object: &ObjectReco
         || cluster().is_some_and(|cluster| cluster.lacked_features().contains(&true))
 }
 
-/// Returns the inputs of the computed status of an Application without open conditions.
-fn application_view<'a>(state: &'a State, name: &NamespacedName, object: &ObjectRecord) -> impl PartialEq + use<'a> {
+/// Returns the inputs of the computed status of an Application, or `None` if it has open conditions.
+fn application_view<'a>(
+    state: &'a State,
+    name: &NamespacedName,
+    object: &ObjectRecord,
+) -> Option<impl PartialEq + use<'a>> {
     let inputs = state.status_inputs(name, &object.uid);
+    if has_open_conditions(state, name, &inputs) {
+        return None;
+    }
     let assignment =
         inputs.assignment.map(|it| (&it.cluster, &it.policy.permitted, it.receipt.as_ref().map(|it| it.detail)));
     let age = state.on_agent(name).map(|it| it.receipt.as_ref().filter(|_| state.air_gap(&it.cluster).is_some()));
-    (assignment, age, inputs.unsynced_revision(), inputs.track.is_some(), state.has_details_of_replaced_agent(name))
+    Some((
+        assignment,
+        age,
+        inputs.unsynced_revision(),
+        inputs.track.is_some(),
+        state.has_details_of_replaced_agent(name),
+    ))
 }
 
 /// Returns what the conditions of all its Applications show of a Cluster.

@@ -198,8 +198,8 @@ impl ObjectRecord {
         // A site lacks these features without listing them.
         let may_be_older_site = || {
             AgentFeature::OF_VERIFIED_RELEASES.contains(&feature)
-                && !status.contains(windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT)
                 && self.head_text().contains("\"airGapped\"")
+                && !status.contains(windlass_protocol::agent_feature::VERIFIED_RELEASES_FACT)
         };
         let has_list = self.may_list_missing_features(|| may_contain(status, MISSING_FEATURES_FACT));
         ((has_list && may_contain(status, feature.name())) || may_be_older_site())

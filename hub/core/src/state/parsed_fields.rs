@@ -92,6 +92,19 @@ impl ObjectRecord {
         }
     }
 
+    /// Copies the results of the searches in the `previous` revision of a Cluster, from which only its counters differ.
+    pub(crate) fn reuse_searches_of(&self, previous: &Self) {
+        if self.head_id() != previous.head_id() {
+            return;
+        }
+        if matches!(previous.known.site.get(), Some(None)) {
+            self.known.site.get_or_init(|| None);
+        }
+        if let Some(found) = previous.known.may_list_missing_features.get() {
+            self.known.may_list_missing_features.get_or_init(|| *found);
+        }
+    }
+
     pub(super) fn annotation_names(&self, parse: impl FnOnce() -> BTreeSet<String>) -> &BTreeSet<String> {
         self.known.head().annotation_names.get_or_init(parse)
     }

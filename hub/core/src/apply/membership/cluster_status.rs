@@ -24,7 +24,11 @@ impl Transaction {
             && *known == basis
             && let Some((text, positions)) = object.status_text().and_then(|text| positions.replace(text, counters))
         {
-            return self.put_status_text(&key, &object, &text, Some(StatusBasis::Cluster(basis, positions)));
+            self.put_status_text(&key, &object, &text, Some(StatusBasis::Cluster(basis, positions)));
+            if let Some(stored) = self.state.object(&key) {
+                stored.reuse_searches_of(&object);
+            }
+            return;
         }
         let mut status = partial_status(&object);
         if let Some(site) = &site {
