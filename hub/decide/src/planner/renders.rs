@@ -17,7 +17,7 @@ use windlass_model::{
     ids::{Digest, NamespacedName},
     resource::Kind,
 };
-use windlass_rollout::{Inputs, PinnedRevision, Recipe, Render};
+use windlass_rollout::{Inputs, PinnedRevision, Recipe, ReleaseSpec, Render};
 
 pub use self::results::{ApplicationRender, SetOutcome, SetRender};
 
@@ -40,6 +40,8 @@ pub struct Renders {
     has_unfinished_sets: bool,
     /// The revisions that were recorded last. Consecutive Applications usually have the same, and share this copy.
     last_revisions: Arc<[PinnedRevision]>,
+    /// The spec that was recorded last, which is shared in the same way.
+    last_spec: Arc<ReleaseSpec>,
     changes: u64,
 }
 
@@ -117,6 +119,13 @@ impl Renders {
             render.revisions = Arc::clone(&self.last_revisions);
         } else {
             self.last_revisions = Arc::clone(&render.revisions);
+        }
+        if let Some(spec) = render.version.as_mut().and_then(|version| Arc::make_mut(version).extension.spec.as_mut()) {
+            if *spec == self.last_spec {
+                *spec = Arc::clone(&self.last_spec);
+            } else {
+                self.last_spec = Arc::clone(spec);
+            }
         }
         if self.applications.get(name) != Some(&render) {
             self.applications.insert_mut(name.clone(), render);
