@@ -1,4 +1,4 @@
-//! The table-driven health checks. The rules are in text files, which are parsed once.
+//! The table-driven health checks. The rules are in text files, and each is parsed when it is first needed.
 //!
 //! ```text
 //! cert-manager.io Certificate          the kinds, with * in groups and names; several such lines may share a block
@@ -42,7 +42,10 @@ mod template;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, sync::LazyLock};
+use std::{
+    collections::BTreeMap,
+    sync::{LazyLock, OnceLock},
+};
 
 use serde_json::Value;
 use windlass_formats::{
@@ -62,7 +65,7 @@ pub(super) fn assess(object: &Value) -> Option<Health> {
     Some(TABLE.0.find(group, manifest::kind(object))?.assess(object))
 }
 
-/// The parsed rule table and its syntax errors. Invalid lines are skipped at run time, and a test fails if there are
+/// The rule table and the syntax errors in its headings. Invalid lines are skipped at run time, and a test fails if there are
 /// any.
 static TABLE: LazyLock<(Table, Vec<RuleSyntaxError>)> = LazyLock::new(|| Table::read(&FILES));
 
@@ -85,11 +88,13 @@ struct Table {
 /// One health rule: the steps of one block in a rule file.
 #[derive(Debug, Default)]
 struct Rule {
-    steps: Vec<RuleStep>,
+    lines: Vec<&'static str>,
+    /// The steps and the syntax errors of the lines. A cluster needs few rules, and all of them would take 0.5 MiB.
+    parsed: OnceLock<(Vec<RuleStep>, Vec<RuleSyntaxError>)>,
 }
 
 /// A syntax error in a rule file.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct RuleSyntaxError {
     line: &'static str,
     reason: &'static str,
@@ -135,14 +140,7 @@ impl Table {
             .rules
             .last_mut()
             .ok_or("a built-in health rule must begin with a line that names its group and kinds")?;
-        if line.starts_with(NESTED) {
-            let Some(RuleStep::Each(_, lines)) = rule.steps.last_mut() else {
-                return Err("in a built-in health rule, an indented line must follow a line that starts with `each`");
-            };
-            lines.push(Line::parse(line)?);
-        } else {
-            rule.steps.push(RuleStep::parse(line)?);
-        }
+        rule.lines.push(line);
         Ok(())
     }
 
@@ -154,9 +152,35 @@ impl Table {
     }
 }
 
+/// Parses the next line of a rule, and adds it to the rule's steps.
+fn add_line(steps: &mut Vec<RuleStep>, line: &'static str) -> Result<(), &'static str> {
+    if line.starts_with(NESTED) {
+        let Some(RuleStep::Each(_, lines)) = steps.last_mut() else {
+            return Err("in a built-in health rule, an indented line must follow a line that starts with `each`");
+        };
+        lines.push(Line::parse(line)?);
+    } else {
+        steps.push(RuleStep::parse(line)?);
+    }
+    Ok(())
+}
+
 impl Rule {
+    fn parsed(&self) -> &(Vec<RuleStep>, Vec<RuleSyntaxError>) {
+        self.parsed.get_or_init(|| {
+            let (mut steps, mut mistakes) = (Vec::new(), Vec::new());
+            for &line in &self.lines {
+                if let Err(reason) = add_line(&mut steps, line) {
+                    mistakes.push(RuleSyntaxError { line, reason });
+                }
+            }
+            (steps, mistakes)
+        })
+    }
+
     fn assess(&self, object: &Value) -> Health {
-        let found = self.steps.iter().find_map(|step| step.assess(object));
+        let (steps, _) = self.parsed();
+        let found = steps.iter().find_map(|step| step.assess(object));
         let mut health = found.unwrap_or_else(|| Health::new(HealthStatus::Progressing, ""));
         if health.message.is_empty() && health.status == HealthStatus::Progressing {
             let status = object.get("status");

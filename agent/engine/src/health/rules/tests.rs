@@ -6,9 +6,17 @@ use serde_json::json;
 
 use super::*;
 
+/// Returns the table with the syntax errors of its headings and rules, in the order of the text.
+fn read(files: &[&'static str]) -> (Table, Vec<RuleSyntaxError>) {
+    let (table, mut mistakes) = Table::read(files);
+    mistakes.extend(table.rules.iter().flat_map(|rule| rule.parsed().1.clone()));
+    mistakes.sort_by_key(|mistake| mistake.line.as_ptr());
+    (table, mistakes)
+}
+
 #[test]
 fn every_line_of_the_files_is_read() {
-    assert_eq!(TABLE.1, []);
+    assert_eq!(read(&FILES).1, []);
     assert!(TABLE.0.rules.len() > 100);
 }
 
@@ -41,7 +49,7 @@ fn every_rule_tells_two_states_apart() {
     for ((name, rule), states) in names.zip(&table.rules).zip(tried) {
         // A rule with only one line may always return the same status.
         assert!(
-            states.len() >= rule.steps.len().min(2),
+            states.len() >= rule.parsed().0.len().min(2),
             "{name}: the examples must cover two statuses, but cover {states:?}"
         );
     }
@@ -51,7 +59,7 @@ fn every_rule_tells_two_states_apart() {
 #[track_caller]
 fn check(lines: &'static str, object: &Value, status: HealthStatus, message: &str) {
     let text = format!("example.com Kiln\n{lines}");
-    let (table, mistakes) = Table::read(&[text.leak()]);
+    let (table, mistakes) = read(&[text.leak()]);
     assert_eq!(mistakes, []);
     let found = table.find("example.com", "Kiln").map(|rule| rule.assess(object));
     assert_eq!(found, Some(Health::new(status, message)));
@@ -193,7 +201,7 @@ fn field_paths_support_fallbacks_sums_and_filters() {
 #[test]
 fn an_exact_name_comes_before_a_pattern() {
     let text = "*.example.com *\n  -> Unknown\nclay.example.com Kiln\nclay.example.com Wheel\n  -> Healthy\ncore Pot\n  -> Missing";
-    let (table, mistakes) = Table::read(&[text]);
+    let (table, mistakes) = read(&[text]);
     assert_eq!(mistakes, []);
     let status = |group: &str, kind: &str| table.find(group, kind).map(|rule| rule.assess(&json!({})).status);
     assert_eq!(status("clay.example.com", "Kiln"), Some(HealthStatus::Healthy));
@@ -206,7 +214,7 @@ fn an_exact_name_comes_before_a_pattern() {
 #[test]
 fn invalid_lines_are_reported_and_skipped() {
     let text = "  -> Healthy\nexample.com\nexample.com Kiln\n  Ready\n  Ready -> Fine\n  Ready(Hot=True -> Healthy\n  .a[ -> Healthy\n  .a={b -> Healthy\n  -> Healthy\n    -> Unknown\n  each pot\nexample.com Kiln\n  -> Missing";
-    let (table, mistakes) = Table::read(&[text]);
+    let (table, mistakes) = read(&[text]);
     let lines: Vec<&str> = mistakes.iter().map(|mistake| mistake.line.trim()).collect();
     let expected = [
         "-> Healthy",
