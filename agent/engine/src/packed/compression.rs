@@ -1,10 +1,13 @@
 //! Compression of packed objects.
 //!
-//! Each thread reuses one compressor and one decompressor. Their state is a large aligned allocation. If it were freed after each
+//! Compressors and decompressors are reused. Their state is a large aligned allocation. If it were freed after each
 //! object, glibc would put that object into the hole and could not use the rest for the next state, so the heap would grow by the
 //! size of the state for every object.
 
-use std::cell::RefCell;
+use std::{
+    cell::RefCell,
+    sync::{Mutex, PoisonError},
+};
 
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 
@@ -13,18 +16,21 @@ const LEVEL: u32 = 2;
 /// Spare output bytes, so that the decompressor never stops just before the end of the stream.
 const SPARE_BYTES: usize = 1;
 
+/// The compressors that are not in use. Each takes 0.35 MiB, and few of the threads that compress do so at the same time.
+static COMPRESSORS: Mutex<Vec<Compress>> = Mutex::new(Vec::new());
+
 thread_local! {
-    static COMPRESSOR: RefCell<Compress> = RefCell::new(Compress::new(Compression::new(LEVEL), false));
     static DECOMPRESSOR: RefCell<Decompress> = RefCell::new(Decompress::new(false));
 }
 
 /// Returns the compressed text, or `None` if it would be longer than the text.
 pub(super) fn deflate(text: &str) -> Option<Box<[u8]>> {
     let mut bytes = Vec::with_capacity(text.len());
-    let status = COMPRESSOR.with_borrow_mut(|compressor| {
-        compressor.reset();
-        compressor.compress_vec(text.as_bytes(), &mut bytes, FlushCompress::Finish)
-    });
+    let spare = COMPRESSORS.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    let mut compressor = spare.unwrap_or_else(|| Compress::new(Compression::new(LEVEL), false));
+    compressor.reset();
+    let status = compressor.compress_vec(text.as_bytes(), &mut bytes, FlushCompress::Finish);
+    COMPRESSORS.lock().unwrap_or_else(PoisonError::into_inner).push(compressor);
     // A copy of the exact size leaves no unused tail between long-lived allocations.
     matches!(status, Ok(Status::StreamEnd)).then(|| bytes.as_slice().into())
 }
