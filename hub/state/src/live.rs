@@ -7,11 +7,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::{Read, Write},
     sync::{
-        Arc, Mutex, PoisonError, RwLock,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use arc_swap::ArcSwap;
 use tokio::sync::{broadcast, watch};
 use windlass_decide::access::Policy;
 use windlass_hub_core::{
@@ -44,7 +45,8 @@ const REPLY_BYTES_MAX: usize = 4 * ENVELOPE_BYTES_MAX;
 /// This hub's in-memory copy of the replicated state, which Raft updates.
 #[derive(Debug)]
 pub struct LiveState {
-    state: RwLock<Arc<State>>,
+    /// It has no lock, because a reader with a low CPU priority could otherwise delay Raft and all other readers.
+    state: ArcSwap<State>,
     events: Mutex<EventRing>,
     effects: broadcast::Sender<Arc<Vec<Effect>>>,
     revision: watch::Sender<StateRevision>,
@@ -61,7 +63,7 @@ pub struct LiveState {
 impl Default for LiveState {
     fn default() -> Self {
         Self {
-            state: RwLock::default(),
+            state: ArcSwap::default(),
             events: Mutex::default(),
             effects: broadcast::channel(EFFECTS_BEHIND_MAX).0,
             revision: watch::channel(StateRevision::ZERO).0,
@@ -78,7 +80,7 @@ impl LiveState {
     /// The state as of the newest applied entry.
     #[must_use]
     pub fn state(&self) -> Arc<State> {
-        Arc::clone(&self.state.read().unwrap_or_else(PoisonError::into_inner))
+        self.state.load_full()
     }
 
     /// Subscribes to the effects of each applied command. A subscriber that lags behind must reread the state.
@@ -137,7 +139,7 @@ impl LiveState {
     fn publish(&self, state: State, effects: Vec<Effect>) {
         let revision = state.meta().revision;
         let (mut changed, mut concerns_all) = (BTreeSet::new(), false);
-        {
+        let replaced = {
             let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
             for effect in &effects {
                 if let Effect::Object(change) = effect {
@@ -148,14 +150,16 @@ impl LiveState {
             }
             // Update the state while the buffer is locked, so that a watch can always start from the revision of a
             // list.
-            *self.state.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(state);
-        }
+            self.state.swap(Arc::new(state))
+        };
         if !effects.is_empty() {
             // Sending only fails if there are no subscribers.
             let _ = self.effects.send(Arc::new(effects));
         }
         self.revision.send_if_modified(|current| std::mem::replace(current, revision) != revision);
         self.wake(|kind| concerns_all || changed.contains(&kind));
+        // Freeing the replaced records takes time, for which no reader needs to wait.
+        drop(replaced);
     }
 
     fn wake(&self, is_concerned: impl Fn(Kind) -> bool) {
