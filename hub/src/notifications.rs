@@ -9,7 +9,8 @@
 //! An event is marked as announced in the same command that queues its message, and a message leaves the queue only
 //! after the service has accepted it. A message is therefore repeated only if the leader changes between those two steps.
 //!
-//! Incidents also have records, which `incidents.rs` compares with their problems.
+//! Incidents also have records, which `incidents.rs` compares with their problems. After a restore,
+//! `evaluator/review.rs` recovers the lost ones.
 
 mod counters;
 mod courier;
@@ -20,6 +21,7 @@ mod incidents;
 mod outbox;
 mod pacing;
 mod repetitions;
+mod searches;
 mod settings;
 mod sources;
 #[cfg(test)]
@@ -55,6 +57,7 @@ use self::{
     outbox::{Attempt, AttemptEffects, AttemptResult, Outbox},
     pacing::Pacer,
     repetitions::Repetitions,
+    searches::SearchResult,
     sources::HubSources,
 };
 use crate::api_backend::NodeBackend;
@@ -92,6 +95,8 @@ struct Attempts {
     /// The repetitions in progress. Each returns the reason of its failure, and a requested pause.
     repetition_tasks: JoinSet<Option<(String, Option<Duration>)>>,
     repeated: BTreeMap<task::Id, Destination>,
+    /// The searches for the incidents of a lost history.
+    searches: JoinSet<SearchResult>,
 }
 
 impl Notifier {
@@ -134,12 +139,20 @@ impl Notifier {
         loop {
             revisions.mark_unchanged();
             evaluator = self.pass(evaluator, &mut attempts, &hubs, start).await;
-            let Some(current) = &evaluator else {
+            let Some(current) = &mut evaluator else {
+                // The next evaluator starts its own.
+                attempts.searches = JoinSet::new();
                 sleep(IDLE_PERIOD).await;
                 continue;
             };
             let state = self.replica.state();
             self.start_attempts(&state, current, &mut attempts, start);
+            while let Some(Ok(result)) = attempts.searches.try_join_next() {
+                current.finish_search(result);
+            }
+            for search in current.start_searches(state.notifications(), millis(start.elapsed())) {
+                attempts.searches.spawn(self.courier.clone().search(Arc::clone(&state), search));
+            }
             if current.is_subscribed() {
                 hubs.update(millis(start.elapsed()), &state, &self.fitness.facts());
             } else {
@@ -156,6 +169,7 @@ impl Notifier {
                 () = sleep(PERIOD), if state.notifications().pending() > 0 || !attempts.repetitions.is_empty() => {}
                 () = wake::pause(&self.replica, IDLE_PERIOD) => {}
                 Some(joined) = attempts.tasks.join_next_with_id() => self.collect(&mut attempts, joined),
+                Some(Ok(result)) = attempts.searches.join_next() => current.finish_search(result),
             }
         }
     }
@@ -276,7 +290,7 @@ impl Notifier {
         let (to, is_sent) =
             (&attempt.destination, matches!(result, AttemptResult::Sent { .. } | AttemptResult::Adjusted { .. }));
         let headers = || attempt.queued(state.notifications()).map(|(_, message)| &message.header);
-        if !matches!(result, AttemptResult::Replaced | AttemptResult::Identified(_)) {
+        if !matches!(result, AttemptResult::Replaced | AttemptResult::Identified { .. }) {
             headers().for_each(|header| self.counters.count_delivery(&header.trigger, &to.service, is_sent));
         }
         if let (Some(header), AttemptResult::Unavailable { reason, .. } | AttemptResult::Rejected { reason }) =
@@ -289,7 +303,7 @@ impl Notifier {
             let (trigger, attempt) = (&header.trigger, attempt.earlier + 1);
             tracing::warn!(application, trigger, recipient = %to, attempt, reason, "failed to deliver a notification");
         }
-        if let AttemptResult::Adjusted { warning } = &result {
+        if let AttemptResult::Adjusted { warning, .. } = &result {
             tracing::warn!(recipient = %to, warning, "delivered a notification with a warning");
         }
         attempts.finished.push((attempt, result, effects));

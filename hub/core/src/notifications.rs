@@ -4,7 +4,11 @@
 //! the rules can change without a new state version. All types here are stored by position: only append enum variants.
 //! No record contains a secret, because a message is rendered only when it is sent.
 
-use std::{collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
@@ -114,8 +118,8 @@ pub struct QueuedMessage {
     pub content: Arc<str>,
 }
 
-/// The data that a service needs to continue an earlier message, such as a Slack thread. Without
-/// `Feature::Incidents`, it also identifies an open incident.
+/// The data that a service needs to continue an earlier message, such as a Slack thread or the labels of a commit
+/// status. Without `Feature::Incidents`, it also identifies an open incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ThreadRecord {
     /// The service's own data.
@@ -161,13 +165,12 @@ pub struct IncidentRecord {
     pub is_reported: bool,
 }
 
-/// The search for the incidents that a lost history may have opened.
+/// The search for the incidents that a lost history may have opened. It never ends, because a lost service or
+/// subscription can return at any time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentReview {
     /// `state.now` when the loss was noticed.
     pub since: Millis,
-    /// The last subject that was reviewed.
-    pub after: Option<Subject>,
     /// The names of the hubs by node ID. A restore removes their records.
     pub hubs: BTreeMap<u64, String>,
 }
@@ -184,12 +187,16 @@ pub struct DeliveryRecord {
 }
 
 impl DeliveryRecord {
-    /// The start of a header's `error` that is a warning about a successful delivery. The stored layout has no other field for it.
-    pub const WARNING: &'static str = "delivered with a warning: ";
-
     #[must_use]
-    pub fn has_failed(&self) -> bool {
-        !self.header.error.is_empty() && !self.header.error.starts_with(Self::WARNING)
+    pub const fn has_failed(&self) -> bool {
+        !self.header.error.is_empty()
+    }
+
+    /// Returns the key of the thread with the warning about the delivery `number`. The stored layout of a delivery has
+    /// only the field `error`, which earlier Windlass versions read as a failure.
+    #[must_use]
+    pub fn warning_key(number: u64) -> String {
+        format!("warning/{number}")
     }
 }
 
@@ -219,6 +226,8 @@ pub enum NotificationWrite {
     Incident(Subject, Destination, Option<Named<IncidentRecord>>),
     /// It needs `Feature::Incidents`.
     Review(Option<IncidentReview>),
+    /// The steps of the review that are finished for one subject. It needs `Feature::Incidents`.
+    ReviewMarks(Subject, Option<BTreeSet<String>>),
 }
 
 impl NotificationWrite {
@@ -229,7 +238,7 @@ impl NotificationWrite {
 
     /// Returns whether the write needs `Feature::Incidents`.
     pub(crate) const fn is_about_incidents(&self) -> bool {
-        matches!(self, Self::Incident(..) | Self::Review(_))
+        matches!(self, Self::Incident(..) | Self::Review(_) | Self::ReviewMarks(..))
     }
 }
 
@@ -252,6 +261,7 @@ pub struct Notifications {
     deliveries: Map<u64, DeliveryRecord>,
     incidents: Map<(Subject, Destination), IncidentRecord>,
     review: Option<IncidentReview>,
+    review_marks: Map<Subject, BTreeSet<String>>,
 }
 
 impl Notifications {
@@ -315,6 +325,16 @@ impl Notifications {
         self.review.as_ref()
     }
 
+    #[must_use]
+    pub fn review_marks(&self, subject: &Subject) -> Option<&BTreeSet<String>> {
+        self.review_marks.get(subject).map(|marks| &**marks)
+    }
+
+    /// Returns the subjects that have marks of a review.
+    pub fn reviewed_subjects(&self) -> impl Iterator<Item = &Subject> {
+        self.review_marks.keys()
+    }
+
     /// Returns the incidents of one subject.
     pub fn incidents_of(&self, subject: &Subject) -> Vec<(Destination, IncidentRecord)> {
         let following = self.incidents.range((subject.clone(), Destination::default())..);
@@ -325,6 +345,12 @@ impl Notifications {
     /// Returns the recent finished deliveries with their numbers, oldest first.
     pub fn deliveries(&self) -> impl DoubleEndedIterator<Item = (u64, &DeliveryRecord)> {
         self.deliveries.iter().map(|(number, record)| (*number, &**record))
+    }
+
+    /// Returns the warning about the successful delivery `number`.
+    #[must_use]
+    pub fn delivery_warning(&self, destination: &Destination, number: u64) -> Option<&str> {
+        self.thread(destination, &DeliveryRecord::warning_key(number)).map(|thread| thread.value.as_str())
     }
 
     /// Stores or removes one record.
@@ -341,6 +367,7 @@ impl Notifications {
                 set(&mut self.incidents, (subject, destination), record.map(|record| record.0));
             }
             NotificationWrite::Review(review) => self.review = review,
+            NotificationWrite::ReviewMarks(subject, marks) => set(&mut self.review_marks, subject, marks),
         }
     }
 
@@ -371,6 +398,7 @@ impl Notifications {
         let incidents =
             self.incidents().map(|((subject, to), it)| Write::incident(subject.clone(), to.clone(), Some(it.clone())));
         let review = self.review.clone().map(|review| Write::Review(Some(review)));
+        let marks = self.review_marks.iter().map(|(key, it)| Write::ReviewMarks(key.clone(), Some((**it).clone())));
         progress
             .into_iter()
             .chain(subjects)
@@ -379,6 +407,7 @@ impl Notifications {
             .chain(deliveries)
             .chain(incidents)
             .chain(review)
+            .chain(marks)
     }
 }
 

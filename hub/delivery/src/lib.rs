@@ -19,7 +19,7 @@ use std::{
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use windlass_formats::time::Millis;
 use windlass_notify::services::{
-    self, DeliveredParts, Delivery, Failure, GithubApp, Mail, MailServer, Message, Outcome, Request, Response,
+    self, DeliveredParts, Delivery, Failure, GithubApp, Listing, Mail, MailServer, Message, Outcome, Request, Response,
     RetryPolicy, Service, ServiceKind, Transport,
 };
 pub use windlass_outgoing::Addresses;
@@ -31,6 +31,8 @@ use windlass_transport::clock::system_time;
 
 /// The time limit of one call of [`Sender::send`], including all requests and immediate retries.
 pub const SEND_TIME_MAX: Duration = Duration::from_secs(60);
+/// The time limit of one call of [`Sender::list_incidents`], which can need a request for each incident.
+const LISTING_TIME_MAX: Duration = Duration::from_secs(600);
 /// The time for which a replica that has not responded is skipped.
 const UNREACHABLE_TIME: Duration = Duration::from_secs(30);
 
@@ -101,6 +103,24 @@ impl Sender {
         timeout(SEND_TIME_MAX, Box::pin(services::repeat(service, alerts, &mut attempt)))
             .await
             .unwrap_or_else(|_| timed_out())
+    }
+
+    /// Adds the open incidents of a service to `listing`.
+    ///
+    /// # Errors
+    /// Fails if the service may have further incidents.
+    pub async fn list_incidents(
+        &self,
+        service: &Service,
+        listing: &mut Listing,
+        certificates: &Certificates,
+    ) -> Result<(), Failure> {
+        let mut parts = DeliveredParts::new();
+        let mut attempt = Attempt::new(self, service, certificates, &mut parts);
+        let listed =
+            timeout(LISTING_TIME_MAX, Box::pin(services::list_incidents(service, listing, &mut attempt))).await;
+        let too_slow = || format!("the listing did not finish within {} s", LISTING_TIME_MAX.as_secs());
+        listed.unwrap_or_else(|_| Err(Failure::temporary(too_slow())))
     }
 }
 

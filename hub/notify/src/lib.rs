@@ -49,7 +49,7 @@ pub use self::{
     keys::{KEYS_MAX, Keys, NOTIFIED_ANNOTATION, forget_outage},
     notification::{INCIDENTS_UNWATCHED, Notification, SNAPSHOT_BYTES_MAX},
     problem::{NameKind, Problem, ProblemKind},
-    render::{PrepareError, Prepared},
+    render::{NAME_TAKEN, PrepareError, Prepared},
     repository::{AppDetails, CommitMetadata, LookupError, NoRepository, Repository},
     rules::{Announcement, ApplicationInput, ConditionResult, Evaluation, HealthIncidents, Mode, Rules, TenantTurn},
     settings::{CONFIG_MAP, SECRET, Scope, Secrets, Settings, is_self_service_enabled},

@@ -12,6 +12,7 @@ use windlass_template::{
 };
 
 use crate::{
+    INSTALLATION, StringMap,
     notification::{INCIDENTS_UNWATCHED, Notification},
     problem::ProblemKind,
     repository::Repository,
@@ -25,6 +26,11 @@ use crate::{
 const LIMITS: Limits = Limits { output_bytes: 1 << 20, depth: 64, steps: 1_000_000 };
 /// The maximum length of the reason in [`PrepareError::Template`], which is stored and shown to users.
 const REASON_BYTES_MAX: usize = 1024;
+
+/// The key of `context` with the start of the built-in label of a commit status.
+const STATUS_PREFIX: &str = "statusPrefix";
+/// The variable that makes the built-in templates add the namespace to the label of a commit status.
+pub const NAME_TAKEN: &str = "isNameTaken";
 
 /// A rendered message and the service that sends it. It can contain secrets, so it must not be stored or logged.
 #[derive(Clone)]
@@ -89,7 +95,7 @@ impl Settings {
         }
         let found = self.find_templates(&notification.templates).map_err(PrepareError::Settings)?;
         let is_built_in = !found.is_empty() && found.iter().all(|template| template.is_built_in);
-        let mut renderer = GoRenderer::new(self, notification, &destination, now, repository)?;
+        let mut renderer = GoRenderer::new(self, notification, &destination, now, Arc::clone(&repository))?;
         let application = notification.variables.get("app").unwrap_or(&Value::Null);
         let mut message = services::compose(service, &templates(&found), application, &mut renderer)
             .map_err(|error| renderer.explain(&error))?;
@@ -105,13 +111,19 @@ impl Settings {
         }
         message.use_defaults = found.iter().any(|template| template.is_built_in);
         message.shares_status = service.kind() == ServiceKind::Github && !self.owns_status_label(&message);
+        if service.kind() == ServiceKind::Github && message.part.contains_key("status") {
+            let mut renderer = GoRenderer::new(self, notification, &destination, now, repository)?;
+            renderer.hide_names(&destination)?;
+            let neutral = services::compose(service, &templates(&found), application, &mut renderer);
+            message.set_status_series(&notification.subject, neutral.ok().as_ref());
+        }
         Ok(prepared(message))
     }
 
     /// Returns whether the label of a commit status starts with a `statusPrefix` that is the name of this installation.
     fn owns_status_label(&self, message: &Message) -> bool {
         let label = message.part.get("status").and_then(|status| status.get("label")?.as_str()).unwrap_or_default();
-        let prefix = self.context.get("statusPrefix").filter(|prefix| prefix.as_str() == self.installation());
+        let prefix = self.context.get(STATUS_PREFIX).filter(|prefix| prefix.as_str() == self.installation());
         prefix.is_some_and(|prefix| label.starts_with(&format!("{prefix}/")))
     }
 
@@ -139,15 +151,16 @@ fn templates<'a>(found: &[&'a TemplateSetting]) -> Vec<&'a Template> {
 /// Returns the alert about the incidents of a lost history. Its key is fixed, so that the service merges repetitions.
 fn unwatched_incidents(kind: ServiceKind, installation: &str) -> Message {
     let key = format!("{installation}/{INCIDENTS_UNWATCHED}");
-    let close = "Close those whose problem has ended, and then this alert.";
-    let (part, ending) = match kind {
-        ServiceKind::PagerDuty => (json!({"dedupKey": key}), close),
-        ServiceKind::Opsgenie => (json!({"alias": key, "priority": "P5"}), close),
-        _ => (json!({}), "They expire within 24 hours."),
+    let part = match kind {
+        ServiceKind::PagerDuty => json!({"dedupKey": key}),
+        ServiceKind::Opsgenie => json!({"alias": key, "priority": "P5"}),
+        _ => json!({}),
     };
     let text = format!(
-        "Windlass {installation} was restored or reverted: check its open incidents.\nThe hubs no longer watch the \
-         incidents of Applications, clusters, freezes and subscriptions that were lost. {ending}"
+        "Windlass {installation} was restored or reverted, and cannot list its open incidents.\nIncidents that are \
+         newer than the restored state can outlast their problems. Run `windlass notifications list --status failed`, \
+         and correct the cause of incidents-lost. The hubs then resolve those incidents and this alert. Otherwise, close \
+         them manually."
     );
     Message { part: part.as_object().cloned().unwrap_or_default(), ..Message::plain(text) }
 }
@@ -186,13 +199,11 @@ impl<'a> GoRenderer<'a> {
         repository: Arc<dyn Repository>,
     ) -> Result<Self, PrepareError> {
         let lookups = Lookups::new(repository, notification.variables.get("app").cloned().unwrap_or_default());
-        let mut context = settings.context.clone();
-        context.insert("notificationType".to_owned(), destination.service.clone());
         let secrets = settings
             .visible_secrets()
             .map(|secrets| bytes_map(secrets.iter().map(|(name, value)| (name.as_str(), value.as_slice()))));
         let variables = [
-            ("context", string_map(context.iter().map(|(name, value)| (name.as_str(), value.as_str())))),
+            ("context", context(settings.context.clone(), destination)),
             ("serviceType", destination.service.as_str().into()),
             ("recipient", destination.recipient.as_str().into()),
             ("time", time_namespace()),
@@ -207,6 +218,14 @@ impl<'a> GoRenderer<'a> {
             renderer.set(name, value)?;
         }
         Ok(renderer)
+    }
+
+    /// Gives fixed values to the variables that can change the label of a commit status during a failure.
+    fn hide_names(&self, destination: &Destination) -> Result<(), PrepareError> {
+        let mut values = self.settings.context.clone();
+        values.extend([INSTALLATION, STATUS_PREFIX].map(|name| (name.to_owned(), name.to_owned())));
+        self.data.insert("context".into(), context(values, destination));
+        self.set(NAME_TAKEN, &json!(true))
     }
 
     fn set(&self, name: &str, value: &Value) -> Result<(), PrepareError> {
@@ -232,6 +251,12 @@ impl Renderer for GoRenderer<'_> {
             .map(|(text, actions)| Rendered { text, actions })
             .map_err(|error| error.to_string())
     }
+}
+
+/// Returns the template variable `context`.
+fn context(mut values: StringMap, destination: &Destination) -> go::Value {
+    values.insert("notificationType".to_owned(), destination.service.clone());
+    string_map(values.iter().map(|(name, value)| (name.as_str(), value.as_str())))
 }
 
 /// Returns the seed of the random functions. It depends only on the notification, so a `uuidv4` is the same in every

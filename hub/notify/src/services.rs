@@ -17,6 +17,7 @@ mod github;
 mod googlechat;
 mod grafana;
 mod kind;
+mod listing;
 mod mattermost;
 mod message;
 mod opsgenie;
@@ -41,6 +42,7 @@ pub use self::{
     fields::{Checked, InvalidField},
     github::GithubApp,
     kind::{ServiceKind, UnsupportedService},
+    listing::{Listing, OpenIncident, list_incidents},
     message::{Incident, IncidentAction, Message, Severity},
     settings::{HttpOptions, RetryPolicy, Service},
     template::{ComposeError, Renderer, Template, compose, preview},
@@ -53,8 +55,8 @@ pub async fn deliver(delivery: &Delivery<'_>, transport: &mut impl Transport) ->
         Settings::Alertmanager(service) => service.send(delivery, transport).await,
         Settings::Email(service) => service.send(delivery, transport).await,
         Settings::Github(service) => match service.send(delivery, transport).await {
-            Ok(Some(warning)) => return Outcome::Adjusted { warning: delivery.service.redact(&warning) },
-            result => result.map(|_| StateChange::Keep),
+            Ok(outcome) => return outcome,
+            Err(failure) => Err(failure),
         },
         Settings::GoogleChat(service) => service.send(delivery, transport).await,
         Settings::Grafana(service) => service.send(delivery, transport).await,
@@ -79,11 +81,9 @@ pub async fn repeat(service: &Service, alerts: &[(Message, String)], transport: 
 }
 
 fn outcome(service: &Service, sent: Sent) -> Outcome {
-    match sent {
+    match sent.map_err(|failure| failure.redacted(service)) {
         Ok(state) => Outcome::Sent { state },
-        Err(Failure::Temporary { reason, retry_after }) => {
-            Outcome::Retry { reason: service.redact(&reason), retry_after }
-        }
-        Err(Failure::Permanent { reason }) => Outcome::Failed { reason: service.redact(&reason) },
+        Err(Failure::Temporary { reason, retry_after }) => Outcome::Retry { reason, retry_after },
+        Err(Failure::Permanent { reason }) => Outcome::Failed { reason },
     }
 }

@@ -16,6 +16,7 @@ use windlass_notify::{
 use super::{
     outbox::{Attempt, AttemptEffects, AttemptResult},
     repetitions::Repetition,
+    searches::{Search, SearchResult},
     settings::data,
     sources::LOOKUP_TIME_MAX,
 };
@@ -24,6 +25,8 @@ use super::{
 const LOOKUP_POLL: Duration = Duration::from_millis(200);
 /// The maximum number of later messages that are rendered to find one that sets the same commit status.
 const REPLACEMENTS_MAX: usize = 4;
+/// The maximum number of names that one commit status stores. A label that reads the time has a new one in each attempt.
+const NAMINGS_MAX: usize = 4;
 
 #[derive(Clone)]
 pub(super) struct Courier {
@@ -52,14 +55,14 @@ impl Courier {
             Ok(prepared) => prepared,
             Err(result) => return (result, AttemptEffects::default()),
         };
-        if let Some(identity) = unstored_identity(&records, &attempt, &prepared) {
-            return (AttemptResult::Identified(identity), AttemptEffects::default());
-        }
         for content in possible_replacements(&records, &attempt, &prepared) {
             let later = self.prepare(settings.clone(), Arc::from([content]), now).await;
             if later.is_ok_and(|later| prepared.message.is_replaced_by(&later.message)) {
                 return (AttemptResult::Replaced, AttemptEffects::default());
             }
+        }
+        if let Some(identified) = identify(&records, &attempt, &prepared) {
+            return identified;
         }
         let (stored, mut parts) = (stored_state(&records, &attempt, &prepared), attempt.delivered_parts(&records));
         drop(records);
@@ -85,6 +88,14 @@ impl Courier {
             Outcome::Retry { reason, retry_after } => Some((reason, retry_after)),
             Outcome::Failed { reason } => Some((reason, None)),
         }
+    }
+
+    /// Asks a service for the open incidents that the hubs do not watch.
+    pub(super) async fn search(self, state: Arc<State>, search: Search) -> SearchResult {
+        let (certificates, Search { id, service, mut listing }) = (certificates(&state), search);
+        drop(state);
+        let failure = Box::pin(self.sender.list_incidents(&service, &mut listing, &certificates)).await.err();
+        SearchResult { id, found: listing.into_found(), failure }
     }
 
     /// Renders one message, or a summary of several.
@@ -133,9 +144,27 @@ fn possible_replacements(records: &Notifications, attempt: &Attempt, prepared: &
     later.take(REPLACEMENTS_MAX).map(|(_, message)| Arc::clone(&message.content)).collect()
 }
 
-/// Returns the identity that must be stored before a message opens its incident, because a request can arrive without
-/// an acknowledgement. A stored identity is replaced only if the service may refuse it for ever.
-pub(super) fn unstored_identity(records: &Notifications, attempt: &Attempt, prepared: &Prepared) -> Option<String> {
+/// Returns the result of an attempt that must store some state before its first request, because a request can arrive
+/// without an acknowledgement.
+pub(super) fn identify(
+    records: &Notifications,
+    attempt: &Attempt,
+    prepared: &Prepared,
+) -> Option<(AttemptResult, AttemptEffects)> {
+    let key = prepared.message.state_key(prepared.service.kind(), &prepared.recipient)?;
+    if let Some(state) = unstored_identity(records, attempt, prepared) {
+        return Some((AttemptResult::Identified { key, state }, AttemptEffects::default()));
+    }
+    let state = prepared.message.unstored_status_names(stored_state(records, attempt, prepared).as_deref())?;
+    let mut parts = attempt.delivered_parts(records);
+    let is_allowed = (0..NAMINGS_MAX).any(|number| parts.insert(format!("name {number}")));
+    is_allowed
+        .then(|| (AttemptResult::Identified { key, state }, AttemptEffects { parts, ..AttemptEffects::default() }))
+}
+
+/// Returns the identity of the incident that a message opens, if it is new. A stored identity is replaced only if the
+/// service may refuse it for ever.
+fn unstored_identity(records: &Notifications, attempt: &Attempt, prepared: &Prepared) -> Option<String> {
     let (message, kind) = (&prepared.message, prepared.service.kind());
     let is_opening = message.incident.as_ref()?.action == IncidentAction::Open;
     let (_, oldest) = attempt.queued(records).next()?;
@@ -163,16 +192,12 @@ pub(super) fn conclude(
 ) -> (AttemptResult, AttemptEffects) {
     let (message, kind) = (&prepared.message, prepared.service.kind());
     let github_writes = message.github_writes() + take_extra_writes(&mut parts);
+    let thread = |state| message.state_key(kind, &prepared.recipient).map(|key| (key, state));
+    let delivered = |result| (result, AttemptEffects { github_writes, ..AttemptEffects::default() });
     let result = match outcome {
-        Outcome::Sent { state } => {
-            let thread = message.state_key(kind, &prepared.recipient).map(|key| (key, state));
-            return (AttemptResult::Sent { thread }, AttemptEffects { github_writes, ..AttemptEffects::default() });
-        }
-        Outcome::Adjusted { warning } => {
-            return (
-                AttemptResult::Adjusted { warning },
-                AttemptEffects { github_writes, ..AttemptEffects::default() },
-            );
+        Outcome::Sent { state } => return delivered(AttemptResult::Sent { thread: thread(state) }),
+        Outcome::Adjusted { warning, state } => {
+            return delivered(AttemptResult::Adjusted { warning, thread: thread(state) });
         }
         Outcome::Retry { reason, retry_after } => {
             AttemptResult::Unavailable { reason, retry_after: retry_after.map(millis) }

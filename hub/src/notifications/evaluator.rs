@@ -25,7 +25,7 @@ use windlass_model::{
 };
 use windlass_notify::{Mode, Notification, services::Message};
 
-use self::shares::TriggerShares;
+use self::{review::Review, shares::TriggerShares};
 use super::{
     counters::NotificationCounters,
     fleet,
@@ -117,6 +117,7 @@ pub(super) struct Evaluator {
     due_incidents: BTreeSet<Subject>,
     incidents_checked_at: Option<Millis>,
     due_alerts: Vec<DueAlert>,
+    review: Review,
     finished_lookups: u64,
     swept_at: Option<Millis>,
     retried_at: Millis,
@@ -146,6 +147,7 @@ impl Evaluator {
             due_incidents: BTreeSet::new(),
             incidents_checked_at: None,
             due_alerts: Vec::new(),
+            review: Review::default(),
             finished_lookups: 0,
             swept_at: None,
             retried_at: Millis(0),
@@ -188,6 +190,7 @@ impl Evaluator {
         }
         if is_first || inputs.changes.is_err() {
             self.start_sweep(inputs);
+            self.review.replan();
         }
         self.are_subscriptions_new |= are_settings_new;
         if are_settings_new {
@@ -225,6 +228,7 @@ impl Evaluator {
 
     fn follow_change(&mut self, inputs: &Inputs, change: &Change, outbox: &mut Outbox) {
         let subject = Subject::Object(change.key.clone());
+        self.review.follow(change);
         match change.kind() {
             Kind::AppProject if std::iter::once(&change.object).chain(&change.previous).any(|it| is_annotated(it)) => {
                 (self.are_subscriptions_new, self.has_project_subscriptions) = (true, true);
@@ -268,6 +272,9 @@ impl Evaluator {
         let is_periodic = self.due.is_empty() && self.swept_at.is_some_and(|at| inputs.now.since(at) >= period);
         // A later leader must not evaluate earlier changes with the new subscriptions, so the cursor is stored at once.
         let are_subscriptions_new = std::mem::take(&mut self.are_subscriptions_new);
+        if are_subscriptions_new {
+            self.review.replan();
+        }
         if are_subscriptions_new || (is_periodic && self.is_subscribed()) {
             self.clears_failures |= are_subscriptions_new;
             self.start_sweep(inputs);

@@ -19,7 +19,7 @@ use windlass_hub_core::{
     },
 };
 use windlass_model::resource::Kind;
-use windlass_notify::services::{DeliveredParts, StateChange};
+use windlass_notify::services::{DeliveredParts, Message, StateChange};
 use windlass_protocol::codec;
 
 const MIB: usize = 1024 * 1024;
@@ -47,7 +47,7 @@ const GITHUB_AGE_MAX: Millis = Millis::from_secs(24 * 3_600);
 pub(super) const DELIVERIES_MAX: usize = 500;
 /// The name in place of a trigger, under which a service is listed that may have incidents of a lost history.
 pub(super) const INCIDENTS_LOST: &str = "incidents-lost";
-/// The maximum number of remembered Slack threads.
+/// The maximum number of remembered Slack threads, and separately of commit statuses that await a success.
 const THREADS_MAX: usize = 10_000;
 /// The maximum number of conditions about one Application's subscriptions, and separately about its failed deliveries.
 pub(super) const WARNINGS_MAX: usize = 10;
@@ -135,15 +135,16 @@ pub(super) enum AttemptResult {
     /// The service accepted the message. `thread` is the key of the message's thread, and the change to it.
     Sent { thread: Option<(String, StateChange)> },
     /// The service accepted the message in another form than the settings ask for.
-    Adjusted { warning: String },
+    Adjusted { warning: String, thread: Option<(String, StateChange)> },
     /// The attempt failed in a way that may be temporary.
     Unavailable { reason: String, retry_after: Option<Millis> },
     /// The service rejected the message, or the message cannot be rendered.
     Rejected { reason: String },
     /// The message was not sent, because a later one sets the same commit status.
     Replaced,
-    /// The message was not sent yet, because the identity of its alert must be stored first.
-    Identified(String),
+    /// The message was not sent yet, because the identity of its alert or the name of its commit status must be stored
+    /// first. `key` is that of the message's thread.
+    Identified { key: String, state: String },
 }
 
 /// The effects of an attempt in addition to its result.
@@ -353,17 +354,18 @@ impl Outbox {
         };
         oldest.header.attempts += 1;
         let (reason, attempts_max) = match result {
-            AttemptResult::Sent { thread } => {
+            AttemptResult::Sent { thread } | AttemptResult::Adjusted { thread, .. } => {
                 oldest.header.error.clear();
                 thread.iter().for_each(|thread| self.acknowledge(to, &oldest.header.subject, attempt.first, thread));
-                return self.retire(to, messages, exists);
-            }
-            AttemptResult::Adjusted { warning } => {
-                oldest.header.error = shorten(&format!("{}{warning}", DeliveryRecord::WARNING));
+                if let AttemptResult::Adjusted { warning, .. } = result {
+                    // The delivery gets the next number.
+                    let key = DeliveryRecord::warning_key(self.progress.next_number);
+                    self.change_thread(to, &key, &StateChange::Set(shorten(warning)));
+                }
                 return self.retire(to, messages, exists);
             }
             AttemptResult::Replaced => return self.dequeue(to, attempt.first),
-            AttemptResult::Identified(identity) => return self.identify(to, &oldest.header.subject, identity),
+            AttemptResult::Identified { key, state } => return self.identify(to, &oldest.header.subject, key, state),
             // A service that requests a pause will accept the message later, so only its age is limited.
             AttemptResult::Unavailable { reason, retry_after: Some(_) } => (reason, u32::MAX),
             AttemptResult::Unavailable { reason, .. } => (reason, ATTEMPTS_MAX),
@@ -408,7 +410,7 @@ impl Outbox {
         let Some(header) = messages.first().map(|(_, message)| message.header.clone()) else { return };
         let count = u32::try_from(messages.len()).unwrap_or(u32::MAX);
         let record = DeliveryRecord { header, destination: to.clone(), messages: count, finished_at: self.wall };
-        let error = if record.has_failed() { record.header.error.clone() } else { String::new() };
+        let error = record.header.error.clone();
         self.abandoned += if record.has_failed() { u64::from(count) } else { 0 };
         let number = self.next_number();
         self.write(NotificationWrite::Delivery(number, Some(record)));
@@ -467,20 +469,24 @@ impl Outbox {
             *count += 1;
             if *count > DELIVERIES_MAX {
                 self.write(NotificationWrite::Delivery(number, None));
+                self.change_thread(&record.destination, &DeliveryRecord::warning_key(number), &StateChange::Remove);
             }
         }
     }
 
     fn trim_threads(&mut self) {
         let records = self.records.clone();
-        let excess = records.threads().len().saturating_sub(THREADS_MAX);
-        if excess == 0 {
+        if records.threads().len() <= THREADS_MAX {
             return;
         }
-        let mut threads: Vec<_> = records.threads().collect();
-        threads.select_nth_unstable_by_key(excess, |(_, thread)| thread.used_at);
-        for ((to, key), _) in threads.into_iter().take(excess) {
-            self.write(NotificationWrite::Thread(to.clone(), key.clone(), None));
+        let (statuses, others): (Vec<_>, Vec<_>) =
+            records.threads().partition(|((_, key), _)| Message::is_status_key(key));
+        for mut threads in [statuses, others].into_iter().filter(|threads| threads.len() > THREADS_MAX) {
+            let excess = threads.len() - THREADS_MAX;
+            threads.select_nth_unstable_by_key(excess, |(_, thread)| thread.used_at);
+            for ((to, key), _) in threads.into_iter().take(excess) {
+                self.write(NotificationWrite::Thread(to.clone(), key.clone(), None));
+            }
         }
     }
 

@@ -211,7 +211,7 @@ impl Pacer {
         lane.is_busy = false;
         match result {
             AttemptResult::Sent { .. } | AttemptResult::Adjusted { .. } | AttemptResult::Replaced => {}
-            AttemptResult::Identified(_) => {
+            AttemptResult::Identified { .. } => {
                 // No request was made.
                 pace.rested_at = pace.rested_at.since(Audience::Programs.rate().1);
             }

@@ -117,6 +117,12 @@ impl SettingsCache {
         parsed.map(|parsed| &parsed.settings)
     }
 
+    /// Returns the central settings, and those of each tenant with its namespace.
+    pub(super) fn namespaces(&self) -> impl Iterator<Item = (Option<&String>, &Settings)> {
+        let tenants = self.tenants.iter().map(|(namespace, parsed)| (Some(namespace), &*parsed.settings));
+        std::iter::once((None, &*self.central.settings)).chain(tenants)
+    }
+
     fn service(&self, destination: &Destination) -> Option<&Service> {
         self.of(destination)?.service(&destination.service).map(|service| &**service)
     }

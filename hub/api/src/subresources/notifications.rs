@@ -33,6 +33,7 @@ struct Row<'a> {
     header: &'a MessageHeader,
     destination: &'a Destination,
     messages: u32,
+    warning: Option<&'a str>,
     finished_at: Option<Millis>,
 }
 
@@ -77,6 +78,7 @@ fn rows(view: &View) -> Vec<Row<'_>> {
         header: &record.header,
         destination: &record.destination,
         messages: record.messages,
+        warning: records.delivery_warning(&record.destination, number),
         finished_at: Some(record.finished_at),
     });
     let queued = records.destinations().flat_map(|(destination, _)| {
@@ -86,6 +88,7 @@ fn rows(view: &View) -> Vec<Row<'_>> {
             header: &message.header,
             destination,
             messages: 1,
+            warning: None,
             finished_at: None,
         })
     });
@@ -128,6 +131,8 @@ impl Row<'_> {
             Subject::Backup => json!({"kind": "Backup", "namespace": "", "name": ""}),
         };
         let Destination { tenant, service, recipient } = self.destination;
+        let error =
+            self.warning.map_or_else(|| error.clone(), |warning| format!("delivered with a warning: {warning}"));
         json!({
             "number": self.number, "status": self.status, "object": object, "trigger": trigger, "service": service,
             "recipient": recipient, "settingsNamespace": tenant, "messages": self.messages, "attempts": attempts,

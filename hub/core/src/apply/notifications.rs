@@ -37,11 +37,10 @@ impl Transaction {
     /// Makes the leader look for the incidents that a lost history may have opened.
     pub(super) fn start_incident_review(&mut self) {
         let records = &self.state.notifications;
-        if self.state.has(Feature::Incidents) && records.progress().cursor.is_some() {
+        if self.state.has(Feature::Incidents) {
             let current = self.state.hubs().map(|(node, hub)| (node, hub.name.clone()));
             let earlier = records.review().into_iter().flat_map(|review| review.hubs.clone());
-            let review =
-                IncidentReview { since: self.state.meta.now, after: None, hubs: current.chain(earlier).collect() };
+            let review = IncidentReview { since: self.state.meta.now, hubs: current.chain(earlier).collect() };
             self.state.notifications.write(NotificationWrite::Review(Some(review)));
         }
     }

@@ -95,3 +95,31 @@ async fn the_alerts_of_two_installations_outlast_a_restart_and_end_separately() 
     assert_eq!(sender.repeat(&service, &alerts, &none).await, SENT);
     assert_eq!(server.firing().await.unwrap(), ["live"]);
 }
+
+#[tokio::test]
+async fn a_listing_returns_the_identities_that_end_the_alerts_of_one_installation() {
+    let Some(server) = Alertmanager::start().await else { return };
+    let (sender, none, service) = (Sender::new(Addresses::default()), Certificates::new(), server.service());
+    let part = json!({"labels": {"incident": "", "team": "", "text": "\"a\" ä"}, "annotations": {"own": "text"}});
+    let templated = Message { part: part.as_object().unwrap().clone(), ..message("live", IncidentAction::Open) };
+    let mut identities = Vec::new();
+    for open in [message("live", IncidentAction::Open), templated, message("live/2", IncidentAction::Open)] {
+        let outcome = sender.send(&delivery(&service, "", &open), &none).await;
+        let Outcome::Sent { state: StateChange::Set(state) } = outcome else { panic!("{outcome:?}") };
+        identities.push(Message::as_listed(ServiceKind::Alertmanager, "any", &state));
+    }
+    let list = async |watched: &[(String, String)]| {
+        let mut listing = Listing::new("live", watched.iter().cloned().collect());
+        sender.list_incidents(&service, &mut listing, &none).await.unwrap();
+        listing.into_found()
+    };
+    assert_eq!(list(&identities).await.len(), 0);
+
+    let end = message("live", IncidentAction::Resolve);
+    for incident in list(&[]).await {
+        assert_eq!(incident.key, "backup-failed");
+        sender.send(&Delivery { state: Some(&incident.identity), ..delivery(&service, "", &end) }, &none).await;
+    }
+    assert_eq!(server.firing().await.unwrap(), ["live/2"]);
+    assert_eq!(list(&[]).await.len(), 0);
+}

@@ -64,7 +64,7 @@ async fn run(case: &Value, mailpit: &Mailpit) -> (Vec<Value>, Vec<String>) {
         match sender.send_with_retries(&prepared.delivery(state.as_deref()), &Certificates::new()).await {
             Outcome::Sent { state: StateChange::Set(state) } => states.extend([(key, state)]),
             Outcome::Sent { .. } => {}
-            Outcome::Retry { reason, .. } | Outcome::Failed { reason } | Outcome::Adjusted { warning: reason } => {
+            Outcome::Retry { reason, .. } | Outcome::Failed { reason } | Outcome::Adjusted { warning: reason, .. } => {
                 errors.push(reason)
             }
         }

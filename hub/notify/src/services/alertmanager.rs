@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use windlass_formats::time::Millis;
+use windlass_formats::{json, time::Millis};
 use windlass_model::repository_url::{MASKED_QUERY, without_password};
 
 use super::{
-    exchange::{Delivery, Failure, Request, STATE_BYTES_MAX, Sent, StateChange, Transport, basic_authorization},
+    exchange::{
+        Delivery, Failure, Request, STATE_BYTES_MAX, Sent, StateChange, Transport, basic_authorization, encode_query,
+    },
     fields::{Field, Fields as _, InvalidField, Shape, TEXT},
     github::git_source,
+    listing::{self, Listing, ORIGIN},
     message::{IncidentAction, Message, hash},
     settings::{BASIC_AUTH, SettingsReader},
 };
@@ -108,6 +111,31 @@ impl Alertmanager {
         self.post(&body, &all, &[], transport).await.map(|_| StateChange::Keep)
     }
 
+    /// Reads the alerts of every replica, because replicas do not share them.
+    pub(super) async fn list(&self, listing: &mut Listing, transport: &mut impl Transport) -> Result<(), Failure> {
+        let (query, mut failures) = (encode_query(&[("filter", r#"incident=~".+""#)]), Vec::new());
+        for url in &self.urls {
+            let separator = if url.contains('?') { '&' } else { '?' };
+            let request = self.authorize(Request::new("GET", format!("{url}{separator}{query}"), String::new()));
+            match transport.request(request).await.and_then(|response| response.success("Alertmanager")) {
+                Ok(Value::Array(alerts)) => {
+                    for alert in &alerts {
+                        let labels = alert.get("labels").filter(|labels| labels.is_object()).map(Value::to_string);
+                        listing.add(json::text(alert, &["annotations", ORIGIN]), &labels.unwrap_or_default());
+                    }
+                }
+                Ok(_) => failures.push(listing::no_list("Alertmanager")),
+                Err(failure) => failures.push(failure),
+            }
+        }
+        Failure::most_hopeful(failures).map_or(Ok(()), Err)
+    }
+
+    fn authorize(&self, mut request: Request) -> Request {
+        request.headers.extend(self.authorization.clone().map(|value| ("authorization".to_owned(), value)));
+        request
+    }
+
     /// Returns the identity of a replica. A service with a shorter timeout must not mark it as unreachable for others.
     fn replica(&self, url: &str) -> String {
         hash(&format!("{url} {}", self.timeout.as_secs()))
@@ -128,9 +156,8 @@ impl Alertmanager {
             if index >= required.len() && accepted > 0 {
                 break;
             }
-            let mut request = Request { timeout: Some(self.timeout), ..Request::json("POST", url.clone(), alerts) };
-            request.headers.extend(self.authorization.clone().map(|value| ("authorization".to_owned(), value)));
-            let response = transport.request(request).await;
+            let request = Request { timeout: Some(self.timeout), ..Request::json("POST", url.clone(), alerts) };
+            let response = transport.request(self.authorize(request)).await;
             if matches!(response, Err(Failure::Temporary { .. })) {
                 transport.note_unreachable(self.replica(url));
             }
@@ -169,6 +196,10 @@ pub(super) fn labels(message: &Message) -> Result<Value, Failure> {
             return Err(Failure::permanent("the template has no alertmanager.labels; add at least one label"));
         }
     }
+    // A listing finds an incident by this label, and Alertmanager drops a label without a value.
+    if let Some(incident) = message.incident.as_ref().filter(|_| labels.non_empty("incident").is_none()) {
+        labels.insert("incident".to_owned(), incident.key.as_str().into());
+    }
     let labels = Value::Object(labels);
     if message.incident.is_some() && labels.to_string().len() > STATE_BYTES_MAX {
         return Err(Failure::permanent(format!(
@@ -179,11 +210,22 @@ pub(super) fn labels(message: &Message) -> Result<Value, Failure> {
     Ok(labels)
 }
 
+/// Returns the labels in `identity` as Alertmanager lists them, which is without the empty ones.
+pub(super) fn as_listed(identity: &str) -> String {
+    let mut labels: Map<String, Value> = serde_json::from_str(identity).unwrap_or_default();
+    labels.retain(|_, value| value.as_str() != Some(""));
+    Value::Object(labels).to_string()
+}
+
 fn alert(message: &Message, labels: &Value, now: Millis) -> Value {
     let defaults = message.has_defaults().then(|| json!({"summary": message.headline(), "description": message.text}));
     let mut alert = Map::new();
     alert.insert("labels".to_owned(), labels.clone());
-    alert.extend(message.part.get("annotations").cloned().or(defaults).map(|value| ("annotations".to_owned(), value)));
+    let mut annotations = message.part.get("annotations").cloned().or(defaults);
+    if let Some((annotations, origin)) = annotations.as_mut().zip(listing::origin(message, "")) {
+        json::set(annotations, &[ORIGIN], origin.into());
+    }
+    alert.extend(annotations.map(|value| ("annotations".to_owned(), value)));
     alert.extend(message.part.non_empty("generatorURL").map(|url| ("generatorURL".to_owned(), url.into())));
     let times = match message.incident_action() {
         None => vec![("startsAt", now)],

@@ -39,6 +39,7 @@ pub enum Outcome {
     /// The service has accepted the message, but in another form than the settings ask for.
     Adjusted {
         warning: String,
+        state: StateChange,
     },
     /// The attempt failed, but a later one can succeed.
     Retry {
@@ -100,6 +101,13 @@ impl Failure {
     pub fn with_remark(mut self, remark: &str) -> Self {
         let (Self::Temporary { reason, .. } | Self::Permanent { reason }) = &mut self;
         *reason = format!("{reason}; {remark}");
+        self
+    }
+
+    /// Removes the credentials of a service from the reason.
+    pub(super) fn redacted(mut self, service: &Service) -> Self {
+        let (Self::Temporary { reason, .. } | Self::Permanent { reason }) = &mut self;
+        *reason = service.redact(reason);
         self
     }
 

@@ -2,14 +2,16 @@
 
 mod api;
 mod shared_status;
+mod status;
 
 use serde_json::{Map, Value, json};
 use windlass_formats::{json::at, percent, time::Millis};
 
-use self::{api::Api, shared_status::SharedStatus};
+pub(super) use self::status::extend_names;
+use self::{api::Api, status::Status};
 use super::{
     escape::Format,
-    exchange::{Delivery, Failure, Transport, encode_query},
+    exchange::{Delivery, Failure, Outcome, Transport, encode_query},
     fields::{Field, Fields as _, InvalidField, Shape, TEXT},
     message::truncate,
     settings::{SettingsReader, host_of},
@@ -144,12 +146,11 @@ impl Github {
         Ok(Self { app, ignores_rate_limits: settings.values.flag("ignoreRateLimits") })
     }
 
-    /// Returns a warning if the commit status has another label than its template asks for.
     pub(super) async fn send(
         &self,
         delivery: &Delivery<'_>,
         transport: &mut impl Transport,
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<Outcome, Failure> {
         let part = &delivery.message.part;
         if !part.values().any(Value::is_object) {
             return Err(Failure::permanent(
@@ -170,22 +171,8 @@ impl Github {
         let description = truncate(&format!("{prefix}{}", delivery.message.text), DESCRIPTION_CHARS_MAX);
         let check_run = part.get("checkRun").map(|check_run| check_run_body(check_run, revision)).transpose()?;
         let mut api = Api::authenticate(&self.app, repository, transport).await?;
-        let shared = part.get("status").zip(installation).filter(|_| delivery.message.shares_status);
-        let text = &delivery.message.text;
-        let shared = shared.map(|(status, installation)| SharedStatus { status, revision, installation, text });
-        let status = part.get("status").filter(|_| !api.has_delivered("status"));
-        if let Some(shared) = shared.filter(|_| status.is_some()) {
-            Box::pin(shared.send(&mut api)).await?;
-            api.note_delivered("status");
-        } else if let Some(status) = status {
-            let body = json!({
-                "state": status.text("state"),
-                "description": description,
-                "context": status.text("label"),
-                "target_url": status.text("targetURL"),
-            });
-            api.deliver("status", "POST", &format!("statuses/{}", percent::encode_path(revision)), &body).await?;
-        }
+        let status = Status { message: delivery.message, revision, description: &description };
+        Box::pin(status.send(&mut api, delivery.state)).await?;
         if let Some(deployment) = part.get("deployment").filter(|_| !api.has_delivered("deployment")) {
             send_deployment(&mut api, deployment, revision, &description).await?;
         }
@@ -200,7 +187,11 @@ impl Github {
             let body = json!({"event_type": dispatch.text("event_type"), "client_payload": payload});
             api.deliver("repositoryDispatch", "POST", "dispatches", &body).await?;
         }
-        Ok(shared.and_then(|shared| shared.warning(&mut api)))
+        let state = status.state_change();
+        Ok(match status.warning(&mut api) {
+            Some(warning) => Outcome::Adjusted { warning: delivery.service.redact(&warning), state },
+            None => Outcome::Sent { state },
+        })
     }
 }
 

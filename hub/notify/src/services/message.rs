@@ -3,14 +3,16 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{alertmanager, fields::Fields as _, github, kind::ServiceKind};
+use super::{alertmanager, fields::Fields as _, github, kind::ServiceKind, listing};
 use crate::{INSTALLATION, StringMap};
 
 /// The longest key that is used as it is. PagerDuty accepts at most 255 characters, and longer keys are hashed.
 const KEY_BYTES_MAX: usize = 200;
 const PAGERDUTY_KEY_CHARS_MAX: usize = 255;
+/// The start of the key under which the names of a commit status are stored.
+const STATUS_KEY_PREFIX: &str = "status/";
 const RESOLUTION_NOTE: &str = "Windlass resolves this incident when its problem ends. If the hubs are restored from a \
-    backup that is older than the incident, check the problem and close the incident manually.";
+    backup that lacks this service, add the service again, or close the incident manually.";
 
 /// A notification for one service. It can be stored as JSON, but not with bincode.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +36,9 @@ pub struct Message {
     /// Whether other installations may set a commit status with the same label.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shares_status: bool,
+    /// A hash that is equal for the commit statuses that replace each other, even if the installation is renamed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status_series: Option<String>,
     /// The fields that were left out because they did not render to valid JSON or YAML.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -82,16 +87,38 @@ impl Message {
         Self { text: text.into(), use_defaults: true, ..Self::default() }
     }
 
-    /// Returns the key, within one service, of the state that this message reads and changes: a Slack thread, or the
-    /// identity of an open incident.
+    /// Returns the key, within one service, of the state that this message reads and changes: a Slack thread, the
+    /// names of a commit status, or the identity of an open incident.
     #[must_use]
     pub fn state_key(&self, kind: ServiceKind, recipient: &str) -> Option<String> {
         let key = match kind {
+            ServiceKind::Github => return Some(format!("{STATUS_KEY_PREFIX}{}", self.status_series.as_ref()?)),
             ServiceKind::Slack => self.part.non_empty("groupingKey")?,
             _ if kind.tracks_incidents() => self.incident.as_ref()?.key.as_str(),
             _ => return None,
         };
         Some(shorten_key(&format!("{recipient:?}/{key}")))
+    }
+
+    /// Returns whether a result of [`Self::state_key`] belongs to a commit status.
+    #[must_use]
+    pub fn is_status_key(state_key: &str) -> bool {
+        state_key.starts_with(STATUS_KEY_PREFIX)
+    }
+
+    /// Returns the state that must be stored before this commit status is sent, unless `stored` already covers it.
+    #[must_use]
+    pub fn unstored_status_names(&self, stored: Option<&str>) -> Option<String> {
+        self.status_series.as_ref().and_then(|_| github::extend_names(self, stored))
+    }
+
+    /// Sets [`Self::status_series`]. `neutral` is the same message, rendered without the name of the installation.
+    pub(crate) fn set_status_series(&mut self, subject: &str, neutral: Option<&Self>) {
+        let label = neutral.and_then(|it| github::status_identity(&it.part)).map(|[_, _, label]| label);
+        let series = github::status_identity(&self.part).map(|[repository, commit, own]| {
+            hash(&format!("{:?}", [subject, repository, commit, label.unwrap_or(own)]))
+        });
+        self.status_series = series;
     }
 
     /// Returns the key of the incident in a result of [`Self::state_key`], unless that is a hash.
@@ -128,6 +155,15 @@ impl Message {
         }
     }
 
+    /// Returns the recipient and the identity with which a service lists an incident.
+    #[must_use]
+    pub fn as_listed(kind: ServiceKind, recipient: &str, identity: &str) -> (String, String) {
+        match kind {
+            ServiceKind::Alertmanager => (String::new(), alertmanager::as_listed(identity)),
+            _ => (recipient.to_owned(), identity.to_owned()),
+        }
+    }
+
     /// Returns whether `later` sets the same commit status on GitHub, and this message does nothing else.
     #[must_use]
     pub fn is_replaced_by(&self, later: &Self) -> bool {
@@ -159,8 +195,9 @@ impl Message {
 
     /// Returns the details of an alert. Those of an incident have a note, because a restore can lose the settings of its
     /// service, after which nothing else reaches its reader.
-    pub(super) fn details(&self) -> StringMap {
+    pub(super) fn details(&self, recipient: &str) -> StringMap {
         let mut details = self.labels.clone();
+        details.extend(listing::origin(self, recipient).map(|origin| (listing::ORIGIN.to_owned(), origin)));
         details.extend(self.incident.as_ref().map(|_| ("resolution".to_owned(), RESOLUTION_NOTE.to_owned())));
         details
     }

@@ -1,11 +1,14 @@
-//! Opsgenie: creates and closes alerts.
+//! Opsgenie: creates, closes and lists alerts.
+
+use std::collections::BTreeSet;
 
 use serde_json::{Map, Value, json};
-use windlass_formats::percent;
+use windlass_formats::{json, percent};
 
 use super::{
-    exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, join_url},
+    exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, encode_query, join_url},
     fields::{Field, Fields as _, InvalidField, Shape, TEXT},
+    listing::{Listing, ORIGIN, PagedList},
     message::{IncidentAction, Severity, truncate},
     settings::{RecipientMap, SettingsReader, host_of, is_loopback},
 };
@@ -47,6 +50,40 @@ impl Opsgenie {
             _ => format!("https://{host}"),
         };
         Ok(Self { api_url, keys: settings.recipients("apiKeys") })
+    }
+
+    /// Reads the open alerts with the key of each recipient, because a team's key sees only the alerts of that team.
+    pub(super) async fn list(&self, listing: &mut Listing, transport: &mut impl Transport) -> Result<(), Failure> {
+        let (mut read, mut failures) = (BTreeSet::new(), Vec::new());
+        for key in self.keys.values().collect::<BTreeSet<&str>>() {
+            failures.extend(self.list_with(key, &mut read, listing, transport).await.err());
+        }
+        Failure::most_hopeful(failures).map_or(Ok(()), Err)
+    }
+
+    /// Reads the details of each alert that one key sees, unless its ID is in `read`. The list does not contain them.
+    async fn list_with(
+        &self,
+        key: &str,
+        read: &mut BTreeSet<String>,
+        listing: &mut Listing,
+        transport: &mut impl Transport,
+    ) -> Result<(), Failure> {
+        let get = |path: String| {
+            Request::new("GET", join_url(&self.api_url, &path), String::new())
+                .header("authorization", format!("GenieKey {key}"))
+        };
+        let query = encode_query(&[("query", format!("status:open AND details.key:{ORIGIN}"))]);
+        let open = PagedList { server: "Opsgenie", request: get(format!("v2/alerts?{query}")), field: "data" };
+        let select = |alert: &Value| (percent::encode(alert.text("id")), alert.text("alias").to_owned());
+        for (id, alias) in open.read(transport, select).await? {
+            if !read.contains(&id) && !self.keys.names().any(|recipient| listing.watches(recipient, &alias)) {
+                let alert = transport.request(get(format!("v2/alerts/{id}"))).await?.success("Opsgenie")?;
+                listing.add(json::text(&alert, &["data", "details", ORIGIN]), &alias);
+                read.insert(id);
+            }
+        }
+        Ok(())
     }
 
     /// Creates or closes an alert. The state of an open incident is its alias.
@@ -97,9 +134,11 @@ fn alert(delivery: &Delivery<'_>, alias: Option<&str>) -> Result<Value, Failure>
     if part.is_empty() && message.use_defaults && message.severity != Severity::Error {
         alert.insert("priority".to_owned(), if message.severity == Severity::Warning { "P4" } else { "P5" }.into());
     }
-    for (name, value) in &message.details() {
-        if let Some(details) = alert.entry("details").or_insert_with(|| json!({})).as_object_mut() {
-            details.entry(name.as_str()).or_insert_with(|| value.as_str().into());
+    for (name, value) in &message.details(delivery.recipient) {
+        if let Some(details) = alert.entry("details").or_insert_with(|| json!({})).as_object_mut()
+            && (name == ORIGIN || !details.contains_key(name))
+        {
+            details.insert(name.clone(), value.as_str().into());
         }
     }
     alert.extend(alias.map(|alias| ("alias".to_owned(), alias.into())));

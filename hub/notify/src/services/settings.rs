@@ -346,6 +346,14 @@ pub(super) struct RecipientMap {
 }
 
 impl RecipientMap {
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.entries.keys().map(String::as_str)
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &str> {
+        self.entries.values().map(String::as_str)
+    }
+
     pub(super) fn get(&self, recipient: &str) -> Result<&str, Failure> {
         let missing = || format!("the recipient {recipient:?} is not in the service's {}; add it there", self.field);
         self.entries.get(recipient).map(String::as_str).ok_or_else(|| Failure::permanent(missing()))

@@ -5,6 +5,7 @@ mod chat;
 mod escaping;
 mod github;
 mod incidents;
+mod listing;
 mod settings;
 
 use std::{

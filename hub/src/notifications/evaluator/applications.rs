@@ -11,8 +11,8 @@ use windlass_hub_core::{
 };
 use windlass_model::{application_status::ApplicationStatus, manifest, resource::Kind};
 use windlass_notify::{
-    ApplicationInput, CONFIG_MAP, Evaluation, Keys, Mode, NOTIFIED_ANNOTATION, Notification, Problem, ProblemKind,
-    StringMap, TenantTurn,
+    ApplicationInput, CONFIG_MAP, Evaluation, Keys, Mode, NAME_TAKEN, NOTIFIED_ANNOTATION, Notification, Problem,
+    ProblemKind, StringMap, TenantTurn,
     services::{Message, ServiceKind},
 };
 
@@ -23,8 +23,6 @@ use crate::notifications::{
 };
 
 const OPERATION: [&str; 2] = ["status", "operationState"];
-/// The variable that makes the built-in templates add the namespace to the label of a commit status.
-const NAME_TAKEN: &str = "isNameTaken";
 /// The length of a queue from which repeated commit statuses wait for the next sweep, so that they do not delay new ones
 /// for hours. GitHub accepts this many between two sweeps.
 const REPEATED_STATUSES_MAX: usize = 80;
@@ -263,7 +261,7 @@ fn translated(mut object: Value) -> Value {
     object
 }
 
-fn subscriptions(object: &Value) -> StringMap {
+pub(super) fn subscriptions(object: &Value) -> StringMap {
     let mut annotations = strings(object, &["metadata", "annotations"]);
     annotations.retain(|name, _| name.starts_with(SUBSCRIPTION_PREFIX));
     annotations

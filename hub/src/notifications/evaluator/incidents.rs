@@ -305,7 +305,7 @@ fn unresolved(
 }
 
 /// Returns the subject of the incident with this key.
-fn subject_of(key: &str) -> Option<Subject> {
+pub(super) fn subject_of(key: &str) -> Option<Subject> {
     // The name of a hub starts with its node ID.
     let node = |hub: &str| hub.split(' ').next()?.parse::<u64>().ok();
     Some(match IncidentSubject::parse(key)? {

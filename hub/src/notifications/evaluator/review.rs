@@ -1,216 +1,264 @@
-//! Records the incidents that a lost history may have opened, after a restore or a detected revert.
+//! Recovers the records of the incidents that a lost history has opened, after a restore or a detected revert.
 //!
-//! Each possible incident is recorded as open, so it is resolved as soon as its problem is known to be absent. The
-//! services ignore the end of an unknown incident. Chat, mail and webhooks have no incidents, and get nothing.
+//! Invariant: each service is searched until the hubs have a record of every incident that it lists for this installation.
+//! A recorded incident is resolved as any other, as soon as its problem is absent.
 //!
-//! The keys of lost objects are unknown, and the credentials of a service cannot list them. Each recipient therefore gets
-//! an alert that tells users where to look, and each service that keeps its incidents for ever is listed as failed.
+//! ```text
+//! searches.rs ── listing ──> found.rs ──> records ──> incidents.rs
+//!      └── no listing ──> an alert for its recipients, and guesses.rs
+//! ```
+//!
+//! Finished steps are stored as marks: those of a service under its ConfigMap, and a guess under its subject.
 
-use std::{collections::BTreeSet, sync::Arc};
+mod found;
+mod guesses;
 
-use windlass_decide::fitness::ProblemReason;
+use std::collections::{BTreeMap, BTreeSet};
+
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    State,
-    notifications::{Destination, IncidentRecord, IncidentReview, MessageHeader, Subject},
+    Change, ChangeType, ObjectKey, State,
+    notifications::{Destination, IncidentRecord, IncidentReview, MessageHeader, Notifications, Subject},
 };
-use windlass_model::resource::Kind;
-use windlass_notify::{
-    CONFIG_MAP, EventSubject, FleetEvent, INCIDENTS_UNWATCHED, Notification, Repository, services::ServiceKind,
-};
+use windlass_model::{ids::Digest, resource::Kind};
+use windlass_notify::{CONFIG_MAP, INCIDENTS_UNWATCHED, Notification};
 
-use super::{About, Evaluator, Inputs, destination};
+use super::{About, Evaluator, Inputs, applications::subscriptions, destination, is_annotated};
 use crate::notifications::{
-    fleet,
-    outbox::{INCIDENTS_LOST, NoRoom, Outbox},
+    outbox::{INCIDENTS_LOST, Outbox},
+    searches::{Search, SearchResult, SearchedService, Searches, Verdict},
 };
 
-/// The time that agents get to replace the restored statuses, and that Git gets to bring back newer Applications.
+/// The time that agents get to replace the restored statuses.
 const REVIEW_DELAY: Millis = Millis::from_secs(300);
-/// The number of subjects in one pass, and of waiting alerts at which the review pauses for the real ones.
-const REVIEW_BATCH: usize = 20;
-/// The maximum number of services of one namespace whose lost incidents are reported.
-const REPORTED_SERVICES_MAX: usize = 50;
-/// The maximum number of recipients of one namespace that get an alert about them. They fit into one batch.
-const ALERTED_RECIPIENTS_MAX: usize = 400;
+/// The time for which users are told about a service that cannot list its incidents. A later service is probably new.
+const REPORT_TIME: Millis = Millis::from_secs(7 * 24 * 3_600);
+/// The maximum number of searched services of one namespace.
+const SERVICES_MAX: usize = 200;
+/// The maximum number of marks of one ConfigMap, which are one for each searched service and each alerted recipient.
+const MARKS_MAX: usize = 5_000;
+
+/// The leader's position in a review.
+#[derive(Debug, Default)]
+pub(super) struct Review {
+    /// The start of the review for which the fields below were planned, with the current settings and subscriptions.
+    planned: Option<Millis>,
+    searches: Searches,
+    /// The subjects whose incidents must be reviewed.
+    due: BTreeSet<Subject>,
+    /// Whether a service cannot list its incidents.
+    needs_guesses: bool,
+}
+
+impl Review {
+    /// Makes the next pass plan again, because the services or their subscribers may have changed.
+    pub(super) const fn replan(&mut self) {
+        self.planned = None;
+    }
+
+    /// Reviews an object again if it is new or deleted, or may have new subscribers.
+    pub(super) fn follow(&mut self, change: &Change) {
+        if !self.needs_guesses || !matches!(change.kind(), Kind::Application | Kind::Cluster) {
+            return;
+        }
+        let new = &change.object;
+        let is_same = change.previous.as_ref().filter(|_| change.change != ChangeType::Deleted).is_some_and(|old| {
+            (&old.labels, old.generation) == (&new.labels, new.generation)
+                && (!is_annotated(new) || subscriptions(&old.value()) == subscriptions(&new.value()))
+        });
+        self.due.extend((!is_same).then(|| Subject::Object(change.key.clone())));
+    }
+}
 
 impl Evaluator {
+    pub(in crate::notifications) fn start_searches(&mut self, records: &Notifications, now: Millis) -> Vec<Search> {
+        self.review.searches.start(records, now)
+    }
+
+    pub(in crate::notifications) fn finish_search(&mut self, result: SearchResult) {
+        self.review.searches.finish(result);
+    }
+
     pub(super) fn review_incidents(&mut self, inputs: &Inputs, outbox: &mut Outbox) {
         let review = outbox.records().review().filter(|it| outbox.now().since(it.since) >= REVIEW_DELAY).cloned();
-        let Some(mut review) = review else { return };
-        // A tenant's service that is down must not delay the review of others.
-        let is_busy = outbox.records().destinations().any(|(to, size)| {
-            size.messages >= REVIEW_BATCH && to.tenant.is_none() && self.settings.endpoint(to).is_some()
-        });
-        if is_busy || !outbox.has_spare_incidents() {
+        let Some(review) = review else {
+            self.review = Review::default();
+            return;
+        };
+        if self.review.planned != Some(review.since) && !outbox.is_full() {
+            self.plan_review(&inputs.state, &review, outbox);
+        }
+        while !outbox.is_full()
+            && let Some((target, result)) = self.review.searches.take_result()
+        {
+            let id = result.id.clone();
+            let findings = self.record_found(&inputs.state, &target, result, outbox);
+            match self.review.searches.conclude(&id, findings, inputs.now) {
+                Verdict::Undecided => {}
+                Verdict::Listed => _ = self.withdraw_alerts(inputs, &target, &review, outbox),
+                Verdict::Complete if self.withdraw_alerts(inputs, &target, &review, outbox) => {
+                    mark(&config_map(&inputs.state, &target.scope), id, outbox);
+                }
+                Verdict::Complete => self.review.replan(),
+                Verdict::Unlisted { reason } => self.report_unlisted(&inputs.state, &target, &review, &reason, outbox),
+            }
+        }
+        self.review_due_subjects(inputs, &review, outbox);
+    }
+
+    /// Selects the services and the subjects that are not finished, and removes the marks of other services.
+    fn plan_review(&mut self, state: &State, review: &IncidentReview, outbox: &mut Outbox) {
+        let (mut targets, mut needs_guesses) = (BTreeMap::new(), false);
+        for (tenant, settings) in self.settings.namespaces() {
+            let scope = Destination { tenant: tenant.cloned(), ..Destination::default() };
+            let subject = config_map(state, &scope);
+            let (stored, mut marks) = (outbox.records().review_marks(&subject), BTreeSet::new());
+            let mut keep = |mark: String| stored.is_some_and(|all| all.contains(&mark)).then(|| marks.insert(mark));
+            let services = settings.service_names().filter_map(|name| Some((name, settings.service(name)?)));
+            for (name, service) in services.filter(|(_, it)| it.kind().tracks_incidents()).take(SERVICES_MAX) {
+                let (endpoints, installation) = (service.incident_endpoints(""), settings.installation().to_owned());
+                for (_, endpoint) in &endpoints {
+                    needs_guesses |= keep(unlisted_mark(review, &installation, endpoint)).is_some();
+                }
+                let id = fingerprint(review, &(tenant, name, &installation, &endpoints));
+                if keep(id.clone()).is_none() && !endpoints.is_empty() {
+                    let scope = Destination { service: name.to_owned(), ..scope.clone() };
+                    targets.insert(id, SearchedService { scope, service: service.clone(), installation });
+                }
+            }
+            // Outdated marks have no effect, and the next plan removes them.
+            if !outbox.is_full() {
+                outbox.set_review_marks(&subject, marks);
+            }
+        }
+        self.review.searches.plan(targets);
+        (self.review.planned, self.review.needs_guesses) = (Some(review.since), needs_guesses);
+        self.review.due = self.reviewed_subjects(state, review, outbox.records());
+    }
+
+    /// Tells each recipient of a service once that its lost incidents may stay open, and lists a failed delivery.
+    fn report_unlisted(
+        &mut self,
+        state: &State,
+        target: &SearchedService,
+        review: &IncidentReview,
+        reason: &str,
+        outbox: &mut Outbox,
+    ) {
+        let (to, subject) = (&target.scope, config_map(state, &target.scope));
+        let is_recent = outbox.now().since(review.since) < REPORT_TIME;
+        let mut marks = outbox.records().review_marks(&subject).cloned().unwrap_or_default();
+        let (known, uid) = (marks.len(), uid_of(state, &subject));
+        for (recipient, endpoint) in target.service.incident_endpoints("") {
+            let mark = unlisted_mark(review, &target.installation, &endpoint);
+            let about = About { subject: &subject, uid: &uid, project: "" };
+            // Without room in the queue, the next failed search sends the alert.
+            if !marks.contains(&mark)
+                && marks.len() < MARKS_MAX
+                && (!is_recent || self.try_enqueue(about, &alert(target, recipient, &subject, outbox), outbox).is_ok())
+            {
+                marks.insert(mark);
+            }
+        }
+        if marks.len() == known {
             return;
         }
-        let subjects = next_subjects(&inputs.state, &review);
-        let is_finished = subjects.is_empty();
-        for subject in subjects {
-            let Some(openings) = self.possible_openings(inputs, &subject, &review, outbox.wall) else { break };
-            self.distrust(&subject, review.since, outbox);
-            for opening in &openings {
-                self.suspect(inputs, &subject, opening, outbox);
-            }
-            if outbox.is_full() || !self.alert_recipients(&inputs.state, &subject, outbox) {
-                break;
-            }
-            self.report_lost_incidents(&inputs.state, &subject, outbox);
-            review.after = Some(subject);
-        }
-        outbox.set_review((!is_finished).then_some(review));
-    }
-
-    /// Queues an alert for each recipient that can have a lost incident, if the subject is their ConfigMap. Returns `false`
-    /// if the remaining ones need the next batch.
-    fn alert_recipients(&self, state: &State, subject: &Subject, outbox: &mut Outbox) -> bool {
-        let Subject::Object(key) = subject else { return true };
-        let Some(record) = state.object(key).filter(|_| key.kind == Kind::ConfigMap) else { return true };
-        let tenant = (key.name.namespace != state.control_namespace()).then(|| key.name.namespace.clone());
-        let scope = Destination { tenant, ..Destination::default() };
-        let Some(settings) = self.settings.of(&scope) else { return true };
-        let mut endpoints = BTreeSet::new();
-        for name in settings.service_names() {
-            let all = settings.service(name).map(|service| service.incident_endpoints("")).unwrap_or_default();
-            for (recipient, endpoint) in all {
-                if endpoints.len() >= ALERTED_RECIPIENTS_MAX || !endpoints.insert(endpoint) {
-                    continue;
-                }
-                let written = windlass_notify::Destination { service: name.to_owned(), recipient };
-                let alert =
-                    Notification::unwatched_incidents(scope.tenant.clone(), written, subject.to_string(), outbox.wall);
-                let to = destination(&alert);
-                let is_queued = outbox.records().queue(&to).any(|(_, it)| it.header.trigger == INCIDENTS_UNWATCHED);
-                let about = About { subject, uid: &record.uid, project: "" };
-                // A full queue must not stop the review. The incidents themselves have a note about restores.
-                if !is_queued && self.try_enqueue(about, &alert, outbox) == Err(NoRoom::Batch) {
-                    return false;
-                }
-            }
-        }
-        true
-    }
-
-    /// Lists a failed delivery for each service that can keep a lost incident, if the subject is their ConfigMap.
-    fn report_lost_incidents(&self, state: &State, subject: &Subject, outbox: &mut Outbox) {
-        let Subject::Object(key) = subject else { return };
-        let Some(record) = state.object(key).filter(|_| key.kind == Kind::ConfigMap) else { return };
-        let tenant = (key.name.namespace != state.control_namespace()).then(|| key.name.namespace.clone());
-        let scope = Destination { tenant, ..Destination::default() };
-        let Some(settings) = self.settings.of(&scope) else { return };
-        let services = settings.service_names().map(|name| Destination { service: name.to_owned(), ..scope.clone() });
-        let lasting = services
-            .filter(|to| matches!(self.settings.kind(to), Some(ServiceKind::PagerDuty | ServiceKind::Opsgenie)));
-        let installation = settings.installation();
-        for to in lasting.take(REPORTED_SERVICES_MAX) {
-            let error = format!(
-                "the hubs were restored or reverted, and cannot resolve the incidents of lost objects and \
-                 subscriptions. In {to}, check the open incidents whose key starts with \"{installation}/\" or comes \
-                 from your template, and close those whose problem has ended"
-            );
-            tracing::warn!(recipient = %to, %error, "incidents from a lost history may still be open");
-            let header = MessageHeader {
-                subject: subject.clone(),
-                uid: record.uid.clone(),
-                project: String::new(),
-                trigger: INCIDENTS_LOST.to_owned(),
-                created_at: outbox.wall,
-                attempts: 0,
-                error,
-            };
-            outbox.report_unresolved(&to, header, false);
+        outbox.set_review_marks(&subject, marks);
+        self.review.replan();
+        if is_recent {
+            tracing::warn!(recipient = %to, reason, "incidents from a lost history may still be open");
+            let error = format!("after a restore or a revert, lost incidents may stay open in {to}: {reason}");
+            let (project, trigger) = (String::new(), INCIDENTS_LOST.to_owned());
+            let header = MessageHeader { subject, uid, project, trigger, created_at: outbox.wall, attempts: 0, error };
+            outbox.report_unresolved(to, header, false);
         }
     }
 
-    /// Returns the notifications that a problem of the subject would cause, or `None` if it must wait for its turn.
-    fn possible_openings(
+    /// Resolves the alerts of [`Self::report_unlisted`], because the service now lists its incidents. Returns whether
+    /// they all fit into the batch.
+    fn withdraw_alerts(
         &mut self,
         inputs: &Inputs,
-        subject: &Subject,
+        target: &SearchedService,
         review: &IncidentReview,
-        now: Millis,
-    ) -> Option<Vec<Notification>> {
-        let (state, mut metadata) = (&inputs.state, EventSubject::default());
-        let hub_name = |node: u64| fleet::describe_hub(node, review.hubs.get(&node).map(String::as_str));
-        let event = match subject {
-            Subject::Object(key) if key.kind == Kind::ConfigMap => return Some(Vec::new()),
-            Subject::Object(key) => {
-                let record = state.object(key)?;
-                if key.kind == Kind::Application {
-                    let observation = self.observe_application(inputs, key, record, Some("Degraded"), now)?;
-                    return Some(observation.subscribers.into_values().flatten().collect());
-                }
-                metadata = fleet::event_subject(state, key, &record.value());
-                FleetEvent::ClusterDisconnected { cluster: key.name.name.clone() }
-            }
-            Subject::Hub(node) => FleetEvent::HubDown { hub: hub_name(*node) },
-            Subject::HubProblem { node, reason } => {
-                let hub = node.map(hub_name).unwrap_or_default();
-                FleetEvent::HubProblem { hub, reason: reason.clone(), message: String::new() }
-            }
-            Subject::Backup => FleetEvent::BackupFailed { error: String::new() },
-            Subject::Freeze(_) => return Some(Vec::new()),
-        };
-        Some(self.settings.rules("").announce(&event, &metadata, now).notifications)
-    }
-
-    /// Marks the incidents that were open at `lost_at` as unacknowledged, because the lost history may have resolved
-    /// them. Each is sent again if its problem lasts, and the service merges it by its key.
-    fn distrust(&mut self, subject: &Subject, lost_at: Millis, outbox: &mut Outbox) {
-        for (to, record) in outbox.records().incidents_of(subject) {
-            if record.is_open && record.is_settled && record.is_confirmed && record.sent_at <= lost_at {
-                outbox.set_incident(subject, &to, Some(IncidentRecord { is_settled: false, messages: 0, ..record }));
-                self.due_incidents.insert(subject.clone());
+        outbox: &mut Outbox,
+    ) -> bool {
+        let subject = config_map(&inputs.state, &target.scope);
+        let mut marks = outbox.records().review_marks(&subject).cloned().unwrap_or_default();
+        for (recipient, endpoint) in target.service.incident_endpoints("") {
+            if !outbox.is_full() && marks.remove(&unlisted_mark(review, &target.installation, &endpoint)) {
+                let alert = alert(target, recipient, &subject, outbox);
+                let (key, identity) = (INCIDENTS_UNWATCHED.to_owned(), self.identity_of(inputs, &alert, outbox.wall));
+                let record = IncidentRecord { is_open: false, is_settled: false, ..recovered(key, identity, endpoint) };
+                self.record_recovered(&inputs.state, (&subject, &destination(&alert)), record, outbox);
+                self.review.replan();
             }
         }
+        outbox.set_review_marks(&subject, marks);
+        !outbox.is_full()
     }
 
-    /// Records the incident that `opening` would open, unless its destination has none or already has a record.
-    fn suspect(&mut self, inputs: &Inputs, subject: &Subject, opening: &Notification, outbox: &mut Outbox) {
-        let to = destination(opening);
-        let (Some(incident), Some(endpoint)) = (&opening.incident, self.settings.endpoint(&to)) else { return };
-        if outbox.is_full() || outbox.records().incident(subject, &to).is_some_and(|it| it.is_open || !it.is_settled) {
-            return;
-        }
-        let repository: Arc<dyn Repository> = Arc::clone(&inputs.sources) as _;
-        let prepared = self.settings.of(&to).and_then(|it| it.prepare(opening, outbox.wall, repository).ok());
-        let object = if let Subject::Object(key) = subject { inputs.state.object(key) } else { None };
-        let is_application = matches!(subject, Subject::Object(key) if key.kind == Kind::Application);
+    /// Stores the record of an incident that the hubs have not opened themselves, and checks its problem.
+    fn record_recovered(
+        &mut self,
+        state: &State,
+        (subject, to): (&Subject, &Destination),
+        record: IncidentRecord,
+        outbox: &mut Outbox,
+    ) {
+        let application = if let Subject::Object(key) = subject { Some(key) } else { None };
+        let application = application.filter(|key| key.kind == Kind::Application).and_then(|key| state.object(key));
+        let earlier = outbox.records().incident(subject, to);
         let record = IncidentRecord {
-            key: incident.key.clone(),
-            uid: object.map(|it| it.uid.clone()).unwrap_or_default(),
-            project: object.filter(|_| is_application).map(|it| it.project().to_owned()).unwrap_or_default(),
-            is_open: true,
+            uid: uid_of(state, subject),
+            project: application.map(|it| it.project().to_owned()).unwrap_or_default(),
             since: outbox.now(),
-            is_settled: true,
-            identity: prepared.and_then(|it| it.message.alert_identity(it.service.kind())),
-            has_expired: true,
-            endpoint: Some(endpoint),
-            ..IncidentRecord::default()
+            earlier_alerts: earlier.map(|it| it.earlier_alerts.clone()).unwrap_or_default(),
+            ..record
         };
-        outbox.set_incident(subject, &to, Some(record));
+        outbox.set_incident(subject, to, Some(record));
         self.due_incidents.insert(subject.clone());
     }
 }
 
-/// Returns the next subjects that can have an incident, and the ConfigMaps of their services, in order.
-fn next_subjects(state: &State, review: &IncidentReview) -> Vec<Subject> {
-    let after = review.after.as_ref();
-    let mut subjects = BTreeSet::from([Subject::Backup]);
-    for kind in [Kind::Application, Kind::Cluster, Kind::ConfigMap] {
-        let all = state.objects(kind, None).map(|(key, _)| key);
-        let all = all.filter(|key| kind != Kind::ConfigMap || key.name.name == CONFIG_MAP);
-        let later = all.filter(|key| after.is_none_or(|it| matches!(it, Subject::Object(last) if last < *key)));
-        subjects.extend(later.take(REVIEW_BATCH).cloned().map(Subject::Object));
-    }
-    subjects.extend(state.freezes().map(|(id, _)| Subject::Freeze(id.clone())));
-    for node in review.hubs.keys().copied() {
-        subjects.insert(Subject::Hub(node));
-        for reason in ProblemReason::ALL.into_iter().filter(|reason| *reason != ProblemReason::Unreachable) {
-            let node = Some(node).filter(|_| !reason.is_cluster_wide());
-            subjects.insert(Subject::HubProblem { node, reason: reason.name() });
-        }
-    }
-    subjects.into_iter().filter(|subject| after.is_none_or(|last| last < subject)).take(REVIEW_BATCH).collect()
+/// Returns the record of an open incident that is only resolved, and not repeated.
+fn recovered(key: String, identity: Option<String>, endpoint: String) -> IncidentRecord {
+    let endpoint = Some(endpoint);
+    IncidentRecord { key, identity, endpoint, is_open: true, is_settled: true, has_expired: true, ..Default::default() }
+}
+
+/// Returns whether a destination can get a record for another incident about a subject.
+fn is_free(records: &Notifications, subject: &Subject, to: &Destination) -> bool {
+    records.incident(subject, to).is_none_or(|record| !record.is_open && record.is_settled)
+}
+
+fn alert(target: &SearchedService, recipient: String, subject: &Subject, outbox: &Outbox) -> Notification {
+    let written = windlass_notify::Destination { service: target.scope.service.clone(), recipient };
+    Notification::unwatched_incidents(target.scope.tenant.clone(), written, subject.to_string(), outbox.wall)
+}
+
+/// Returns the ConfigMap that defines a destination's service.
+fn config_map(state: &State, to: &Destination) -> Subject {
+    let namespace = to.tenant.as_deref().unwrap_or_else(|| state.control_namespace());
+    Subject::Object(ObjectKey::new(Kind::ConfigMap, namespace, CONFIG_MAP))
+}
+
+fn uid_of(state: &State, subject: &Subject) -> String {
+    let object = if let Subject::Object(key) = subject { state.object(key) } else { None };
+    object.map(|it| it.uid.clone()).unwrap_or_default()
+}
+
+fn mark(subject: &Subject, mark: String, outbox: &mut Outbox) {
+    let marks = outbox.records().review_marks(subject).into_iter().flatten().cloned().chain([mark]).collect();
+    outbox.set_review_marks(subject, marks);
+}
+
+/// Returns the mark of an address and key whose incidents cannot be listed.
+fn unlisted_mark(review: &IncidentReview, installation: &str, endpoint: &str) -> String {
+    fingerprint(review, &("unlisted", installation, endpoint))
+}
+
+/// Returns the mark of one step. It differs between reviews.
+fn fingerprint(review: &IncidentReview, step: &impl serde::Serialize) -> String {
+    Digest::of(&serde_json::to_vec(&(review.since, step)).unwrap_or_default()).short()
 }

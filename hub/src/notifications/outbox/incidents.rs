@@ -1,10 +1,12 @@
 //! Keeps the records of incidents in step with the queue, and enforces their limit.
 
+use std::collections::BTreeSet;
+
 use windlass_formats::{fair::FairShare, time::Millis};
 use windlass_hub_core::notifications::{
-    Destination, IncidentRecord, IncidentReview, MessageHeader, NotificationWrite, QueuedMessage, Subject,
+    Destination, IncidentRecord, MessageHeader, NotificationWrite, QueuedMessage, Subject,
 };
-use windlass_notify::services::{INCIDENT_LIFE, Incident, IncidentAction, StateChange};
+use windlass_notify::services::{INCIDENT_LIFE, Incident, IncidentAction, Message, StateChange};
 
 use super::{NoRoom, Outbox, shorten};
 use crate::notifications::incidents;
@@ -85,9 +87,10 @@ impl Outbox {
         }
     }
 
-    pub(in crate::notifications) fn set_review(&mut self, review: Option<IncidentReview>) {
-        if self.records.review() != review.as_ref() {
-            self.write(NotificationWrite::Review(review));
+    pub(in crate::notifications) fn set_review_marks(&mut self, subject: &Subject, marks: BTreeSet<String>) {
+        let marks = Some(marks).filter(|marks| !marks.is_empty());
+        if self.records.review_marks(subject) != marks.as_ref() {
+            self.write(NotificationWrite::ReviewMarks(subject.clone(), marks));
         }
     }
 
@@ -108,9 +111,13 @@ impl Outbox {
         self.retire(to, vec![(number, message)], &|_, _| exists);
     }
 
-    pub(super) fn identify(&mut self, to: &Destination, subject: &Subject, identity: &str) {
-        if let Some(record) = self.records.incident(subject, to).cloned() {
-            self.set_incident(subject, to, Some(IncidentRecord { identity: Some(identity.to_owned()), ..record }));
+    /// Stores the state that a message needs before its first request: in its incident, or else as a thread.
+    pub(super) fn identify(&mut self, to: &Destination, subject: &Subject, key: &str, state: &str) {
+        match self.records.incident(subject, to).cloned() {
+            Some(record) if !Message::is_status_key(key) => {
+                self.set_incident(subject, to, Some(IncidentRecord { identity: Some(state.to_owned()), ..record }));
+            }
+            _ => self.change_thread(to, key, &StateChange::Set(state.to_owned())),
         }
     }
 
@@ -123,10 +130,10 @@ impl Outbox {
         (key, change): &(String, StateChange),
     ) {
         match self.records.incident(subject, to).cloned() {
-            Some(record) => {
+            Some(record) if !Message::is_status_key(key) => {
                 self.set_incident(subject, to, Some(incidents::acknowledged(record, number, change, self.now)))
             }
-            None => self.change_thread(to, key, change),
+            _ => self.change_thread(to, key, change),
         }
     }
 

@@ -199,9 +199,17 @@ fn a_failing_message_backs_off_and_sets_a_condition_until_the_next_success() {
 fn an_adjusted_message_is_delivered_once_and_keeps_its_warning() {
     let mut model = Model::default();
     model.event(&to("hook", "")).unwrap();
-    assert_eq!(model.drain(&AttemptResult::Adjusted { warning: "another label".to_owned() }).len(), 1);
-    let (_, delivery) = model.records.deliveries().next().unwrap();
-    assert!(!delivery.has_failed() && delivery.header.error.ends_with("warning: another label"), "{delivery:?}");
+    let adjusted = AttemptResult::Adjusted { warning: "another label".to_owned(), thread: None };
+    assert_eq!(model.drain(&adjusted).len(), 1);
+    let (number, delivery) = model.records.deliveries().next().unwrap();
+    // Released hubs list a delivery with any error as failed.
+    assert_eq!(delivery.header.error, "");
+    assert_eq!(model.records.delivery_warning(&to("hook", ""), number), Some("another label"));
+    for _ in 0..DELIVERIES_MAX {
+        model.event(&to("hook", "")).unwrap();
+        model.drain(&SENT);
+    }
+    assert_eq!(model.records.threads().len(), 0);
     assert!(model.warnings().is_empty());
 }
 

@@ -3,7 +3,9 @@
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     ObjectKey,
-    notifications::{DeliveryRecord, Destination, MessageHeader, NotificationWrite, QueuedMessage, Subject},
+    notifications::{
+        DeliveryRecord, Destination, MessageHeader, NotificationWrite, QueuedMessage, Subject, ThreadRecord,
+    },
 };
 use windlass_model::resource::Kind;
 
@@ -30,7 +32,9 @@ async fn a_tenant_sees_only_the_deliveries_of_its_project_and_never_their_conten
         let message = QueuedMessage { header, queued_at: Millis(0), content: "the content".into() };
         NotificationWrite::Message(Destination::default(), number, Some(message))
     };
+    let warning = ThreadRecord { value: "another label".to_owned(), used_at: Millis(0) };
     let writes = vec![
+        NotificationWrite::Thread(Destination::default(), DeliveryRecord::warning_key(4), Some(warning)),
         queued(1, of("shop", "web", "")),
         queued(2, of("bank", "web", "")),
         finished(3, of("shop", "deleted", "status 500"), 1),
@@ -45,6 +49,7 @@ async fn a_tenant_sees_only_the_deliveries_of_its_project_and_never_their_conten
 
     let all = hub.get(DELIVERIES).await.body;
     assert_eq!(numbers(&all), [3, 4, 5, 6, 1, 2]);
+    assert_eq!(all["items"][1]["error"], "delivered with a warning: another label");
     assert!(!all.to_string().contains("the content"));
     assert_eq!(numbers(&hub.guest("GET", DELIVERIES, &Value::Null).await.body), [3, 1]);
     assert_eq!(numbers(&hub.get(&format!("{DELIVERIES}?status=failed")).await.body), [3]);

@@ -30,6 +30,8 @@ const NAME_CHARS_MAX: usize = 100;
 /// The longest label that leaves room for that name. GitHub accepts 255 characters.
 const LABEL_CHARS_MAX: usize = 150;
 
+/// The entry among the delivered parts for the status under the installation's own label.
+const OWN_STATUS: &str = "ownStatus";
 /// The entry among the delivered parts for a status that was set only under the installation's own label.
 const OWN_LABEL_ONLY: &str = "ownLabelOnly";
 
@@ -54,14 +56,17 @@ pub(super) struct SharedStatus<'a> {
     /// The field `status` of the rendered part.
     pub(super) status: &'a Value,
     pub(super) revision: &'a str,
+    pub(super) label: &'a str,
     pub(super) installation: &'a str,
     pub(super) text: &'a str,
+    /// The end of this status's entries among the delivered parts.
+    pub(super) suffix: &'a str,
 }
 
 impl<'a> SharedStatus<'a> {
     /// Returns the warning for a message whose status, in this attempt or an earlier one, has not set the shared label.
     pub(super) fn warning(self, api: &mut Api<'_, impl Transport>) -> Option<String> {
-        api.has_delivered(OWN_LABEL_ONLY).then(|| {
+        api.has_delivered(&self.part(OWN_LABEL_ONLY)).then(|| {
             format!(
                 "the status has the label {}, because the server returns no statuses, and another installation may have set \
                  a failure under the shared label; {ADVICE}",
@@ -81,9 +86,9 @@ impl<'a> SharedStatus<'a> {
         let is_foreign = self.foreign_failure(&newest).is_some();
         let has_failed = newest.get(&own_label.to_lowercase()).is_some_and(is_failure);
         let ends_failure = self.status.text("state") == "success" && (has_failed || is_foreign || !is_known);
-        if (is_failed || ends_failure) && !api.has_delivered("ownStatus") {
+        if (is_failed || ends_failure) && !api.has_delivered(&self.part(OWN_STATUS)) {
             api.note_extra_write();
-            api.deliver("ownStatus", "POST", &path, &self.own_body(&own_label)).await?;
+            api.deliver(&self.part(OWN_STATUS), "POST", &path, &self.own_body(&own_label)).await?;
         }
         if is_foreign {
             return Ok(());
@@ -113,14 +118,14 @@ impl<'a> SharedStatus<'a> {
     /// installation's failure, and a failure would outlast its recovery. A failure makes it pending, so that it passes no check.
     async fn send_without_reads(self, api: &mut Api<'_, impl Transport>, path: &str) -> Result<(), Failure> {
         let own_label = self.label_of(&self.name());
-        api.deliver("ownStatus", "POST", path, &self.own_body(&own_label)).await?;
+        api.deliver(&self.part(OWN_STATUS), "POST", path, &self.own_body(&own_label)).await?;
         if is_failure(self.status) {
             let description = truncate(&format!("see {own_label}"), DESCRIPTION_CHARS_MAX);
             let body = json!({"state": "pending", "description": description, "context": self.label()});
             api.note_extra_write();
             api.write("POST", path, &body).await?;
         }
-        api.note_delivered(OWN_LABEL_ONLY);
+        api.note_delivered(&self.part(OWN_LABEL_ONLY));
         Ok(())
     }
 
@@ -128,8 +133,12 @@ impl<'a> SharedStatus<'a> {
         truncate(&self.installation.replace(']', ")"), NAME_CHARS_MAX)
     }
 
-    fn label(self) -> &'a str {
-        self.status.non_empty("label").unwrap_or("default")
+    const fn label(self) -> &'a str {
+        if self.label.is_empty() { "default" } else { self.label }
+    }
+
+    fn part(self, name: &str) -> String {
+        format!("{name}{}", self.suffix)
     }
 
     /// Returns the label that only the installation `name` writes.

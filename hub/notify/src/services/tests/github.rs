@@ -254,7 +254,7 @@ fn a_server_that_returns_no_statuses_gets_no_result_under_the_shared_label() {
     for (state, is_failed) in [("failure", true), ("error", true), ("success", false), ("pending", false)] {
         let (outcome, writes) = send_shared(state, &[Value::Null]);
         assert!(
-            matches!(&outcome, Outcome::Adjusted { warning } if warning.contains("the label cd (test),")),
+            matches!(&outcome, Outcome::Adjusted { warning, .. } if warning.contains("the label cd (test),")),
             "{outcome:?}"
         );
         let shared = is_failed.then(|| "cd pending see cd (test)".to_owned());

@@ -1,15 +1,15 @@
 //! Tests that an incident is open for exactly as long as its problem lasts, whatever happens to leaders and services.
 
+mod restores;
+mod statuses;
+
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     pin::pin,
     task::{Context, Poll, Waker},
 };
 
-use windlass_hub_core::{
-    notifications::{Destination, NotificationWrite, ThreadRecord},
-    state::holds::HoldCommand,
-};
+use windlass_hub_core::notifications::{Destination, NotificationWrite, ThreadRecord};
 use windlass_notify::{
     Notification,
     services::{self, DeliveredParts, Failure, GithubApp, Mail, MailServer, Request, Response, Transport},
@@ -17,10 +17,10 @@ use windlass_notify::{
 
 use super::*;
 use crate::notifications::{
-    courier::{conclude, render_alerts, stored_state, unstored_identity},
-    outbox::{AttemptResult, DELIVERIES_MAX, INCIDENTS_LOST},
+    courier::{conclude, identify, render_alerts, stored_state},
     pacing::Pacer,
     repetitions::Repetitions,
+    searches::{Search, SearchResult},
 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ enum Behaviour {
     RefusesCredentials,
 }
 
-/// Alertmanager and PagerDuty.
+/// Alertmanager, PagerDuty and GitHub.
 #[derive(Default)]
 struct Services {
     behaviour: Behaviour,
@@ -41,32 +41,67 @@ struct Services {
     alerts: BTreeSet<String>,
     /// The keys of PagerDuty's open incidents.
     pages: BTreeSet<String>,
+    /// The origin of each alert and incident.
+    origins: BTreeMap<String, Value>,
+    /// The number of requests to list incidents, and to resolve one in PagerDuty.
+    listings: usize,
+    page_ends: usize,
+    github: statuses::Github,
     parts: DeliveredParts,
+}
+
+impl Services {
+    fn respond(&mut self, request: &Request) -> Value {
+        if request.url.starts_with(statuses::API) {
+            return self.github.respond(request);
+        }
+        if request.method == "GET" {
+            return self.list(&request.url);
+        }
+        let body: Value = serde_json::from_str(&request.body).unwrap();
+        let mut set = |open: &mut BTreeSet<String>, key: &Value, details: &Value, is_open: bool| {
+            if is_open {
+                self.origins.insert(key.to_string(), details["windlass_incident"].clone());
+                open.insert(key.to_string());
+            } else {
+                open.remove(&key.to_string());
+            }
+        };
+        if let Some(alerts) = body.as_array() {
+            for it in alerts {
+                set(&mut self.alerts, &it["labels"], &it["annotations"], it["endsAt"] != WALL.rfc3339());
+            }
+        } else {
+            let is_open = body["event_action"] == "trigger";
+            set(&mut self.pages, &body["dedup_key"], &body["payload"]["custom_details"], is_open);
+            self.page_ends += usize::from(!is_open);
+        }
+        Value::Null
+    }
+
+    /// Returns Alertmanager's alerts, or PagerDuty's, which are all in one incident.
+    fn list(&mut self, url: &str) -> Value {
+        self.listings += 1;
+        let parse = |key: &String| serde_json::from_str::<Value>(key).unwrap();
+        let details = |key: &String| json!({"windlass_incident": self.origins.get(key)});
+        if url.contains("/api/v2/alerts") {
+            return self.alerts.iter().map(|it| json!({"labels": parse(it), "annotations": details(it)})).collect();
+        }
+        let alert = |it: &String| json!({"alert_key": parse(it), "body": {"details": details(it)}});
+        json!({"incidents": [{"id": "P1"}], "alerts": self.pages.iter().map(alert).collect::<Value>(), "more": false})
+    }
 }
 
 impl Transport for Services {
     async fn request(&mut self, request: Request) -> Result<Response, Failure> {
-        let body: Value = serde_json::from_str(&request.body).unwrap();
-        let set = |open: &mut BTreeSet<String>, key: &Value, is_open: bool| {
-            if is_open {
-                open.insert(key.to_string())
-            } else {
-                open.remove(&key.to_string())
-            };
-        };
-        match (self.behaviour, body.as_array()) {
-            (Behaviour::IsDown | Behaviour::RefusesCredentials, _) => {}
-            (_, Some(alerts)) => {
-                alerts.iter().for_each(|it| set(&mut self.alerts, &it["labels"], it["endsAt"] != WALL.rfc3339()))
-            }
-            (_, None) => set(&mut self.pages, &body["dedup_key"], body["event_action"] == "trigger"),
-        }
+        let has_effect = matches!(self.behaviour, Behaviour::Works | Behaviour::LosesResponses);
+        let body = if has_effect { self.respond(&request) } else { Value::Null };
         let status = match self.behaviour {
             Behaviour::Works => 200,
             Behaviour::IsDown | Behaviour::LosesResponses => 504,
             Behaviour::RefusesCredentials => 401,
         };
-        Ok(Response { status, ..Response::default() })
+        Ok(Response { status, body: body.to_string().into_bytes(), ..Response::default() })
     }
 
     async fn send_mail(&mut self, _: &MailServer, _: &Mail) -> Result<Vec<(String, Failure)>, Failure> {
@@ -78,7 +113,7 @@ impl Transport for Services {
     }
 
     async fn github_token(&mut self, _: &GithubApp) -> Result<String, Failure> {
-        unreachable!()
+        Ok("token".to_owned())
     }
 
     fn forget_github_token(&mut self, _: &GithubApp) {}
@@ -103,6 +138,10 @@ struct World {
     installation: Option<String>,
     /// The keys of PagerDuty's recipients.
     recipients: &'static str,
+    /// The key of PagerDuty's REST API.
+    token: &'static str,
+    /// Further entries of the ConfigMap.
+    entries: Value,
 }
 
 impl World {
@@ -115,6 +154,8 @@ impl World {
             services,
             installation: None,
             recipients: "ops: key",
+            token: "",
+            entries: json!({}),
         };
         world.subscribe(true);
         world.run(true);
@@ -122,9 +163,11 @@ impl World {
     }
 
     fn subscribe(&mut self, is_subscribed: bool) {
+        let Self { token, recipients, .. } = self;
+        let pagerduty = format!("{{apiURL: 'https://pages.test', apiToken: '{token}', serviceKeys: {{{recipients}}}}}");
         let mut data = json!({
             "service.alertmanager": "targets: [alerts.test]",
-            "service.pagerdutyv2": format!("{{apiURL: 'https://pages.test', serviceKeys: {{{}}}}}", self.recipients),
+            "service.pagerdutyv2": pagerduty,
             // A trigger that reads the details makes the leader request each Application from the sources.
             "trigger.details": "[{when: 'app.status.conditions != nil', send: [app-created]}]",
         });
@@ -136,6 +179,7 @@ impl World {
             let subscription = json!({"recipients": ["alertmanager", "pagerdutyv2:ops"], "triggers": triggers});
             data["subscriptions"] = json!(json!([subscription]).to_string());
         }
+        data.as_object_mut().unwrap().extend(self.entries.as_object().unwrap().clone());
         self.hub.configure("argocd", json!({"data": data}));
     }
 
@@ -171,6 +215,10 @@ impl World {
         let (now, records) = (self.hub.now, self.hub.state.notifications().clone());
         let evaluator = self.hub.evaluator.as_mut().unwrap();
         self.repetitions.add(evaluator.take_due_alerts());
+        for Search { id, service, mut listing } in evaluator.start_searches(&records, now) {
+            let failure = finish(services::list_incidents(&service, &mut listing, &mut self.services)).err();
+            evaluator.finish_search(SearchResult { id, found: listing.into_found(), failure });
+        }
         let (settings, repository) = (evaluator.settings(), Arc::new(NoRepository) as Arc<dyn Repository>);
         for repetition in self.repetitions.start(&records, now, |to| self.pacer.is_idle(to, now)) {
             let to = repetition.destination.clone();
@@ -188,7 +236,8 @@ impl World {
                 serde_json::from_str(&attempt.queued(&records).next().unwrap().1.content).unwrap();
             let own = settings.of(&attempt.destination).unwrap();
             let prepared = own.prepare(&notification, WALL, Arc::clone(&repository)).unwrap();
-            if let Some(result) = unstored_identity(&records, &attempt, &prepared).map(AttemptResult::Identified) {
+            if let Some((result, effects)) = identify(&records, &attempt, &prepared) {
+                outbox.note(&attempt, &effects);
                 outbox.finish(&attempt, &result, &|_, _| false);
                 self.pacer.release(&attempt, &result, now);
                 is_identified = true;
@@ -196,8 +245,9 @@ impl World {
             }
             is_sent = true;
             let stored = stored_state(&records, &attempt, &prepared);
+            self.services.parts = attempt.delivered_parts(&records);
             let outcome = finish(services::deliver(&prepared.delivery(stored.as_deref()), &mut self.services));
-            let (result, effects) = conclude(&prepared, outcome, DeliveredParts::new());
+            let (result, effects) = conclude(&prepared, outcome, std::mem::take(&mut self.services.parts));
             outbox.note(&attempt, &effects);
             outbox.finish(&attempt, &result, &|_, _| false);
             self.pacer.release(&attempt, &result, now);
@@ -215,6 +265,39 @@ impl World {
         for _ in 0..times {
             self.hub.now = self.hub.now.plus(Millis::from_secs(pause_seconds));
             self.run(true);
+        }
+    }
+
+    /// Lets the services work until every retry has succeeded.
+    fn settle(&mut self, times: usize) {
+        self.services.behaviour = Behaviour::Works;
+        for _ in 0..times {
+            self.work(1, 300);
+            self.work(self.hub.state.notifications().pending(), 0);
+        }
+    }
+
+    /// Causes an event. `problems` has the state of each problem.
+    fn cause(&mut self, event: &Event, problems: &mut [bool; 3]) {
+        match *event {
+            Event::Problem(index, lasts) => {
+                problems[index] = lasts;
+                self.set_problem(index, lasts);
+            }
+            Event::Deletion(index) => {
+                problems[index] = false;
+                self.delete(index);
+            }
+            Event::Subscription(is_subscribed) => self.subscribe(is_subscribed),
+            Event::Service(behaviour) => self.services.behaviour = behaviour,
+            Event::AlertmanagerRestart => self.services.alerts.clear(),
+            Event::Installation(number) => {
+                self.installation = Some(format!("site{number}"));
+                self.subscribe(true);
+            }
+            Event::NewLeader => self.change_leader(),
+            Event::UnstoredResults => self.run(false),
+            Event::Work(times, pause) => self.work(times, pause),
         }
     }
 
@@ -273,34 +356,9 @@ proptest! {
         problems.iter().enumerate().for_each(|(index, lasts)| world.set_problem(index, *lasts));
         world.work(3, 1);
         world.hub.apply(Command::RaiseVersion { version: 8 });
-        for event in events {
-            match event {
-                Event::Problem(index, lasts) => {
-                    problems[index] = lasts;
-                    world.set_problem(index, lasts);
-                }
-                Event::Deletion(index) => {
-                    problems[index] = false;
-                    world.delete(index);
-                }
-                Event::Subscription(is_subscribed) => world.subscribe(is_subscribed),
-                Event::Service(behaviour) => world.services.behaviour = behaviour,
-                Event::AlertmanagerRestart => world.services.alerts.clear(),
-                Event::Installation(number) => {
-                    world.installation = Some(format!("site{number}"));
-                    world.subscribe(true);
-                }
-                Event::NewLeader => world.change_leader(),
-                Event::UnstoredResults => world.run(false),
-                Event::Work(times, pause) => world.work(times, pause),
-            }
-        }
-        world.services.behaviour = Behaviour::Works;
+        events.iter().for_each(|event| world.cause(event, &mut problems));
         world.subscribe(true);
-        for _ in 0..6 {
-            world.work(1, 300);
-            world.work(world.hub.state.notifications().pending(), 0);
-        }
+        world.settle(6);
         prop_assert_eq!(world.open(), problems.map(|lasts| [usize::from(lasts); 2]));
         let lasting = problems.iter().filter(|lasts| **lasts).count();
         prop_assert_eq!(world.hub.state.notifications().incidents().len(), 2 * lasting);
@@ -380,63 +438,6 @@ fn an_unacknowledged_alert_keeps_its_identity() {
 }
 
 #[test]
-fn a_restore_resolves_the_incidents_of_the_lost_history() {
-    let mut world = World::at_version(8);
-    (0..=BACKUP).for_each(|index| world.set_problem(index, false));
-    world.run(true);
-    let backup = world.hub.state.clone();
-    (0..=BACKUP).for_each(|index| world.set_problem(index, true));
-    world.work(4, 1);
-    assert_eq!(world.open(), [[1, 1]; 3]);
-
-    (world.hub.state, world.hub.ring) = (backup, EventRing::default());
-    world.change_leader();
-    world.hub.apply(HoldCommand::Begin.into());
-    world.set_problem(1, true);
-    world.work(12, 100);
-    assert_eq!(world.open(), [[0, 0], [1, 1], [0, 0]]);
-    assert!(world.hub.state.notifications().review().is_none());
-}
-
-#[test]
-fn a_restore_opens_the_incidents_that_the_lost_history_has_resolved() {
-    let mut world = World::at_version(8);
-    world.set_problem(0, true);
-    world.run(true);
-    let backup = world.hub.state.clone();
-    world.set_problem(0, false);
-    world.work(2, 1);
-    assert_eq!(world.open()[0], [0, 0]);
-
-    (world.hub.state, world.hub.ring) = (backup, EventRing::default());
-    world.change_leader();
-    world.hub.apply(HoldCommand::Begin.into());
-    world.work(12, 100);
-    assert_eq!(world.open()[0], [1, 1]);
-}
-
-#[test]
-fn a_restore_opens_the_incident_of_a_restored_freeze_again() {
-    use windlass_hub_core::freeze::{Freeze, FreezeCommand};
-
-    let mut world = World::at_version(8);
-    let freeze = Freeze { reason: "sale".to_owned(), ..Freeze::default() };
-    world.hub.apply(FreezeCommand::begin("f1".to_owned(), freeze).into());
-    let (request, proposed_at) = (RequestId([9; 16]), WALL.plus(Millis::from_secs(5)));
-    let (subject, command) = ("hub".to_owned(), Command::Tick { elapsed: Millis::from_secs(5) });
-    let tick = Envelope { request, subject, source: String::new(), proposed_at, preconditions: Vec::new(), command };
-    world.hub.state.apply(&tick).result.unwrap();
-    world.run(true);
-    assert_eq!(world.services.pages.len(), 1);
-
-    world.services.pages.clear();
-    world.change_leader();
-    world.hub.apply(HoldCommand::Begin.into());
-    world.work(12, 100);
-    assert_eq!(world.services.pages.iter().filter(|key| key.contains("freeze/")).count(), 1);
-}
-
-#[test]
 fn an_incident_follows_a_renamed_recipient_and_is_reported_after_a_removal() {
     for (recipients, is_removed) in [("platform: key", false), ("platform: other", true)] {
         let mut world = World::at_version(8);
@@ -487,36 +488,6 @@ fn the_end_of_an_earlier_alert_is_repeated_during_the_next_outage() {
     world.change_leader();
     world.work(1, 60);
     assert_eq!(world.open()[0], [1, 1]);
-}
-
-#[test]
-fn a_restore_names_the_services_that_may_have_incidents_of_lost_objects() {
-    let mut world = World::at_version(8);
-    let backup = world.hub.state.clone();
-    world.set_problem(0, true);
-    world.work(2, 1);
-
-    (world.hub.state, world.hub.ring) = (backup, EventRing::default());
-    world.change_leader();
-    world.hub.apply(HoldCommand::Begin.into());
-    world.work(12, 100);
-    let reports = |world: &World| {
-        let all = world.hub.state.notifications().deliveries().map(|(_, it)| it.clone());
-        all.filter(|it| it.header.trigger == INCIDENTS_LOST).collect::<Vec<_>>()
-    };
-    let listed = reports(&world);
-    let [report] = listed.as_slice() else { panic!("{listed:?}") };
-    assert_eq!(report.destination.service, "pagerdutyv2");
-    assert!(report.header.error.contains("\"t-1/\""), "{report:?}");
-    assert!(world.services.pages.contains("\"t-1/incidents-unwatched\""), "{:?}", world.services.pages);
-    assert!(world.services.alerts.iter().any(|labels| labels.contains("\"alertname\":\"windlass\"")));
-
-    let mut outbox = Outbox::new(world.hub.state.notifications(), world.hub.now, WALL);
-    let mut other = report.header.clone();
-    other.trigger = "other".to_owned();
-    (0..DELIVERIES_MAX).for_each(|_| outbox.report_unresolved(&report.destination, other.clone(), false));
-    world.hub.apply(outbox.into_command().unwrap());
-    assert_eq!(reports(&world), listed);
 }
 
 #[test]

@@ -123,7 +123,7 @@ impl Sending {
             (Outcome::Sent { state: StateChange::Set(state) }, Some(key)) => _ = self.states.insert(key, state),
             (Outcome::Sent { state: StateChange::Remove }, Some(key)) => _ = self.states.remove(&key),
             (Outcome::Sent { .. }, _) => {}
-            (Outcome::Adjusted { warning }, _) => return Ok(Some(warning)),
+            (Outcome::Adjusted { warning, .. }, _) => return Ok(Some(warning)),
         }
         Ok(None)
     }

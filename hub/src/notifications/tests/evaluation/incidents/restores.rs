@@ -1,0 +1,255 @@
+//! Tests that restored hubs find the incidents that their lost history has opened.
+
+use windlass_hub_core::{
+    freeze::{Freeze, FreezeCommand},
+    notifications::DeliveryRecord,
+    state::holds::HoldCommand,
+};
+
+use super::*;
+use crate::notifications::outbox::{DELIVERIES_MAX, INCIDENTS_LOST};
+
+const ALERT: &str = "\"t-1/incidents-unwatched\"";
+
+impl World {
+    /// Returns hubs whose PagerDuty service can list its incidents.
+    fn with_token() -> Self {
+        let mut world = Self { token: "read-only", ..Self::at_version(8) };
+        world.subscribe(true);
+        world
+    }
+
+    fn restore(&mut self, backup: State) {
+        (self.hub.state, self.hub.ring) = (backup, EventRing::default());
+        self.change_leader();
+        self.hub.apply(HoldCommand::Begin.into());
+    }
+
+    fn freeze(&mut self) {
+        let freeze = Freeze { reason: "sale".to_owned(), ..Freeze::default() };
+        self.hub.apply(FreezeCommand::begin("f1".to_owned(), freeze).into());
+        let (request, proposed_at) = (RequestId([9; 16]), WALL.plus(Millis::from_secs(5)));
+        let (subject, command) = ("hub".to_owned(), Command::Tick { elapsed: Millis::from_secs(5) });
+        let tick =
+            Envelope { request, subject, source: String::new(), proposed_at, preconditions: Vec::new(), command };
+        self.hub.state.apply(&tick).result.unwrap();
+        self.run(true);
+    }
+
+    /// Opens an incident in PagerDuty without the hubs.
+    fn page(&mut self, key: &str, origin: &str) {
+        self.services.pages.insert(json!(key).to_string());
+        self.services.origins.insert(json!(key).to_string(), json!(origin));
+    }
+
+    fn reports(&self) -> Vec<DeliveryRecord> {
+        let all = self.hub.state.notifications().deliveries().map(|(_, it)| it.clone());
+        all.filter(|it| it.header.trigger == INCIDENTS_LOST).collect()
+    }
+}
+
+fn events() -> impl Strategy<Value = Vec<Event>> {
+    prop::collection::vec(event().prop_filter("a rename", |it| !matches!(it, Event::Installation(_))), 0..15)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn a_restore_ends_with_exactly_the_problems_that_last(
+        (has_token, is_subscribed) in any::<(bool, bool)>(),
+        in_backup in any::<[Option<bool>; 3]>(),
+        (lost, later) in (events(), events()),
+        at_end in any::<[Option<bool>; 3]>(),
+    ) {
+        let mut world = if has_token { World::with_token() } else { World::at_version(8) };
+        world.subscribe(is_subscribed);
+        for (index, lasts) in in_backup.into_iter().enumerate() {
+            lasts.into_iter().for_each(|lasts| world.set_problem(index, lasts));
+        }
+        world.work(4, 0);
+        let (backup, mut problems) = (world.hub.state.clone(), [false; 3]);
+        world.subscribe(true);
+        lost.iter().for_each(|event| world.cause(event, &mut problems));
+        world.restore(backup);
+        later.iter().for_each(|event| world.cause(event, &mut problems));
+
+        world.subscribe(true);
+        for (index, lasts) in at_end.into_iter().enumerate() {
+            // Only a listing finds the incident of an Application that never returns.
+            let is_gone = lasts.is_none() && has_token && index != BACKUP;
+            let event = if is_gone { Event::Deletion(index) } else { Event::Problem(index, lasts == Some(true)) };
+            world.cause(&event, &mut problems);
+        }
+        world.settle(24);
+        prop_assert_eq!(world.open(), problems.map(|lasts| [usize::from(lasts); 2]));
+        prop_assert_eq!(world.services.pages.contains(ALERT), !has_token);
+    }
+}
+
+#[test]
+fn a_restore_resolves_the_incidents_of_the_lost_history() {
+    let mut world = World::at_version(8);
+    (0..=BACKUP).for_each(|index| world.set_problem(index, false));
+    world.run(true);
+    let backup = world.hub.state.clone();
+    (0..=BACKUP).for_each(|index| world.set_problem(index, true));
+    world.work(4, 1);
+    assert_eq!(world.open(), [[1, 1]; 3]);
+
+    world.restore(backup);
+    world.set_problem(1, true);
+    world.work(12, 100);
+    assert_eq!(world.open(), [[0, 0], [1, 1], [0, 0]]);
+}
+
+#[test]
+fn a_restore_opens_the_incidents_that_the_lost_history_has_resolved() {
+    let mut world = World::at_version(8);
+    world.set_problem(0, true);
+    world.run(true);
+    let backup = world.hub.state.clone();
+    world.set_problem(0, false);
+    world.work(2, 1);
+    assert_eq!(world.open()[0], [0, 0]);
+
+    world.restore(backup);
+    world.work(12, 100);
+    assert_eq!(world.open()[0], [1, 1]);
+}
+
+#[test]
+fn a_restore_opens_the_incident_of_a_restored_freeze_again() {
+    let mut world = World::at_version(8);
+    world.freeze();
+    assert_eq!(world.services.pages.len(), 1);
+
+    world.services.pages.clear();
+    world.change_leader();
+    world.hub.apply(HoldCommand::Begin.into());
+    world.work(12, 100);
+    assert_eq!(world.services.pages.iter().filter(|key| key.contains("freeze/")).count(), 1);
+}
+
+#[test]
+fn a_listing_finds_lost_objects_and_the_keys_of_lost_templates_and_then_stops() {
+    let mut world = World::with_token();
+    let backup = world.hub.state.clone();
+    let template = json!({
+        "message": "down",
+        "pagerdutyv2": {"dedupKey": "own key"},
+        "alertmanager": {"labels": {"installation": "eu", "incident": ""}},
+    });
+    world.entries = json!({"template.app-health-degraded": template.to_string()});
+    world.subscribe(true);
+    world.set_problem(0, true);
+    world.freeze();
+    world.work(2, 1);
+    assert_eq!([world.services.alerts.len(), world.services.pages.len()], [2, 2]);
+    world.page("neighbour", "t-10/ops/backup-failed");
+
+    world.restore(backup);
+    world.settle(8);
+    assert_eq!(world.services.alerts, BTreeSet::new());
+    assert_eq!(Vec::from_iter(&world.services.pages), ["\"neighbour\""]);
+    assert_eq!(world.reports(), []);
+    let listings = world.services.listings;
+    world.change_leader();
+    world.settle(3);
+    assert_eq!(world.services.listings, listings);
+}
+
+#[test]
+fn the_incident_of_a_lost_application_stays_open_while_it_can_return() {
+    let mut world = World::with_token();
+    let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "all");
+    world.hub.put(set, Part::Main, json!({"spec": {"generators": [], "template": {}}}));
+    let backup = world.hub.state.clone();
+    world.set_problem(0, true);
+    world.work(2, 1);
+    world.restore(backup);
+    world.settle(6);
+    assert_eq!(world.open()[0], [1, 1]);
+    world.set_problem(0, false);
+    world.settle(3);
+    assert_eq!(world.open()[0], [0, 0]);
+}
+
+#[test]
+fn an_application_that_returns_late_gets_one_guess() {
+    let mut world = World::at_version(8);
+    let backup = world.hub.state.clone();
+    world.set_problem(0, true);
+    world.work(2, 1);
+    world.restore(backup);
+    world.settle(6);
+    assert_eq!(world.open()[0], [0, 1]);
+    world.set_problem(0, false);
+    world.settle(2);
+    assert_eq!(world.open()[0], [0, 0]);
+
+    let ends = world.services.page_ends;
+    world.change_leader();
+    world.subscribe(true);
+    world.settle(3);
+    assert_eq!(world.services.page_ends, ends);
+}
+
+#[test]
+fn a_service_that_cannot_list_is_reported_until_it_can() {
+    let mut world = World::at_version(8);
+    let backup = world.hub.state.clone();
+    world.set_problem(0, true);
+    world.work(2, 1);
+    world.restore(backup);
+    world.settle(6);
+    let listed = world.reports();
+    let [report] = listed.as_slice() else { panic!("{listed:?}") };
+    assert!(report.destination.service == "pagerdutyv2" && report.header.error.contains("apiToken"), "{report:?}");
+    assert!(world.services.pages.contains(ALERT), "{:?}", world.services.pages);
+
+    let mut outbox = Outbox::new(world.hub.state.notifications(), world.hub.now, WALL);
+    let mut other = report.header.clone();
+    other.trigger = "other".to_owned();
+    (0..DELIVERIES_MAX).for_each(|_| outbox.report_unresolved(&report.destination, other.clone(), false));
+    world.hub.apply(outbox.into_command().unwrap());
+    assert_eq!(world.reports(), listed);
+
+    world.token = "read-only";
+    world.subscribe(true);
+    world.settle(2);
+    assert_eq!(world.services.pages, BTreeSet::new());
+}
+
+#[test]
+fn a_lost_recipient_is_reported_and_searched_when_it_returns() {
+    let mut world = World::with_token();
+    world.page("lost", "t-1/night/backup-failed");
+    world.restore(world.hub.state.clone());
+    world.settle(6);
+    assert!(world.reports()[0].header.error.contains("unknown recipient \"night\""), "{:?}", world.reports());
+    world.recipients = "ops: key, night: other";
+    world.set_problem(BACKUP, false);
+    world.subscribe(true);
+    world.settle(3);
+    assert_eq!(world.services.pages, BTreeSet::new());
+}
+
+#[test]
+fn the_service_of_a_tenant_learns_nothing_about_other_namespaces() {
+    let mut world = World::at_version(8);
+    world.hub.put(ObjectKey::new(Kind::Namespace, "", "team"), Part::Main, json!({}));
+    let parameters = json!({"data": {"notificationscontroller.selfservice.enabled": "true"}});
+    world.hub.put(ObjectKey::new(Kind::ConfigMap, "argocd", "argocd-cmd-params-cm"), Part::Main, parameters);
+    world.hub.configure("argocd", json!({"data": {}}));
+    let service = "{apiURL: 'https://pages.test', apiToken: read-only, serviceKeys: {ops: key}}";
+    world.hub.configure("team", json!({"data": {"service.pagerdutyv2": service}}));
+    world.set_problem(0, false);
+    let foreign = ["cluster-disconnected/east", "health-degraded/argocd/a0", "hub-down/7"];
+    for key in foreign.into_iter().chain(["health-degraded/team/shop"]) {
+        world.page(key, &format!("t-1/ops/{key}"));
+    }
+    world.restore(world.hub.state.clone());
+    world.settle(4);
+    assert_eq!(world.services.pages, foreign.map(|key| json!(key).to_string()).into());
+}
