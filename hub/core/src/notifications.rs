@@ -171,6 +171,8 @@ pub struct IncidentRecord {
 pub struct IncidentReview {
     /// `state.now` when the loss was noticed.
     pub since: Millis,
+    /// The name of the installation at that time, once the leader has read it.
+    pub installation: Option<String>,
     /// The names of the hubs by node ID. A restore removes their records.
     pub hubs: BTreeMap<u64, String>,
 }

@@ -115,7 +115,8 @@ impl Settings {
             let mut renderer = GoRenderer::new(self, notification, &destination, now, repository)?;
             renderer.hide_names(&destination)?;
             let neutral = services::compose(service, &templates(&found), application, &mut renderer);
-            message.set_status_series(&notification.subject, neutral.ok().as_ref());
+            let uid = windlass_formats::json::text(application, &["metadata", "uid"]);
+            message.set_status_series(&format!("{} {uid}", notification.subject), neutral.ok().as_ref());
         }
         Ok(prepared(message))
     }

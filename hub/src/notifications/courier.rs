@@ -5,7 +5,11 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};
 use windlass_delivery::{Certificates, Sender};
 use windlass_formats::time::Millis;
-use windlass_hub_core::{ObjectKey, State, notifications::Notifications};
+use windlass_hub_core::{
+    ObjectKey, State,
+    notifications::{NotificationWrite, Notifications},
+    state::holds::Succession,
+};
 use windlass_hub_state::{clock::time_of_day, replica::millis};
 use windlass_model::{repository_settings::certificates::TLS_CERTS_CONFIG_MAP, resource::Kind};
 use windlass_notify::{
@@ -47,7 +51,9 @@ impl Courier {
         settings: Option<Arc<Settings>>,
         attempt: Attempt,
     ) -> (AttemptResult, AttemptEffects) {
-        let (records, certificates, now) = (state.notifications().clone(), certificates(&state), time_of_day(&state));
+        let (mut records, certificates, now) =
+            (state.notifications().clone(), certificates(&state), time_of_day(&state));
+        let succession = records.review().map(|_| state.succession());
         // A slow service must not keep the old versions of all objects in memory.
         drop(state);
         let contents = attempt.queued(&records).map(|(_, message)| Arc::clone(&message.content)).collect();
@@ -60,6 +66,9 @@ impl Courier {
             if later.is_ok_and(|later| prepared.message.is_replaced_by(&later.message)) {
                 return (AttemptResult::Replaced, AttemptEffects::default());
             }
+        }
+        if succession.is_some_and(|succession| succession != Succession::Confirmed) {
+            hide_restored_names(&mut records, &attempt, &prepared);
         }
         if let Some(identified) = identify(&records, &attempt, &prepared) {
             return identified;
@@ -142,6 +151,15 @@ fn possible_replacements(records: &Notifications, attempt: &Attempt, prepared: &
         .queue(&attempt.destination)
         .filter(|(number, it)| *number > first && it.header.subject == oldest.header.subject);
     later.take(REPLACEMENTS_MAX).map(|(_, message)| Arc::clone(&message.content)).collect()
+}
+
+/// Removes the names of a commit status that come from a backup. In a copy of the hubs, they belong to the original.
+pub(super) fn hide_restored_names(records: &mut Notifications, attempt: &Attempt, prepared: &Prepared) {
+    let (to, key) = (&attempt.destination, prepared.message.state_key(prepared.service.kind(), &prepared.recipient));
+    let Some(key) = key.filter(|key| Message::is_status_key(key)) else { return };
+    if records.thread(to, &key).zip(records.review()).is_some_and(|(names, review)| names.used_at <= review.since) {
+        records.write(NotificationWrite::Thread(to.clone(), key, None));
+    }
 }
 
 /// Returns the result of an attempt that must store some state before its first request, because a request can arrive

@@ -183,6 +183,7 @@ impl Evaluator {
         self.has_incidents = outbox.records().incidents().len() > 0;
         let is_first = self.swept_at.is_none();
         let are_settings_new = self.settings.refresh(&inputs.state, inputs.sources.sealer()) && !is_first;
+        self.separate_copy(&inputs.state, outbox);
         if let Err(gone) = &inputs.changes {
             tracing::debug!(%gone, "evaluating the current state for notifications, because changes were missed");
             self.gap = self.gap.or(Some(self.cursor));
@@ -274,6 +275,9 @@ impl Evaluator {
         let are_subscriptions_new = std::mem::take(&mut self.are_subscriptions_new);
         if are_subscriptions_new {
             self.review.replan();
+        }
+        if is_periodic {
+            self.review.retry();
         }
         if are_subscriptions_new || (is_periodic && self.is_subscribed()) {
             self.clears_failures |= are_subscriptions_new;

@@ -194,6 +194,8 @@ pub(super) struct Outbox {
     projects: BTreeMap<Option<Share>, ProjectUse>,
     /// The incidents of each project. They are counted only if there are many.
     incident_shares: Option<FairShare>,
+    /// The incidents of each tenant's services. They are counted on first use.
+    tenant_incidents: Option<BTreeMap<String, usize>>,
     /// Whether the hub has several projects.
     pub(super) contention: Contention,
     /// The number of messages that this batch gives up.
@@ -214,6 +216,7 @@ impl Outbox {
             sizes: None,
             projects: BTreeMap::new(),
             incident_shares: None,
+            tenant_incidents: None,
             contention: Contention::Alone,
             abandoned: 0,
             now,

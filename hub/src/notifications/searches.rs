@@ -37,7 +37,8 @@ pub(super) struct SearchedService {
     /// The tenant and the name of the service, without a recipient.
     pub(super) scope: Destination,
     pub(super) service: Arc<Service>,
-    pub(super) installation: String,
+    /// The names under which the installation may have opened incidents.
+    pub(super) installations: Vec<String>,
 }
 
 /// One question to a service.
@@ -76,6 +77,8 @@ pub(super) enum Verdict {
     /// The service cannot list its incidents, or the hubs cannot resolve one. It is still asked again.
     Unlisted {
         reason: String,
+        /// Whether the last such verdict had another reason.
+        is_new: bool,
     },
 }
 
@@ -83,16 +86,17 @@ pub(super) enum Verdict {
 struct Turn {
     target: SearchedService,
     due_at: Millis,
-    is_running: bool,
     failures: u32,
     empty_searches: u32,
     /// The digests of the incidents that earlier searches have recorded.
     recorded: BTreeSet<Digest>,
+    /// The reason of the last [`Verdict::Unlisted`].
+    reason: Option<String>,
 }
 
 impl Turn {
     const fn new(target: SearchedService) -> Self {
-        Self { target, due_at: Millis(0), is_running: false, failures: 0, empty_searches: 0, recorded: BTreeSet::new() }
+        Self { target, due_at: Millis(0), failures: 0, empty_searches: 0, recorded: BTreeSet::new(), reason: None }
     }
 
     /// Remembers the recorded incidents, and returns a failure if one of them was recorded and resolved before.
@@ -110,6 +114,8 @@ impl Turn {
 #[derive(Debug, Default)]
 pub(super) struct Searches {
     turns: BTreeMap<String, Turn>,
+    /// The searches without a conclusion, each with its deadline. They can outlast their turns.
+    running: BTreeMap<String, (Share, Millis)>,
     results: BTreeMap<String, SearchResult>,
 }
 
@@ -120,8 +126,8 @@ impl Searches {
         for (id, target) in targets {
             let turn = match known.remove(&id) {
                 Some(turn) if turn.target == target => turn,
-                Some(turn) if turn.is_running => Turn { target, failures: 0, ..turn },
-                _ => Turn::new(target),
+                Some(turn) => Turn { reason: turn.reason, ..Turn::new(target) },
+                None => Turn::new(target),
             };
             self.turns.insert(id, turn);
         }
@@ -129,17 +135,17 @@ impl Searches {
 
     /// Returns the searches to start now.
     pub(super) fn start(&mut self, records: &Notifications, now: Millis) -> Vec<Search> {
-        let running = self.turns.values().filter(|turn| turn.is_running && turn.due_at > now);
-        let mut busy: BTreeSet<Share> = running.map(|turn| Share::of(&turn.target.scope)).collect();
-        let mut due: Vec<(&String, &mut Turn)> = self.turns.iter_mut().filter(|(_, turn)| turn.due_at <= now).collect();
+        self.running.retain(|_, (_, deadline)| *deadline > now);
+        let mut busy: BTreeSet<Share> = self.running.values().map(|(share, _)| share.clone()).collect();
+        let mut due: Vec<(&String, &Turn)> = self.turns.iter().filter(|(_, turn)| turn.due_at <= now).collect();
         due.sort_by_key(|(_, turn)| turn.due_at);
         let mut searches = Vec::new();
         for (id, turn) in due {
             let tenants = busy.iter().filter(|share| matches!(share, Share::Tenant(_))).count();
             let has_room = turn.target.scope.tenant.is_none() || tenants < TENANT_SEARCHES_MAX;
             if has_room && busy.insert(Share::of(&turn.target.scope)) {
-                (turn.is_running, turn.due_at) = (true, now.plus(RUNNING_TIME_MAX));
-                let listing = Listing::new(&turn.target.installation, watched(records, &turn.target));
+                self.running.insert(id.clone(), (Share::of(&turn.target.scope), now.plus(RUNNING_TIME_MAX)));
+                let listing = Listing::new(&turn.target.installations, watched(records, &turn.target));
                 searches.push(Search { id: id.clone(), service: Arc::clone(&turn.target.service), listing });
             }
         }
@@ -152,8 +158,13 @@ impl Searches {
 
     /// Returns a result that must be passed to [`Self::conclude`].
     pub(super) fn take_result(&mut self) -> Option<(SearchedService, SearchResult)> {
-        let mut results = std::iter::from_fn(|| self.results.pop_first());
-        results.find_map(|(id, result)| Some((self.turns.get(&id)?.target.clone(), result)))
+        while let Some((id, result)) = self.results.pop_first() {
+            self.running.remove(&id);
+            if let Some(turn) = self.turns.get(&id) {
+                return Some((turn.target.clone(), result));
+            }
+        }
+        None
     }
 
     /// Schedules the next search of a service.
@@ -161,16 +172,21 @@ impl Searches {
         let Some(turn) = self.turns.get_mut(id) else { return Verdict::Undecided };
         let repeated = turn.remember(&findings.recorded);
         let is_empty = findings.recorded.is_empty() && !findings.is_postponed && findings.failure.is_none();
-        (turn.is_running, turn.empty_searches) = (false, if is_empty { turn.empty_searches + 1 } else { 0 });
+        turn.empty_searches = if is_empty { turn.empty_searches + 1 } else { 0 };
         if let Some(failure) = findings.failure.or(repeated) {
             let pause = if let Failure::Temporary { retry_after, .. } = &failure { *retry_after } else { None };
             let pause = Millis::from_secs(pause.unwrap_or_default().as_secs());
             turn.due_at = now.plus(RETRY.delay(turn.failures).max(pause));
             turn.failures = turn.failures.saturating_add(1);
-            let is_lasting = matches!(failure, Failure::Permanent { .. }) || turn.failures >= TEMPORARY_FAILURES_MAX;
-            return if is_lasting { Verdict::Unlisted { reason: failure.to_string() } } else { Verdict::Undecided };
+            let (service, reason) = (&turn.target.scope, failure.to_string());
+            tracing::warn!(%service, reason, "failed to search for the incidents of a lost history; will retry");
+            if matches!(failure, Failure::Temporary { .. }) && turn.failures < TEMPORARY_FAILURES_MAX {
+                return Verdict::Undecided;
+            }
+            let is_new = turn.reason.replace(reason.clone()).as_ref() != Some(&reason);
+            return Verdict::Unlisted { reason, is_new };
         }
-        turn.failures = 0;
+        (turn.failures, turn.reason) = (0, None);
         turn.due_at = now.plus(if findings.recorded.is_empty() { SEARCH_PERIOD } else { CONTINUATION_DELAY });
         if turn.empty_searches < EMPTY_SEARCHES {
             return Verdict::Listed;

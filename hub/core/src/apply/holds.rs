@@ -87,7 +87,10 @@ impl Transaction {
         }
         self.hold_cluster(cluster);
         self.unconfirm_groups_of(&record.name);
-        self.start_incident_review();
+        // An agent of a later epoch diverges at each connection, which must not postpone the review for ever.
+        if claim.epoch == state.meta.epoch || state.notifications.review().is_none() {
+            self.start_incident_review();
+        }
         let applications = self.applications_on(cluster);
         for application in &applications {
             self.begin_hold(&ObjectKey::application(application), HoldCause::UnknownHistory);

@@ -40,7 +40,11 @@ impl Transaction {
         if self.state.has(Feature::Incidents) {
             let current = self.state.hubs().map(|(node, hub)| (node, hub.name.clone()));
             let earlier = records.review().into_iter().flat_map(|review| review.hubs.clone());
-            let review = IncidentReview { since: self.state.meta.now, hubs: current.chain(earlier).collect() };
+            let review = IncidentReview {
+                since: self.state.meta.now,
+                installation: None,
+                hubs: current.chain(earlier).collect(),
+            };
             self.state.notifications.write(NotificationWrite::Review(Some(review)));
         }
     }

@@ -110,6 +110,17 @@ pub struct ClusterHistory {
     pub left_groups: BTreeSet<String>,
 }
 
+/// The evidence that restored hubs have replaced the hubs of their backup, and are not a copy beside them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Succession {
+    /// An agent of the earlier hubs has returned.
+    Confirmed,
+    /// None of those agents has returned.
+    Unconfirmed,
+    /// The earlier hubs had no agent, or their clusters were removed.
+    Unknown,
+}
+
 /// A command about holds. An item that is outdated is skipped. This enum is stored, so only append variants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HoldCommand {
@@ -299,6 +310,22 @@ impl State {
     #[must_use]
     pub fn is_restored_with_holds(&self) -> bool {
         self.holds.epoch == Some(self.meta.epoch)
+    }
+
+    #[must_use]
+    pub fn succession(&self) -> Succession {
+        let mut succession = Succession::Unknown;
+        for (uid, history) in self.holds.histories.iter().filter(|(_, history)| history.was_held) {
+            let Some(cluster) = self.cluster(uid) else { continue };
+            // An agent of an earlier Windlass version never lists its releases.
+            if !history.is_unlisted || cluster.session.is_some() {
+                return Succession::Confirmed;
+            }
+            if cluster.key.is_some() {
+                succession = Succession::Unconfirmed;
+            }
+        }
+        succession
     }
 
     /// Returns the history of the cluster with this UID.

@@ -3,14 +3,14 @@
 //! Templates can choose the key and the labels of an incident. Each incident therefore also carries its origin,
 //! `INSTALLATION/RECIPIENT/KEY`, as a detail or an annotation that no template controls.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use windlass_formats::percent;
+use windlass_formats::{json, percent};
 
 use super::{
     exchange::{Failure, Request, STATE_BYTES_MAX, Transport},
-    message::Message,
+    message::{IncidentAction, Message},
     settings::{Service, Settings},
 };
 use crate::INSTALLATION;
@@ -21,10 +21,10 @@ pub(super) const ORIGIN: &str = "windlass_incident";
 const PAGE_ITEMS: usize = 100;
 /// The maximum number of pages of one list. PagerDuty allows no more.
 const PAGES_MAX: usize = 100;
-/// The maximum number of incidents in one listing. A later listing returns the others.
-const FOUND_MAX: usize = 20_000;
-/// The longest origin that is read. The names in a real one are shorter.
-const ORIGIN_BYTES_MAX: usize = 2 << 10;
+/// The maximum size of the incidents in one listing.
+const FOUND_BYTES_MAX: usize = 16 << 20;
+/// The longest ID, key or origin that is read. A tenant can choose the server, and real ones are shorter.
+const FIELD_BYTES_MAX: usize = 1 << 10;
 
 /// An incident that a service lists as open.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,16 +39,23 @@ pub struct OpenIncident {
 /// The question to a service, and the part of the answer that has arrived.
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
-    installation: String,
-    /// The recipients and identities of the incidents that the hubs watch, which are left out.
-    watched: BTreeSet<(String, String)>,
+    /// The names of the installation.
+    installations: Vec<String>,
+    /// The identities of the incidents that the hubs watch, each with its recipients. They are left out.
+    watched: BTreeMap<String, BTreeSet<String>>,
     found: BTreeSet<OpenIncident>,
+    /// The size of all incidents that were listed, including those without room.
+    bytes: usize,
 }
 
 impl Listing {
-    #[must_use]
-    pub fn new(installation: &str, watched: BTreeSet<(String, String)>) -> Self {
-        Self { installation: installation.to_owned(), watched, found: BTreeSet::new() }
+    /// `watched` has the recipient and the identity of each incident to leave out.
+    pub fn new(installations: &[String], watched: impl IntoIterator<Item = (String, String)>) -> Self {
+        let mut listing = Self { installations: installations.to_vec(), ..Self::default() };
+        for (recipient, identity) in watched {
+            listing.watched.entry(identity).or_default().insert(recipient);
+        }
+        listing
     }
 
     #[must_use]
@@ -56,25 +63,37 @@ impl Listing {
         self.found
     }
 
-    pub(super) fn watches(&self, recipient: &str, identity: &str) -> bool {
-        self.watched.contains(&(recipient.to_owned(), identity.to_owned()))
+    /// Returns whether the hubs watch an identity for any recipient.
+    pub(super) fn watches(&self, identity: &str) -> bool {
+        self.watched.contains_key(identity)
     }
 
     /// Adds an incident if its origin names this installation.
     pub(super) fn add(&mut self, origin: &str, identity: &str) {
-        let own = origin.strip_prefix(&format!("{}/", percent::encode(&self.installation)));
-        let Some((recipient, key)) = own.and_then(|rest| rest.split_once('/')) else { return };
+        let mut fields = origin.splitn(3, '/');
+        let (Some(name), Some(recipient), Some(key)) = (fields.next(), fields.next(), fields.next()) else { return };
+        let is_valid = origin.len() <= FIELD_BYTES_MAX && (1..=STATE_BYTES_MAX).contains(&identity.len());
+        if !is_valid || !self.installations.contains(&percent::decode(name)) {
+            return;
+        }
         let recipient = percent::decode(recipient);
-        let is_valid = origin.len() <= ORIGIN_BYTES_MAX && (1..=STATE_BYTES_MAX).contains(&identity.len());
-        if is_valid && self.found.len() < FOUND_MAX && !self.watches(&recipient, identity) {
-            self.found.insert(OpenIncident { recipient, key: key.to_owned(), identity: identity.to_owned() });
+        if self.watched.get(identity).is_none_or(|recipients| !recipients.contains(&recipient)) {
+            self.bytes += size_of::<OpenIncident>() + origin.len() + identity.len();
+            let incident = OpenIncident { recipient, key: key.to_owned(), identity: identity.to_owned() };
+            self.found.extend((self.bytes <= FOUND_BYTES_MAX).then_some(incident));
         }
     }
 }
 
-/// Returns the origin of the incident that a message is about.
+/// Returns a string of a listed item, or an empty one if it is too long.
+pub(super) fn field(item: &Value, path: &[&str]) -> String {
+    Some(json::text(item, path)).filter(|text| text.len() <= FIELD_BYTES_MAX).unwrap_or_default().to_owned()
+}
+
+/// Returns the origin of the incident that a message opens.
 pub(super) fn origin(message: &Message, recipient: &str) -> Option<String> {
-    let (installation, key) = (message.labels.get(INSTALLATION)?, &message.incident.as_ref()?.key);
+    let incident = message.incident.as_ref().filter(|incident| incident.action == IncidentAction::Open)?;
+    let (installation, key) = (message.labels.get(INSTALLATION)?, &incident.key);
     Some(format!("{}/{}/{key}", percent::encode(installation), percent::encode(recipient)))
 }
 
@@ -93,7 +112,11 @@ pub async fn list_incidents(
         Settings::PagerDuty(pagerduty) => pagerduty.list(listing, transport).await,
         _ => Ok(()),
     };
-    listed.map_err(|failure| failure.redacted(service))
+    listed.map_err(|failure| failure.redacted(service))?;
+    if listing.bytes > FOUND_BYTES_MAX {
+        return Err(Failure::temporary("the service has more open incidents than one listing can contain"));
+    }
+    Ok(())
 }
 
 /// A list that a service returns in pages.
@@ -127,5 +150,7 @@ impl PagedList<'_> {
 }
 
 pub(super) fn no_list(server: &str) -> Failure {
-    Failure::permanent(format!("the response of {server} is not a complete list; check that its URL allows reads"))
+    Failure::permanent(format!(
+        "the response of {server} is not a list, or is too large; check that its URL allows reads"
+    ))
 }

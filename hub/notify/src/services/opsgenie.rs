@@ -8,7 +8,7 @@ use windlass_formats::{json, percent};
 use super::{
     exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, encode_query, join_url},
     fields::{Field, Fields as _, InvalidField, Shape, TEXT},
-    listing::{Listing, ORIGIN, PagedList},
+    listing::{self, Listing, ORIGIN, PagedList},
     message::{IncidentAction, Severity, truncate},
     settings::{RecipientMap, SettingsReader, host_of, is_loopback},
 };
@@ -75,10 +75,11 @@ impl Opsgenie {
         };
         let query = encode_query(&[("query", format!("status:open AND details.key:{ORIGIN}"))]);
         let open = PagedList { server: "Opsgenie", request: get(format!("v2/alerts?{query}")), field: "data" };
-        let select = |alert: &Value| (percent::encode(alert.text("id")), alert.text("alias").to_owned());
+        let select = |alert: &Value| (listing::field(alert, &["id"]), listing::field(alert, &["alias"]));
         for (id, alias) in open.read(transport, select).await? {
-            if !read.contains(&id) && !self.keys.names().any(|recipient| listing.watches(recipient, &alias)) {
-                let alert = transport.request(get(format!("v2/alerts/{id}"))).await?.success("Opsgenie")?;
+            if !read.contains(&id) && !listing.watches(&alias) {
+                let alert =
+                    transport.request(get(format!("v2/alerts/{}", percent::encode(&id)))).await?.success("Opsgenie")?;
                 listing.add(json::text(&alert, &["data", "details", ORIGIN]), &alias);
                 read.insert(id);
             }

@@ -1,12 +1,12 @@
 //! PagerDuty: sends to the Events API v2, and lists open incidents with the REST API.
 
 use serde_json::{Map, Value, json};
-use windlass_formats::{json, percent};
+use windlass_formats::percent;
 
 use super::{
     exchange::{Delivery, Failure, Request, Sent, StateChange, Transport, join_url},
     fields::{Field, Fields as _, InvalidField, Shape, TEXT},
-    listing::{Listing, ORIGIN, PagedList},
+    listing::{self, Listing, ORIGIN, PagedList},
     message::{IncidentAction, Message, truncate},
     settings::{RecipientMap, SettingsReader, host_of},
 };
@@ -61,7 +61,8 @@ impl PagerDuty {
             PagedList { server: "PagerDuty", request, field }
         };
         let open = "incidents?date_range=all&statuses%5B%5D=triggered&statuses%5B%5D=acknowledged";
-        for id in paged(open, "incidents").read(transport, |incident| percent::encode(incident.text("id"))).await? {
+        for id in paged(open, "incidents").read(transport, |incident| listing::field(incident, &["id"])).await? {
+            let id = percent::encode(&id);
             let alerts = paged(&format!("incidents/{id}/alerts?statuses%5B%5D=triggered"), "alerts");
             for (origin, key) in alerts.read(transport, origin_and_key).await? {
                 listing.add(&origin, &key);
@@ -105,8 +106,8 @@ fn rest_url(events_url: &str) -> String {
 
 fn origin_and_key(alert: &Value) -> (String, String) {
     let places: [&[&str]; 2] = [&["body", "details", ORIGIN], &["body", "cef_details", "details", ORIGIN]];
-    let origin = places.into_iter().map(|path| json::text(alert, path)).find(|origin| !origin.is_empty());
-    (origin.unwrap_or_default().to_owned(), alert.text("alert_key").to_owned())
+    let origin = places.into_iter().map(|path| listing::field(alert, path)).find(|origin| !origin.is_empty());
+    (origin.unwrap_or_default(), listing::field(alert, &["alert_key"]))
 }
 
 fn payload(message: &Message, recipient: &str) -> Result<Map<String, Value>, Failure> {

@@ -346,10 +346,6 @@ pub(super) struct RecipientMap {
 }
 
 impl RecipientMap {
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        self.entries.keys().map(String::as_str)
-    }
-
     pub(super) fn values(&self) -> impl Iterator<Item = &str> {
         self.entries.values().map(String::as_str)
     }

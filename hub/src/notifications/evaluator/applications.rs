@@ -16,7 +16,7 @@ use windlass_notify::{
     services::{Message, ServiceKind},
 };
 
-use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX, destination, incidents::Observation};
+use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX, destination, incidents::Observation, review::is_recovered};
 use crate::notifications::{
     outbox::{Outbox, WARNINGS_MAX, shorten},
     settings::strings,
@@ -222,7 +222,7 @@ impl Evaluator {
         let outages = evaluation.unsent_outages.iter().cloned();
         let missing: Vec<Destination> = outages
             .map(|(tenant, to)| Destination { tenant, service: to.service, recipient: to.recipient })
-            .filter(|to| outbox.records().incident(&subject, to).is_none_or(|incident| !incident.is_open))
+            .filter(|to| outbox.records().incident(&subject, to).is_none_or(|it| !it.is_open || is_recovered(it)))
             .collect();
         if missing.is_empty() {
             return;

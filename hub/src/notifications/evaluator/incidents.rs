@@ -197,6 +197,8 @@ impl Evaluator {
         let (signal, metadata) = match subject {
             Subject::Object(key) => match inputs.state.object(key) {
                 None => return Observation::ENDED,
+                // The review ends the alerts about the services of a ConfigMap.
+                Some(_) if key.kind == Kind::ConfigMap => return Observation::UNKNOWN,
                 Some(record) if key.kind == Kind::Application => {
                     return self
                         .observe_application(inputs, key, record, None, outbox.wall)

@@ -5,47 +5,54 @@
 //!
 //! ```text
 //! searches.rs ── listing ──> found.rs ──> records ──> incidents.rs
-//!      └── no listing ──> an alert for its recipients, and guesses.rs
+//!      └── no listing ──> alerts.rs and guesses.rs
 //! ```
+//!
+//! A copy of the hubs would resolve the incidents of the original, so the review waits for the original's agents.
 //!
 //! Finished steps are stored as marks: those of a service under its ConfigMap, and a guess under its subject.
 
+mod alerts;
 mod found;
 mod guesses;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     Change, ChangeType, ObjectKey, State,
-    notifications::{Destination, IncidentRecord, IncidentReview, MessageHeader, Notifications, Subject},
+    notifications::{Destination, IncidentRecord, IncidentReview, Notifications, Subject},
+    state::holds::Succession,
 };
 use windlass_model::{ids::Digest, resource::Kind};
-use windlass_notify::{CONFIG_MAP, INCIDENTS_UNWATCHED, Notification};
+use windlass_notify::CONFIG_MAP;
 
-use super::{About, Evaluator, Inputs, applications::subscriptions, destination, is_annotated};
+use super::{Evaluator, Inputs, applications::subscriptions, is_annotated};
 use crate::notifications::{
-    outbox::{INCIDENTS_LOST, Outbox},
+    outbox::Outbox,
     searches::{Search, SearchResult, SearchedService, Searches, Verdict},
 };
 
 /// The time that agents get to replace the restored statuses.
 const REVIEW_DELAY: Millis = Millis::from_secs(300);
-/// The time for which users are told about a service that cannot list its incidents. A later service is probably new.
-const REPORT_TIME: Millis = Millis::from_secs(7 * 24 * 3_600);
 /// The maximum number of searched services of one namespace.
 const SERVICES_MAX: usize = 200;
-/// The maximum number of marks of one ConfigMap, which are one for each searched service and each alerted recipient.
-const MARKS_MAX: usize = 5_000;
 
 /// The leader's position in a review.
 #[derive(Debug, Default)]
 pub(super) struct Review {
-    /// The start of the review for which the fields below were planned, with the current settings and subscriptions.
-    planned: Option<Millis>,
+    /// The review for which the fields below were planned, with the current settings and subscriptions.
+    planned: Option<(Millis, Succession)>,
     searches: Searches,
-    /// The subjects whose incidents must be reviewed.
+    /// The subjects whose restored incidents may have to be sent again.
+    restored: BTreeSet<Subject>,
+    /// The subjects that may need a guess.
     due: BTreeSet<Subject>,
+    /// The subjects whose guesses wait for their tenant's room.
+    deferred: BTreeSet<Subject>,
     /// Whether a service cannot list its incidents.
     needs_guesses: bool,
 }
@@ -54,6 +61,10 @@ impl Review {
     /// Makes the next pass plan again, because the services or their subscribers may have changed.
     pub(super) const fn replan(&mut self) {
         self.planned = None;
+    }
+
+    pub(super) fn retry(&mut self) {
+        self.due.append(&mut self.deferred);
     }
 
     /// Reviews an object again if it is new or deleted, or may have new subscribers.
@@ -79,51 +90,76 @@ impl Evaluator {
         self.review.searches.finish(result);
     }
 
+    /// Stores the name that the installation had in its backup. Hubs that are renamed before any of the backup's agents
+    /// returns are a copy, and forget the incidents of the original. If an agent still returns, the search finds them.
+    pub(super) fn separate_copy(&self, state: &State, outbox: &mut Outbox) {
+        let Some(review) = state.notifications().review() else { return };
+        let current = self.settings.rules("").central.installation();
+        let Some(restored) = &review.installation else {
+            return outbox.set_review(IncidentReview { installation: Some(current.to_owned()), ..review.clone() });
+        };
+        if restored != current && state.succession() == Succession::Unconfirmed {
+            for ((subject, to), _) in state.notifications().incidents().filter(|(_, it)| it.since <= review.since) {
+                if !outbox.is_full() {
+                    outbox.set_incident(subject, to, None);
+                }
+            }
+        }
+    }
+
     pub(super) fn review_incidents(&mut self, inputs: &Inputs, outbox: &mut Outbox) {
-        let review = outbox.records().review().filter(|it| outbox.now().since(it.since) >= REVIEW_DELAY).cloned();
-        let Some(review) = review else {
+        let review = outbox.records().review().filter(|it| outbox.now().since(it.since) >= REVIEW_DELAY);
+        let review = review.map(|review| (review.clone(), inputs.state.succession()));
+        let Some((review, succession)) = review.filter(|(_, succession)| *succession != Succession::Unconfirmed) else {
             self.review = Review::default();
             return;
         };
-        if self.review.planned != Some(review.since) && !outbox.is_full() {
-            self.plan_review(&inputs.state, &review, outbox);
+        if self.review.planned != Some((review.since, succession)) {
+            if outbox.is_full() {
+                return;
+            }
+            self.plan_review(&inputs.state, &review, succession, outbox);
         }
         while !outbox.is_full()
             && let Some((target, result)) = self.review.searches.take_result()
         {
             let id = result.id.clone();
-            let findings = self.record_found(&inputs.state, &target, result, outbox);
+            let findings = self.record_found(&inputs.state, &target, result, &review, outbox);
             match self.review.searches.conclude(&id, findings, inputs.now) {
                 Verdict::Undecided => {}
-                Verdict::Listed => _ = self.withdraw_alerts(inputs, &target, &review, outbox),
-                Verdict::Complete if self.withdraw_alerts(inputs, &target, &review, outbox) => {
-                    mark(&config_map(&inputs.state, &target.scope), id, outbox);
+                Verdict::Listed => _ = self.withdraw_alerts(&inputs.state, &target, &review, outbox),
+                Verdict::Complete if self.withdraw_alerts(&inputs.state, &target, &review, outbox) => {
+                    set_mark(&config_map(&inputs.state, &target.scope), id, true, outbox);
                 }
                 Verdict::Complete => self.review.replan(),
-                Verdict::Unlisted { reason } => self.report_unlisted(&inputs.state, &target, &review, &reason, outbox),
+                Verdict::Unlisted { reason, is_new } => {
+                    self.report_unlisted(inputs, &target, &review, is_new.then_some(&reason), outbox);
+                }
             }
         }
-        self.review_due_subjects(inputs, &review, outbox);
+        self.review_subjects(inputs, &review, outbox);
     }
 
     /// Selects the services and the subjects that are not finished, and removes the marks of other services.
-    fn plan_review(&mut self, state: &State, review: &IncidentReview, outbox: &mut Outbox) {
+    fn plan_review(&mut self, state: &State, review: &IncidentReview, succession: Succession, outbox: &mut Outbox) {
         let (mut targets, mut needs_guesses) = (BTreeMap::new(), false);
+        let central = self.settings.rules("").central.installation();
         for (tenant, settings) in self.settings.namespaces() {
             let scope = Destination { tenant: tenant.cloned(), ..Destination::default() };
-            let subject = config_map(state, &scope);
+            let (subject, name) = (config_map(state, &scope), settings.installation());
+            let has_earlier = name == central && succession == Succession::Confirmed;
+            let earlier = review.installation.clone().filter(|earlier| has_earlier && earlier != name);
+            let installations: Vec<String> = std::iter::once(name.to_owned()).chain(earlier).collect();
             let (stored, mut marks) = (outbox.records().review_marks(&subject), BTreeSet::new());
             let mut keep = |mark: String| stored.is_some_and(|all| all.contains(&mark)).then(|| marks.insert(mark));
             let services = settings.service_names().filter_map(|name| Some((name, settings.service(name)?)));
             for (name, service) in services.filter(|(_, it)| it.kind().tracks_incidents()).take(SERVICES_MAX) {
-                let (endpoints, installation) = (service.incident_endpoints(""), settings.installation().to_owned());
-                for (_, endpoint) in &endpoints {
-                    needs_guesses |= keep(unlisted_mark(review, &installation, endpoint)).is_some();
-                }
-                let id = fingerprint(review, &(tenant, name, &installation, &endpoints));
-                if keep(id.clone()).is_none() && !endpoints.is_empty() {
-                    let scope = Destination { service: name.to_owned(), ..scope.clone() };
-                    targets.insert(id, SearchedService { scope, service: service.clone(), installation });
+                let scope = Destination { service: name.to_owned(), ..scope.clone() };
+                needs_guesses |= keep(unlisted_mark(review, &scope)).is_some();
+                let id = fingerprint(review, &(&scope, &installations, service.incident_endpoints("")));
+                if keep(id.clone()).is_none() {
+                    let (service, installations) = (Arc::clone(service), installations.clone());
+                    targets.insert(id, SearchedService { scope, service, installations });
                 }
             }
             // Outdated marks have no effect, and the next plan removes them.
@@ -132,70 +168,9 @@ impl Evaluator {
             }
         }
         self.review.searches.plan(targets);
-        (self.review.planned, self.review.needs_guesses) = (Some(review.since), needs_guesses);
-        self.review.due = self.reviewed_subjects(state, review, outbox.records());
-    }
-
-    /// Tells each recipient of a service once that its lost incidents may stay open, and lists a failed delivery.
-    fn report_unlisted(
-        &mut self,
-        state: &State,
-        target: &SearchedService,
-        review: &IncidentReview,
-        reason: &str,
-        outbox: &mut Outbox,
-    ) {
-        let (to, subject) = (&target.scope, config_map(state, &target.scope));
-        let is_recent = outbox.now().since(review.since) < REPORT_TIME;
-        let mut marks = outbox.records().review_marks(&subject).cloned().unwrap_or_default();
-        let (known, uid) = (marks.len(), uid_of(state, &subject));
-        for (recipient, endpoint) in target.service.incident_endpoints("") {
-            let mark = unlisted_mark(review, &target.installation, &endpoint);
-            let about = About { subject: &subject, uid: &uid, project: "" };
-            // Without room in the queue, the next failed search sends the alert.
-            if !marks.contains(&mark)
-                && marks.len() < MARKS_MAX
-                && (!is_recent || self.try_enqueue(about, &alert(target, recipient, &subject, outbox), outbox).is_ok())
-            {
-                marks.insert(mark);
-            }
-        }
-        if marks.len() == known {
-            return;
-        }
-        outbox.set_review_marks(&subject, marks);
-        self.review.replan();
-        if is_recent {
-            tracing::warn!(recipient = %to, reason, "incidents from a lost history may still be open");
-            let error = format!("after a restore or a revert, lost incidents may stay open in {to}: {reason}");
-            let (project, trigger) = (String::new(), INCIDENTS_LOST.to_owned());
-            let header = MessageHeader { subject, uid, project, trigger, created_at: outbox.wall, attempts: 0, error };
-            outbox.report_unresolved(to, header, false);
-        }
-    }
-
-    /// Resolves the alerts of [`Self::report_unlisted`], because the service now lists its incidents. Returns whether
-    /// they all fit into the batch.
-    fn withdraw_alerts(
-        &mut self,
-        inputs: &Inputs,
-        target: &SearchedService,
-        review: &IncidentReview,
-        outbox: &mut Outbox,
-    ) -> bool {
-        let subject = config_map(&inputs.state, &target.scope);
-        let mut marks = outbox.records().review_marks(&subject).cloned().unwrap_or_default();
-        for (recipient, endpoint) in target.service.incident_endpoints("") {
-            if !outbox.is_full() && marks.remove(&unlisted_mark(review, &target.installation, &endpoint)) {
-                let alert = alert(target, recipient, &subject, outbox);
-                let (key, identity) = (INCIDENTS_UNWATCHED.to_owned(), self.identity_of(inputs, &alert, outbox.wall));
-                let record = IncidentRecord { is_open: false, is_settled: false, ..recovered(key, identity, endpoint) };
-                self.record_recovered(&inputs.state, (&subject, &destination(&alert)), record, outbox);
-                self.review.replan();
-            }
-        }
-        outbox.set_review_marks(&subject, marks);
-        !outbox.is_full()
+        (self.review.planned, self.review.needs_guesses) = (Some((review.since, succession)), needs_guesses);
+        self.review.restored = outbox.records().incidents().map(|((subject, _), _)| subject.clone()).collect();
+        self.review.due = self.guessed_subjects(state, review, outbox.records());
     }
 
     /// Stores the record of an incident that the hubs have not opened themselves, and checks its problem.
@@ -227,14 +202,14 @@ fn recovered(key: String, identity: Option<String>, endpoint: String) -> Inciden
     IncidentRecord { key, identity, endpoint, is_open: true, is_settled: true, has_expired: true, ..Default::default() }
 }
 
+/// Returns whether a record comes from [`recovered`], and the hubs have sent no message about it since.
+pub(super) const fn is_recovered(record: &IncidentRecord) -> bool {
+    record.has_expired && record.is_settled && !record.is_confirmed
+}
+
 /// Returns whether a destination can get a record for another incident about a subject.
 fn is_free(records: &Notifications, subject: &Subject, to: &Destination) -> bool {
     records.incident(subject, to).is_none_or(|record| !record.is_open && record.is_settled)
-}
-
-fn alert(target: &SearchedService, recipient: String, subject: &Subject, outbox: &Outbox) -> Notification {
-    let written = windlass_notify::Destination { service: target.scope.service.clone(), recipient };
-    Notification::unwatched_incidents(target.scope.tenant.clone(), written, subject.to_string(), outbox.wall)
 }
 
 /// Returns the ConfigMap that defines a destination's service.
@@ -248,14 +223,21 @@ fn uid_of(state: &State, subject: &Subject) -> String {
     object.map(|it| it.uid.clone()).unwrap_or_default()
 }
 
-fn mark(subject: &Subject, mark: String, outbox: &mut Outbox) {
-    let marks = outbox.records().review_marks(subject).into_iter().flatten().cloned().chain([mark]).collect();
-    outbox.set_review_marks(subject, marks);
+fn has_mark(records: &Notifications, subject: &Subject, mark: &str) -> bool {
+    records.review_marks(subject).is_some_and(|marks| marks.contains(mark))
 }
 
-/// Returns the mark of an address and key whose incidents cannot be listed.
-fn unlisted_mark(review: &IncidentReview, installation: &str, endpoint: &str) -> String {
-    fingerprint(review, &("unlisted", installation, endpoint))
+/// Adds or removes one mark, and returns whether that is a change.
+fn set_mark(subject: &Subject, mark: String, is_set: bool, outbox: &mut Outbox) -> bool {
+    let mut marks = outbox.records().review_marks(subject).cloned().unwrap_or_default();
+    let is_change = if is_set { marks.insert(mark) } else { marks.remove(&mark) };
+    outbox.set_review_marks(subject, marks);
+    is_change
+}
+
+/// Returns the mark of a destination's service, if that cannot list its incidents.
+fn unlisted_mark(review: &IncidentReview, to: &Destination) -> String {
+    fingerprint(review, &("unlisted", &to.service))
 }
 
 /// Returns the mark of one step. It differs between reviews.

@@ -1,10 +1,10 @@
 //! Keeps the records of incidents in step with the queue, and enforces their limit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use windlass_formats::{fair::FairShare, time::Millis};
 use windlass_hub_core::notifications::{
-    Destination, IncidentRecord, MessageHeader, NotificationWrite, QueuedMessage, Subject,
+    Destination, IncidentRecord, IncidentReview, MessageHeader, NotificationWrite, QueuedMessage, Subject,
 };
 use windlass_notify::services::{INCIDENT_LIFE, Incident, IncidentAction, Message, StateChange};
 
@@ -13,6 +13,9 @@ use crate::notifications::incidents;
 
 /// The maximum number of incidents. At the limit, further ones wait as they do for a full queue.
 const INCIDENTS_MAX: usize = 20_000;
+/// The number of incidents of one tenant's services at which no further one of a lost history is recorded. A tenant's
+/// server can list any number of them.
+const TENANT_RECOVERY_MAX: usize = 500;
 
 impl Outbox {
     pub(in crate::notifications) const fn now(&self) -> Millis {
@@ -87,6 +90,10 @@ impl Outbox {
         }
     }
 
+    pub(in crate::notifications) fn set_review(&mut self, review: IncidentReview) {
+        self.write(NotificationWrite::Review(Some(review)));
+    }
+
     pub(in crate::notifications) fn set_review_marks(&mut self, subject: &Subject, marks: BTreeSet<String>) {
         let marks = Some(marks).filter(|marks| !marks.is_empty());
         if self.records.review_marks(subject) != marks.as_ref() {
@@ -97,6 +104,21 @@ impl Outbox {
     /// Returns whether incidents that may not exist can be recorded without displacing real ones.
     pub(in crate::notifications) fn has_spare_incidents(&self) -> bool {
         self.records.incidents().len() < INCIDENTS_MAX / 2
+    }
+
+    /// Takes the room for the record of an incident from a lost history, and returns whether there was any.
+    pub(in crate::notifications) fn take_recovery_room(&mut self, to: &Destination) -> bool {
+        let Some(tenant) = &to.tenant else { return self.records.incidents().len() < INCIDENTS_MAX };
+        let (has_spare, records) = (self.has_spare_incidents(), &self.records);
+        let counts = self.tenant_incidents.get_or_insert_with(|| {
+            let mut counts = BTreeMap::new();
+            let tenants = records.incidents().filter_map(|((_, to), _)| to.tenant.clone());
+            tenants.for_each(|tenant| *counts.entry(tenant).or_default() += 1);
+            counts
+        });
+        let count = counts.entry(tenant.clone()).or_default();
+        *count += 1;
+        has_spare && *count <= TENANT_RECOVERY_MAX
     }
 
     /// Lists the end of an incident as a failed delivery, and sets a condition if its Application `exists`.

@@ -75,7 +75,13 @@ impl<'a> SharedStatus<'a> {
         })
     }
 
-    pub(super) async fn send(self, api: &mut Api<'_, impl Transport>) -> Result<(), Failure> {
+    /// Under an earlier name of the installation, `earlier_link` identifies its failure. Another installation can have
+    /// that name by now.
+    pub(super) async fn send(
+        self,
+        api: &mut Api<'_, impl Transport>,
+        earlier_link: Option<&str>,
+    ) -> Result<(), Failure> {
         let path = format!("statuses/{}", percent::encode_path(self.revision));
         let (is_known, mut newest) = match self.read_newest(api).await? {
             Search::Found(newest) => (true, newest),
@@ -84,8 +90,11 @@ impl<'a> SharedStatus<'a> {
         };
         let (own_label, is_failed) = (self.label_of(&self.name()), is_failure(self.status));
         let is_foreign = self.foreign_failure(&newest).is_some();
-        let has_failed = newest.get(&own_label.to_lowercase()).is_some_and(is_failure);
-        let ends_failure = self.status.text("state") == "success" && (has_failed || is_foreign || !is_known);
+        let failure = newest.get(&own_label.to_lowercase()).filter(|status| is_failure(status));
+        if failure.zip(earlier_link).is_some_and(|(failure, link)| without_query(failure.text("target_url")) != link) {
+            return Ok(());
+        }
+        let ends_failure = self.status.text("state") == "success" && (failure.is_some() || is_foreign || !is_known);
         if (is_failed || ends_failure) && !api.has_delivered(&self.part(OWN_STATUS)) {
             api.note_extra_write();
             api.deliver(&self.part(OWN_STATUS), "POST", &path, &self.own_body(&own_label)).await?;
@@ -245,6 +254,6 @@ fn sender(status: &Value) -> Option<&str> {
     Some(status.text("description").strip_prefix('[')?.split_once("] ")?.0)
 }
 
-fn without_query(url: &str) -> &str {
+pub(super) fn without_query(url: &str) -> &str {
     url.split_once('?').map_or(url, |(place, _)| place)
 }

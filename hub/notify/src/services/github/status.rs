@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use windlass_formats::percent;
 
-use super::{api::Api, shared_status::SharedStatus};
+use super::{
+    api::Api,
+    shared_status::{SharedStatus, without_query},
+};
 use crate::{
     INSTALLATION,
     services::{
@@ -21,6 +24,9 @@ use crate::{
 /// The maximum number of stored names of one status. A further one replaces the oldest.
 const NAMES_MAX: usize = 8;
 
+/// The entry among the delivered parts for a success that GitHub has refused under an earlier name.
+const EARLIER_REFUSED: &str = "earlierStatusRefused";
+
 /// The name under which a status is set. It is stored as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -28,12 +34,16 @@ struct StatusName {
     label: String,
     /// The name of this installation, if others may use the label too.
     shared_as: Option<String>,
+    /// The status's `targetURL` without its query.
+    link: String,
 }
 
 impl StatusName {
     fn of(message: &Message) -> Option<Self> {
         let shared_as = message.labels.get(INSTALLATION).filter(|_| message.shares_status).cloned();
-        Some(Self { label: message.part.get("status")?.text("label").to_owned(), shared_as })
+        let status = message.part.get("status")?;
+        let link = without_query(status.text("targetURL")).to_owned();
+        Some(Self { label: status.text("label").to_owned(), shared_as, link })
     }
 }
 
@@ -65,23 +75,26 @@ impl<'a> Status<'a> {
     /// Sends the status. `state` has the stored names.
     pub(super) async fn send(self, api: &mut Api<'_, impl Transport>, state: Option<&str>) -> Result<(), Failure> {
         let Some(current) = StatusName::of(self.message) else { return Ok(()) };
-        let mut rejection = None;
+        let mut retry = None;
         for (index, earlier) in stored_names(state).iter().enumerate() {
             let suffix = format!("/{index}");
-            if !is_success(self.message) || *earlier == current || api.has_delivered(&format!("status{suffix}")) {
+            let is_current = (&earlier.label, &earlier.shared_as) == (&current.label, &current.shared_as);
+            if !is_success(self.message) || is_current || api.has_delivered(&format!("status{suffix}")) {
                 continue;
             }
             api.note_extra_write();
             match self.send_as(api, earlier, &suffix).await {
-                // The current name can still succeed.
-                Err(failure @ Failure::Permanent { .. }) => rejection = Some(failure),
-                result => result?,
+                Ok(()) => {}
+                Err(Failure::Permanent { .. }) => api.note_delivered(EARLIER_REFUSED),
+                Err(pause @ Failure::Temporary { retry_after: Some(_), .. }) => return Err(pause),
+                // The current name must not wait for an earlier one.
+                Err(failure) => retry = Some(failure),
             }
         }
         if !api.has_delivered("status") {
             self.send_as(api, &current, "").await?;
         }
-        rejection.map_or(Ok(()), Err)
+        retry.map_or(Ok(()), Err)
     }
 
     /// Returns the change to the stored names after the whole message was delivered.
@@ -90,16 +103,19 @@ impl<'a> Status<'a> {
         if has_ended { StateChange::Remove } else { StateChange::Keep }
     }
 
-    /// Returns a warning if the status has another label than its template asks for.
+    /// Returns a warning if the status has another label than its template asks for, or has not replaced an earlier one.
     pub(super) fn warning(self, api: &mut Api<'_, impl Transport>) -> Option<String> {
         let name = StatusName::of(self.message)?;
-        self.shared(&name, "")?.warning(api)
+        let warning = self.shared(&name, "").and_then(|shared| shared.warning(api));
+        let refused = "the status could not be set under an earlier label, which can still show a failure";
+        warning.or_else(|| api.has_delivered(EARLIER_REFUSED).then(|| refused.to_owned()))
     }
 
     /// Sends the status under one name. `suffix` distinguishes its entries among the delivered parts.
     async fn send_as(self, api: &mut Api<'_, impl Transport>, name: &StatusName, suffix: &str) -> Result<(), Failure> {
         if let Some(shared) = self.shared(name, suffix) {
-            shared.send(api).await?;
+            let earlier_link = Some(name.link.as_str()).filter(|_| !suffix.is_empty());
+            shared.send(api, earlier_link).await?;
         } else {
             let body = json!({
                 "state": self.fields().text("state"),

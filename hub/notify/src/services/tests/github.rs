@@ -275,3 +275,33 @@ fn a_failure_is_found_on_a_late_page_and_the_pages_count_against_the_limits() {
     assert_eq!(take_extra_writes(&mut recorder.parts), 1);
     assert!(recorder.parts.is_empty());
 }
+
+/// Sends a success whose failure was set under the shared label as the installation `old`, with a check run.
+fn recover_after_rename(before: &Value) -> (Outcome, Vec<Value>) {
+    let series = Some("series".to_owned());
+    let labels = [("installation".to_owned(), "old".to_owned())].into();
+    let failure = Message { labels, status_series: series.clone(), ..shared_status("failure") };
+    let mut success = Message { status_series: series, shares_status: false, ..shared_status("success") };
+    success.part["status"]["label"] = json!("test/shop");
+    success.part.insert("checkRun".to_owned(), json!({"name": "cd"}));
+    let responses = std::iter::once(before.clone()).chain(vec![json!([]); 5]).map(|body| (200, body));
+    let mut recorder = Recorder::replying(&responses.collect::<Vec<_>>());
+    let outcome = recorder.send(&github(), "", &success, failure.unstored_status_names(None).as_deref());
+    assert!(recorder.calls().last().unwrap().ends_with("/check-runs"));
+    let statuses = (0..recorder.requests.len()).filter(|index| recorder.requests[*index].url.contains("/statuses/"));
+    (outcome, statuses.map(|index| recorder.json(index)["context"].clone()).collect())
+}
+
+#[test]
+fn an_earlier_name_ends_only_its_own_failure_and_never_stops_the_message() {
+    let failed = |link: &str| {
+        combined(&[json!({"context": "cd (old)", "state": "failure", "description": "[old] up", "target_url": link})])
+    };
+    let (outcome, labels) = recover_after_rename(&failed("https://test/applications/shop"));
+    assert_eq!(outcome, Outcome::Sent { state: StateChange::Remove });
+    assert_eq!(labels, ["cd (old)", "cd", "test/shop"]);
+    assert_eq!(recover_after_rename(&failed("https://successor/applications/shop")).1, ["test/shop"]);
+    let (outcome, labels) = recover_after_rename(&json!({"state": "failure", "total_count": 4_001}));
+    assert!(matches!(outcome, Outcome::Adjusted { state: StateChange::Remove, .. }), "{outcome:?}");
+    assert_eq!(labels, ["cd (old)", "test/shop"]);
+}

@@ -1,8 +1,14 @@
 //! Records the incidents that a service has listed and that the hubs do not watch.
 
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    State, app_of_apps,
-    notifications::{Destination, IncidentRecord, Notifications, Subject},
+    State,
+    notifications::{Destination, IncidentRecord, IncidentReview, Notifications, Subject},
 };
 use windlass_model::resource::Kind;
 use windlass_notify::services::{Failure, Message, OpenIncident, ServiceKind};
@@ -10,13 +16,15 @@ use windlass_notify::services::{Failure, Message, OpenIncident, ServiceKind};
 use super::{is_free, recovered};
 use crate::notifications::{
     evaluator::{Evaluator, incidents::subject_of},
-    outbox::{Outbox, Share},
+    outbox::Outbox,
     searches::{Findings, SearchResult, SearchedService},
+    settings::SettingsCache,
 };
 
-/// The number of unacknowledged ends of one service or tenant at which further incidents wait. A tenant's server can
-/// list any number of incidents, and must not fill the records.
-const ENDING_MAX: usize = 200;
+/// The maximum number of incidents that one search records, so that their ends do not delay real alerts.
+const RECORDED_MAX: usize = 200;
+/// The time for which the problem of a lost Application or cluster may last. Afterwards, the object counts as deleted.
+const RETURN_TIME: Millis = Millis::from_secs(24 * 3_600);
 
 impl Evaluator {
     pub(super) fn record_found(
@@ -24,40 +32,50 @@ impl Evaluator {
         state: &State,
         target: &SearchedService,
         result: SearchResult,
+        review: &IncidentReview,
         outbox: &mut Outbox,
     ) -> Findings {
-        let (kind, share, is_recovering) = (target.service.kind(), Share::of(&target.scope), has_held_owner(state));
-        let ending = outbox.records().incidents().filter(|(_, record)| !record.is_open && !record.is_settled);
-        let room = ENDING_MAX.saturating_sub(ending.filter(|((_, to), _)| Share::of(to) == share).count());
-        let mut findings = Findings { failure: result.failure, ..Findings::default() };
+        let (kind, may_return) = (target.service.kind(), outbox.now().since(review.since) < RETURN_TIME);
+        let endpoints: BTreeMap<String, String> = target.service.incident_endpoints("").into_iter().collect();
+        let (mut findings, mut unknown) = (Findings { failure: result.failure, ..Findings::default() }, Vec::new());
         for incident in result.found {
             let Some(subject) = subject_of(&incident.key).filter(|it| is_visible(it, &target.scope)) else { continue };
-            let to = Destination { recipient: incident.recipient.clone(), ..target.scope.clone() };
-            let endpoint = self.settings.endpoint(&to);
-            if is_watched(outbox.records(), &subject, (kind, &incident), endpoint.as_ref()) {
+            let endpoint = endpoints.get(&incident.recipient);
+            if is_watched(outbox.records(), &subject, (kind, &incident), endpoint) {
                 continue;
             }
             let Some(endpoint) = endpoint else {
-                let OpenIncident { key, recipient, .. } = &incident;
-                let reason = format!("the incident {key} has the unknown recipient {recipient:?}; add that recipient");
-                findings.failure.get_or_insert_with(|| Failure::temporary(reason));
+                unknown.push(incident);
                 continue;
             };
-            // Without its Application, the incident would end although the outage may last.
-            let may_return = is_recovering
-                && matches!(&subject, Subject::Object(key) if key.kind == Kind::Application && state.object(key).is_none());
-            let has_room = findings.recorded.len() < room && !outbox.is_full() && outbox.has_spare_incidents();
+            let to = Destination { recipient: incident.recipient.clone(), ..target.scope.clone() };
+            let is_awaited = may_return && matches!(&subject, Subject::Object(key) if state.object(key).is_none());
             // A second incident about one problem stays open until the first has ended.
-            if may_return || !has_room || !is_free(outbox.records(), &subject, &to) {
+            let is_due = !is_awaited && is_free(outbox.records(), &subject, &to);
+            if is_due && findings.recorded.len() < RECORDED_MAX && !outbox.is_full() && outbox.take_recovery_room(&to) {
+                let record = recovered(incident.key.clone(), Some(incident.identity.clone()), endpoint.clone());
+                self.record_recovered(state, (&subject, &to), record, outbox);
+                findings.recorded.push(incident);
+            } else {
                 findings.is_postponed = true;
-                continue;
             }
-            let record = recovered(incident.key.clone(), Some(incident.identity.clone()), endpoint);
-            self.record_recovered(state, (&subject, &to), record, outbox);
-            findings.recorded.push(incident);
+        }
+        let others = LazyCell::new(|| recipients_beside(&self.settings, target));
+        if let Some(OpenIncident { key, recipient, .. }) = unknown.iter().find(|it| !others.contains(&it.recipient)) {
+            let reason = format!("the incident {key} has the unknown recipient {recipient:?}; add that recipient");
+            findings.failure.get_or_insert_with(|| Failure::temporary(reason));
         }
         findings
     }
+}
+
+/// Returns the recipients of all services that may share the account of `target`, and whose names its owner may learn.
+fn recipients_beside(settings: &SettingsCache, target: &SearchedService) -> BTreeSet<String> {
+    let own = target.scope.tenant.as_ref();
+    let visible = settings.namespaces().filter(|(tenant, _)| own.is_none() || tenant.is_none() || *tenant == own);
+    let services = visible.flat_map(|(_, settings)| settings.service_names().filter_map(|name| settings.service(name)));
+    let similar = services.filter(|service| service.kind() == target.service.kind());
+    similar.flat_map(|service| service.incident_endpoints("")).map(|(recipient, _)| recipient).collect()
 }
 
 /// Returns whether the owner of a service may learn the state of a subject, which the end of an incident reveals.
@@ -81,12 +99,4 @@ fn is_watched(
     };
     let of_subject = records.incidents_of(subject);
     of_subject.iter().any(|(_, it)| (endpoint.is_none() || it.endpoint.as_ref() == endpoint) && resolves(it))
-}
-
-/// Returns whether an ApplicationSet or a parent is held, which can create lost Applications again when it is resumed.
-fn has_held_owner(state: &State) -> bool {
-    state.holds().any(|(key, _)| {
-        key.kind == Kind::ApplicationSet
-            || state.assignment(&key.name).is_some_and(|record| record.cluster == app_of_apps::CLUSTER)
-    })
 }

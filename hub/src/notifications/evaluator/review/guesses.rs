@@ -14,7 +14,7 @@ use windlass_hub_core::{
 use windlass_model::resource::Kind;
 use windlass_notify::{EventSubject, FleetEvent, Notification, Repository};
 
-use super::{config_map, fingerprint, is_free, recovered, unlisted_mark};
+use super::{config_map, fingerprint, has_mark, is_free, recovered, unlisted_mark};
 use crate::notifications::{
     evaluator::{Evaluator, Inputs, PASS_MAX, destination},
     fleet,
@@ -25,15 +25,14 @@ use crate::notifications::{
 const REVIEW_BATCH: usize = 20;
 
 impl Evaluator {
-    /// Returns the subjects that have an incident or a mark, and those that need a guess.
-    pub(super) fn reviewed_subjects(
+    /// Returns the subjects that may need a guess, and those whose marks may be outdated.
+    pub(super) fn guessed_subjects(
         &mut self,
         state: &State,
         review: &IncidentReview,
         records: &Notifications,
     ) -> BTreeSet<Subject> {
-        let known = records.incidents().map(|((subject, _), _)| subject).chain(records.reviewed_subjects());
-        let mut subjects: BTreeSet<Subject> = known.cloned().collect();
+        let mut subjects: BTreeSet<Subject> = records.reviewed_subjects().cloned().collect();
         if !self.review.needs_guesses {
             return subjects;
         }
@@ -50,23 +49,28 @@ impl Evaluator {
         subjects
     }
 
-    pub(super) fn review_due_subjects(&mut self, inputs: &Inputs, review: &IncidentReview, outbox: &mut Outbox) {
-        if self.review.due.is_empty() {
+    pub(super) fn review_subjects(&mut self, inputs: &Inputs, review: &IncidentReview, outbox: &mut Outbox) {
+        if self.review.due.is_empty() && self.review.restored.is_empty() {
             return;
         }
         // A tenant's service that is down must not delay the review of others.
         let is_busy = outbox.records().destinations().any(|(to, size)| {
             size.messages >= REVIEW_BATCH && to.tenant.is_none() && self.settings.endpoint(to).is_some()
         });
-        if is_busy || !outbox.has_spare_incidents() {
+        if is_busy {
             return;
         }
         let (due_max, mut unfinished) = (self.due_incidents.len() + REVIEW_BATCH, Vec::new());
         for _ in 0..PASS_MAX {
-            let has_room = !outbox.is_full() && self.due_incidents.len() < due_max;
-            let Some(subject) = has_room.then(|| self.review.due.pop_last()).flatten() else { break };
-            self.distrust(&subject, review.since, outbox);
-            if !self.guess(inputs, &subject, review, outbox) {
+            if outbox.is_full() || self.due_incidents.len() >= due_max {
+                break;
+            }
+            if let Some(subject) = self.review.restored.pop_last() {
+                self.distrust(&subject, review.since, outbox);
+            } else if outbox.has_spare_incidents()
+                && let Some(subject) = self.review.due.pop_last()
+                && !self.guess(inputs, &subject, review, outbox)
+            {
                 unfinished.push(subject);
             }
         }
@@ -92,22 +96,23 @@ impl Evaluator {
             return true;
         }
         let Some(openings) = self.possible_openings(inputs, subject, review, outbox.wall) else { return false };
-        let has_mark = |outbox: &Outbox, subject: &Subject, mark: &String| {
-            outbox.records().review_marks(subject).is_some_and(|marks| marks.contains(mark))
-        };
         let mut marks = BTreeSet::new();
         for opening in &openings {
             let to = destination(opening);
             let (Some(incident), Some(endpoint)) = (&opening.incident, self.settings.endpoint(&to)) else { continue };
             let installation = self.settings.of(&to).map_or("", |settings| settings.installation());
-            if !has_mark(outbox, &config_map(&inputs.state, &to), &unlisted_mark(review, installation, &endpoint)) {
+            if !has_mark(outbox.records(), &config_map(&inputs.state, &to), &unlisted_mark(review, &to)) {
                 continue;
             }
             if outbox.is_full() {
                 return false;
             }
             let mark = fingerprint(review, &(installation, &endpoint));
-            if !has_mark(outbox, subject, &mark) && is_free(outbox.records(), subject, &to) {
+            if !has_mark(outbox.records(), subject, &mark) && is_free(outbox.records(), subject, &to) {
+                if !outbox.take_recovery_room(&to) {
+                    self.review.deferred.insert(subject.clone());
+                    continue;
+                }
                 let record = recovered(incident.key.clone(), self.identity_of(inputs, opening, outbox.wall), endpoint);
                 self.record_recovered(&inputs.state, (subject, &to), record, outbox);
             }

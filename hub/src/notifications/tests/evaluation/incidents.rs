@@ -10,6 +10,7 @@ use std::{
 };
 
 use windlass_hub_core::notifications::{Destination, NotificationWrite, ThreadRecord};
+use windlass_hub_core::state::holds::{HoldCommand, Resumption, Succession};
 use windlass_notify::{
     Notification,
     services::{self, DeliveredParts, Failure, GithubApp, Mail, MailServer, Request, Response, Transport},
@@ -17,7 +18,7 @@ use windlass_notify::{
 
 use super::*;
 use crate::notifications::{
-    courier::{conclude, identify, render_alerts, stored_state},
+    courier::{conclude, hide_restored_names, identify, render_alerts, stored_state},
     pacing::Pacer,
     repetitions::Repetitions,
     searches::{Search, SearchResult},
@@ -195,6 +196,10 @@ impl World {
 
     fn delete(&mut self, index: usize) {
         let key = ObjectKey::new(Kind::Application, "argocd", format!("a{index}"));
+        if let Some(uid) = self.hub.state.hold(&key).map(|hold| hold.uid.clone()) {
+            let resumption = Resumption { object: key.clone(), uid, confirms_deletion: true, has_manifests: false };
+            self.hub.apply(HoldCommand::Resume { objects: vec![resumption] }.into());
+        }
         if self.hub.state.object(&key).is_some() {
             self.hub.apply(Command::Write { writes: vec![Write::Delete { key }] });
         }
@@ -236,6 +241,10 @@ impl World {
                 serde_json::from_str(&attempt.queued(&records).next().unwrap().1.content).unwrap();
             let own = settings.of(&attempt.destination).unwrap();
             let prepared = own.prepare(&notification, WALL, Arc::clone(&repository)).unwrap();
+            let mut records = records.clone();
+            if self.hub.state.succession() != Succession::Confirmed {
+                hide_restored_names(&mut records, &attempt, &prepared);
+            }
             if let Some((result, effects)) = identify(&records, &attempt, &prepared) {
                 outbox.note(&attempt, &effects);
                 outbox.finish(&attempt, &result, &|_, _| false);

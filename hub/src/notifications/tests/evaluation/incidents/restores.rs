@@ -3,12 +3,13 @@
 use windlass_hub_core::{
     freeze::{Freeze, FreezeCommand},
     notifications::DeliveryRecord,
-    state::holds::HoldCommand,
 };
+use windlass_protocol::history::RunningReport;
 
 use super::*;
 use crate::notifications::outbox::{DELIVERIES_MAX, INCIDENTS_LOST};
 
+const DAY: u64 = 24 * 3_600;
 const ALERT: &str = "\"t-1/incidents-unwatched\"";
 
 impl World {
@@ -19,10 +20,23 @@ impl World {
         world
     }
 
-    fn restore(&mut self, backup: State) {
+    pub(super) fn restore(&mut self, backup: State) {
         (self.hub.state, self.hub.ring) = (backup, EventRing::default());
         self.change_leader();
         self.hub.apply(HoldCommand::Begin.into());
+    }
+
+    /// Adds a cluster with an agent, so that restored hubs wait for its return.
+    pub(super) fn add_agent(&mut self) {
+        self.hub.put(ObjectKey::new(Kind::Cluster, "", "east"), Part::Main, json!({}));
+        let (hash, expires_at) = (Digest::of(b"token"), WALL.plus(Millis::from_secs(60)));
+        self.hub.apply(Command::AddToken { hash, cluster: "east".to_owned(), expires_at });
+        self.hub.apply(Command::RedeemToken { hash, key: hash, serial: [9; 16] });
+    }
+
+    pub(super) fn return_agent(&mut self) {
+        let cluster = self.hub.state.object(&ObjectKey::new(Kind::Cluster, "", "east")).unwrap().uid.clone();
+        self.hub.apply(HoldCommand::Report { cluster, report: RunningReport::Complete(Vec::new()) }.into());
     }
 
     fn freeze(&mut self) {
@@ -81,7 +95,9 @@ proptest! {
             let event = if is_gone { Event::Deletion(index) } else { Event::Problem(index, lasts == Some(true)) };
             world.cause(&event, &mut problems);
         }
-        world.settle(24);
+        world.settle(6);
+        world.work(1, DAY);
+        world.settle(18);
         prop_assert_eq!(world.open(), problems.map(|lasts| [usize::from(lasts); 2]));
         prop_assert_eq!(world.services.pages.contains(ALERT), !has_token);
     }
@@ -149,6 +165,7 @@ fn a_listing_finds_lost_objects_and_the_keys_of_lost_templates_and_then_stops() 
     world.page("neighbour", "t-10/ops/backup-failed");
 
     world.restore(backup);
+    world.work(1, DAY);
     world.settle(8);
     assert_eq!(world.services.alerts, BTreeSet::new());
     assert_eq!(Vec::from_iter(&world.services.pages), ["\"neighbour\""]);
@@ -162,8 +179,6 @@ fn a_listing_finds_lost_objects_and_the_keys_of_lost_templates_and_then_stops() 
 #[test]
 fn the_incident_of_a_lost_application_stays_open_while_it_can_return() {
     let mut world = World::with_token();
-    let set = ObjectKey::new(Kind::ApplicationSet, "argocd", "all");
-    world.hub.put(set, Part::Main, json!({"spec": {"generators": [], "template": {}}}));
     let backup = world.hub.state.clone();
     world.set_problem(0, true);
     world.work(2, 1);
@@ -183,9 +198,9 @@ fn an_application_that_returns_late_gets_one_guess() {
     world.work(2, 1);
     world.restore(backup);
     world.settle(6);
-    assert_eq!(world.open()[0], [0, 1]);
+    assert_eq!(world.open()[0], [1, 1]);
     world.set_problem(0, false);
-    world.settle(2);
+    world.settle(3);
     assert_eq!(world.open()[0], [0, 0]);
 
     let ends = world.services.page_ends;
@@ -215,9 +230,15 @@ fn a_service_that_cannot_list_is_reported_until_it_can() {
     world.hub.apply(outbox.into_command().unwrap());
     assert_eq!(world.reports(), listed);
 
-    world.token = "read-only";
+    // The cause can change, and its correction can replace the key.
+    (world.token, world.services.behaviour) = ("wrong", Behaviour::RefusesCredentials);
     world.subscribe(true);
-    world.settle(2);
+    world.work(2, 1);
+    assert!(world.reports().last().unwrap().header.error.contains("HTTP 401"), "{:?}", world.reports());
+    (world.token, world.recipients) = ("read-only", "ops: other");
+    world.subscribe(true);
+    world.work(1, DAY);
+    world.settle(3);
     assert_eq!(world.services.pages, BTreeSet::new());
 }
 
@@ -250,6 +271,59 @@ fn the_service_of_a_tenant_learns_nothing_about_other_namespaces() {
         world.page(key, &format!("t-1/ops/{key}"));
     }
     world.restore(world.hub.state.clone());
+    world.work(1, DAY);
     world.settle(4);
     assert_eq!(world.services.pages, foreign.map(|key| json!(key).to_string()).into());
+}
+
+#[test]
+fn a_copy_resolves_no_incident_of_the_original_and_a_successor_all_under_both_names() {
+    for is_successor in [false, true] {
+        let mut world = World::with_token();
+        world.add_agent();
+        world.set_problem(0, true);
+        world.run(true);
+        let backup = world.hub.state.clone();
+        world.set_problem(1, true);
+        world.work(2, 1);
+        world.restore(backup);
+        world.work(3, DAY);
+        assert_eq!((world.open(), world.services.listings), ([[1, 1], [1, 1], [0, 0]], 0));
+
+        world.installation = Some("other".to_owned());
+        world.subscribe(true);
+        world.run(true);
+        world.delete(0);
+        if is_successor {
+            world.return_agent();
+        } else {
+            world.hub.apply(Command::Write {
+                writes: vec![Write::Delete { key: ObjectKey::new(Kind::Cluster, "", "east") }],
+            });
+        }
+        world.settle(6);
+        let open = [usize::from(!is_successor); 2];
+        assert_eq!(world.open(), [open, open, [0, 0]]);
+        assert!(world.services.listings > 0);
+    }
+}
+
+#[test]
+fn a_guess_does_not_suppress_an_outage_whose_trigger_has_already_sent() {
+    let mut world = World::at_version(8);
+    let trigger =
+        "[{when: \"app.status.health.status == 'Degraded'\", oncePer: app.metadata.name, send: [app-health-degraded]}]";
+    world.entries = json!({"trigger.on-health-degraded": trigger});
+    world.subscribe(true);
+    for lasts in [true, false] {
+        world.set_problem(0, lasts);
+        world.work(2, 0);
+    }
+    world.hub.put_application(("argocd", "a0"), Part::Main, json!({"metadata": {"labels": {"health": "Progressing"}}}));
+    world.restore(world.hub.state.clone());
+    world.settle(4);
+    assert_eq!(world.open()[0], [0, 0]);
+    world.set_problem(0, true);
+    world.settle(2);
+    assert_eq!(world.open()[0], [1, 1]);
 }

@@ -42,9 +42,9 @@ impl Github {
 
 impl World {
     /// Sends only commit statuses, as the installation `siteNUMBER`. With `has_prefix`, its labels are its own.
-    fn send_statuses(&mut self, (number, has_prefix): (u8, bool), label: &str) {
+    fn send_statuses(&mut self, (number, has_prefix): (u8, bool)) {
         let template = |state: &str| {
-            let status = json!({"state": state, "label": label});
+            let status = json!({"state": state, "label": LABEL});
             let part = json!({"repoURLPath": "https://git.test/a/b", "revisionPath": "c0ffee", "status": status});
             json!({"message": state, "github": part}).to_string()
         };
@@ -78,7 +78,7 @@ proptest! {
         let neighbour = json!({"context": NEIGHBOUR, "state": "failure", "description": "[neighbour] down"});
         world.services.github = Github { history: Vec::from_iter(has_neighbour.then_some(neighbour)), returns_no_statuses };
         for (name, event) in steps {
-            world.send_statuses(name, LABEL);
+            world.send_statuses(name);
             match event {
                 Event::Problem(_, lasts) => world.set_problem(0, lasts),
                 Event::Service(_) | Event::NewLeader | Event::UnstoredResults | Event::Work(..) => {
@@ -88,7 +88,7 @@ proptest! {
             }
         }
         for (name, lasts) in [(names[0], false), (names[0], true), (names[1], false)] {
-            world.send_statuses(name, LABEL);
+            world.send_statuses(name);
             world.set_problem(0, lasts);
             world.settle(2);
             let github = &world.services.github;
@@ -105,13 +105,33 @@ proptest! {
 #[test]
 fn a_failure_whose_response_was_lost_ends_after_a_rename_and_that_of_another_application_stays() {
     let mut world = World::at_version(8);
-    world.send_statuses((0, true), LABEL);
+    world.send_statuses((0, true));
     world.set_problem(1, true);
     world.run(true);
     world.set_problem(0, true);
     world.run(false);
-    world.send_statuses((1, true), LABEL);
+    world.send_statuses((1, true));
     world.set_problem(0, false);
     world.settle(2);
     assert_eq!(world.services.github.failed_labels(), ["site0/a1"]);
+}
+
+#[test]
+fn restored_hubs_end_the_failure_of_an_earlier_name_unless_they_are_a_copy() {
+    for is_successor in [false, true] {
+        let mut world = World::at_version(8);
+        world.add_agent();
+        world.send_statuses((0, true));
+        world.set_problem(0, true);
+        world.run(true);
+        world.restore(world.hub.state.clone());
+        world.work(1, 1);
+        world.send_statuses((1, true));
+        if is_successor {
+            world.return_agent();
+        }
+        world.set_problem(0, false);
+        world.settle(2);
+        assert_eq!(world.services.github.failed_labels().is_empty(), is_successor);
+    }
 }
