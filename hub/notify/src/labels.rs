@@ -2,7 +2,7 @@
 
 use windlass_formats::json;
 
-use crate::{INSTALLATION, StringMap, notification::Notification, services::Severity};
+use crate::{INCIDENTS_UNWATCHED, INSTALLATION, StringMap, notification::Notification, services::Severity};
 
 /// The labels, each with a place of its value among a notification's variables. The last place with a value is used.
 const LABELS: [(&str, &[&str]); 9] = [
@@ -31,7 +31,8 @@ impl Notification {
 
     /// Returns the highest severity of the templates. An incident of other templates than the built-in ones is an error.
     pub(crate) fn severity(&self) -> Severity {
-        let other = if self.incident.is_some() { Severity::Error } else { Severity::Info };
+        let is_problem = self.incident.as_ref().is_some_and(|incident| incident.key != INCIDENTS_UNWATCHED);
+        let other = if is_problem { Severity::Error } else { Severity::Info };
         let of_template = |name: &String| match name.as_str() {
             "app-sync-failed" | "app-health-degraded" | "decision-needed" | "rollout-rolled-back" => Severity::Error,
             "app-sync-status-unknown" | "approval-needed" | "deletion-awaiting-approval" | "freeze-started" => {

@@ -23,7 +23,7 @@ const DIGEST_SUBJECTS_MAX: usize = 20;
 
 /// The name in place of a trigger, if an incident has ended and no trigger has announced that.
 const INCIDENT_ENDED: &str = "incident-ended";
-/// The name in place of a trigger, for the alert that the hubs no longer watch some incidents.
+/// The key, and the name in place of a trigger, of the alert that the hubs no longer watch some incidents.
 pub const INCIDENTS_UNWATCHED: &str = "incidents-unwatched";
 
 /// The large parts of the variables, which are stored only if a template can read them.
@@ -112,7 +112,8 @@ impl Notification {
     #[must_use]
     pub fn unwatched_incidents(tenant: Option<String>, destination: Destination, subject: String, now: Millis) -> Self {
         let plain = Self::resolving(tenant, destination, subject, String::new(), now);
-        Self { trigger: INCIDENTS_UNWATCHED.to_owned(), incident: None, ..plain }
+        let incident = Some(Incident { key: INCIDENTS_UNWATCHED.to_owned(), action: IncidentAction::Open });
+        Self { trigger: INCIDENTS_UNWATCHED.to_owned(), incident, ..plain }
     }
 
     /// Returns the entry of `previous` under which this commit status was already sent, if the notification only

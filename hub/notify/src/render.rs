@@ -86,12 +86,12 @@ impl Settings {
             let message = Message { incident: notification.incident.clone(), labels, severity, ..message };
             Prepared { service: Arc::clone(service), recipient: destination.recipient.clone(), message }
         };
+        if notification.trigger == INCIDENTS_UNWATCHED && notification.templates.is_empty() {
+            return Ok(prepared(unwatched_incidents(self.installation())));
+        }
         if let Some(incident) = notification.incident.as_ref().filter(|_| notification.templates.is_empty()) {
             let state = if incident.action == IncidentAction::Open { "is open" } else { "has ended" };
             return Ok(prepared(Message::plain(format!("The incident {} {state}.", incident.key))));
-        }
-        if notification.trigger == INCIDENTS_UNWATCHED && notification.templates.is_empty() {
-            return Ok(prepared(unwatched_incidents(service.kind(), self.installation())));
         }
         let found = self.find_templates(&notification.templates).map_err(PrepareError::Settings)?;
         let is_built_in = !found.is_empty() && found.iter().all(|template| template.is_built_in);
@@ -149,21 +149,15 @@ fn templates<'a>(found: &[&'a TemplateSetting]) -> Vec<&'a Template> {
     found.iter().map(|setting| &setting.template).collect()
 }
 
-/// Returns the alert about the incidents of a lost history. Its key is fixed, so that the service merges repetitions.
-fn unwatched_incidents(kind: ServiceKind, installation: &str) -> Message {
-    let key = format!("{installation}/{INCIDENTS_UNWATCHED}");
-    let part = match kind {
-        ServiceKind::PagerDuty => json!({"dedupKey": key}),
-        ServiceKind::Opsgenie => json!({"alias": key, "priority": "P5"}),
-        _ => json!({}),
-    };
+/// Returns the alert about the incidents of a lost history.
+fn unwatched_incidents(installation: &str) -> Message {
     let text = format!(
         "Windlass {installation} was restored or reverted, and cannot list its open incidents.\nIncidents that are \
          newer than the restored state can outlast their problems. Run `windlass notifications list --status failed`, \
          and correct the cause of incidents-lost. The hubs then resolve those incidents and this alert. Otherwise, close \
          them manually."
     );
-    Message { part: part.as_object().cloned().unwrap_or_default(), ..Message::plain(text) }
+    Message::plain(text)
 }
 
 /// Returns the body that a webhook receives from the built-in templates.

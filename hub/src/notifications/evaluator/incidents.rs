@@ -13,7 +13,7 @@ use windlass_notify::{
     services::{Message, ServiceKind, StateChange},
 };
 
-use super::{About, Evaluator, Inputs, PASS_MAX, destination};
+use super::{About, Evaluator, Inputs, PASS_MAX, destination, review::observe_alerts};
 use crate::notifications::{
     fleet::{self, Signal},
     incidents::{self, CHECK_PERIOD, Circumstances, ProblemState, Step},
@@ -197,8 +197,7 @@ impl Evaluator {
         let (signal, metadata) = match subject {
             Subject::Object(key) => match inputs.state.object(key) {
                 None => return Observation::ENDED,
-                // The review ends the alerts about the services of a ConfigMap.
-                Some(_) if key.kind == Kind::ConfigMap => return Observation::UNKNOWN,
+                Some(_) if key.kind == Kind::ConfigMap => return observe_alerts(subject, outbox),
                 Some(record) if key.kind == Kind::Application => {
                     return self
                         .observe_application(inputs, key, record, None, outbox.wall)

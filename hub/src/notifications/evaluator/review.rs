@@ -30,6 +30,7 @@ use windlass_hub_core::{
 use windlass_model::{ids::Digest, resource::Kind};
 use windlass_notify::CONFIG_MAP;
 
+pub(super) use self::alerts::observe_alerts;
 use super::{Evaluator, Inputs, applications::subscriptions, is_annotated};
 use crate::notifications::{
     outbox::Outbox,
@@ -133,7 +134,7 @@ impl Evaluator {
                 }
                 Verdict::Complete => self.review.replan(),
                 Verdict::Unlisted { reason, is_new } => {
-                    self.report_unlisted(inputs, &target, &review, is_new.then_some(&reason), outbox);
+                    self.report_unlisted(&inputs.state, &target, &review, is_new.then_some(&reason), outbox);
                 }
             }
         }

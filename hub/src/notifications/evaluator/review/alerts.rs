@@ -1,17 +1,17 @@
 //! Tells users that a service cannot list its incidents, for as long as that lasts.
 //!
-//! Each alert has the record of an incident about the service's ConfigMap, so its end survives a change of the settings.
+//! Each alert is an incident about the service's ConfigMap, so it survives an outage and a change of the settings.
 
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
     State,
-    notifications::{IncidentReview, MessageHeader},
+    notifications::{Destination, IncidentReview, MessageHeader, Subject},
 };
-use windlass_notify::{INCIDENTS_UNWATCHED, Notification};
+use windlass_notify::Notification;
 
-use super::{config_map, recovered, set_mark, uid_of, unlisted_mark};
+use super::{config_map, set_mark, uid_of, unlisted_mark};
 use crate::notifications::{
-    evaluator::{About, Evaluator, Inputs, destination},
+    evaluator::{About, Evaluator, incidents::Observation},
     incidents::intend,
     outbox::{INCIDENTS_LOST, Outbox},
     searches::SearchedService,
@@ -19,8 +19,6 @@ use crate::notifications::{
 
 /// The time for which users are told about a service. A service that is added later is probably new.
 const REPORT_TIME: Millis = Millis::from_secs(7 * 24 * 3_600);
-/// The time after an alert in which a further review sends none. The agents of reverted hubs start one each.
-const ALERT_PAUSE: Millis = Millis::from_secs(24 * 3_600);
 /// The maximum number of alerted recipients of one service.
 const RECIPIENTS_MAX: usize = 400;
 
@@ -28,32 +26,27 @@ impl Evaluator {
     /// Starts the guesses for a service, alerts each recipient once, and lists a failed delivery for a `new_reason`.
     pub(super) fn report_unlisted(
         &mut self,
-        inputs: &Inputs,
+        state: &State,
         target: &SearchedService,
         review: &IncidentReview,
         new_reason: Option<&String>,
         outbox: &mut Outbox,
     ) {
-        let (scope, subject) = (&target.scope, config_map(&inputs.state, &target.scope));
+        let (scope, subject) = (&target.scope, config_map(state, &target.scope));
         if set_mark(&subject, unlisted_mark(review, scope), true, outbox) {
             self.review.replan();
         }
-        if outbox.now().since(review.since) >= REPORT_TIME {
+        if !is_recent(review, outbox) {
             return;
         }
-        let uid = uid_of(&inputs.state, &subject);
-        for (recipient, endpoint) in target.service.incident_endpoints("").into_iter().take(RECIPIENTS_MAX) {
-            let written = windlass_notify::Destination { service: scope.service.clone(), recipient };
-            let alert =
-                Notification::unwatched_incidents(scope.tenant.clone(), written, subject.to_string(), outbox.wall);
-            let (to, about) = (destination(&alert), About { subject: &subject, uid: &uid, project: "" });
-            let known = outbox.records().incident(&subject, &to);
-            let is_sent = known.is_some_and(|it| it.is_open && review.since.since(it.since) < ALERT_PAUSE);
-            // Without room, the next failed search sends the alert.
-            if !is_sent && outbox.take_recovery_room(&to) && self.try_enqueue(about, &alert, outbox).is_ok() {
-                let record =
-                    recovered(INCIDENTS_UNWATCHED.to_owned(), self.identity_of(inputs, &alert, outbox.wall), endpoint);
-                self.record_recovered(&inputs.state, (&subject, &to), record, outbox);
+        let uid = uid_of(state, &subject);
+        for (recipient, _) in target.service.incident_endpoints("").into_iter().take(RECIPIENTS_MAX) {
+            let to = Destination { recipient, ..scope.clone() };
+            let is_open = outbox.records().incident(&subject, &to).is_some_and(|record| record.is_open);
+            if !is_open && outbox.take_recovery_room(&to) {
+                // Without room, the next failed search sends the alert.
+                let about = About { subject: &subject, uid: &uid, project: "" };
+                _ = self.try_enqueue(about, &alert(&subject, &to, outbox), outbox);
             }
         }
         if let Some(reason) = new_reason {
@@ -84,4 +77,21 @@ impl Evaluator {
         }
         !outbox.is_full()
     }
+}
+
+/// Returns the state of the alerts about the services of a ConfigMap. Only [`Evaluator::withdraw_alerts`] ends them.
+pub(in crate::notifications::evaluator) fn observe_alerts(subject: &Subject, outbox: &Outbox) -> Observation {
+    let is_due = outbox.records().review().is_some_and(|review| is_recent(review, outbox));
+    let alerted = outbox.records().incidents_of(subject).into_iter().filter(|_| is_due);
+    let subscribers = alerted.map(|(to, _)| (to.clone(), Some(alert(subject, &to, outbox)))).collect();
+    Observation { subscribers, has_ended: false }
+}
+
+fn is_recent(review: &IncidentReview, outbox: &Outbox) -> bool {
+    outbox.now().since(review.since) < REPORT_TIME
+}
+
+fn alert(subject: &Subject, to: &Destination, outbox: &Outbox) -> Notification {
+    let written = windlass_notify::Destination { service: to.service.clone(), recipient: to.recipient.clone() };
+    Notification::unwatched_incidents(to.tenant.clone(), written, subject.to_string(), outbox.wall)
 }

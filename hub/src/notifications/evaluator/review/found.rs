@@ -11,9 +11,12 @@ use windlass_hub_core::{
     notifications::{Destination, IncidentRecord, IncidentReview, Notifications, Subject},
 };
 use windlass_model::resource::Kind;
-use windlass_notify::services::{Failure, Message, OpenIncident, ServiceKind};
+use windlass_notify::{
+    INCIDENTS_UNWATCHED,
+    services::{Failure, Message, OpenIncident, ServiceKind},
+};
 
-use super::{is_free, recovered};
+use super::{config_map, is_free, recovered};
 use crate::notifications::{
     evaluator::{Evaluator, incidents::subject_of},
     outbox::Outbox,
@@ -39,7 +42,9 @@ impl Evaluator {
         let endpoints: BTreeMap<String, String> = target.service.incident_endpoints("").into_iter().collect();
         let (mut findings, mut unknown) = (Findings { failure: result.failure, ..Findings::default() }, Vec::new());
         for incident in result.found {
-            let Some(subject) = subject_of(&incident.key).filter(|it| is_visible(it, &target.scope)) else { continue };
+            let own_alert = (incident.key == INCIDENTS_UNWATCHED).then(|| config_map(state, &target.scope));
+            let subject = subject_of(&incident.key).filter(|it| is_visible(it, &target.scope));
+            let Some(subject) = subject.or(own_alert) else { continue };
             let endpoint = endpoints.get(&incident.recipient);
             if is_watched(outbox.records(), &subject, (kind, &incident), endpoint) {
                 continue;

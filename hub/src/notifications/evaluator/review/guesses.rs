@@ -123,7 +123,7 @@ impl Evaluator {
     }
 
     /// Returns the identity of the alert that a notification opens.
-    pub(super) fn identity_of(&self, inputs: &Inputs, notification: &Notification, now: Millis) -> Option<String> {
+    fn identity_of(&self, inputs: &Inputs, notification: &Notification, now: Millis) -> Option<String> {
         let repository: Arc<dyn Repository> = Arc::clone(&inputs.sources) as _;
         let prepared = self.settings.of(&destination(notification))?.prepare(notification, now, repository).ok()?;
         prepared.message.alert_identity(prepared.service.kind())

@@ -162,6 +162,7 @@ fn a_listing_finds_lost_objects_and_the_keys_of_lost_templates_and_then_stops() 
     world.freeze();
     world.work(2, 1);
     assert_eq!([world.services.alerts.len(), world.services.pages.len()], [2, 2]);
+    world.page("alert", "t-1/ops/incidents-unwatched");
     world.page("neighbour", "t-10/ops/backup-failed");
 
     world.restore(backup);
