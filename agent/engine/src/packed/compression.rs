@@ -15,6 +15,8 @@ use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, 
 const LEVEL: u32 = 2;
 /// Spare output bytes, so that the decompressor never stops just before the end of the stream.
 const SPARE_BYTES: usize = 1;
+/// The maximum number of compressors that are kept after a burst.
+const SPARE_COMPRESSORS_MAX: usize = 16;
 
 /// The compressors that are not in use. Each takes 0.35 MiB, and few of the threads that compress do so at the same time.
 static COMPRESSORS: Mutex<Vec<Compress>> = Mutex::new(Vec::new());
@@ -30,9 +32,16 @@ pub(super) fn deflate(text: &str) -> Option<Box<[u8]>> {
     let mut compressor = spare.unwrap_or_else(|| Compress::new(Compression::new(LEVEL), false));
     compressor.reset();
     let status = compressor.compress_vec(text.as_bytes(), &mut bytes, FlushCompress::Finish);
-    COMPRESSORS.lock().unwrap_or_else(PoisonError::into_inner).push(compressor);
+    keep(compressor);
     // A copy of the exact size leaves no unused tail between long-lived allocations.
     matches!(status, Ok(Status::StreamEnd)).then(|| bytes.as_slice().into())
+}
+
+fn keep(compressor: Compress) {
+    let mut spares = COMPRESSORS.lock().unwrap_or_else(PoisonError::into_inner);
+    if spares.len() < SPARE_COMPRESSORS_MAX {
+        spares.push(compressor);
+    }
 }
 
 /// Returns the text that [`deflate`] has compressed. This process made the bytes, so they are valid.

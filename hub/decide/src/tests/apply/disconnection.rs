@@ -156,8 +156,15 @@ fn a_new_leader_starts_the_heartbeat_timeout_at_its_first_check() {
 #[test]
 fn polls_of_changed_clusters_at_deadlines_equal_continuous_full_polls() {
     // Each bit tells whether the agent is connected in one period of 40 s.
-    for sessions in 0..64_u64 {
+    for (sessions, has_schedule) in (0..64_u64).flat_map(|sessions| [(sessions, false), (sessions, true)]) {
         let mut hub = Hub::running(true);
+        if has_schedule {
+            let key = ObjectKey::new(Kind::Cluster, "", "east");
+            let mut body = hub.state.object(&key).unwrap().value();
+            body["metadata"]["annotations"] = json!({windlass_model::site::CONNECT_EVERY_ANNOTATION: "1m"});
+            let (part, body) = (windlass_hub_core::command::Part::Main, body.to_string());
+            hub.apply(Command::Write { writes: vec![Write::Replace { key, part, body, sealed: None }] }).unwrap();
+        }
         hub.connect(1);
         let (mut full, mut indexed) = (ReachabilityMonitor::new(LIMIT), ReachabilityMonitor::new(LIMIT));
         let mut changed = std::collections::BTreeSet::new();
@@ -176,12 +183,20 @@ fn polls_of_changed_clusters_at_deadlines_equal_continuous_full_polls() {
                     _ => None,
                 }));
             }
-            // Other commands also start polls.
+            // Other commands also start polls, and only commands advance the time of a schedule.
+            if second % 7 == 0 {
+                hub.clock = hub.clock.plus(Millis::from_secs(7));
+                hub.apply(Command::Tick { elapsed: Millis::from_secs(7) }).unwrap();
+            }
             if second % 7 == 0 || !changed.is_empty() || indexed.next_deadline().is_some_and(|due| due <= now) {
                 commands = indexed.poll_changed(&hub.state, &rules::Hourly, now, std::mem::take(&mut changed));
             }
             assert_eq!(commands, full.poll(&hub.state, &rules::Hourly, now), "{sessions:06b} at {second} s");
             commands.into_iter().for_each(|command| drop(hub.apply(command).unwrap()));
+            // The agent has left at 40 s, and its schedule allows 75 s before the timeout starts.
+            if sessions == 1 && matches!(second, 150 | 230) {
+                assert_eq!(hub.state.silent(CLUSTER).is_some(), second == 230 || !has_schedule, "at {second} s");
+            }
         }
     }
 }
