@@ -22,7 +22,7 @@ use std::{
 use serde_json::{Value, json};
 use windlass_formats::time::Millis;
 use windlass_hub::{
-    backup::{AdminAccess, Backup, BackupTokens, restore, verify},
+    backup::{Backup, RestoreOptions, restore, verify},
     config::{Config, Flags},
 };
 use windlass_hub_core::{
@@ -89,7 +89,7 @@ fn restore_it(folder: &Path) {
     let sealer = operator_key(&config.trust(), None).unwrap();
     let began = Instant::now();
     let input = BufReader::new(File::open(folder.join("backup")).unwrap());
-    let made = restore(&config, &sealer, input, AdminAccess::Keep, BackupTokens::Keep, NOW).unwrap();
+    let made = restore(&config, &sealer, input, RestoreOptions::default(), NOW).unwrap();
     let (took, peak) = (began.elapsed(), memory_mib("VmHWM"));
     println!("restore: {:6.2} s, {} blobs, {peak} MiB at most", took.as_secs_f64(), made.blobs);
 }

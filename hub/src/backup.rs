@@ -22,6 +22,7 @@ mod channel;
 mod credentials;
 mod destination;
 mod error;
+mod notifications;
 mod on_demand;
 mod records;
 mod restore;
@@ -60,7 +61,7 @@ pub(crate) use self::restore::{FirstHub, take_over};
 pub use self::{
     credentials::BackupTokens,
     error::BackupError,
-    restore::{AdminAccess, RestoreSummary, restore},
+    restore::{AdminAccess, RestoreOptions, RestoreSummary, restore},
     s3::S3Error,
     status::{BACKUP_OBJECT, overdue_since},
     task::Backups,

@@ -159,6 +159,8 @@ pub struct IncidentRecord {
     pub earlier_alerts: BTreeMap<String, Millis>,
     /// Whether the alert may have been absent when the incident was recorded, so that it is only resolved.
     pub has_expired: bool,
+    /// Whether the incident may never have existed, because its service cannot list those of a lost history.
+    pub is_guess: bool,
     /// A hash of the address and the key of the destination, which finds a renamed service or recipient.
     pub endpoint: Option<String>,
     /// Whether users were told that the hub cannot resolve the incident.

@@ -31,7 +31,7 @@ impl Notification {
 
     /// Returns the highest severity of the templates. An incident of other templates than the built-in ones is an error.
     pub(crate) fn severity(&self) -> Severity {
-        let is_problem = self.incident.as_ref().is_some_and(|incident| incident.key != INCIDENTS_UNWATCHED);
+        let is_problem = self.incident.is_some() && self.trigger != INCIDENTS_UNWATCHED;
         let other = if is_problem { Severity::Error } else { Severity::Info };
         let of_template = |name: &String| match name.as_str() {
             "app-sync-failed" | "app-health-degraded" | "decision-needed" | "rollout-rolled-back" => Severity::Error,

@@ -111,8 +111,11 @@ impl Notification {
     /// Returns the alert that asks a recipient to check the incidents of a lost history. It needs no template.
     #[must_use]
     pub fn unwatched_incidents(tenant: Option<String>, destination: Destination, subject: String, now: Millis) -> Self {
+        // Namespaces can share a service.
+        let key =
+            tenant.as_ref().map_or_else(|| INCIDENTS_UNWATCHED.to_owned(), |it| format!("{INCIDENTS_UNWATCHED}/{it}"));
         let plain = Self::resolving(tenant, destination, subject, String::new(), now);
-        let incident = Some(Incident { key: INCIDENTS_UNWATCHED.to_owned(), action: IncidentAction::Open });
+        let incident = Some(Incident { key, action: IncidentAction::Open });
         Self { trigger: INCIDENTS_UNWATCHED.to_owned(), incident, ..plain }
     }
 

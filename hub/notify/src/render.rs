@@ -83,7 +83,8 @@ impl Settings {
         let service = self.find_service(&destination).map_err(PrepareError::Settings)?;
         let prepared = |message: Message| {
             let (labels, severity) = (notification.labels(self.installation()), notification.severity());
-            let message = Message { incident: notification.incident.clone(), labels, severity, ..message };
+            let (incident, tenant) = (notification.incident.clone(), notification.tenant.clone());
+            let message = Message { incident, tenant, labels, severity, ..message };
             Prepared { service: Arc::clone(service), recipient: destination.recipient.clone(), message }
         };
         if notification.trigger == INCIDENTS_UNWATCHED && notification.templates.is_empty() {

@@ -17,8 +17,9 @@ use windlass_hub_state::sealing::Sealer;
 use super::BackupError;
 
 /// Whether a restore keeps the tokens and sessions in the backup. The admin token is a separate choice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BackupTokens {
+    #[default]
     Keep,
     Revoke,
 }

@@ -43,6 +43,7 @@ use windlass_transport::identity::RootPin;
 use super::{
     BackupError, StateHash,
     credentials::{self, BackupTokens},
+    notifications,
     records::{End, Record, RecordReader},
 };
 use crate::{
@@ -79,11 +80,20 @@ pub struct RestoreSummary {
 }
 
 /// Whether a restore keeps the admin token from the backup or replaces it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AdminAccess {
     /// Keep the admin token from the backup.
+    #[default]
     Keep,
     NewToken,
+}
+
+/// The parts of a backup that a restore replaces or leaves out.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestoreOptions {
+    pub access: AdminAccess,
+    pub tokens: BackupTokens,
+    pub omits_notifications: bool,
 }
 
 /// Restores a backup into `config.data` as the first hub of a new hub cluster. Blocks the calling thread.
@@ -94,8 +104,7 @@ pub fn restore(
     config: &Config,
     sealer: &Arc<Sealer>,
     input: impl Read,
-    access: AdminAccess,
-    tokens: BackupTokens,
+    options: RestoreOptions,
     now: Millis,
 ) -> Result<RestoreSummary, BackupError> {
     check_target(config)?;
@@ -107,7 +116,7 @@ pub fn restore(
         clear(&config.data)?;
         disk::create_directory(&partial)?;
         let aside = Config { data: partial.clone(), ..config.clone() };
-        let restored = fill(&aside, sealer, reader, access, tokens, now)?;
+        let restored = fill(&aside, sealer, reader, options, now)?;
         publish(&config.data, &partial)?;
         Ok(restored)
     })();
@@ -189,8 +198,7 @@ fn fill<R: Read>(
     config: &Config,
     sealer: &Arc<Sealer>,
     reader: RecordReader<R>,
-    access: AdminAccess,
-    tokens: BackupTokens,
+    options: RestoreOptions,
     now: Millis,
 ) -> Result<RestoreSummary, BackupError> {
     let Content { header, mut state, end } = read(&config.data.join("blobs"), reader)?;
@@ -199,8 +207,13 @@ fn fill<R: Read>(
     let identity = Identity { cluster: StoreId::random()?, node: NODE, store: StoreId::random()? };
     let hub = announcement(config, Some(NODE), config.agent_addresses());
     let founder = FirstHub { identity, key: trust.issuer_digest(), hub: &hub, now };
-    let admin = take_over(sealer, &mut state, founder, access)?;
-    let revokes = tokens == BackupTokens::Revoke;
+    let admin = take_over(sealer, &mut state, founder, options.access)?;
+    if options.omits_notifications {
+        for command in notifications::removals(&state) {
+            apply_command(sealer, &mut state, now, command)?;
+        }
+    }
+    let revokes = options.tokens == BackupTokens::Revoke;
     if revokes {
         for command in credentials::revocations(&state, sealer)? {
             apply_command(sealer, &mut state, now, command)?;

@@ -1,6 +1,7 @@
 //! Tests of backup and restore with a small state, and the fixtures that the submodules share.
 
 mod bad_input;
+mod notifications;
 mod revoked;
 mod scheduled;
 
@@ -227,8 +228,14 @@ async fn a_restore_keeps_all_data_and_raises_the_epoch() {
     world.deploy("web");
     let (file, summary) = world.file();
     let config = world.target("new");
-    let made =
-        restore(&config, &world.sealer, file.as_slice(), AdminAccess::NewToken, BackupTokens::Keep, NOW).unwrap();
+    let made = restore(
+        &config,
+        &world.sealer,
+        file.as_slice(),
+        RestoreOptions { access: AdminAccess::NewToken, ..RestoreOptions::default() },
+        NOW,
+    )
+    .unwrap();
     assert_eq!((made.blobs, made.missing), (6, 0));
     assert!(made.epoch > summary.header.epoch && made.revision > summary.header.revision);
 
@@ -280,9 +287,7 @@ fn a_missing_blob_is_counted_and_does_not_fail_the_backup() {
     assert_eq!(verify(file.as_slice(), &world.sealer).unwrap().missing, 1);
     assert_eq!(windlass_model::backup::check(file.as_slice()).unwrap().header.missing_blobs, Some(1));
     assert!(refuse_incomplete(Box::new(std::io::Cursor::new(file.clone()))).is_err());
-    let made =
-        restore(&world.target("new"), &world.sealer, file.as_slice(), AdminAccess::Keep, BackupTokens::Keep, NOW)
-            .unwrap();
+    let made = restore(&world.target("new"), &world.sealer, file.as_slice(), RestoreOptions::default(), NOW).unwrap();
     assert_eq!(made.missing, 1);
 }
 

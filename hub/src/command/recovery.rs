@@ -8,7 +8,7 @@ use windlass_transport::clock::system_time;
 
 use crate::{
     admin_access::printable_token,
-    backup::{AdminAccess, BackupTokens, open_source, refuse_incomplete, restore, verify},
+    backup::{AdminAccess, BackupTokens, RestoreOptions, open_source, refuse_incomplete, restore, verify},
     config::{Config, Flags, S3Credentials, S3Settings},
 };
 
@@ -36,6 +36,10 @@ pub(super) struct RestoreFlags {
     /// Revoke the backup's API, fleet and join tokens, its sessions, and the primary tokens of all accounts but `admin`.
     #[arg(long)]
     revoke_tokens: bool,
+    /// Remove all notification settings, queued messages and incidents. Use it for a test or a copy, which would otherwise
+    /// resolve the incidents of the original hubs.
+    #[arg(long)]
+    without_notifications: bool,
     /// Restore a backup that is marked as incomplete. The hub renders the missing manifests again from Git.
     #[arg(long)]
     allow_incomplete: bool,
@@ -109,13 +113,14 @@ impl SourceFlags {
 pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow::Result<()> {
     let access = if flags.new_admin_token { AdminAccess::NewToken } else { AdminAccess::Keep };
     let tokens = if flags.revoke_tokens { BackupTokens::Revoke } else { BackupTokens::Keep };
+    let options = RestoreOptions { access, tokens, omits_notifications: flags.without_notifications };
     let (settings, source) = (flags.source.s3(&config), flags.source.backup);
     let serve = super::serve_command(&config);
     let restoring = tokio::task::spawn_blocking(move || -> anyhow::Result<_> {
         let sealer = operator_key(&config.trust(), None)?;
         let input = open_source(&source, &settings)?;
         let input = if flags.allow_incomplete { input } else { refuse_incomplete(input)? };
-        Ok(restore(&config, &sealer, input, access, tokens, system_time())?)
+        Ok(restore(&config, &sealer, input, options, system_time())?)
     });
     let made = restoring.await??;
     let mut out = std::io::stdout().lock();

@@ -183,7 +183,7 @@ impl Evaluator {
         self.has_incidents = outbox.records().incidents().len() > 0;
         let is_first = self.swept_at.is_none();
         let are_settings_new = self.settings.refresh(&inputs.state, inputs.sources.sealer()) && !is_first;
-        self.separate_copy(&inputs.state, outbox);
+        self.note_restored_name(outbox);
         if let Err(gone) = &inputs.changes {
             tracing::debug!(%gone, "evaluating the current state for notifications, because changes were missed");
             self.gap = self.gap.or(Some(self.cursor));

@@ -75,6 +75,11 @@ fn replace_alert(record: &mut IncidentRecord, now: Millis) {
     }
 }
 
+/// Returns whether a record was recovered after a restore, and the hubs have sent no message about it since.
+pub(super) const fn is_recovered(record: &IncidentRecord) -> bool {
+    record.is_open && record.has_expired && record.is_settled && !record.is_confirmed
+}
+
 /// Forgets the earlier alerts that have ended by themselves.
 pub(super) fn expire_earlier_alerts(record: &mut IncidentRecord, now: Millis) {
     record.earlier_alerts.retain(|_, replaced_at| now.since(*replaced_at) < INCIDENT_LIFE);
@@ -84,7 +89,17 @@ pub(super) fn expire_earlier_alerts(record: &mut IncidentRecord, now: Millis) {
 pub(super) fn queued(record: IncidentRecord, action: IncidentAction, number: u64, now: Millis) -> IncidentRecord {
     let record = intend(record, action == IncidentAction::Open, now);
     let messages = record.messages.saturating_add(1);
-    IncidentRecord { message: Some(number), is_settled: false, sent_at: now, messages, ..record }
+    // A guess can be older than the labels of a real outage.
+    let identity = record.identity.filter(|_| !(record.is_guess && record.is_open));
+    IncidentRecord {
+        message: Some(number),
+        is_settled: false,
+        sent_at: now,
+        messages,
+        identity,
+        is_guess: false,
+        ..record
+    }
 }
 
 /// Returns the record after the service has acknowledged the message `number`.

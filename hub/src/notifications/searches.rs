@@ -145,7 +145,8 @@ impl Searches {
             let has_room = turn.target.scope.tenant.is_none() || tenants < TENANT_SEARCHES_MAX;
             if has_room && busy.insert(Share::of(&turn.target.scope)) {
                 self.running.insert(id.clone(), (Share::of(&turn.target.scope), now.plus(RUNNING_TIME_MAX)));
-                let listing = Listing::new(&turn.target.installations, watched(records, &turn.target));
+                let SearchedService { installations, scope, .. } = &turn.target;
+                let listing = Listing::new(installations, scope.tenant.as_deref(), watched(records, &turn.target));
                 searches.push(Search { id: id.clone(), service: Arc::clone(&turn.target.service), listing });
             }
         }

@@ -106,12 +106,16 @@ impl Transaction {
             let object = self.state.object(&ObjectKey::application(&it.application));
             it.cascade != Cascade::Orphan && object.is_none_or(|object| object.uid != it.uid)
         };
+        let key = record.key;
         let abandoned: Vec<_> = record.tombstones.extract_if(.., |_, it| is_abandoned(it)).collect();
         self.put_cluster(cluster, record);
         abandoned.iter().for_each(|(_, it)| self.forget_ending(cluster, &it.application, &it.uid));
         self.send_full_state(cluster);
         let has_agent = cluster != app_of_apps::CLUSTER;
-        self.edit_history(cluster, |history| (history.was_held, history.is_unlisted) = (has_agent, has_agent));
+        self.edit_history(cluster, |history| {
+            (history.was_held, history.is_unlisted, history.held_key) =
+                (has_agent, has_agent, key.filter(|_| has_agent));
+        });
     }
 
     fn send_full_state(&mut self, cluster: &str) {

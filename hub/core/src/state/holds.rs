@@ -98,6 +98,9 @@ pub struct ClusterHistory {
     pub full_since: Generation,
     /// Whether the cluster has had a hold, so that its agent may have Applications that the hubs do not know.
     pub was_held: bool,
+    /// The key of the cluster's agent when the last hold began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_key: Option<Digest>,
     /// Whether the agent has not listed its releases since the last hold began.
     pub is_unlisted: bool,
     /// The amount that keeps the order of exports above that of exports from a lost history.
@@ -117,7 +120,7 @@ pub enum Succession {
     Confirmed,
     /// None of those agents has returned.
     Unconfirmed,
-    /// The earlier hubs had no agent, or their clusters were removed.
+    /// The earlier hubs had no agent, or all were removed or replaced.
     Unknown,
 }
 
@@ -315,15 +318,14 @@ impl State {
     #[must_use]
     pub fn succession(&self) -> Succession {
         let mut succession = Succession::Unknown;
-        for (uid, history) in self.holds.histories.iter().filter(|(_, history)| history.was_held) {
-            let Some(cluster) = self.cluster(uid) else { continue };
+        for (uid, history) in self.holds.histories.iter().filter(|(_, history)| history.held_key.is_some()) {
+            // An agent that has joined since then proves nothing.
+            let Some(cluster) = self.cluster(uid).filter(|cluster| cluster.key == history.held_key) else { continue };
             // An agent of an earlier Windlass version never lists its releases.
             if !history.is_unlisted || cluster.session.is_some() {
                 return Succession::Confirmed;
             }
-            if cluster.key.is_some() {
-                succession = Succession::Unconfirmed;
-            }
+            succession = Succession::Unconfirmed;
         }
         succession
     }

@@ -109,7 +109,7 @@ async fn a_listing_returns_the_identities_that_end_the_alerts_of_one_installatio
         identities.push(Message::as_listed(ServiceKind::Alertmanager, "any", &state));
     }
     let list = async |watched: &[(String, String)]| {
-        let mut listing = Listing::new(&["live".to_owned()], watched.to_vec());
+        let mut listing = Listing::new(&["live".to_owned()], None, watched.to_vec());
         sender.list_incidents(&service, &mut listing, &none).await.unwrap();
         listing.into_found()
     };

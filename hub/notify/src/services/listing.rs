@@ -1,7 +1,7 @@
 //! Asks a service which incidents of one installation are open, for hubs that have lost their own records.
 //!
 //! Templates can choose the key and the labels of an incident. Each incident therefore also carries its origin,
-//! `INSTALLATION/RECIPIENT/KEY`, as a detail or an annotation that no template controls.
+//! `INSTALLATION/TENANT/RECIPIENT/KEY`, as a detail or an annotation that no template controls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +41,8 @@ pub struct OpenIncident {
 pub struct Listing {
     /// The names of the installation.
     installations: Vec<String>,
+    /// The namespace of the settings, or an empty string for the central ones.
+    tenant: String,
     /// The identities of the incidents that the hubs watch, each with its recipients. They are left out.
     watched: BTreeMap<String, BTreeSet<String>>,
     found: BTreeSet<OpenIncident>,
@@ -50,8 +52,13 @@ pub struct Listing {
 
 impl Listing {
     /// `watched` has the recipient and the identity of each incident to leave out.
-    pub fn new(installations: &[String], watched: impl IntoIterator<Item = (String, String)>) -> Self {
-        let mut listing = Self { installations: installations.to_vec(), ..Self::default() };
+    pub fn new(
+        installations: &[String],
+        tenant: Option<&str>,
+        watched: impl IntoIterator<Item = (String, String)>,
+    ) -> Self {
+        let (installations, tenant) = (installations.to_vec(), tenant.unwrap_or_default().to_owned());
+        let mut listing = Self { installations, tenant, ..Self::default() };
         for (recipient, identity) in watched {
             listing.watched.entry(identity).or_default().insert(recipient);
         }
@@ -68,12 +75,12 @@ impl Listing {
         self.watched.contains_key(identity)
     }
 
-    /// Adds an incident if its origin names this installation.
+    /// Adds an incident if its origin names this installation and tenant.
     pub(super) fn add(&mut self, origin: &str, identity: &str) {
-        let mut fields = origin.splitn(3, '/');
-        let (Some(name), Some(recipient), Some(key)) = (fields.next(), fields.next(), fields.next()) else { return };
+        let fields: Vec<&str> = origin.splitn(4, '/').collect();
+        let [name, tenant, recipient, key] = *fields.as_slice() else { return };
         let is_valid = origin.len() <= FIELD_BYTES_MAX && (1..=STATE_BYTES_MAX).contains(&identity.len());
-        if !is_valid || !self.installations.contains(&percent::decode(name)) {
+        if !is_valid || tenant != self.tenant || !self.installations.contains(&percent::decode(name)) {
             return;
         }
         let recipient = percent::decode(recipient);
@@ -94,7 +101,8 @@ pub(super) fn field(item: &Value, path: &[&str]) -> String {
 pub(super) fn origin(message: &Message, recipient: &str) -> Option<String> {
     let incident = message.incident.as_ref().filter(|incident| incident.action == IncidentAction::Open)?;
     let (installation, key) = (message.labels.get(INSTALLATION)?, &incident.key);
-    Some(format!("{}/{}/{key}", percent::encode(installation), percent::encode(recipient)))
+    let tenant = message.tenant.as_deref().unwrap_or_default();
+    Some(format!("{}/{tenant}/{}/{key}", percent::encode(installation), percent::encode(recipient)))
 }
 
 /// Adds the open incidents of a service to `listing`.

@@ -29,6 +29,9 @@ pub struct Message {
     /// The installation, and the Application, cluster, project or rollout that the message is about.
     #[serde(skip_serializing_if = "StringMap::is_empty")]
     pub labels: StringMap,
+    /// The namespace of a tenant's settings that send the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// The severity, unless the template specifies one.
     pub severity: Severity,
     /// Whether the fields that a service requires are derived from `text` if they are missing.

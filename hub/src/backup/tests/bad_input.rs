@@ -9,7 +9,7 @@ fn refused(world: &World, file: &[u8], key: &[u8; 32]) -> String {
     let config = target(&folder.path().join("data"), key);
     let before = listing(folder.path());
     let sealer = trust::operator_key(&config.trust(), None).unwrap();
-    let error = restore(&config, &sealer, file, AdminAccess::Keep, BackupTokens::Keep, NOW).unwrap_err().to_string();
+    let error = restore(&config, &sealer, file, RestoreOptions::default(), NOW).unwrap_err().to_string();
     assert_eq!(listing(folder.path()), before, "{error}: something was left on the disk");
     assert!(!error.contains('\n') && error.len() < 300, "{error}");
     if !error.contains("not empty") {
@@ -97,8 +97,7 @@ fn a_directory_in_use_is_not_touched() {
     let config = world.target("used");
     std::fs::create_dir_all(&config.data).unwrap();
     std::fs::write(config.data.join("notes.txt"), "mine").unwrap();
-    let restore_it =
-        |config: &Config| restore(config, &world.sealer, file.as_slice(), AdminAccess::Keep, BackupTokens::Keep, NOW);
+    let restore_it = |config: &Config| restore(config, &world.sealer, file.as_slice(), RestoreOptions::default(), NOW);
     let error = restore_it(&config).unwrap_err().to_string();
     assert!(error.contains("notes.txt") && error.contains("empty directory"), "{error}");
     assert_eq!(listing(&config.data).len(), 1);
@@ -117,7 +116,7 @@ fn an_interrupted_restore_cannot_be_served_and_can_be_repeated() {
     world.deploy("shop");
     let (file, _) = world.file();
     let config = world.target("interrupted");
-    restore(&config, &world.sealer, file.as_slice(), AdminAccess::Keep, BackupTokens::Keep, NOW).unwrap();
+    restore(&config, &world.sealer, file.as_slice(), RestoreOptions::default(), NOW).unwrap();
     // Simulate a power failure before the last step, when only the store has not been moved.
     std::fs::create_dir_all(config.data.join(RESTORING)).unwrap();
     std::fs::rename(config.data.join("store"), config.data.join(RESTORING).join("store")).unwrap();
@@ -125,7 +124,7 @@ fn an_interrupted_restore_cannot_be_served_and_can_be_repeated() {
     let error = runtime.block_on(crate::init::init(&config)).unwrap_err().to_string();
     assert!(error.contains("interrupted restore"), "{error}");
     assert!(Store::open(&config.data.join("store"), &StoreOptions::default()).is_err());
-    restore(&config, &world.sealer, file.as_slice(), AdminAccess::Keep, BackupTokens::Keep, NOW).unwrap();
+    restore(&config, &world.sealer, file.as_slice(), RestoreOptions::default(), NOW).unwrap();
     assert!(!config.data.join(RESTORING).exists());
     assert!(Store::peek(&config.data.join("store")).unwrap().is_some());
 }

@@ -43,7 +43,7 @@ fn world() -> World {
 fn a_restore_lists_the_credentials_that_are_valid_again() {
     let world = world();
     let (config, file) = (world.target("new"), world.file().0);
-    let made = restore(&config, &world.sealer, file.as_slice(), AdminAccess::Keep, BackupTokens::Keep, NOW).unwrap();
+    let made = restore(&config, &world.sealer, file.as_slice(), RestoreOptions::default(), NOW).unwrap();
     let expected = [
         "  primary tokens  admin, deployer",
         "  API tokens      leaked (ci), nightly (ci)",
@@ -60,7 +60,14 @@ fn a_restore_lists_the_credentials_that_are_valid_again() {
 async fn a_restore_can_revoke_all_tokens_but_the_admin_token() {
     let world = world();
     let (config, file) = (world.target("new"), world.file().0);
-    let made = restore(&config, &world.sealer, file.as_slice(), AdminAccess::Keep, BackupTokens::Revoke, NOW).unwrap();
+    let made = restore(
+        &config,
+        &world.sealer,
+        file.as_slice(),
+        RestoreOptions { tokens: BackupTokens::Revoke, ..RestoreOptions::default() },
+        NOW,
+    )
+    .unwrap();
     let (primary_tokens, clusters) = (vec!["admin".to_owned()], vec!["east".to_owned()]);
     let trusted_projects = vec!["project platform".to_owned()];
     assert_eq!(

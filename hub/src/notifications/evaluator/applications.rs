@@ -16,8 +16,9 @@ use windlass_notify::{
     services::{Message, ServiceKind},
 };
 
-use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX, destination, incidents::Observation, review::is_recovered};
+use super::{About, Evaluator, Inputs, SUBSCRIPTION_PREFIX, destination, incidents::Observation};
 use crate::notifications::{
+    incidents::is_recovered,
     outbox::{Outbox, WARNINGS_MAX, shorten},
     settings::strings,
 };

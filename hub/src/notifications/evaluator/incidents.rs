@@ -261,7 +261,8 @@ pub(super) fn store_endpoint(
     endpoint: String,
     outbox: &mut Outbox,
 ) -> IncidentRecord {
-    if has_moved(&record, &endpoint) && record.identity.is_some() && (record.is_open || !record.is_settled) {
+    let is_real = record.identity.is_some() && !record.is_guess;
+    if has_moved(&record, &endpoint) && is_real && (record.is_open || !record.is_settled) {
         let key = &record.key;
         let header = MessageHeader {
             subject: subject.clone(),
@@ -276,7 +277,8 @@ pub(super) fn store_endpoint(
             ),
         };
         outbox.report_unresolved(to, header, false);
-        (record.is_settled, record.messages) = (false, 0);
+        // The hubs have not seen the problem of a recovered incident start.
+        (record.is_settled, record.messages) = (incidents::is_recovered(&record), 0);
     }
     record.endpoint = Some(endpoint);
     outbox.set_incident(subject, to, Some(record.clone()));

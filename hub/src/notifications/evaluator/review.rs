@@ -39,6 +39,8 @@ use crate::notifications::{
 
 /// The time that agents get to replace the restored statuses.
 const REVIEW_DELAY: Millis = Millis::from_secs(300);
+/// The time after which a service that appears is probably new, and has no incidents of the lost history.
+const RECENT_TIME: Millis = Millis::from_secs(7 * 24 * 3_600);
 /// The maximum number of searched services of one namespace.
 const SERVICES_MAX: usize = 200;
 
@@ -91,20 +93,11 @@ impl Evaluator {
         self.review.searches.finish(result);
     }
 
-    /// Stores the name that the installation had in its backup. Hubs that are renamed before any of the backup's agents
-    /// returns are a copy, and forget the incidents of the original. If an agent still returns, the search finds them.
-    pub(super) fn separate_copy(&self, state: &State, outbox: &mut Outbox) {
-        let Some(review) = state.notifications().review() else { return };
-        let current = self.settings.rules("").central.installation();
-        let Some(restored) = &review.installation else {
-            return outbox.set_review(IncidentReview { installation: Some(current.to_owned()), ..review.clone() });
-        };
-        if restored != current && state.succession() == Succession::Unconfirmed {
-            for ((subject, to), _) in state.notifications().incidents().filter(|(_, it)| it.since <= review.since) {
-                if !outbox.is_full() {
-                    outbox.set_incident(subject, to, None);
-                }
-            }
+    /// Stores the name that the installation has in the restored state, before a user repeats a lost rename.
+    pub(super) fn note_restored_name(&self, outbox: &mut Outbox) {
+        if let Some(review) = outbox.records().review().filter(|review| review.installation.is_none()).cloned() {
+            let installation = Some(self.settings.rules("").central.installation().to_owned());
+            outbox.set_review(IncidentReview { installation, ..review });
         }
     }
 
@@ -131,6 +124,9 @@ impl Evaluator {
                 Verdict::Listed => _ = self.withdraw_alerts(&inputs.state, &target, &review, outbox),
                 Verdict::Complete if self.withdraw_alerts(&inputs.state, &target, &review, outbox) => {
                     set_mark(&config_map(&inputs.state, &target.scope), id, true, outbox);
+                    if target.installations.len() > 1 {
+                        self.review.replan();
+                    }
                 }
                 Verdict::Complete => self.review.replan(),
                 Verdict::Unlisted { reason, is_new } => {
@@ -144,23 +140,29 @@ impl Evaluator {
     /// Selects the services and the subjects that are not finished, and removes the marks of other services.
     fn plan_review(&mut self, state: &State, review: &IncidentReview, succession: Succession, outbox: &mut Outbox) {
         let (mut targets, mut needs_guesses) = (BTreeMap::new(), false);
-        let central = self.settings.rules("").central.installation();
+        let (central, is_recent) = (self.settings.rules("").central.installation(), is_recent(review, outbox));
         for (tenant, settings) in self.settings.namespaces() {
             let scope = Destination { tenant: tenant.cloned(), ..Destination::default() };
-            let (subject, name) = (config_map(state, &scope), settings.installation());
-            let has_earlier = name == central && succession == Succession::Confirmed;
-            let earlier = review.installation.clone().filter(|earlier| has_earlier && earlier != name);
-            let installations: Vec<String> = std::iter::once(name.to_owned()).chain(earlier).collect();
+            let (subject, current) = (config_map(state, &scope), settings.installation());
+            let has_earlier = current == central && succession == Succession::Confirmed;
+            let earlier = review.installation.clone().filter(|earlier| has_earlier && earlier != current);
             let (stored, mut marks) = (outbox.records().review_marks(&subject), BTreeSet::new());
-            let mut keep = |mark: String| stored.is_some_and(|all| all.contains(&mark)).then(|| marks.insert(mark));
+            let is_stored = |mark: &String| stored.is_some_and(|all| all.contains(mark));
             let services = settings.service_names().filter_map(|name| Some((name, settings.service(name)?)));
             for (name, service) in services.filter(|(_, it)| it.kind().tracks_incidents()).take(SERVICES_MAX) {
                 let scope = Destination { service: name.to_owned(), ..scope.clone() };
-                needs_guesses |= keep(unlisted_mark(review, &scope)).is_some();
+                let (unlisted, owed) = (unlisted_mark(review, &scope), fingerprint(review, &("earlier name", name)));
+                needs_guesses |= is_stored(&unlisted);
+                marks.extend(Some(unlisted).filter(is_stored));
+                // Another installation can take the earlier name, so only an unfinished search keeps using it.
+                let earlier = earlier.clone().filter(|_| is_recent || is_stored(&owed));
+                let installations: Vec<String> = std::iter::once(current.to_owned()).chain(earlier.clone()).collect();
                 let id = fingerprint(review, &(&scope, &installations, service.incident_endpoints("")));
-                if keep(id.clone()).is_none() {
-                    let (service, installations) = (Arc::clone(service), installations.clone());
-                    targets.insert(id, SearchedService { scope, service, installations });
+                if is_stored(&id) {
+                    marks.insert(id);
+                } else {
+                    marks.extend(earlier.map(|_| owed));
+                    targets.insert(id, SearchedService { scope, service: Arc::clone(service), installations });
                 }
             }
             // Outdated marks have no effect, and the next plan removes them.
@@ -197,15 +199,14 @@ impl Evaluator {
     }
 }
 
+fn is_recent(review: &IncidentReview, outbox: &Outbox) -> bool {
+    outbox.now().since(review.since) < RECENT_TIME
+}
+
 /// Returns the record of an open incident that is only resolved, and not repeated.
 fn recovered(key: String, identity: Option<String>, endpoint: String) -> IncidentRecord {
     let endpoint = Some(endpoint);
     IncidentRecord { key, identity, endpoint, is_open: true, is_settled: true, has_expired: true, ..Default::default() }
-}
-
-/// Returns whether a record comes from [`recovered`], and the hubs have sent no message about it since.
-pub(super) const fn is_recovered(record: &IncidentRecord) -> bool {
-    record.has_expired && record.is_settled && !record.is_confirmed
 }
 
 /// Returns whether a destination can get a record for another incident about a subject.

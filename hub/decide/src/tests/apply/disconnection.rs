@@ -162,7 +162,7 @@ fn polls_of_changed_clusters_at_deadlines_equal_continuous_full_polls() {
             let key = ObjectKey::new(Kind::Cluster, "", "east");
             let mut body = hub.state.object(&key).unwrap().value();
             body["metadata"]["annotations"] = json!({windlass_model::site::CONNECT_EVERY_ANNOTATION: "1m"});
-            let (part, body) = (windlass_hub_core::command::Part::Main, body.to_string());
+            let (part, body) = (Part::Main, body.to_string());
             hub.apply(Command::Write { writes: vec![Write::Replace { key, part, body, sealed: None }] }).unwrap();
         }
         hub.connect(1);

@@ -70,31 +70,22 @@ impl<'a> SharedStatus<'a> {
             format!(
                 "the status has the label {}, because the server returns no statuses, and another installation may have set \
                  a failure under the shared label; {ADVICE}",
-                self.label_of(&self.name())
+                self.own_label()
             )
         })
     }
 
-    /// Under an earlier name of the installation, `earlier_link` identifies its failure. Another installation can have
-    /// that name by now.
-    pub(super) async fn send(
-        self,
-        api: &mut Api<'_, impl Transport>,
-        earlier_link: Option<&str>,
-    ) -> Result<(), Failure> {
+    pub(super) async fn send(self, api: &mut Api<'_, impl Transport>) -> Result<(), Failure> {
         let path = format!("statuses/{}", percent::encode_path(self.revision));
-        let (is_known, mut newest) = match self.read_newest(api).await? {
+        let (is_known, mut newest) = match read_newest(api, self.revision).await? {
             Search::Found(newest) => (true, newest),
             Search::TooMany => (false, NewestStatuses::new()),
             Search::WriteOnly => return self.send_without_reads(api, &path).await,
         };
-        let (own_label, is_failed) = (self.label_of(&self.name()), is_failure(self.status));
+        let (own_label, is_failed) = (self.own_label(), is_failure(self.status));
         let is_foreign = self.foreign_failure(&newest).is_some();
-        let failure = newest.get(&own_label.to_lowercase()).filter(|status| is_failure(status));
-        if failure.zip(earlier_link).is_some_and(|(failure, link)| without_query(failure.text("target_url")) != link) {
-            return Ok(());
-        }
-        let ends_failure = self.status.text("state") == "success" && (failure.is_some() || is_foreign || !is_known);
+        let has_failed = newest.get(&own_label.to_lowercase()).is_some_and(is_failure);
+        let ends_failure = self.status.text("state") == "success" && (has_failed || is_foreign || !is_known);
         if (is_failed || ends_failure) && !api.has_delivered(&self.part(OWN_STATUS)) {
             api.note_extra_write();
             api.deliver(&self.part(OWN_STATUS), "POST", &path, &self.own_body(&own_label)).await?;
@@ -126,7 +117,7 @@ impl<'a> SharedStatus<'a> {
     /// Sets the status under the installation's own label. The shared label gets no result: a success could hide another
     /// installation's failure, and a failure would outlast its recovery. A failure makes it pending, so that it passes no check.
     async fn send_without_reads(self, api: &mut Api<'_, impl Transport>, path: &str) -> Result<(), Failure> {
-        let own_label = self.label_of(&self.name());
+        let own_label = self.own_label();
         api.deliver(&self.part(OWN_STATUS), "POST", path, &self.own_body(&own_label)).await?;
         if is_failure(self.status) {
             let description = truncate(&format!("see {own_label}"), DESCRIPTION_CHARS_MAX);
@@ -136,6 +127,11 @@ impl<'a> SharedStatus<'a> {
         }
         api.note_delivered(&self.part(OWN_LABEL_ONLY));
         Ok(())
+    }
+
+    /// Returns the label that only this installation writes.
+    pub(super) fn own_label(self) -> String {
+        self.label_of(&self.name())
     }
 
     fn name(self) -> String {
@@ -197,42 +193,6 @@ impl<'a> SharedStatus<'a> {
         (!is_recorded && !is_own).then_some(shown)
     }
 
-    async fn read_newest(self, api: &mut Api<'_, impl Transport>) -> Result<Search, Failure> {
-        let commit = percent::encode_path(self.revision);
-        let mut all: BTreeMap<String, Value> = BTreeMap::new();
-        for page in 1..=PAGES_MAX {
-            if page > 1 && page % PAGES_PER_WRITE == 1 {
-                api.note_extra_write();
-            }
-            let combined = api.read(&format!("commits/{commit}/status?per_page={PAGE_STATUSES}&page={page}")).await?;
-            if page == 1 && combined.is_null() {
-                return Ok(Search::WriteOnly);
-            }
-            if matches!(combined.text("state"), "success" | "pending") {
-                return Ok(Search::Found(NewestStatuses::new()));
-            }
-            let total = combined.get("total_count").and_then(Value::as_u64).ok_or_else(|| {
-                Failure::permanent("GitHub's response is not the status of a commit; check enterpriseBaseURL")
-            })?;
-            let total = usize::try_from(total).unwrap_or(usize::MAX);
-            if total > PAGES_MAX * PAGE_STATUSES {
-                return Ok(Search::TooMany);
-            }
-            let statuses = combined.list("statuses");
-            all.extend(statuses.iter().map(|status| (status.text("context").to_owned(), status.clone())));
-            if all.len() >= total {
-                return Ok(Search::Found(
-                    all.into_iter().map(|(label, status)| (label.to_lowercase(), status)).collect(),
-                ));
-            }
-            if statuses.len() < PAGE_STATUSES {
-                break;
-            }
-        }
-        // A write has moved a status to a page that was already read.
-        Err(Failure::temporary("the statuses of the commit have changed while the hub was reading them"))
-    }
-
     /// Returns the newest statuses in the last page of the commit's history, without this installation's.
     async fn read_recent(self, api: &mut Api<'_, impl Transport>) -> Result<NewestStatuses, Failure> {
         let path = format!("commits/{}/statuses?per_page={PAGE_STATUSES}", percent::encode_path(self.revision));
@@ -243,6 +203,57 @@ impl<'a> SharedStatus<'a> {
         }
         Ok(newest)
     }
+}
+
+/// Returns whether a label shows a failure whose link is not `link`. Without reads, there is no such evidence.
+pub(super) async fn shows_other_failure(
+    api: &mut Api<'_, impl Transport>,
+    revision: &str,
+    label: &str,
+    link: &str,
+) -> Result<bool, Failure> {
+    match read_newest(api, revision).await {
+        Ok(Search::Found(newest)) => {
+            let failure = newest.get(&label.to_lowercase()).filter(|status| is_failure(status));
+            Ok(failure.is_some_and(|status| without_query(status.text("target_url")) != link))
+        }
+        Ok(Search::TooMany | Search::WriteOnly) | Err(Failure::Permanent { .. }) => Ok(false),
+        Err(failure) => Err(failure),
+    }
+}
+
+async fn read_newest(api: &mut Api<'_, impl Transport>, revision: &str) -> Result<Search, Failure> {
+    let commit = percent::encode_path(revision);
+    let mut all: BTreeMap<String, Value> = BTreeMap::new();
+    for page in 1..=PAGES_MAX {
+        if page > 1 && page % PAGES_PER_WRITE == 1 {
+            api.note_extra_write();
+        }
+        let combined = api.read(&format!("commits/{commit}/status?per_page={PAGE_STATUSES}&page={page}")).await?;
+        if page == 1 && combined.is_null() {
+            return Ok(Search::WriteOnly);
+        }
+        if matches!(combined.text("state"), "success" | "pending") {
+            return Ok(Search::Found(NewestStatuses::new()));
+        }
+        let total = combined.get("total_count").and_then(Value::as_u64).ok_or_else(|| {
+            Failure::permanent("GitHub's response is not the status of a commit; check enterpriseBaseURL")
+        })?;
+        let total = usize::try_from(total).unwrap_or(usize::MAX);
+        if total > PAGES_MAX * PAGE_STATUSES {
+            return Ok(Search::TooMany);
+        }
+        let statuses = combined.list("statuses");
+        all.extend(statuses.iter().map(|status| (status.text("context").to_owned(), status.clone())));
+        if all.len() >= total {
+            return Ok(Search::Found(all.into_iter().map(|(label, status)| (label.to_lowercase(), status)).collect()));
+        }
+        if statuses.len() < PAGE_STATUSES {
+            break;
+        }
+    }
+    // A write has moved a status to a page that was already read.
+    Err(Failure::temporary("the statuses of the commit have changed while the hub was reading them"))
 }
 
 fn is_failure(status: &Value) -> bool {

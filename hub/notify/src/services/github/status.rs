@@ -10,7 +10,7 @@ use windlass_formats::percent;
 
 use super::{
     api::Api,
-    shared_status::{SharedStatus, without_query},
+    shared_status::{SharedStatus, shows_other_failure, without_query},
 };
 use crate::{
     INSTALLATION,
@@ -83,7 +83,7 @@ impl<'a> Status<'a> {
                 continue;
             }
             api.note_extra_write();
-            match self.send_as(api, earlier, &suffix).await {
+            match self.end_earlier(api, earlier, &suffix).await {
                 Ok(()) => {}
                 Err(Failure::Permanent { .. }) => api.note_delivered(EARLIER_REFUSED),
                 Err(pause @ Failure::Temporary { retry_after: Some(_), .. }) => return Err(pause),
@@ -111,11 +111,24 @@ impl<'a> Status<'a> {
         warning.or_else(|| api.has_delivered(EARLIER_REFUSED).then(|| refused.to_owned()))
     }
 
+    /// Sends a success under an earlier name, unless another installation has taken that name and has failed.
+    async fn end_earlier(
+        self,
+        api: &mut Api<'_, impl Transport>,
+        name: &StatusName,
+        suffix: &str,
+    ) -> Result<(), Failure> {
+        let label = self.shared(name, suffix).map_or_else(|| name.label.clone(), SharedStatus::own_label);
+        if shows_other_failure(api, self.revision, &label, &name.link).await? {
+            return Ok(());
+        }
+        self.send_as(api, name, suffix).await
+    }
+
     /// Sends the status under one name. `suffix` distinguishes its entries among the delivered parts.
     async fn send_as(self, api: &mut Api<'_, impl Transport>, name: &StatusName, suffix: &str) -> Result<(), Failure> {
         if let Some(shared) = self.shared(name, suffix) {
-            let earlier_link = Some(name.link.as_str()).filter(|_| !suffix.is_empty());
-            shared.send(api, earlier_link).await?;
+            shared.send(api).await?;
         } else {
             let body = json!({
                 "state": self.fields().text("state"),

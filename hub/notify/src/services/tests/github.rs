@@ -284,7 +284,7 @@ fn recover_after_rename(before: &Value) -> (Outcome, Vec<Value>) {
     let mut success = Message { status_series: series, shares_status: false, ..shared_status("success") };
     success.part["status"]["label"] = json!("test/shop");
     success.part.insert("checkRun".to_owned(), json!({"name": "cd"}));
-    let responses = std::iter::once(before.clone()).chain(vec![json!([]); 5]).map(|body| (200, body));
+    let responses = vec![before.clone(); 2].into_iter().chain(vec![json!([]); 5]).map(|body| (200, body));
     let mut recorder = Recorder::replying(&responses.collect::<Vec<_>>());
     let outcome = recorder.send(&github(), "", &success, failure.unstored_status_names(None).as_deref());
     assert!(recorder.calls().last().unwrap().ends_with("/check-runs"));

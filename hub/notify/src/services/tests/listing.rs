@@ -5,7 +5,7 @@ use super::*;
 /// Lists the incidents of the installation `live`. Returns the recipient, key and identity of each, and the failure.
 fn list(service: &Service, recorder: &mut Recorder, watched: &[(&str, &str)]) -> (Vec<String>, Option<String>) {
     let watched = watched.iter().map(|(recipient, identity)| (recipient.to_string(), identity.to_string()));
-    let mut listing = Listing::new(&["live".to_owned()], watched);
+    let mut listing = Listing::new(&["live".to_owned()], None, watched);
     let polled = pin!(list_incidents(service, &mut listing, recorder)).poll(&mut Context::from_waker(Waker::noop()));
     let Poll::Ready(result) = polled else { panic!("the recorder never waits") };
     let found = listing.into_found().into_iter().map(|it| format!("{} {} {}", it.recipient, it.key, it.identity));
@@ -92,7 +92,7 @@ fn every_replica_of_alertmanager_is_read() {
 fn a_server_cannot_make_a_listing_arbitrarily_large() {
     let alert = |number: usize, key: &str| {
         let labels = json!({"text": format!("{number}{}", "x".repeat(4_000))});
-        json!({"labels": labels, "annotations": {"windlass_incident": format!("live//{key}")}})
+        json!({"labels": labels, "annotations": {"windlass_incident": format!("live///{key}")}})
     };
     let alertmanager = service("alertmanager", "targets: [a.test]");
     let mut recorder = Recorder::replying(&[(200, (0..5_000).map(|number| alert(number, "backup-failed")).collect())]);

@@ -2,14 +2,13 @@
 //!
 //! Each alert is an incident about the service's ConfigMap, so it survives an outage and a change of the settings.
 
-use windlass_formats::time::Millis;
 use windlass_hub_core::{
     State,
     notifications::{Destination, IncidentReview, MessageHeader, Subject},
 };
 use windlass_notify::Notification;
 
-use super::{config_map, set_mark, uid_of, unlisted_mark};
+use super::{config_map, is_recent, set_mark, uid_of, unlisted_mark};
 use crate::notifications::{
     evaluator::{About, Evaluator, incidents::Observation},
     incidents::intend,
@@ -17,8 +16,6 @@ use crate::notifications::{
     searches::SearchedService,
 };
 
-/// The time for which users are told about a service. A service that is added later is probably new.
-const REPORT_TIME: Millis = Millis::from_secs(7 * 24 * 3_600);
 /// The maximum number of alerted recipients of one service.
 const RECIPIENTS_MAX: usize = 400;
 
@@ -85,10 +82,6 @@ pub(in crate::notifications::evaluator) fn observe_alerts(subject: &Subject, out
     let alerted = outbox.records().incidents_of(subject).into_iter().filter(|_| is_due);
     let subscribers = alerted.map(|(to, _)| (to.clone(), Some(alert(subject, &to, outbox)))).collect();
     Observation { subscribers, has_ended: false }
-}
-
-fn is_recent(review: &IncidentReview, outbox: &Outbox) -> bool {
-    outbox.now().since(review.since) < REPORT_TIME
 }
 
 fn alert(subject: &Subject, to: &Destination, outbox: &Outbox) -> Notification {

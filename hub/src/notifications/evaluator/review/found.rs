@@ -41,12 +41,16 @@ impl Evaluator {
         let (kind, may_return) = (target.service.kind(), outbox.now().since(review.since) < RETURN_TIME);
         let endpoints: BTreeMap<String, String> = target.service.incident_endpoints("").into_iter().collect();
         let (mut findings, mut unknown) = (Findings { failure: result.failure, ..Findings::default() }, Vec::new());
+        // Agents enforce a lost freeze until their Applications are resumed.
+        let has_lost_freeze = LazyCell::new(|| state.holds().any(|(key, _)| state.has_lost_freeze(&key.name)));
         for incident in result.found {
-            let own_alert = (incident.key == INCIDENTS_UNWATCHED).then(|| config_map(state, &target.scope));
+            let is_alert = incident.key.starts_with(INCIDENTS_UNWATCHED);
             let subject = subject_of(&incident.key).filter(|it| is_visible(it, &target.scope));
-            let Some(subject) = subject.or(own_alert) else { continue };
+            let Some(subject) = subject.or_else(|| is_alert.then(|| config_map(state, &target.scope))) else {
+                continue;
+            };
             let endpoint = endpoints.get(&incident.recipient);
-            if is_watched(outbox.records(), &subject, (kind, &incident), endpoint) {
+            if is_watched(outbox.records(), &subject, (kind, &incident), endpoint.filter(|_| !is_alert)) {
                 continue;
             }
             let Some(endpoint) = endpoint else {
@@ -54,7 +58,11 @@ impl Evaluator {
                 continue;
             };
             let to = Destination { recipient: incident.recipient.clone(), ..target.scope.clone() };
-            let is_awaited = may_return && matches!(&subject, Subject::Object(key) if state.object(key).is_none());
+            let is_awaited = match &subject {
+                Subject::Object(key) => may_return && state.object(key).is_none(),
+                Subject::Freeze(_) => *has_lost_freeze,
+                Subject::Hub(_) | Subject::HubProblem { .. } | Subject::Backup => false,
+            };
             // A second incident about one problem stays open until the first has ended.
             let is_due = !is_awaited && is_free(outbox.records(), &subject, &to);
             if is_due && findings.recorded.len() < RECORDED_MAX && !outbox.is_full() && outbox.take_recovery_room(&to) {
@@ -74,11 +82,10 @@ impl Evaluator {
     }
 }
 
-/// Returns the recipients of all services that may share the account of `target`, and whose names its owner may learn.
+/// Returns the recipients of all services of the same namespace that may share the account of `target`.
 fn recipients_beside(settings: &SettingsCache, target: &SearchedService) -> BTreeSet<String> {
-    let own = target.scope.tenant.as_ref();
-    let visible = settings.namespaces().filter(|(tenant, _)| own.is_none() || tenant.is_none() || *tenant == own);
-    let services = visible.flat_map(|(_, settings)| settings.service_names().filter_map(|name| settings.service(name)));
+    let own = settings.of(&target.scope).into_iter();
+    let services = own.flat_map(|settings| settings.service_names().filter_map(|name| settings.service(name)));
     let similar = services.filter(|service| service.kind() == target.service.kind());
     similar.flat_map(|service| service.incident_endpoints("")).map(|(recipient, _)| recipient).collect()
 }

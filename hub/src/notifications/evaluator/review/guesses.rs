@@ -114,7 +114,12 @@ impl Evaluator {
                     continue;
                 }
                 let record = recovered(incident.key.clone(), self.identity_of(inputs, opening, outbox.wall), endpoint);
-                self.record_recovered(&inputs.state, (subject, &to), record, outbox);
+                self.record_recovered(
+                    &inputs.state,
+                    (subject, &to),
+                    IncidentRecord { is_guess: true, ..record },
+                    outbox,
+                );
             }
             marks.insert(mark);
         }

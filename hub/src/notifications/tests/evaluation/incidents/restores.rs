@@ -29,7 +29,11 @@ impl World {
     /// Adds a cluster with an agent, so that restored hubs wait for its return.
     pub(super) fn add_agent(&mut self) {
         self.hub.put(ObjectKey::new(Kind::Cluster, "", "east"), Part::Main, json!({}));
-        let (hash, expires_at) = (Digest::of(b"token"), WALL.plus(Millis::from_secs(60)));
+        self.join(b"first");
+    }
+
+    fn join(&mut self, key: &[u8]) {
+        let (hash, expires_at) = (Digest::of(key), WALL.plus(Millis::from_secs(60)));
         self.hub.apply(Command::AddToken { hash, cluster: "east".to_owned(), expires_at });
         self.hub.apply(Command::RedeemToken { hash, key: hash, serial: [9; 16] });
     }
@@ -162,14 +166,15 @@ fn a_listing_finds_lost_objects_and_the_keys_of_lost_templates_and_then_stops() 
     world.freeze();
     world.work(2, 1);
     assert_eq!([world.services.alerts.len(), world.services.pages.len()], [2, 2]);
-    world.page("alert", "t-1/ops/incidents-unwatched");
-    world.page("neighbour", "t-10/ops/backup-failed");
+    world.page("alert", "t-1//ops/incidents-unwatched");
+    world.page("tenant", "t-1/team/ops/incidents-unwatched/team");
+    world.page("neighbour", "t-10//ops/backup-failed");
 
     world.restore(backup);
     world.work(1, DAY);
     world.settle(8);
     assert_eq!(world.services.alerts, BTreeSet::new());
-    assert_eq!(Vec::from_iter(&world.services.pages), ["\"neighbour\""]);
+    assert_eq!(Vec::from_iter(&world.services.pages), ["\"neighbour\"", "\"tenant\""]);
     assert_eq!(world.reports(), []);
     let listings = world.services.listings;
     world.change_leader();
@@ -246,7 +251,7 @@ fn a_service_that_cannot_list_is_reported_until_it_can() {
 #[test]
 fn a_lost_recipient_is_reported_and_searched_when_it_returns() {
     let mut world = World::with_token();
-    world.page("lost", "t-1/night/backup-failed");
+    world.page("lost", "t-1//night/backup-failed");
     world.restore(world.hub.state.clone());
     world.settle(6);
     assert!(world.reports()[0].header.error.contains("unknown recipient \"night\""), "{:?}", world.reports());
@@ -269,7 +274,7 @@ fn the_service_of_a_tenant_learns_nothing_about_other_namespaces() {
     world.set_problem(0, false);
     let foreign = ["cluster-disconnected/east", "health-degraded/argocd/a0", "hub-down/7"];
     for key in foreign.into_iter().chain(["health-degraded/team/shop"]) {
-        world.page(key, &format!("t-1/ops/{key}"));
+        world.page(key, &format!("t-1/team/ops/{key}"));
     }
     world.restore(world.hub.state.clone());
     world.work(1, DAY);
@@ -278,35 +283,48 @@ fn the_service_of_a_tenant_learns_nothing_about_other_namespaces() {
 }
 
 #[test]
-fn a_copy_resolves_no_incident_of_the_original_and_a_successor_all_under_both_names() {
+fn only_an_agent_of_the_backup_lets_renamed_hubs_search_under_their_earlier_name() {
     for is_successor in [false, true] {
         let mut world = World::with_token();
         world.add_agent();
-        world.set_problem(0, true);
-        world.run(true);
         let backup = world.hub.state.clone();
-        world.set_problem(1, true);
+        world.set_problem(0, true);
         world.work(2, 1);
         world.restore(backup);
         world.work(3, DAY);
-        assert_eq!((world.open(), world.services.listings), ([[1, 1], [1, 1], [0, 0]], 0));
+        assert_eq!((world.open()[0], world.services.listings), ([1, 1], 0));
 
         world.installation = Some("other".to_owned());
         world.subscribe(true);
-        world.run(true);
-        world.delete(0);
-        if is_successor {
-            world.return_agent();
-        } else {
-            world.hub.apply(Command::Write {
-                writes: vec![Write::Delete { key: ObjectKey::new(Kind::Cluster, "", "east") }],
-            });
+        if !is_successor {
+            world.join(b"second");
         }
+        world.return_agent();
         world.settle(6);
-        let open = [usize::from(!is_successor); 2];
-        assert_eq!(world.open(), [open, open, [0, 0]]);
-        assert!(world.services.listings > 0);
+        assert_eq!(world.open()[0], [usize::from(!is_successor); 2]);
+
+        // Another installation has taken the earlier name when a new key starts the next search.
+        world.work(1, 7 * DAY);
+        world.page("other", "t-1//ops/hub-down/7");
+        let listings = world.services.listings;
+        world.recipients = "ops: other";
+        world.subscribe(true);
+        world.settle(4);
+        assert!(world.services.listings > listings && world.services.pages.contains("\"other\""));
     }
+}
+
+#[test]
+fn a_guess_opens_no_incident_after_a_new_key() {
+    let mut world = World::at_version(8);
+    world.hub.put_application(("argocd", "a0"), Part::Main, json!({"metadata": {"labels": {"health": "Missing"}}}));
+    world.restore(world.hub.state.clone());
+    world.settle(4);
+    assert!(world.hub.state.notifications().incidents().any(|(_, record)| record.is_guess));
+    world.recipients = "ops: other";
+    world.subscribe(true);
+    world.settle(4);
+    assert_eq!(world.open()[0], [0, 0]);
 }
 
 #[test]

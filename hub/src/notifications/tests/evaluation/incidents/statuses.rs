@@ -135,3 +135,20 @@ fn restored_hubs_end_the_failure_of_an_earlier_name_unless_they_are_a_copy() {
         assert_eq!(world.services.github.failed_labels().is_empty(), is_successor);
     }
 }
+
+#[test]
+fn the_failure_of_an_installation_that_has_taken_the_earlier_name_stays() {
+    let mut world = World::at_version(8);
+    world.send_statuses((0, true));
+    world.set_problem(0, true);
+    world.run(true);
+    world.send_statuses((1, true));
+    world
+        .services
+        .github
+        .history
+        .push(json!({"context": "site0/a0", "state": "failure", "target_url": "https://new.test"}));
+    world.set_problem(0, false);
+    world.settle(2);
+    assert_eq!(world.services.github.failed_labels(), ["site0/a0"]);
+}
