@@ -4,6 +4,8 @@
 //! A pass reads the state, the planner's renders, the results of its own comparisons and renders, and the time. Each of
 //! them starts a pass, except the time while nothing waits for it, and statuses while no Application is gated or held.
 
+mod pace;
+
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::{StreamExt as _, stream};
@@ -25,15 +27,11 @@ use windlass_hub_state::{
 };
 use windlass_model::ids::NamespacedName;
 
+use self::pace::{PassPace, REST_MIN};
 use crate::{joins::JoinRenderer, rendering::Renderer};
 
 /// The delay before a pass is repeated if its commands were not applied, or if it ended abnormally.
 const RETRY: Duration = Duration::from_secs(1);
-/// The pause after a pass, as a multiple of its duration. A pass reads every Application, so with thousands of them
-/// this limits the CPU time that status reports can cause.
-const REST: u32 = 10;
-const REST_MIN: Duration = Duration::from_millis(5);
-const REST_MAX: Duration = Duration::from_secs(2);
 /// The maximum number of scopes whose transitions are being proposed at the same time.
 const SCOPES_IN_FLIGHT: usize = 32;
 /// The maximum number of comparisons whose manifests are in memory at the same time.
@@ -73,6 +71,7 @@ impl RolloutLoop {
 
     async fn lead(&mut self, wakeup: &mut Wakeup) {
         let mut controller = Controller::new(&self.replica.state());
+        let mut pace = PassPace::new();
         let (mut joining, mut rendering) = (BTreeSet::<(ObjectKey, RolloutId)>::new(), JoinSet::<Joined>::new());
         while self.replica.is_leader() {
             let (state, renders) = (self.replica.state(), self.renders.borrow_and_update().clone());
@@ -93,7 +92,7 @@ impl RolloutLoop {
                 if comparisons.is_empty() { (!commands.is_empty()).then_some(RETRY) } else { Some(Duration::ZERO) };
             stream::iter(commands).for_each_concurrent(SCOPES_IN_FLIGHT, |it| propose(&self.replica, it)).await;
             self.compare(&mut controller, comparisons).await;
-            tokio::time::sleep((took * REST).clamp(REST_MIN, REST_MAX)).await;
+            pace.rest(took, || wakeup.changed_at()).await;
             let deadline = delay.map(|delay| Instant::now() + delay);
             tokio::select! {
                 biased;

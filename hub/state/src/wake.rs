@@ -88,7 +88,13 @@ impl Wakeup {
     #[must_use]
     pub fn is_dormant(&self) -> bool {
         let is_alone = self.leadership.borrow().is_alone;
-        is_alone && self.activity.borrow().changed_at.elapsed() >= DORMANT_AFTER
+        is_alone && self.changed_at().elapsed() >= DORMANT_AFTER
+    }
+
+    /// Returns the time of the newest command of the class [`Input::Changes`].
+    #[must_use]
+    pub fn changed_at(&self) -> Instant {
+        self.activity.borrow().changed_at
     }
 
     /// Returns the next multiple of `period` since the hub started.
