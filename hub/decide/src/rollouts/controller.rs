@@ -1,26 +1,23 @@
 //! The leader's loop for gated rollouts, without its I/O: it evaluates every scope and returns the work to do.
 
+mod applications;
 mod dry_run;
 mod preview;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    hash::{DefaultHasher, Hash, Hasher as _},
     sync::Arc,
 };
 
 use serde_json::Value;
 use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    applications::is_skipped,
     command::{self, Command},
     feature::Feature,
-    gating::{PolicyIndex, named_by},
-    operations::has_rollback_request,
-    state::{ObjectKey, ObjectRecord, Owner, State},
+    state::{ObjectKey, Owner, State},
 };
 use windlass_model::{
-    ids::{Digest, NamespacedName, StateRevision},
+    ids::{Digest, NamespacedName},
     manifest::{self, ResourceKey},
     resource::Kind,
     windows::Calendar,
@@ -30,6 +27,8 @@ use windlass_rollout::{
     Comparison, Cursor, Decided, JoinRender, JoinRequest, Recipe, Repetition, RolloutId, Scope, ScopeId, Track, decide,
 };
 
+pub(super) use self::applications::ApplicationEntry;
+use self::applications::GatedApplications;
 pub(crate) use self::preview::Preview;
 use super::{
     fleet::{HubFleet, Surroundings},
@@ -49,14 +48,7 @@ const REPETITIONS_MAX: usize = 500_000;
 #[derive(Debug)]
 pub struct Controller {
     memory: Memory,
-    applications: BTreeMap<NamespacedName, ApplicationEntry>,
-    /// The ApplicationSets and projects that `policies` and `applications` were derived from.
-    context: Vec<Arc<ObjectRecord>>,
-    policies: PolicyIndex,
-    /// The revision of the state that `applications` is up to date with.
-    read_at: Option<StateRevision>,
-    /// The hash of the objects that determine the steps in all scopes, as of `read_at`.
-    selection_hash: u64,
+    applications: GatedApplications,
     /// The selection hashes of the scopes whose tracks have the current gates. Applying a policy in every pass would be
     /// slow.
     recorded_gates: BTreeSet<u64>,
@@ -71,18 +63,6 @@ pub(super) struct Memory {
     /// The renders of new Applications, by their UID and the rollout whose recipe was used.
     pub(super) joins: BTreeMap<(String, RolloutId), JoinRender>,
     pub(super) removals: WantedRemovals,
-}
-
-/// The values that are parsed from one version of an Application object.
-#[derive(Debug)]
-pub(super) struct ApplicationEntry {
-    pub(super) object: Arc<ObjectRecord>,
-    /// The scope whose policy applies to the Application.
-    pub(super) owner: Option<ScopeId>,
-    pub(super) is_skipped: bool,
-    pub(super) has_rollback_request: bool,
-    /// The hash of the fields that determine the Application's step.
-    pub(super) selection_hash: u64,
 }
 
 /// The result of one pass. After doing any of this work, run another pass.
@@ -116,16 +96,7 @@ impl Controller {
             joins: BTreeMap::new(),
             removals: WantedRemovals::default(),
         };
-        Self {
-            memory,
-            applications: BTreeMap::new(),
-            context: Vec::new(),
-            policies: PolicyIndex::default(),
-            read_at: None,
-            selection_hash: 0,
-            recorded_gates: BTreeSet::new(),
-            is_ungated: false,
-        }
+        Self { memory, applications: GatedApplications::default(), recorded_gates: BTreeSet::new(), is_ungated: false }
     }
 
     /// Returns whether a pass depends on statuses, renders or the time. If not, only a change to the definition of an
@@ -147,13 +118,10 @@ impl Controller {
         if state.has_legacy_rollouts() {
             return work;
         }
-        if self.read_at.replace(state.meta().revision) != Some(state.meta().revision) {
-            self.read_applications(state);
-            self.selection_hash = shared_selection_hash(state, &self.context);
-        }
+        self.applications.update(state);
         self.memory.removals.read(state, renders);
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
-        let (policies, memory) = (&self.policies, &self.memory);
+        let (policies, memory) = (&self.applications.policies, &self.memory);
         let deadlocked = &std::cell::OnceCell::new();
         let scopes = self.scopes(state);
         let orders = &Orders::of(state, &scopes);
@@ -169,7 +137,7 @@ impl Controller {
             }
             let scope = state.ledger().scope(id).cloned().unwrap_or_default();
             let mut fleet = HubFleet::new(hub, id, &members);
-            let selection = fleet.selection_hash(self.selection_hash, &members);
+            let selection = fleet.selection_hash(self.applications.selection_hash, &members);
             // Earlier state versions cannot store the gates.
             fleet.are_gates_recorded =
                 self.recorded_gates.contains(&selection) || !state.has(Feature::LedgerExtensions);
@@ -205,7 +173,7 @@ impl Controller {
     ) -> Vec<JoinWork> {
         let mut by_rollout: BTreeMap<RolloutId, BTreeMap<NamespacedName, String>> = BTreeMap::new();
         for join in joins {
-            let uid = self.applications.get(&join.application).map(|entry| entry.object.uid.clone());
+            let uid = self.applications.entries.get(&join.application).map(|entry| entry.object.uid.clone());
             by_rollout.entry(join.rollout).or_default().insert(join.application, uid.unwrap_or_default());
         }
         let work = by_rollout.into_iter().filter_map(|(rollout, applications)| {
@@ -219,7 +187,7 @@ impl Controller {
     fn scopes<'a>(&'a self, state: &'a State) -> ScopeMembers<'a> {
         let mut scopes: ScopeMembers<'a> = state.ledger().scopes().map(|(id, _)| (id, Vec::new())).collect();
         let has_pause = state.ledger().scopes().any(|(_, scope)| scope.pause().is_some());
-        for (name, entry) in &self.applications {
+        for (name, entry) in &self.applications.entries {
             // An Application stays in its scope during a pause. If its policy was removed, it stays until its rollouts
             // have ended.
             let tracked = (has_pause || entry.owner.is_none()).then(|| state.ledger().track(name)).flatten();
@@ -284,44 +252,6 @@ impl Controller {
             self.memory.joins.insert((uid.clone(), work.rollout), results.remove(name).unwrap_or(JoinRender::Failed));
         }
     }
-
-    /// Updates the entries of the Applications that have changed.
-    fn read_applications(&mut self, state: &State) {
-        let context = state.objects(Kind::ApplicationSet, None).chain(state.objects(Kind::AppProject, None));
-        let context: Vec<Arc<ObjectRecord>> = context.map(|(_, record)| Arc::clone(record)).collect();
-        if !context.iter().map(|record| record.head_id()).eq(self.context.iter().map(|record| record.head_id())) {
-            (self.context, self.policies) = (context, PolicyIndex::of(state));
-            self.applications.clear();
-        }
-        let (mut count, mut changed, mut known) = (0, Vec::new(), Cursor::new(&self.applications));
-        for (key, object) in state.objects(Kind::Application, None).filter(|(key, it)| is_present(state, &key.name, it))
-        {
-            count += 1;
-            if known.seek(&key.name).is_none_or(|entry| entry.object.revision != object.revision) {
-                changed.push((key, object));
-            }
-        }
-        for (key, object) in changed {
-            let owner = match object.deleting {
-                true => state.ledger().track(&key.name).map(|(scope, ..)| scope.clone()),
-                false => self.policies.of_application(state, &key.name).map(|(owner, _)| ScopeId::from(&owner)),
-            };
-            let owner = owner.or_else(|| orphaned_scope(state, key, object));
-            let is_read = owner.is_some() || state.is_tracked(&key.name);
-            let (is_skipped, has_rollback_request) =
-                (is_read && (object.deleting || is_skipped(object)), is_read && has_rollback_request(object));
-            let policy = is_read.then(|| named_by(key, object));
-            let selection_hash = hash_of(&(&object.uid, &object.labels, object.project(), policy));
-            let object = Arc::clone(object);
-            let entry = ApplicationEntry { object, owner, is_skipped, has_rollback_request, selection_hash };
-            self.applications.insert(key.name.clone(), entry);
-        }
-        if self.applications.len() > count {
-            self.applications.retain(|name, _| {
-                state.object(&ObjectKey::application(name)).is_some_and(|it| is_present(state, name, it))
-            });
-        }
-    }
 }
 
 /// Returns the scopes that must wait until another scope has inherited a track from them, because their next pass removes
@@ -338,34 +268,6 @@ fn handing_over<'a>(state: &'a State, scopes: &ScopeMembers<'a>) -> BTreeSet<&'a
         }
     }
     giving.difference(&receiving).copied().collect()
-}
-
-fn hash_of(value: &impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
-}
-
-/// Returns a hash of the policies, of the objects that refer to them, and of the labels of clusters.
-fn shared_selection_hash(state: &State, context: &[Arc<ObjectRecord>]) -> u64 {
-    let policies = state.objects(Kind::RolloutPolicy, None).map(|(_, policy)| policy);
-    let revisions = policies.chain(context).map(|it| it.revision.0);
-    let clusters = state.objects(Kind::Cluster, None).map(|(_, it)| (&it.uid, &it.labels));
-    hash_of(&(revisions.collect::<Vec<_>>(), clusters.collect::<Vec<_>>()))
-}
-
-/// Returns whether the rules see an Application. While its deletion can be cancelled, it counts as paused, so that it
-/// keeps its history, its quarantines and its place in rollouts.
-fn is_present(state: &State, name: &NamespacedName, object: &ObjectRecord) -> bool {
-    !object.deleting || (state.has(Feature::DeletionRecords) && state.is_tracked(name) && state.is_cancellable(name))
-}
-
-/// Returns the scope of an Application whose project or ApplicationSet was deleted. Deleting them must not release the
-/// changes that their policy holds back.
-fn orphaned_scope(state: &State, key: &ObjectKey, object: &ObjectRecord) -> Option<ScopeId> {
-    let (scope, ..) = state.ledger().track(&key.name)?;
-    let project = ObjectKey::new(Kind::AppProject, state.control_namespace(), object.project());
-    (state.object(&project).is_none() || state.goes_with_its_set(key, object)).then(|| scope.clone())
 }
 
 fn compare_objects(comparison: &Comparison, contents: Option<&[&[ResourceRef]]>) -> Repetition {

@@ -27,13 +27,14 @@ impl Controller {
         action: Action,
     ) -> Result<Scope, Vec<Comparison>> {
         let state = view.state;
-        self.read_applications(state);
-        let members: Vec<_> = self.applications.iter().filter(|(name, _)| view.scope.track(name).is_some()).collect();
+        self.applications.update(state);
+        let members: Vec<_> =
+            self.applications.entries.iter().filter(|(name, _)| view.scope.track(name).is_some()).collect();
         let orders = Orders::default();
         let hub = Surroundings {
             state,
             renders: &Renders::default(),
-            policies: &self.policies,
+            policies: &self.applications.policies,
             calendar,
             memory: &self.memory,
             new_uid: &String::new,

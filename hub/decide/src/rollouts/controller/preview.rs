@@ -51,7 +51,7 @@ impl Controller {
         if open.is_empty() {
             return preview;
         }
-        self.read_applications(state);
+        self.applications.update(state);
         for _ in 0..EVALUATIONS_MAX {
             let mut joins = Vec::new();
             self.assuming((state, renders, calendar), &BTreeMap::new(), |hub, members| {
@@ -77,7 +77,7 @@ impl Controller {
             }
             self.memory.repetitions.extend(preview.comparisons.iter().map(|it| (*it, Repetition::Nothing)));
             for join in joins {
-                let uid = self.applications.get(&join.application).map(|entry| entry.object.uid.clone());
+                let uid = self.applications.entries.get(&join.application).map(|entry| entry.object.uid.clone());
                 self.memory.joins.insert((uid.unwrap_or_default(), join.rollout), JoinRender::Absent);
             }
         }
@@ -106,7 +106,7 @@ impl Controller {
         evaluate: impl FnOnce(Surroundings<'_>, &ScopeMembers<'_>),
     ) {
         let has_windows = state.objects(Kind::AppProject, None).any(|(_, project)| windows::has_any(project));
-        let (policies, memory, members) = (&self.policies, &self.memory, self.scopes(state));
+        let (policies, memory, members) = (&self.applications.policies, &self.memory, self.scopes(state));
         let (orders, deadlocked, new_uid) =
             (&Orders::of(state, &members).assume(previewed), &OnceCell::new(), &String::new);
         let hub = Surroundings { state, renders, policies, calendar, memory, new_uid, has_windows, deadlocked, orders };
