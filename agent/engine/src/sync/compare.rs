@@ -21,9 +21,10 @@ use crate::{
     discovery::GroupKind,
     extension::Extension,
     metadata::Metadata as _,
+    neighbours::may_own_data,
     options::SyncOptions,
     packed::{self, Packed},
-    scope::{ResolvedBundle, ResolvedManifest},
+    scope::{ResolvedBundle, ResolvedManifest, SharedKey},
     takeover,
     tracking::{self, Owner},
 };
@@ -39,6 +40,8 @@ pub(super) struct Comparison {
     unsynced: BTreeMap<ResourceKey, ResourceComparison>,
     /// The resources that wait for a jq result, or behind one that does.
     postponed: BTreeSet<ResourceKey>,
+    /// The sorted keys of the resources whose deletion may destroy data. Every decision reads them.
+    pub(super) with_data: Box<[SharedKey]>,
 }
 
 /// The result of comparing one manifest with the cluster.
@@ -117,7 +120,8 @@ impl Comparison {
             (verdict != ResourceComparison::Synced).then(|| (key.clone(), verdict))
         });
         let unsynced = unsynced.collect();
-        Self { placed, customizations, unsynced, postponed }
+        let with_data = placed.items.keys().filter(|key| may_own_data(key)).cloned().collect();
+        Self { placed, customizations, unsynced, postponed, with_data }
     }
 
     /// Compares the `changed` resources again. They must include the postponed ones.

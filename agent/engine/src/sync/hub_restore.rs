@@ -42,7 +42,7 @@ pub(super) fn update(view: View<'_>, record: &mut Record) {
     let is_released = |key: &ResourceKey| released.is_some_and(|released| released.has(key));
     record.update(|point| {
         let Some((known, released)) = point.known_to_hub.as_mut().zip(released) else { return false };
-        let desired = || released.placed.keys().filter(|key| may_own_data(key));
+        let desired = || released.with_data.iter().map(|key| &**key);
         if known.iter().eq(desired()) {
             return false;
         }

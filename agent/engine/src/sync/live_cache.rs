@@ -13,7 +13,7 @@ use windlass_model::{
     status::{Health, HealthStatus},
 };
 
-use super::{compare::Comparison, facts::LiveFacts, walk::lookup_sorted};
+use super::{compare::Comparison, facts::LiveFacts, walk::seeker};
 use crate::{
     action::ActionId,
     discovery::GroupKind,
@@ -238,8 +238,8 @@ impl LiveCache {
         &'a self,
         comparison: &'a Comparison,
     ) -> impl Iterator<Item = (&'a ResourceKey, &'a Live)> {
-        let items = lookup_sorted(&comparison.placed.items, self.ours().map(|(key, _)| key));
-        let undesired = self.ours().zip(items).filter(|(_, item)| item.is_none()).map(|(ours, _)| ours);
+        let mut seek = seeker(&comparison.placed.items);
+        let undesired = self.ours().filter(move |(key, _)| seek(key).is_none());
         undesired.filter(|(key, _)| comparison.placed.permitted.check_key(key).is_ok() && !self.is_of_argo_cd(key))
     }
 
@@ -260,9 +260,18 @@ impl LiveCache {
     /// Looks up many objects like [`Self::find`], in one pass. The keys must be sorted.
     pub(super) fn find_all<'a>(
         &'a self,
-        keys: impl Iterator<Item = &'a ResourceKey> + Clone,
+        keys: impl Iterator<Item = &'a ResourceKey>,
     ) -> impl Iterator<Item = CacheLookup<'a>> {
-        keys.clone().zip(lookup_sorted(&self.live, keys)).map(|(key, live)| self.known(key, live))
+        self.find_each(keys).map(|(_, lookup)| lookup)
+    }
+
+    /// Returns each of the sorted keys with the result of [`Self::find`].
+    pub(super) fn find_each<'a>(
+        &'a self,
+        keys: impl Iterator<Item = &'a ResourceKey>,
+    ) -> impl Iterator<Item = (&'a ResourceKey, CacheLookup<'a>)> {
+        let mut seek = seeker(&self.live);
+        keys.map(move |key| (key, self.known(key, seek(key))))
     }
 
     fn known<'a>(&self, key: &ResourceKey, live: Option<&'a Live>) -> CacheLookup<'a> {

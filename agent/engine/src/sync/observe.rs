@@ -281,7 +281,8 @@ fn is_read(cache: &LiveCache, key: &ResourceKey) -> bool {
 }
 
 /// Returns whether [`is_read`] is true for each key, in one pass over the cache. The keys must be sorted.
-fn are_read<'a>(cache: &'a LiveCache, keys: impl Iterator<Item = &'a ResourceKey> + Clone) -> bool {
-    let mut lookups = keys.clone().zip(cache.find_all(keys));
-    lookups.all(|(key, lookup)| !matches!(lookup, CacheLookup::Unknown) || cache.error(&GroupKind::of(key)).is_some())
+fn are_read<'a>(cache: &'a LiveCache, keys: impl Iterator<Item = &'a ResourceKey>) -> bool {
+    cache
+        .find_each(keys)
+        .all(|(key, lookup)| !matches!(lookup, CacheLookup::Unknown) || cache.error(&GroupKind::of(key)).is_some())
 }

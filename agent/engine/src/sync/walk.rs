@@ -10,8 +10,15 @@ pub(super) fn lookup_sorted<'a, 'k, K: Borrow<ResourceKey>, V>(
     map: &'a BTreeMap<K, V>,
     keys: impl Iterator<Item = &'k ResourceKey>,
 ) -> impl Iterator<Item = Option<&'a V>> {
+    keys.map(seeker(map))
+}
+
+/// Returns a function that looks up one key. Each key must be greater than the one in the previous call.
+pub(super) fn seeker<'a, K: Borrow<ResourceKey>, V>(
+    map: &'a BTreeMap<K, V>,
+) -> impl FnMut(&ResourceKey) -> Option<&'a V> {
     let mut entries = map.iter().peekable();
-    keys.map(move |key| {
+    move |key| {
         loop {
             match entries.peek().map(|(known, _)| ResourceKey::cmp(<K as Borrow<ResourceKey>>::borrow(known), key)) {
                 Some(Ordering::Less) => drop(entries.next()),
@@ -19,7 +26,7 @@ pub(super) fn lookup_sorted<'a, 'k, K: Borrow<ResourceKey>, V>(
                 Some(Ordering::Greater) | None => return None,
             }
         }
-    })
+    }
 }
 
 #[cfg(test)]

@@ -56,7 +56,8 @@ impl Decider<'_> {
         } else {
             BTreeSet::new()
         };
-        let withheld = pruning::unapproved_prune(view_of!(self), comparison, &released).filter(|_| automated.prune);
+        let withheld =
+            automated.prune.then(|| pruning::unapproved_prune(view_of!(self), comparison, &released)).flatten();
         if comparison.placed.items.is_empty() && !prunable.is_empty() && !automated.allow_empty {
             let text = format!("Skipping sync attempt to {}: auto-sync will wipe out all resources", released.revision);
             self.decisions.guard = Some(Condition::new(conditions::SYNC_ERROR, text));
