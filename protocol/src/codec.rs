@@ -126,6 +126,12 @@ pub fn to_bytes<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Vec<u8
     Ok(bytes)
 }
 
+/// Returns the length of the result of [`to_bytes`], or its error, without building the bytes.
+pub fn encoded_len<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<usize, CodecError> {
+    let length = encoding().serialized_size(value).map_err(|error| unencodable::<T>(&error))?;
+    usize::try_from(length).ok().filter(|size| *size <= limit).ok_or(CodecError::TooLong { length, limit })
+}
+
 /// Returns the same result as [`to_bytes`] without computing the size first, which takes as long as encoding. Use it for a
 /// value whose size is bounded already, and whose bytes are soon dropped: they have spare capacity.
 pub fn to_temporary_bytes<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Vec<u8>, CodecError> {
@@ -323,9 +329,7 @@ fn encode_behind<T: Serialize + ?Sized>(
     limit: usize,
 ) -> Result<(), CodecError> {
     // Compute the size first, so that an oversized value allocates nothing and the error can report its size.
-    let length = encoding().serialized_size(value).map_err(|error| unencodable::<T>(&error))?;
-    let size =
-        usize::try_from(length).ok().filter(|size| *size <= limit).ok_or(CodecError::TooLong { length, limit })?;
+    let size = encoded_len(value, limit)?;
     out.reserve_exact(gap.saturating_add(size));
     out.resize(gap, 0);
     encoding().serialize_into(out, value).map_err(|error| unencodable::<T>(&error))

@@ -159,7 +159,7 @@ impl Replica {
             return Err(CommandError::Rejected(Rejection::Precondition(message)));
         }
         let envelope = self.envelope(subject, source, preconditions, command)?;
-        let encoded = codec::to_bytes(&envelope, ENVELOPE_BYTES_MAX)
+        let encoded = codec::to_temporary_bytes(&envelope, ENVELOPE_BYTES_MAX)
             .map_err(|error| CommandError::Encoding(error.to_string()))?;
         let answer = self.propose_anywhere(encoded).await?;
         let reply = decode_reply(&answer).map_err(CommandError::Encoding)??;

@@ -140,7 +140,7 @@ impl RunningApplication {
     /// Returns the encoded size in bytes, or `None` if it exceeds [`RUNNING_BYTES_MAX`].
     #[must_use]
     pub fn encoded_len(&self) -> Option<usize> {
-        codec::to_bytes(self, RUNNING_BYTES_MAX).ok().map(|bytes| bytes.len())
+        codec::encoded_len(self, RUNNING_BYTES_MAX).ok()
     }
 }
 

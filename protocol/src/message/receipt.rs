@@ -109,7 +109,7 @@ impl Receipt {
     /// Returns the encoded size in bytes, or `usize::MAX` if the report cannot be encoded within the limit.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
-        codec::to_bytes(self, RECEIPT_BYTES_MAX).map_or(usize::MAX, |bytes| bytes.len())
+        codec::encoded_len(self, RECEIPT_BYTES_MAX).unwrap_or(usize::MAX)
     }
 }
 

@@ -91,7 +91,7 @@ struct Parts {
 impl Parts {
     /// Returns the part to which `record` must be added. It counts as `weight` records.
     fn with_room(&mut self, record: &impl serde::Serialize, weight: usize) -> &mut TransitionPart {
-        let bytes = codec::to_bytes(record, ENVELOPE_BYTES_MAX).map_or(ENVELOPE_BYTES_MAX, |bytes| bytes.len());
+        let bytes = codec::encoded_len(record, ENVELOPE_BYTES_MAX).unwrap_or(ENVELOPE_BYTES_MAX);
         if self.records + weight > PART_RECORDS_MAX || (self.records > 0 && self.bytes + bytes > PART_BYTES_MAX) {
             self.full.push(std::mem::take(&mut self.last));
             (self.records, self.bytes) = (0, 0);
