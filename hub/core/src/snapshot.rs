@@ -326,7 +326,10 @@ impl Reader {
                 return Err(SnapshotError::TooOld(meta.version));
             }
             Record::Meta(meta) => state.meta = meta,
-            Record::Object(key, record) => state.insert_object(key, Arc::new(record)),
+            Record::Object(key, record) => {
+                let record = state.sharing_labels(&key, record);
+                state.insert_object(key, record);
+            }
             Record::Cluster(uid, record) => state.insert_cluster(uid, record),
             Record::Token(hash, record) => state.insert_token(hash, record),
             Record::Assignment(name, record) => state.insert_assignment(name, *record),

@@ -131,8 +131,8 @@ pub struct ObjectRecord {
     pub revision: StateRevision,
     /// `metadata.generation`, which increases when a field other than metadata and status changes.
     pub generation: u64,
-    /// `metadata.labels`, copied here so that selectors need not parse the JSON.
-    pub labels: BTreeMap<String, String>,
+    /// `metadata.labels`, copied here so that selectors need not parse the JSON. Records with equal labels can share them.
+    pub labels: Arc<BTreeMap<String, String>>,
     /// The UIDs in `metadata.ownerReferences`.
     pub owners: Vec<String>,
     /// Whether `metadata.deletionTimestamp` is set.
@@ -153,7 +153,7 @@ impl ObjectRecord {
             uid: String::new(),
             revision: StateRevision::ZERO,
             generation: 0,
-            labels: BTreeMap::new(),
+            labels: Arc::default(),
             owners: Vec::new(),
             deleting: false,
             body: object.to_string().into(),

@@ -295,7 +295,7 @@ mod tests {
                 uid: "u".to_owned(),
                 revision: StateRevision(1),
                 generation: 1,
-                labels: BTreeMap::new(),
+                labels: Arc::default(),
                 owners: Vec::new(),
                 deleting: value.pointer("/metadata/deletionTimestamp").is_some(),
                 body: value.to_string().into(),

@@ -137,9 +137,9 @@ fn coverage_of(state: &State, policy: &Policy, key: &ObjectKey, set: &ObjectReco
     let none = Labels::new();
     let cluster = |name: &NamespacedName| {
         let cluster = state.cluster(&state.assignment(name)?.cluster)?;
-        state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str())).map(|record| &record.labels)
+        state.object(&ObjectKey::new(Kind::Cluster, "", cluster.name.as_str())).map(|record| &*record.labels)
     };
     let members = state.applications_owned_by(&set.uid, &key.name.namespace);
-    let members: Vec<_> = members.map(|(key, record)| (cluster(&key.name).unwrap_or(&none), &record.labels)).collect();
+    let members: Vec<_> = members.map(|(key, record)| (cluster(&key.name).unwrap_or(&none), &*record.labels)).collect();
     StepCoverage::of(policy, &members)
 }

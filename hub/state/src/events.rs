@@ -155,7 +155,7 @@ mod tests {
             uid: String::new(),
             revision: StateRevision(revision),
             generation: 1,
-            labels: BTreeMap::new(),
+            labels: Arc::default(),
             owners: Vec::new(),
             deleting: false,
             body: "x".repeat(bytes).into(),

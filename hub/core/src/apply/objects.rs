@@ -269,7 +269,7 @@ impl Transaction {
         self.touched.remove(key);
         let revision = self.next_revision();
         json::set(&mut value, &["metadata", "resourceVersion"], json!(revision.to_string()));
-        let object = Arc::new(record(&value, revision, sealed));
+        let object = self.state.sharing_labels(key, record(&value, revision, sealed));
         self.state.insert_object(key.clone(), Arc::clone(&object));
         if previous.is_none() && self.unfinished.contains(key) {
             return;
@@ -408,7 +408,7 @@ fn record(value: &Value, revision: windlass_model::ids::StateRevision, sealed: O
         uid: json::text(value, &["metadata", "uid"]).to_owned(),
         revision,
         generation: json::at(value, &["metadata", "generation"]).and_then(Value::as_u64).unwrap_or_default(),
-        labels: labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect(),
+        labels: Arc::new(labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()),
         owners: owners.map(|owner| json::text(owner, &["uid"]).to_owned()).collect(),
         deleting: json::at(value, &["metadata", "deletionTimestamp"]).is_some(),
         body: to_text(value).into(),

@@ -21,12 +21,24 @@ impl State {
         &'a self,
         cluster: &'a str,
     ) -> impl Iterator<Item = (&'a NamespacedName, &'a AssignmentRecord)> + 'a {
+        let whole = self.assigned_to(cluster).filter_map(|name| Some((name, &**self.assignments.get(name)?)));
+        whole.chain(self.parts_on(cluster))
+    }
+
+    /// Returns the number of [`Self::assignments_of`] without looking up each of them.
+    pub(crate) fn count_assignments(&self, cluster: &str) -> usize {
+        self.assigned_to(cluster).count() + self.parts_on(cluster).count()
+    }
+
+    fn assigned_to<'a>(&'a self, cluster: &'a str) -> impl Iterator<Item = &'a NamespacedName> {
         let from = (cluster.to_owned(), NamespacedName::new("", ""));
         let names = self.assigned.range(from..).map(|((of, name), _)| (of, name));
-        let names = names.take_while(move |(of, _)| *of == cluster).map(|(_, name)| name);
-        let whole = names.filter_map(|name| Some((name, &**self.assignments.get(name)?)));
+        names.take_while(move |(of, _)| *of == cluster).map(|(_, name)| name)
+    }
+
+    fn parts_on<'a>(&'a self, cluster: &'a str) -> impl Iterator<Item = (&'a NamespacedName, &'a AssignmentRecord)> {
         let parts = self.parents.iter().filter_map(|(name, record)| Some((name, record.part.as_ref()?)));
-        whole.chain(parts.filter(move |(_, record)| record.cluster == cluster))
+        parts.filter(move |(_, record)| record.cluster == cluster)
     }
 
     /// Returns the Applications that have no assignment and are not being deleted, sorted by name.

@@ -13,7 +13,7 @@ mod replaced;
 mod tests;
 mod text;
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use serde::Deserialize;
 use serde_json::{Map, Value, value::RawValue};
@@ -226,7 +226,7 @@ impl ObjectRecord {
             uid: self.uid.clone(),
             revision,
             generation: self.generation,
-            labels: self.labels.clone(),
+            labels: Arc::clone(&self.labels),
             owners: self.owners.clone(),
             deleting: self.deleting,
             body: body.into(),

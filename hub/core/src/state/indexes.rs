@@ -42,6 +42,16 @@ impl State {
         own.filter_map(|(_, uid)| Some((uid, self.clusters.get(uid)?)))
     }
 
+    /// Returns a new record that shares its labels with its previous revision, or else with the preceding object, if they
+    /// are equal. Even one label takes 0.6 KiB, and the Applications of an ApplicationSet often have the same ones.
+    pub(crate) fn sharing_labels(&self, key: &ObjectKey, mut record: ObjectRecord) -> Arc<ObjectRecord> {
+        let nearest = self.objects.range(..=key.clone()).next_back();
+        if let Some((_, known)) = nearest.filter(|(_, known)| known.labels == record.labels) {
+            record.labels = Arc::clone(&known.labels);
+        }
+        Arc::new(record)
+    }
+
     pub(crate) fn insert_object(&mut self, key: ObjectKey, record: Arc<ObjectRecord>) {
         let is_indexed = |known: &Arc<ObjectRecord>| known.owners == record.owners && known.deleting == record.deleting;
         if key.kind != Kind::Application || self.objects.get(&key).is_some_and(is_indexed) {
@@ -153,6 +163,22 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_record_keeps_its_labels_and_shares_equal_ones(writes in proptest::collection::vec((name(), name()), 1..20)) {
+            let mut state = State::default();
+            for (name, tier) in writes {
+                let key = ObjectKey::new(Kind::Application, "argocd", name);
+                let labels = Arc::new([("tier".to_owned(), tier.to_owned())].into());
+                let record = ObjectRecord { labels, ..ObjectRecord::unstored(&json!({})) };
+                let stored = state.sharing_labels(&key, record.clone());
+                prop_assert_eq!(&*stored, &record);
+                if let Some((_, nearest)) = state.all_objects().take_while(|(other, _)| **other <= key).last() {
+                    prop_assert_eq!(Arc::ptr_eq(&nearest.labels, &stored.labels), nearest.labels == record.labels);
+                }
+                state.insert_object(key, stored);
+            }
+        }
+
         #[test]
         fn the_owner_index_agrees_with_a_scan(writes in proptest::collection::vec(
             (any::<bool>(), name(), name(), proptest::option::of(proptest::collection::vec(name(), 0..3))), 1..40,

@@ -197,7 +197,7 @@ pub(super) fn why_waiting(
 
 /// Returns why no rollout has started for an Application.
 fn obstacle(state: &State, scope: &Scope, application: &NamespacedName) -> String {
-    let labels = state.object(&ObjectKey::application(application)).map(|record| &record.labels);
+    let labels = state.object(&ObjectKey::application(application)).map(|record| &*record.labels);
     let policies = PolicyIndex::of(state);
     match policies.policy_for(state, application) {
         Ok(_) if policies.of_application(state, application).is_none() => {

@@ -312,7 +312,7 @@ fn restricted_by_spec(state: &State, name: &NamespacedName, version: Arc<Version
 
 fn labels_of<'a>(state: &'a State, key: &ObjectKey) -> &'a Labels {
     static NONE: Labels = Labels::new();
-    state.object(key).map_or(&NONE, |record| &record.labels)
+    state.object(key).map_or(&NONE, |record| &*record.labels)
 }
 
 /// Adds the stand-in inputs of a migrated rollout to a render of the same version, until that rollout has succeeded. The

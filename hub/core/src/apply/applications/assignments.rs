@@ -105,7 +105,7 @@ impl Transaction {
         let mut record = if let Some(record) = &before {
             (**record).clone()
         } else {
-            let count = self.state.assignments_of(cluster).count();
+            let count = self.state.count_assignments(cluster);
             if count >= ASSIGNMENTS_PER_CLUSTER_MAX {
                 return Err(Rejection::Forbidden(format!(
                     "cluster {cluster} has {count} assignments; the limit is {ASSIGNMENTS_PER_CLUSTER_MAX}"
@@ -150,7 +150,7 @@ impl Transaction {
 
     /// Returns whether a cluster has no room for another Application.
     pub(in crate::apply) fn is_full(&self, cluster: &str) -> bool {
-        self.state.assignments_of(cluster).count() >= ASSIGNMENTS_PER_CLUSTER_MAX
+        self.state.count_assignments(cluster) >= ASSIGNMENTS_PER_CLUSTER_MAX
     }
 
     /// Stores an assignment and notifies its agent.

@@ -15,7 +15,7 @@ impl Transaction {
         let Some(record) = self.state.cluster(uid).cloned() else { return };
         let key = ObjectKey::new(Kind::Cluster, "", record.name.as_str());
         let Some(object) = self.state.object(&key).cloned() else { return };
-        let basis = self.cluster_basis(uid, &record);
+        let basis = Box::new(self.cluster_basis(uid, &record));
         let counters = ClusterCounters { acknowledged: record.acknowledged.0, generation: record.generation.0 };
         self.follow_quarantines_in_transit(uid);
         let site = self.state.air_gaps.get(uid).cloned();
@@ -55,7 +55,7 @@ impl Transaction {
             phase,
             has_schedules: self.state.has(Feature::ScheduledSites),
             schedule,
-            assignments: self.state.assignments_of(uid).count(),
+            assignments: self.state.count_assignments(uid),
             silent_since: self.state.silent(uid).map(|silence| silence.since),
             hub: record.session,
             orphaned: record.orphaned.keys().cloned().collect(),

@@ -74,7 +74,7 @@ impl Transaction {
             policy.updates_automatically() && added.iter().all(|(policy, _)| policy.updates_automatically());
         let (policy, added) = match by_itself && self.state.are_joining(owner, &applications) {
             true => (Policy::open(), Vec::new()),
-            false => (policy.sized(objects.map(|object| &object.labels)), added),
+            false => (policy.sized(objects.map(|object| &*object.labels)), added),
         };
         let (steps, rules, revision) = self.cohorts(owner, &policy, &added, &applications);
         let frozen = steps.iter().flat_map(|step| &step.members).map(|member| member.digest).collect();
@@ -127,7 +127,7 @@ impl Transaction {
         applications: &[NamespacedName],
     ) -> (Vec<RolloutStep>, Vec<StepRules>, String) {
         let nothing = BTreeMap::new();
-        let labels = |key: &ObjectKey| self.state.object(key).map(|record| &record.labels);
+        let labels = |key: &ObjectKey| self.state.object(key).map(|record| &*record.labels);
         let witnesses = self.state.relevant_unchanged_members(owner, applications);
         let others = witnesses.iter().map(|(name, testimony)| {
             let role = match testimony {

@@ -25,7 +25,8 @@ const RESERVED_KEY_PREFIX: &str = "$serde_json";
 #[derive(Clone, Debug)]
 pub(crate) enum StatusBasis {
     Application(ApplicationBasis),
-    Cluster(ClusterBasis, CounterPositions),
+    /// The box keeps the basis of each Application small.
+    Cluster(Box<ClusterBasis>, CounterPositions),
 }
 
 /// The values that an Application's status shows, apart from its spec, its conditions and its operation.

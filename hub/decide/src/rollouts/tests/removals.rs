@@ -41,7 +41,7 @@ impl Site {
             GeneratedApplication {
                 name: (*name).to_owned(),
                 namespace: "argocd".to_owned(),
-                labels: record.labels.clone(),
+                labels: (*record.labels).clone(),
                 annotations: Default::default(),
                 finalizers: Vec::new(),
                 spec: record.value()["spec"].clone(),

@@ -82,7 +82,7 @@ fn a_retry_gets_a_certificate_without_using_the_token_again() {
     let mut hub = Hub::new();
     hub.create_fleet_token("t", grant(1, false)).unwrap();
     let first = hub.redeem("t", "s-1", 1, &[("region", "eu-1")]).unwrap().cluster.unwrap();
-    assert_eq!(hub.state.object(&cluster_key("s-1")).unwrap().labels, map(&[("region", "eu-1"), ("tier", "edge")]));
+    assert_eq!(*hub.state.object(&cluster_key("s-1")).unwrap().labels, map(&[("region", "eu-1"), ("tier", "edge")]));
     hub.clock = hub.clock.plus(LIFETIME).plus(LIFETIME);
     let serial = u128::from(hub.requests).to_le_bytes();
     assert_eq!(hub.redeem("t", "s-1", 1, &[]).unwrap().cluster.as_ref(), Some(&first));
