@@ -326,10 +326,7 @@ impl Reader {
                 return Err(SnapshotError::TooOld(meta.version));
             }
             Record::Meta(meta) => state.meta = meta,
-            Record::Object(key, record) => {
-                let record = state.sharing_labels(&key, record);
-                state.insert_object(key, record);
-            }
+            Record::Object(key, record) => state.insert_object(key.clone(), state.sharing_labels(&key, record)),
             Record::Cluster(uid, record) => state.insert_cluster(uid, record),
             Record::Token(hash, record) => state.insert_token(hash, record),
             Record::Assignment(name, record) => state.insert_assignment(name, *record),

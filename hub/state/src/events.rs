@@ -137,8 +137,6 @@ fn size(change: &Change) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use serde_json::json;
     use windlass_formats::{json::Json, time::Millis};
     use windlass_hub_core::{
