@@ -293,7 +293,8 @@ impl Backend {
             let mut outcome = Err(SourceError::UnknownCommit { repository: label.clone(), commit: commit.clone() });
             for edition in mirror.readable() {
                 if edition.contains(&commit) {
-                    outcome = CommitTree::open(edition, &commit, &label, &config).map(Arc::new);
+                    let links = Arc::clone(&mirror.followed_links);
+                    outcome = CommitTree::open(edition, &commit, &label, &config, links).map(Arc::new);
                 }
                 if let Ok(tree) = &outcome {
                     mirror.share_tree(&commit, tree);

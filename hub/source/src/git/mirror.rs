@@ -63,6 +63,8 @@ pub(crate) struct Mirror {
     pub(crate) damage: Arc<Notify>,
     pub(crate) listings: Arc<Listings>,
     pub(crate) verifications: Arc<tokio::sync::Mutex<VerificationCache>>,
+    /// Whether a read has followed a symbolic link. The trees share it, because a render's result outlasts its tree.
+    pub(crate) followed_links: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Default)]
@@ -111,6 +113,7 @@ impl Mirror {
             damage: Arc::new(Notify::new()),
             listings: Arc::default(),
             verifications: Arc::default(),
+            followed_links: Arc::default(),
         }
     }
 

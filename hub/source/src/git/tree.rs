@@ -34,9 +34,9 @@ pub struct CommitTree {
     handles: Mutex<Vec<gix::OdbHandle>>,
     directories: Mutex<Directories>,
     objects: Arc<ObjectCache>,
-    /// Whether any read has followed a symbolic link. The result of such a read can change even if the path itself does
-    /// not.
-    followed_links: AtomicBool,
+    /// Whether any read in this repository has followed a symbolic link. The result of such a read can change even if the
+    /// path itself does not.
+    followed_links: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for CommitTree {
@@ -89,6 +89,7 @@ impl CommitTree {
         commit: &CommitId,
         label: &str,
         config: &SourceConfig,
+        followed_links: Arc<AtomicBool>,
     ) -> Result<Self, SourceError> {
         let damaged = |reason: String| {
             edition.report_damage();
@@ -108,7 +109,7 @@ impl CommitTree {
             handles: Mutex::default(),
             directories: Mutex::default(),
             objects: edition.object_cache(),
-            followed_links: AtomicBool::new(false),
+            followed_links,
         };
         match tree.directory("", tree.root) {
             Ok(_) => Ok(tree),
@@ -132,7 +133,7 @@ impl CommitTree {
     /// Returns the paths of the files and directories that were added, removed or changed since `old`. A render that
     /// read none of these paths is unaffected.
     ///
-    /// Returns `None` if that cannot be guaranteed, because a read of `old` followed a symbolic link or a submodule
+    /// Returns `None` if that cannot be guaranteed, because a read has followed a symbolic link or a submodule
     /// changed.
     pub(crate) fn changes_since(&self, old: &Self) -> Result<Option<BTreeSet<String>>, TreeError> {
         let mut changed = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! Tests of submodules and Git LFS.
+//! Tests of submodules, symbolic links and Git LFS.
 
 use std::sync::Arc;
 
@@ -111,5 +111,17 @@ async fn lfs_pointers_are_replaced_by_their_content() {
         let plain = checkouts.open(&repository, &work.head()).await.unwrap();
         assert!(read(&plain, "large").starts_with("version "));
         assert_ne!(plain.object_id("large"), tree.object_id("large"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_are_not_compared_by_path_after_a_closed_tree_has_followed_a_link() {
+    let (work, (_dir, sources)) = (Work::new(), start());
+    std::os::unix::fs::symlink("target.yaml", work.path().join("link.yaml")).unwrap();
+    let commits = ["one", "two", "three"].map(|content| work.commit("target.yaml", content));
+    assert!(sources.changes(&work.local(), &commits[0], &commits[1]).await.unwrap().is_some());
+    assert!(sources.tree(&work.local(), &commits[0]).await.unwrap().object_id("link.yaml").unwrap().is_some());
+    for pair in commits.windows(2) {
+        assert_eq!(sources.changes(&work.local(), &pair[0], &pair[1]).await.unwrap(), None);
     }
 }
