@@ -174,7 +174,7 @@ impl Backend for NodeBackend {
     }
 
     fn detail(&self, digest: &Digest) -> Option<String> {
-        self.bundles.detail_text(digest)
+        self.bundles.await_detail_text(*digest)
     }
 
     fn store_details(&self, details: Vec<(Digest, Vec<u8>)>) -> BoxFuture<'_, Result<Box<dyn Send>, BackendError>> {

@@ -33,7 +33,7 @@ pub trait Backend: Send + Sync {
     fn stored_content(&self) -> &dyn StoredContent;
 
     /// Returns an Application's detailed status report as the JSON of a [`windlass_protocol::message::Detail`], or
-    /// `None` if this hub does not have it yet. It may read a file, so call it on a blocking thread.
+    /// `None` if this hub cannot get it. It may read a file or wait for another hub, so call it on a blocking thread.
     fn detail(&self, digest: &Digest) -> Option<String>;
 
     /// Stores detailed status reports on a majority of the hubs. They are protected from garbage collection until the

@@ -37,6 +37,8 @@ pub(super) struct Details {
     queue: Mutex<DetailQueue>,
     room: Arc<Semaphore>,
     cache: Mutex<DetailCache>,
+    /// The time at which a reader last waited in vain for a detail from another hub.
+    pub(super) missed_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +79,12 @@ struct Replication {
 
 impl Default for Details {
     fn default() -> Self {
-        Self { queue: Mutex::default(), room: Arc::new(Semaphore::new(QUEUED_DETAILS_MAX)), cache: Mutex::default() }
+        Self {
+            queue: Mutex::default(),
+            room: Arc::new(Semaphore::new(QUEUED_DETAILS_MAX)),
+            cache: Mutex::default(),
+            missed_at: Mutex::default(),
+        }
     }
 }
 

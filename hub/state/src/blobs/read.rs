@@ -3,10 +3,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    sync::Arc,
+    sync::{Arc, PoisonError, mpsc},
+    time::Duration,
 };
 
 use serde_json::Value;
+use tokio::{runtime::Handle, time::Instant};
 use windlass_hub_core::State;
 use windlass_model::ids::Digest;
 use windlass_protocol::message::{DeltaBase, Detail, ResourceRef};
@@ -17,6 +19,10 @@ use super::{BundleError, Bundles, blocking, fetch::distinct};
 /// Maximum attempts for one read: the first may fetch the bundle index, the second its manifests, and the third
 /// succeeds.
 const READ_ATTEMPTS: usize = 3;
+/// The time for which a reader waits for a detailed status report from another hub.
+const DETAIL_WAIT_MAX: Duration = Duration::from_secs(3);
+/// The time after a failed wait in which no reader waits, so that a list does not wait for each lost report.
+const DETAIL_WAIT_PAUSE: Duration = Duration::from_secs(10);
 
 /// The content of the blobs that were found, and the digests of referenced blobs that are missing.
 type Served = (BTreeMap<Digest, Arc<Vec<u8>>>, Vec<Digest>);
@@ -42,6 +48,28 @@ impl Bundles {
         };
         self.shared.details.remember(*digest, content.clone());
         String::from_utf8(content.to_vec()).ok()
+    }
+
+    /// Returns a report like [`Self::detail_text`], but blocks to fetch a missing one from another hub. A hub that is catching
+    /// up applies a status before it has the report, whose arrival causes no watch event.
+    #[must_use]
+    pub fn await_detail_text(&self, digest: Digest) -> Option<String> {
+        if let Some(text) = self.detail_text(&digest) {
+            return Some(text);
+        }
+        let missed_at = || self.shared.details.missed_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if missed_at().is_some_and(|at| at.elapsed() < DETAIL_WAIT_PAUSE) {
+            return None;
+        }
+        let (this, (finished, fetch)) = (self.clone(), mpsc::sync_channel(1));
+        Handle::try_current().ok()?.spawn(async move { finished.send(this.recover(vec![digest]).await) });
+        // A repair can also deliver the report, so the result of the fetch does not decide.
+        let _ = fetch.recv_timeout(DETAIL_WAIT_MAX);
+        let text = self.detail_text(&digest);
+        if text.is_none() {
+            *missed_at() = Some(Instant::now());
+        }
+        text
     }
 
     /// Returns an agent's detailed status report, or `None` if it is invalid or no reachable hub has it.

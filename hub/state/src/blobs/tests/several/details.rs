@@ -103,3 +103,14 @@ async fn pushed_content_that_does_not_match_its_digest_is_refused() {
     drop(put(&fleet.at(1), 0).await.unwrap());
     assert_eq!(fleet.at(2).detail_text(&digest).map(String::into_bytes), Some(detail(0).1));
 }
+
+#[tokio::test]
+async fn a_reader_gets_a_detail_that_only_other_hubs_have() {
+    let mut fleet = Fleet::new(&[1, 2]);
+    let _lease = put(&fleet.at(1), 0).await.unwrap();
+    fleet.add(3);
+    assert!(!is_stored(&fleet, 3, 0));
+    let three = fleet.at(3);
+    let read = move || [0, 1].map(|number| three.await_detail_text(detail(number).0).map(String::into_bytes));
+    assert_eq!(tokio::task::spawn_blocking(read).await.unwrap(), [Some(detail(0).1), None]);
+}
