@@ -134,6 +134,11 @@ pub(crate) fn is_about_deletion(reason: &str) -> bool {
     [RESOURCE_DELETED, RESOURCES_DELETED, DELETION_STARTED].contains(&reason)
 }
 
+/// Returns whether an Event belongs to every Rollout. An Application without an ApplicationSet gets one for each commit.
+pub(crate) fn is_of_every_rollout(reason: &str) -> bool {
+    ["ResourceCreated", "RolloutProgressing", "RolloutSucceeded", RESOURCE_DELETED].contains(&reason)
+}
+
 /// Returns the Events that an Application's history, operation and health show, with their times.
 pub(crate) fn of_status(application: &Value) -> Vec<(EventContent, Millis)> {
     let status = ApplicationStatus::of(application);
@@ -146,7 +151,9 @@ pub(crate) fn of_status(application: &Value) -> Vec<(EventContent, Millis)> {
     if state.is_in_progress() || state.sync_result().exists() {
         notes.push((started(status), state.started_at()));
     }
-    if !state.is_in_progress() {
+    // The revision in `status.sync` may be newer than a finished operation.
+    let has_revision = !state.requested_revision().is_empty() || !state.sync_result().revision().is_empty();
+    if !state.is_in_progress() && has_revision {
         notes.extend(operation(&Value::Null, application).map(|note| (note, state.finished_at())));
     }
     let changed_at = json::text(application, &["status", "health", "lastTransitionTime"]);
@@ -287,6 +294,30 @@ mod tests {
     use windlass_model::ids::StateRevision;
 
     use super::*;
+
+    #[test]
+    fn a_derived_failure_never_names_a_later_commit() {
+        for (sync, expected) in
+            [(json!({}), vec![]), (json!({"revision": "a"}), vec!["Sync operation to a failed: no"])]
+        {
+            let state = json!({"phase": "Error", "message": "no", "finishedAt": "2026-01-01T00:00:00Z", "operation": {"sync": sync}});
+            let notes = of_status(&json!({"status": {"sync": {"revision": "b"}, "operationState": state}}));
+            assert_eq!(notes.iter().map(|(note, _)| note.message.as_str()).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
+    fn the_events_of_every_commit_rank_below_deleted_resources() {
+        let rank = |kind: Kind, reason: &str| {
+            let involved = json!({"apiVersion": kind.info().api_version(), "kind": kind.info().name});
+            crate::event_objects::Importance::of_stored(&json!({"involvedObject": involved, "reason": reason}))
+        };
+        let deletion = rank(Kind::Application, RESOURCES_DELETED);
+        for (phase, is_lower) in [("Progressing", true), ("Succeeded", true), ("RolledBack", false)] {
+            let notes = rollout(&Value::Null, &json!({"status": {"phase": phase}}));
+            assert_eq!(rank(Kind::Rollout, &notes[0].reason) < deletion, is_lower, "{phase}");
+        }
+    }
 
     fn check(kind: Kind, old: Value, new: Value, expect: &[&str]) {
         let record = |value: Value| {

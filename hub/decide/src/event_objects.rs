@@ -38,9 +38,9 @@ pub struct EventDraft {
 /// The order in which Events are kept when there are too many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Importance {
-    /// The ordinary progress of an Application or a Cluster, of which a fleet produces thousands.
+    /// The ordinary progress of an Application, a Cluster or a Rollout, of which a fleet produces thousands.
     Routine,
-    /// Deletions, and the progress of Rollouts and ApplicationSets.
+    /// Deletions, the steps and rollbacks of Rollouts, and the progress of ApplicationSets.
     Notable,
     Warning,
 }
@@ -50,6 +50,7 @@ impl Importance {
         match kind {
             _ if is_warning => Self::Warning,
             Some(Kind::Application | Kind::Cluster) if !event_messages::is_about_deletion(reason) => Self::Routine,
+            Some(Kind::Rollout) if event_messages::is_of_every_rollout(reason) => Self::Routine,
             _ => Self::Notable,
         }
     }

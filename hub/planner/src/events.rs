@@ -124,7 +124,7 @@ impl Backlog {
     fn needs_reading(&mut self, state: &State, bundles: Option<&Bundles>, change: &Change) -> bool {
         let is_in_large_change =
             change.kind() == Kind::Application && self.events.count_change(&change.key.name, Instant::now());
-        // Rollouts are few, and their progress is logged even if the queue is full.
+        // The progress of Rollouts is logged even if the queue is full.
         if !self.events.has_room_for(Importance::Warning) {
             return change.kind() == Kind::Rollout;
         }
