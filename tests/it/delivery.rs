@@ -34,6 +34,7 @@ fn a_commit_reaches_every_cluster() -> Result<()> {
         ])
         .await?;
         late_poll::check_unsynced_children(&fleet).await?;
+        Box::pin(late_poll::check_remote_bases(&fleet)).await?;
         parts(vec![
             ("failing receiver", Box::pin(late_poll::check_failing_receiver(&fleet))),
             ("unsynced parent", Box::pin(late_poll::check_unsynced_parent(&fleet))),

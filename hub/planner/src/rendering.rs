@@ -42,7 +42,7 @@ use windlass_model::{cluster_values::ValueProblem, ids::Digest};
 use windlass_protocol::message::ResourceRef;
 use windlass_render::{ChartDependency, Limits, MountedTree, RenderError};
 use windlass_rollout::Input;
-use windlass_source::Remotes;
+use windlass_source::{RemoteVersion, Remotes};
 use windlass_store::blobs::BlobLease;
 
 pub(crate) use self::plugin_jobs::Purpose;
@@ -115,6 +115,14 @@ impl RenderReads {
         all
     }
 
+    /// Adds the paths of the commit that the render has read at another place, as it does for a `file://` dependency.
+    fn add_originals(&mut self, parts: &[SourceInput]) {
+        for (index, (part, read)) in parts.iter().zip(self.shared.iter()).enumerate() {
+            let originals = read.keys().filter_map(|path| part.tree.original_of(path));
+            self.own.extend(originals.filter(|path| !read.contains_key(path)).map(|path| (index, path)));
+        }
+    }
+
     pub(crate) fn paths(&self) -> impl Iterator<Item = &str> {
         self.shared.iter().flat_map(ReadPaths::keys).chain(self.own.iter().map(|(_, path)| path)).map(String::as_str)
     }
@@ -134,6 +142,8 @@ pub struct Rendering {
     /// Whether the result depends on an input that can change without a commit or an edit: the cluster's capabilities,
     /// the time, a remote resource or a plugin.
     pub(crate) is_volatile: bool,
+    /// The remote resources and charts that were fetched.
+    pub(crate) remotes: Vec<RemoteVersion>,
     /// The fingerprints of the files that were read, and of the commit if the result depends on it.
     pub inputs: Arc<[Input]>,
 }
@@ -261,7 +271,7 @@ impl Renderer {
         }
         self.withhold_secrets(&mut parts);
         let revision = revision(opened.iter().map(|opened| &opened.commit));
-        let (mut charts, mut round) = (FetchedCharts::default(), 0);
+        let (mut charts, mut remotes, mut round) = (FetchedCharts::default(), Vec::new(), 0);
         // The loop terminates: each round mounts the missing inputs, and their number is limited.
         loop {
             match self.attempt(application, parts.clone(), &revision, round).await {
@@ -274,6 +284,10 @@ impl Renderer {
                 }
                 Ok(mut rendering) => {
                     rendering.is_volatile |= round > 0;
+                    rendering.remotes = remotes;
+                    if let Some(read) = rendering.read.as_mut().filter(|_| round > 0) {
+                        read.add_originals(&parts);
+                    }
                     rendering.observed.warnings.extend(opened.iter().filter_map(|opened| opened.warning.clone()));
                     return Ok(rendering);
                 }
@@ -285,12 +299,13 @@ impl Renderer {
                     return Err(NotRendered::new(vec![problem], true));
                 }
                 Err(AttemptError::Remotes(index, urls)) => {
-                    self.fetch(application, &urls, repositories, tree(&mut parts, index)?).await?
+                    remotes.extend(self.fetch(application, &urls, repositories, tree(&mut parts, index)?).await?);
                 }
                 Err(AttemptError::Dependencies(index, wanted)) => {
                     fetching::check_verifiable(application, &wanted, outputs)?;
                     charts.begin(index);
-                    self.fetch_charts(application, wanted, repositories, &mut charts, tree(&mut parts, index)?).await?;
+                    let mounted = tree(&mut parts, index)?;
+                    remotes.extend(self.fetch_charts(application, wanted, repositories, &mut charts, mounted).await?);
                 }
             }
             round += 1;

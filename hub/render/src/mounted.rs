@@ -109,6 +109,13 @@ impl MountedTree {
         self.shown.insert(path.to_owned());
     }
 
+    /// Returns the path in the commit that appears at `path` through [`Self::insert_copy`].
+    #[must_use]
+    pub fn original_of(&self, path: &str) -> Option<String> {
+        let (Mount::Copy(of), rest) = self.find(path)? else { return None };
+        Some(inside(of, rest))
+    }
+
     /// Returns the inserted entries below `directory`, each as (full path, path relative to `directory`).
     fn below<'s>(&'s self, directory: &str) -> impl Iterator<Item = (&'s str, &'s str)> {
         let prefix = if directory.is_empty() { String::new() } else { format!("{directory}/") };

@@ -54,7 +54,7 @@ pub use config::{LocalAccess, POLL_JITTER, POLL_PERIOD, SourceConfig};
 pub use error::SourceError;
 pub use metrics::SourceMetrics;
 pub use poll::{RefState, Sources};
-pub use remote::{FetchedChart, Remotes};
+pub use remote::{FetchedChart, RemoteVersion, Remotes};
 pub use windlass_outgoing::Addresses;
 
 #[cfg(test)]

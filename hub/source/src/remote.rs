@@ -15,7 +15,7 @@ use std::{
 use tokio::sync::watch;
 use windlass_render::{GitDirectory, MountedTree, Tree, is_signed_url, is_web_address};
 
-use super::{ChartTrust, CommitId, CommitTree, RefState, Repository, SourceError, Sources};
+use super::{ChartTrust, CommitId, CommitTree, Origin, RefState, Repository, SourceError, Sources};
 use crate::credentials::repository::redact;
 
 /// Fetches and caches remote Kustomize resources and chart dependencies. Cheap to clone.
@@ -25,12 +25,22 @@ pub struct Remotes {
     held: Arc<Mutex<BTreeMap<String, CachedRemote>>>,
 }
 
+/// The version of a remote input that a render has used.
+#[derive(Clone, Debug)]
+pub enum RemoteVersion {
+    /// A Git reference or a chart's version constraint, and its result.
+    Reference { origin: Origin, reference: String, commit: CommitId },
+    /// A file, and the start of its download.
+    File { url: String, read_at: Instant },
+}
+
 /// A downloaded Helm chart: its original archive and its unpacked files.
 pub struct FetchedChart {
     pub archive: Arc<[u8]>,
     pub files: Arc<dyn Tree>,
     /// The approximate memory use of the archive and the files together.
     pub bytes: u64,
+    pub version: RemoteVersion,
 }
 
 impl fmt::Debug for FetchedChart {
@@ -72,7 +82,7 @@ impl Remotes {
     }
 
     /// Fetches the file or repository at `url` and adds it to `mounted`. `repository` supplies the credentials for a
-    /// URL.
+    /// URL. Returns its version, unless `mounted` already has its repository.
     ///
     /// # Errors
     /// Fails if the URL cannot be fetched. Earlier mounts are kept.
@@ -81,33 +91,34 @@ impl Remotes {
         url: &str,
         repository: &(dyn Fn(&str) -> Repository + Send + Sync),
         mounted: &mut MountedTree,
-    ) -> Result<(), SourceError> {
+    ) -> Result<Option<RemoteVersion>, SourceError> {
         // The error from the file download is reported only if the URL is not a repository either.
         let mut unread = None;
         if is_web_address(url) {
-            match self.file(&repository(url)).await {
-                Ok(Some(content)) => {
+            let address = repository(url);
+            match self.file(&address).await {
+                Ok((Some(content), read_at)) => {
                     mounted.add_file(url, content);
-                    return Ok(());
+                    return Ok(Some(RemoteVersion::File { url: address.url.clone(), read_at }));
                 }
-                Ok(None) => {}
+                Ok((None, _)) => {}
                 Err(error) => unread = Some(error),
             }
         }
         let absent = SourceError::NotFound { repository: redact(url) };
         let Some(directory) = GitDirectory::parse(url) else { return Err(unread.unwrap_or(absent)) };
         if mounted.refer(url, &directory) {
-            return Ok(());
+            return Ok(None);
         }
-        match self.mount_repository(&directory, repository, mounted).await {
+        let version = match self.mount_repository(&directory, repository, mounted).await {
             // Git requests lack the signature, so their failure does not show what is wrong with a signed URL.
             Err(error) if is_signed_url(url) || matches!(error, SourceError::NotFound { .. }) => {
                 return Err(unread.unwrap_or(error));
             }
             outcome => outcome?,
-        }
+        };
         mounted.refer(url, &directory);
-        Ok(())
+        Ok(Some(version))
     }
 
     async fn mount_repository(
@@ -115,7 +126,7 @@ impl Remotes {
         directory: &GitDirectory,
         repository: &(dyn Fn(&str) -> Repository + Send + Sync),
         mounted: &mut MountedTree,
-    ) -> Result<(), SourceError> {
+    ) -> Result<RemoteVersion, SourceError> {
         let place = repository(&directory.repository);
         let commit = self.commit(&place, &directory.reference).await?;
         let tree = self.tree(&place, &commit).await?;
@@ -123,7 +134,7 @@ impl Remotes {
         if directory.submodules {
             self.mount_submodules(directory, tree, repository, mounted).await?;
         }
-        Ok(())
+        Ok(RemoteVersion::Reference { origin: place.origin(), reference: directory.reference.clone(), commit })
     }
 
     /// Mounts the submodules of a repository, recursively.
@@ -179,7 +190,9 @@ impl Remotes {
         let backend = self.sources.backend();
         let remote = backend.admit(repository)?;
         let files = Box::pin(backend.trusted_chart(&remote, &found, trust)).await?;
-        Ok(FetchedChart { archive: Arc::clone(&files.archive), bytes: files.bytes, files })
+        let version =
+            RemoteVersion::Reference { origin: repository.origin(), reference: version.to_owned(), commit: found };
+        Ok(FetchedChart { archive: Arc::clone(&files.archive), bytes: files.bytes, files, version })
     }
 
     /// Returns the current commit of a reference from its poller, and starts the poller if needed.
@@ -200,21 +213,27 @@ impl Remotes {
         }
     }
 
-    /// Returns the file at an HTTP URL, or `None` if there is none. The result is cached for one poll interval.
-    async fn file(&self, address: &Repository) -> Result<Option<Arc<[u8]>>, SourceError> {
+    /// Returns the file at an HTTP URL, or `None` if there is none, and the start of its download. The result is cached for
+    /// one poll interval.
+    async fn file(&self, address: &Repository) -> Result<(Option<Arc<[u8]>>, Instant), SourceError> {
         let backend = self.sources.backend();
         if let Some(RemoteContent::File { read, content }) = self.held(&address.url, address)
             && read.elapsed() < backend.config().poll_period
         {
-            return Ok(content);
+            return Ok((content, read));
         }
+        let read = Instant::now();
         let content = backend.read_file(address).await?.map(Arc::from);
-        self.cache(
-            address.url.clone(),
-            address,
-            RemoteContent::File { read: Instant::now(), content: content.clone() },
-        );
-        Ok(content)
+        self.cache(address.url.clone(), address, RemoteContent::File { read, content: content.clone() });
+        Ok((content, read))
+    }
+
+    /// Makes the next render download a file again, unless its last download started at or after `since`.
+    pub fn expire_file(&self, url: &str, since: Instant) {
+        let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
+        if held.get(url).is_some_and(|it| matches!(it.what, RemoteContent::File { read, .. } if read < since)) {
+            held.remove(url);
+        }
     }
 
     fn held(&self, key: &str, repository: &Repository) -> Option<RemoteContent> {

@@ -124,6 +124,10 @@ impl Repositories {
 
     #[must_use]
     pub fn at(&self, origin: &Origin) -> Repository {
+        if origin.is_dependency {
+            let plain = Origin { is_dependency: false, ..origin.clone() };
+            return self.as_dependency(&origin.url, |widened| widened.at(&plain));
+        }
         let known = self.within(&origin.url, &origin.scope);
         let repository = if origin.is_git() { known.git(&origin.url) } else { known.chart(origin) };
         repository.within(origin.scope.clone())
@@ -133,12 +137,17 @@ impl Repositories {
     /// OCI repository also serves the dependencies below its URL, after any credential template.
     #[must_use]
     pub fn dependency(&self, url: &str, name: &str, rules: &SourceRules) -> Repository {
+        let origin = Origin { url: url.to_owned(), chart: name.to_owned(), ..Origin::default() };
+        self.as_dependency(url, |widened| widened.for_project(origin, rules))
+    }
+
+    /// Returns the result of `find` among the credentials that serve a dependency at `url`.
+    fn as_dependency(&self, url: &str, find: impl FnOnce(&Self) -> Repository) -> Repository {
         let is_oci = |entry: &&Arc<RepositorySecret>| entry.charts.as_ref().is_some_and(|chart| chart.is_oci);
         let mut registries: Vec<_> = self.exact.iter().filter(is_oci).filter(|_| url.starts_with("oci://")).collect();
         registries.sort_by_key(|entry| std::cmp::Reverse(entry.reach.depth()));
         let widened = Self { templates: self.templates.iter().chain(registries).cloned().collect(), ..self.clone() };
-        let origin = Origin { url: url.to_owned(), chart: name.to_owned(), ..Origin::default() };
-        let mut repository = widened.for_project(origin, rules);
+        let mut repository = find(&widened);
         if let Some(chart) = &mut repository.chart {
             chart.is_below_url = true;
         }

@@ -85,6 +85,34 @@ pub(super) async fn check_failing_receiver(fleet: &Fleet) -> Result<()> {
     same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
 }
 
+/// Checks that a claim moves to an Application whose remote base has changed, although its own repository has not.
+pub(super) async fn check_remote_bases(fleet: &Fleet) -> Result<()> {
+    let (giver, taker) = (fleet.repository("base-giver")?, fleet.repository("base-taker")?);
+    let (base, claim) = (fleet.repository("base-upstream")?, CLAIM.replace("giver", "base-giver"));
+    let config_map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: map}\n";
+    base.write("base/kustomization.yaml", "resources: [all.yaml]\n")?;
+    base.write("base/all.yaml", config_map)?;
+    base.commit_and_push("first")?;
+    taker.write("kustomization.yaml", &format!("resources: ['{}//base?ref=main']\n", base.url()))?;
+    giver.write("map.yaml", config_map)?;
+    giver.write("claim.yaml", &claim)?;
+    for (name, repository) in [("base-giver", &giver), ("base-taker", &taker)] {
+        let commit = repository.commit_and_push("first")?;
+        fleet.hub.apply(&fleet.application(name, repository, ".", automated(true, true))?).await?;
+        fleet.hub.settled(name, &commit).await?;
+    }
+    let look = &fleet.first()?.look;
+    let before = look.get("persistentvolumeclaims", "base-giver", "data").await?;
+
+    base.write("base/all.yaml", &format!("{config_map}---\n{claim}"))?;
+    base.commit_and_push("take the claim")?;
+    giver.remove("claim.yaml")?;
+    fleet.hub.settled("base-giver", &giver.commit_and_push("give the claim")?).await?;
+    let after = look.get("persistentvolumeclaims", "base-giver", "data").await?;
+    ensure!(after.pointer("/metadata/deletionTimestamp").is_none(), "the claim was pruned");
+    same(&after, "/metadata/uid", before.pointer("/metadata/uid").cloned().unwrap_or_default())
+}
+
 /// Checks that a parent keeps a removed Application until the Application that receives its claim is evaluated.
 pub(super) async fn check_removed_child(fleet: &Fleet) -> Result<()> {
     let (repository, alias) = (fleet.repository("nested")?, fleet.repository("NESTED")?);

@@ -27,7 +27,7 @@ use windlass_rollout::Render;
 
 use self::outcomes::PlannedInputs;
 pub use self::{
-    outcomes::{PlanOutcome, PlannedSource, RenderAttempt},
+    outcomes::{PlanOutcome, PlannedSource, RemoteInput, RenderAttempt},
     review::{ReviewFinding, ReviewRound},
 };
 use super::{
@@ -322,6 +322,12 @@ impl<S: SourceTypes> Tracker<S> {
     ) -> Option<impl Iterator<Item = (&'a S::Key, &'a RefSnapshot<S::Commit>)> + use<'a, S>> {
         let seen = self.planned.get(name).filter(|seen| seen.is_of(record))?;
         Some(seen.sources.iter().map(|source| (&*source.key, &*source.state)))
+    }
+
+    /// Returns the remote inputs that an Application was last planned with.
+    #[must_use]
+    pub fn remotes(&self, name: &NamespacedName) -> &[RemoteInput<S>] {
+        self.planned.get(name).map(|seen| &*seen.remotes).unwrap_or_default()
     }
 
     /// Returns the newest revision that is known to render an Application's target.

@@ -345,6 +345,7 @@ impl RenderJob {
         let read = rendering.read.as_ref().map(|read| read.paths().collect());
         let attempt = RenderAttempt::Rendered { observed: rendering.observed, read, files: &rendering.inputs };
         let mut outcome = self.finish(attempt).outcome;
+        outcome.set_remotes(rendering.remotes.into_iter().map(super::tracked_refs::remote_input).collect());
         if !rendering.is_volatile {
             outcome.mark_stable();
         }

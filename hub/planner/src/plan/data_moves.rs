@@ -209,7 +209,13 @@ impl Planner {
                 outdated.push(name.clone());
             }
         }
+        outdated.extend(search.outdated);
         self.pending_prunes = all;
+        self.plan_again(outdated);
+    }
+
+    /// Schedules a pass that plans these Applications.
+    pub(super) fn plan_again(&mut self, outdated: Vec<NamespacedName>) {
         if !outdated.is_empty() {
             self.tracker.retry(outdated);
             self.watches.schedule_pass();

@@ -11,7 +11,7 @@ use windlass_decide::planner::{
     Applications,
     receivers::{Awaited, Claim, Delay, Place, Reach, Receiver, project_of, unsynced_children},
     references::{RefSnapshot, SourceTypes as _},
-    tracker::Tracker,
+    tracker::{RemoteInput, Tracker},
 };
 use windlass_engine::neighbours::may_own_data;
 use windlass_formats::json;
@@ -46,6 +46,8 @@ pub(super) struct ReceiverSearch<'a> {
     /// The objects that their owner has dropped. They receive nothing, and often fail because their source is gone too.
     dropped: Option<BTreeSet<ObjectKey>>,
     found: BTreeMap<(Reach, Instant), Vec<Receiver>>,
+    /// The receivers with an outdated remote input. No poll plans them, so pass them to [`Planner::plan_again`].
+    pub(super) outdated: Vec<NamespacedName>,
 }
 
 impl<'a> ReceiverSearch<'a> {
@@ -53,8 +55,21 @@ impl<'a> ReceiverSearch<'a> {
         let read = |state: &State| repositories.applications(state);
         let (applications, _) = planner.cluster_cache.applications(state, repositories.version, read);
         let Planner { sources, renderer, tracker, sets, watches, .. } = planner;
-        let (unplanned, dropped, found) = (None, None, BTreeMap::new());
-        Self { state, applications, repositories, sources, renderer, tracker, sets, watches, unplanned, dropped, found }
+        let (unplanned, dropped, found, outdated) = (None, None, BTreeMap::new(), Vec::new());
+        Self {
+            state,
+            applications,
+            repositories,
+            sources,
+            renderer,
+            tracker,
+            sets,
+            watches,
+            unplanned,
+            dropped,
+            found,
+            outdated,
+        }
     }
 
     /// Returns the event that the data of `givers` waits for. The givers in `bare` have no data. All are deleted,
@@ -188,7 +203,7 @@ impl<'a> ReceiverSearch<'a> {
             None => Delay::Evaluating,
             Some(_) if !is_assigned => Delay::Stopped,
             Some(sources) => {
-                let mut delays = Vec::new();
+                let mut delays = self.remote_delays(name, since).await;
                 for (source, planned) in sources {
                     delays.extend(self.poll(source, since, |polled| polled == planned).await);
                 }
@@ -204,6 +219,30 @@ impl<'a> ReceiverSearch<'a> {
             claim.extend_to_children(state, project_of(&spec));
         }
         Some(Receiver { key, delay, reach: reach.clone(), claim })
+    }
+
+    /// Returns the delays that an Application's remote inputs cause, and notes whether it must be rendered again.
+    async fn remote_delays(&mut self, name: &NamespacedName, since: Instant) -> Vec<Delay> {
+        let (tracker, mut delays, mut is_outdated) = (self.tracker, Vec::new(), false);
+        for remote in tracker.remotes(name) {
+            match remote {
+                RemoteInput::Reference(key, commit) => {
+                    let is_evaluated = |polled: &RefSnapshot<CommitId>| {
+                        is_outdated |= polled.commit.as_ref() != Some(commit);
+                        !is_outdated
+                    };
+                    delays.extend(self.poll(key, since, is_evaluated).await);
+                }
+                RemoteInput::File(url, read_at) if *read_at < since => {
+                    self.renderer.expire_remote_file(url, since);
+                    delays.push(Delay::Evaluating);
+                    is_outdated = true;
+                }
+                RemoteInput::File(..) => {}
+            }
+        }
+        self.outdated.extend((is_outdated && !tracker.is_incomplete(name)).then(|| name.clone()));
+        delays
     }
 
     /// Returns the children that a parent has yet to create or change.
@@ -254,7 +293,7 @@ impl<'a> ReceiverSearch<'a> {
         &mut self,
         (origin, reference): &RefKey,
         since: Instant,
-        is_evaluated: impl Fn(&RefSnapshot<CommitId>) -> bool,
+        is_evaluated: impl FnOnce(&RefSnapshot<CommitId>) -> bool,
     ) -> Option<Delay> {
         let polled = self.watches.read_since(&self.repositories.at(origin), reference, since).await;
         poll_delay(polled.map(|it| snapshot(&it)), is_evaluated)
@@ -264,12 +303,12 @@ impl<'a> ReceiverSearch<'a> {
 /// Returns the delay that one reference causes. `polled` is `None` until its poll has finished.
 fn poll_delay(
     polled: Option<RefSnapshot<CommitId>>,
-    is_evaluated: impl Fn(&RefSnapshot<CommitId>) -> bool,
+    is_evaluated: impl FnOnce(&RefSnapshot<CommitId>) -> bool,
 ) -> Option<Delay> {
     match polled {
         Some(polled) if polled.error.is_some() => Some(Delay::Stopped),
-        Some(polled) if is_evaluated(&polled) => None,
-        Some(_) | None => Some(Delay::Evaluating),
+        Some(polled) => (!is_evaluated(&polled)).then_some(Delay::Evaluating),
+        None => Some(Delay::Evaluating),
     }
 }
 

@@ -340,8 +340,10 @@ impl Planner {
         let known = earlier.as_ref().filter(|(known, _)| *known == removed).map(|(_, found)| *found);
         let found = known.unwrap_or_else(Instant::now);
         givers.insert(set.clone());
-        let awaited =
-            ReceiverSearch::new(self, &state, repositories).awaited(&givers, &BTreeSet::new(), None, found).await;
+        let mut search = ReceiverSearch::new(self, &state, repositories);
+        let awaited = search.awaited(&givers, &BTreeSet::new(), None, found).await;
+        let outdated = search.outdated;
+        self.plan_again(outdated);
         let awaited = awaited.or_else(|| (known.is_none() && changes_others).then_some(Awaited::Others))?;
         if found.elapsed() < EAGER_WAIT_MAX {
             self.watches.schedule_pass();

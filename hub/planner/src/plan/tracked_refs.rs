@@ -5,11 +5,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use tokio::time::Instant;
-use windlass_decide::planner::references::{self, PollError, RefName, RefSnapshot, SourceTypes};
+use windlass_decide::planner::{
+    references::{self, PollError, RefName, RefSnapshot, SourceTypes},
+    tracker::RemoteInput,
+};
 use windlass_hub_state::repositories::Repositories;
 use windlass_model::ids::NamespacedName;
 use windlass_render::Tree;
-use windlass_source::{CommitId, RefState, SourceError};
+use windlass_source::{CommitId, RefState, RemoteVersion, SourceError};
 
 use super::{Planner, watch::RefKey};
 
@@ -40,6 +43,13 @@ pub(super) fn snapshot(state: &RefState) -> RefSnapshot<CommitId> {
         is_not_found: matches!(error, SourceError::NotFound { .. }),
     });
     RefSnapshot { commit: state.commit.clone(), error }
+}
+
+pub(super) fn remote_input(version: RemoteVersion) -> RemoteInput<Polled> {
+    match version {
+        RemoteVersion::Reference { origin, reference, commit } => RemoteInput::Reference((origin, reference), commit),
+        RemoteVersion::File { url, read_at } => RemoteInput::File(url, read_at.into()),
+    }
 }
 
 impl Planner {

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use windlass_decide::{access::without_password, planner::RenderableApplication};
 use windlass_hub_state::repositories::Repositories;
 use windlass_render::{ChartDependency, ChartOrigin, GitDirectory, MountedTree, mask_url};
-use windlass_source::{FetchedChart, SourceError};
+use windlass_source::{FetchedChart, RemoteVersion, SourceError};
 
 use super::{NotRendered, Renderer};
 
@@ -35,6 +35,11 @@ impl FetchedCharts {
 }
 
 impl Renderer {
+    /// Makes the next render of a remote file use a download that started at or after `since`.
+    pub(crate) fn expire_remote_file(&self, url: &str, since: Instant) {
+        self.remotes.expire_file(url, since.into_std());
+    }
+
     /// Fetches and mounts the remote resources of a kustomization, within one render timeout in total. A slower clone
     /// continues in the background, and a later pass uses its result.
     pub(super) async fn fetch(
@@ -43,23 +48,26 @@ impl Renderer {
         urls: &[String],
         repositories: &Repositories,
         mounted: &mut MountedTree,
-    ) -> Result<(), NotRendered> {
+    ) -> Result<Vec<RemoteVersion>, NotRendered> {
         let repository = |url: &str| repositories.repository(url, &application.rules);
-        let until = Instant::now() + self.timeouts.whole();
+        let (until, mut versions) = (Instant::now() + self.timeouts.whole(), Vec::new());
         for url in urls {
             let (origin, path) =
                 GitDirectory::parse(url).map_or_else(|| (url.clone(), String::new()), |it| (it.repository, it.path));
             self.check_reach(application, &path, || repository(&origin))?;
             let fetched = tokio::time::timeout_at(until, self.remotes.mount(url, &repository, mounted)).await;
             let (reason, is_transient) = match fetched {
-                Ok(Ok(())) => continue,
+                Ok(Ok(version)) => {
+                    versions.extend(version);
+                    continue;
+                }
                 Ok(Err(error)) => (error.to_string(), error.is_transient()),
                 Err(_) => ("the download is still in progress".to_owned(), true),
             };
             let problem = format!("failed to fetch the remote Kustomize resource \"{url}\": {reason}");
             return Err(NotRendered::new(vec![mask_url(problem, url)], is_transient));
         }
-        Ok(())
+        Ok(versions)
     }
 
     /// Fetches charts and mounts them where the parent chart or kustomization expects them, like `helm dependency
@@ -71,7 +79,7 @@ impl Renderer {
         repositories: &Repositories,
         charts: &mut FetchedCharts,
         mounted: &mut MountedTree,
-    ) -> Result<(), NotRendered> {
+    ) -> Result<Vec<RemoteVersion>, NotRendered> {
         if let Some(other) = wanted.iter().find(|wanted| charts.known.contains(*wanted)) {
             return Err(vec![format!(
                 "the chart that was fetched for dependency {} has a different name in its Chart.yaml",
@@ -82,7 +90,7 @@ impl Renderer {
         if charts.known.len() + wanted.len() > CHARTS_MAX {
             return Err(vec![format!("rendering would have to fetch more than {CHARTS_MAX} charts")].into());
         }
-        let until = Instant::now() + self.timeouts.whole();
+        let (until, mut versions) = (Instant::now() + self.timeouts.whole(), Vec::new());
         for chart in wanted {
             let place = |name: &str| match chart.directory.as_str() {
                 "" => name.to_owned(),
@@ -97,6 +105,7 @@ impl Renderer {
                         let limit = self.limits.render_bytes;
                         return Err(vec![format!("the fetched charts exceed limits.render_bytes = {limit}")].into());
                     }
+                    versions.push(fetched.version);
                     if chart.is_unpacked {
                         mounted.insert_tree(&place(&chart.name), fetched.files);
                     } else {
@@ -106,7 +115,7 @@ impl Renderer {
             }
             charts.known.insert(chart);
         }
-        Ok(())
+        Ok(versions)
     }
 
     async fn chart(

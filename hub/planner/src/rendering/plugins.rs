@@ -327,7 +327,15 @@ impl PluginWork {
         observed.warnings.extend(run.warnings.iter().cloned());
         let unreadable = run.unreadable.clone().into();
         let inputs = self.commit_inputs();
-        Ok(Some(Rendering { observed, unreadable, lease: Some(lease), read: None, is_volatile: true, inputs }))
+        Ok(Some(Rendering {
+            observed,
+            unreadable,
+            lease: Some(lease),
+            read: None,
+            is_volatile: true,
+            remotes: Vec::new(),
+            inputs,
+        }))
     }
 
     fn reroute(&self, manifests: &[Value]) -> Option<Rerouted> {

@@ -93,7 +93,7 @@ impl Hub {
         let separate = Renderer { cache: Arc::new(RenderCache::new()), ..self.renderer.clone() };
         let [shared, separate] = [&self.renderer, &separate].map(|renderer| {
             match self.runtime.block_on(renderer.attempt(application, vec![part.clone()], "revision", 0)) {
-                Ok(Rendering { observed, unreadable, lease: _, read, is_volatile, inputs }) => {
+                Ok(Rendering { observed, unreadable, lease: _, remotes: _, read, is_volatile, inputs }) => {
                     Ok((observed, unreadable, read.map(|read| read.by_source()), is_volatile, inputs))
                 }
                 Err(AttemptError::Problems(problems)) => Err(problems),
@@ -355,4 +355,22 @@ fn a_copy_has_all_pages_but_no_result_of_keys_or_of_another_build() {
     assert_eq!(copied.count(), 1_100);
     // A restarted leader numbers its results again.
     assert_eq!(copy(&copier(&hub, &original), &follower, &mut cursor).unwrap(), 3);
+}
+
+#[test]
+fn the_reads_of_a_local_dependency_have_their_paths_in_the_commit() {
+    let mut hub = Hub::new();
+    let application = hub.application("shop", "shop", &json!({"repoURL": URL, "path": "chart"}));
+    let dependency = "{name: lib, version: 1.0.0, repository: 'file://../lib'}";
+    let tree = MemoryTree::new([
+        ("chart/Chart.yaml", format!("{{apiVersion: v2, name: web, version: 1.0.0, dependencies: [{dependency}]}}")),
+        ("lib/Chart.yaml", "{apiVersion: v2, name: lib, version: 1.0.0}".to_owned()),
+        ("lib/templates/a.yaml", config_map("one")),
+    ]);
+    let opened = [OpenedSource::uploaded(CommitId::parse(&"a".repeat(40)).unwrap(), Arc::new(tree))];
+    for attempt in ["rendered", "cached"] {
+        let rendering = hub.renderer.render_sources(&application, &opened, &hub.repositories, &[]);
+        let read = hub.runtime.block_on(rendering).unwrap().read.unwrap();
+        assert!(read.paths().any(|path| path == "lib/templates/a.yaml"), "{attempt}: {read:?}");
+    }
 }

@@ -226,6 +226,7 @@ impl Work {
             observed: RenderedSources { bundle, ..shared.observed.clone() },
             unreadable: Arc::clone(&shared.unreadable),
             lease: None,
+            remotes: Vec::new(),
             read: (!self.sees_commit(reads).contains(&true)).then_some(read),
             is_volatile: reads.has_any(EnvironmentReads::CAPABILITIES | EnvironmentReads::TIME_AND_SEED),
             inputs: inputs.into(),

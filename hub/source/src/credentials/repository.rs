@@ -67,6 +67,8 @@ pub struct Origin {
     pub chart: String,
     pub passes_credentials: bool,
     pub scope: Scope,
+    /// Whether another chart or a kustomization refers to the chart, which affects its address and its credentials.
+    pub is_dependency: bool,
 }
 
 /// The scope that decides which credentials may be used for a repository.
@@ -83,7 +85,7 @@ impl Origin {
     pub fn of(source: &ApplicationSource) -> Self {
         let pass = source.helm.as_ref().is_some_and(|helm| helm.0.get("passCredentials") == Some(&true.into()));
         let (url, chart) = (source.repo_url.clone(), source.chart.clone());
-        Self { passes_credentials: pass && !chart.is_empty(), url, chart, scope: Scope::default() }
+        Self { passes_credentials: pass && !chart.is_empty(), url, chart, ..Self::default() }
     }
 
     /// Returns whether the source is a Git repository, as opposed to a Helm chart or an OCI artifact.
@@ -159,7 +161,8 @@ impl Repository {
             Some(chart) => (chart.name.clone(), chart.passes_credentials),
             None => (String::new(), false),
         };
-        Origin { url: self.url.clone(), chart, passes_credentials, scope: self.scope.clone() }
+        let is_dependency = self.chart.as_ref().is_some_and(|chart| chart.is_below_url);
+        Origin { url: self.url.clone(), chart, passes_credentials, scope: self.scope.clone(), is_dependency }
     }
 
     /// Sets the HTTP credentials.

@@ -31,6 +31,10 @@ fn a_registered_registry_serves_only_permitted_dependencies_below_its_url() {
     assert!(!has_login("oci://registry.test/private/team", "https://git.test/*"));
     assert!(!has_login("oci://registry.test/private-too/team", "*"));
     assert!(!has_login("https://registry.test/private/team", "*"));
+    for permitted in ["*", "https://git.test/*"] {
+        let dependency = all.dependency("oci://registry.test/private/team", "shop", &project(permitted));
+        assert_eq!(all.at(&dependency.origin()), dependency, "a poll by the origin must read the same chart");
+    }
     let source = Origin { url: "oci://registry.test/private/team".to_owned(), ..Origin::default() };
     assert_eq!(all.for_project(source, &project("*")).credentials, None);
 }

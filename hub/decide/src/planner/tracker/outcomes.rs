@@ -35,6 +35,14 @@ impl<S: SourceTypes> PlannedSource<S> {
     }
 }
 
+/// An input that a render has fetched in addition to its sources, with the version that it has used.
+#[derive(Debug)]
+pub enum RemoteInput<S: SourceTypes> {
+    Reference(S::Key, S::Commit),
+    /// The URL of a file, and the start of its download.
+    File(String, S::Time),
+}
+
 /// The inputs with which an Application was last planned.
 #[derive(Debug)]
 pub(super) struct PlannedInputs<S: SourceTypes> {
@@ -46,6 +54,7 @@ pub(super) struct PlannedInputs<S: SourceTypes> {
     depends_on: Box<str>,
     /// It is empty if an invalid project or destination blocked the Application.
     pub(super) sources: Vec<PlannedSource<S>>,
+    pub(super) remotes: Box<[RemoteInput<S>]>,
     /// The hashes of the paths that the render read, or `None` if the result depends on more than those paths. A hash
     /// collision only causes an extra render.
     pub(super) read: Option<Box<[u64]>>,
@@ -74,6 +83,7 @@ impl<S: SourceTypes> PlannedInputs<S> {
             depends_on,
             sources,
             read,
+            remotes: Box::default(),
             stable_head: None,
             values_of: None,
             is_unverified: false,
@@ -201,6 +211,16 @@ impl<S: SourceTypes> PlanOutcome<S> {
         windlass_hub_core::status::cluster_values::add(&mut change, values.as_ref(), has_site_values);
         windlass_hub_core::status::verified_bundles::add(&mut change, requirement);
         Self::new(record, (change, found), seen, result)
+    }
+
+    /// Records the remote inputs of the render. A remote base or file can be in the Application's own repository, where
+    /// the paths that were read do not show it. Every commit therefore renders such an Application again.
+    pub fn set_remotes(&mut self, remotes: Box<[RemoteInput<S>]>) {
+        let is_chart = |it: &RemoteInput<S>| matches!(it, RemoteInput::Reference(key, _) if !S::name(key).is_git);
+        if let Some(seen) = &mut self.seen {
+            seen.read.take_if(|_| !remotes.iter().all(is_chart));
+            seen.remotes = remotes;
+        }
     }
 
     /// Records that the render read nothing but the spec, the settings and files of its commits.
