@@ -266,7 +266,17 @@ sequentialTest("the deletion safeguard requires approval, and deleted Applicatio
   await admin.fill({ YAML: text.replace(/\n {2}generators:\n.*/, `\n  generators: ${JSON.stringify(generators)}`) });
   await admin.press("Check");
   await admin.waitForText("It generates 1 application. No longer generated: shop-berlin, shop-ohio.");
+  // The first write has an outdated resource version, as it has after a concurrent status update.
+  let writes = 0;
+  const setUrl = /applicationsets\/shop/;
+  await admin.page.route(setUrl, (route) => {
+    const request = route.request();
+    if (request.method() !== "PUT" || writes++ > 0) return route.fallback();
+    return route.continue({ postData: request.postData().replace(/resourceVersion: "\d+"/, 'resourceVersion: "1"') });
+  });
   await admin.clickInDialog("Save");
+  await admin.page.unroute(setUrl);
+  assert.ok(writes > 1);
   await admin.waitForStatus("Approval required");
   await admin.waitForText("generators[0].clusters");
   await admin.checkAccessibility("deletion-approval");

@@ -13,6 +13,8 @@ import { yaml } from "./yaml.js";
 
 /** The maximum number of Application names listed per kind of change when an ApplicationSet is checked. */
 const NAMES_MAX = 12;
+/** The maximum number of attempts to save an edit. A status update between the read and the write causes a conflict. */
+const SAVE_ATTEMPTS_MAX = 5;
 
 /** Returns an object as YAML, without its status and server-managed metadata. @param {Api.Manifest} object */
 function editableYaml({ apiVersion, kind, metadata, status, ...rest }, resourceVersion = metadata.resourceVersion) {
@@ -92,7 +94,8 @@ async function edit(kind, objectName) {
   let lastSeen = opened;
   /** @param {Api.Manifest} object */
   const versionLine = ({ metadata }) => `resourceVersion: "${metadata.resourceVersion}"`;
-  editor(`Edit ${objectName.name}`, opened, async (text, isDryRun) => {
+  /** @param {string} text @param {boolean} isDryRun */
+  const save = async (text, isDryRun) => {
     // A status update since the editor was opened is not a conflict, but any other change to the object is.
     const now = await api.getExact(kind, objectName);
     const [before, after] = [lastSeen, now].map((object) => editableYaml(object, "").split("\n"));
@@ -104,6 +107,16 @@ async function edit(kind, objectName) {
       throw new Error([`${objectName.name} was modified while you were editing it:`, ...removed, ...added, advice].join("\n"));
     }
     return api.writeYaml(kind, objectName, text.replace(versionLine(opened), versionLine(now)), isDryRun);
+  };
+  editor(`Edit ${objectName.name}`, opened, async (text, isDryRun) => {
+    for (let attempt = 1; attempt < SAVE_ATTEMPTS_MAX; attempt++) {
+      try {
+        return await save(text, isDryRun);
+      } catch (error) {
+        if (!api.hasCode(error, 409)) throw error;
+      }
+    }
+    return save(text, isDryRun);
   });
 }
 
