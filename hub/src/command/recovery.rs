@@ -3,6 +3,7 @@
 use std::{io::Write as _, path::PathBuf};
 
 use clap::Args;
+use windlass_hub_core::feature::Feature;
 use windlass_hub_state::trust::{keys_in_file, operator_key};
 use windlass_transport::clock::system_time;
 
@@ -17,6 +18,11 @@ const REVOCATION_ADVICE: &str = "Warning: any of them may have been revoked sinc
     passwords. To revoke the listed tokens and sessions, restore into an empty directory again with --revoke-tokens and \
     --new-admin-token. To revoke an agent, run `windlass cluster rm NAME`. To revoke a project's access to the \
     hub, run `windlass proj untrust NAME` before you resume its Applications.";
+
+/// The warning for a backup whose lost history has opened incidents without the name of the installation.
+const INCIDENT_ADVICE: &str = "Warning: the hubs cannot resolve the incidents that the earlier Windlass version opened \
+    after this backup. They alert you to those with a default key. If your templates set dedupKey, alias or labels, close \
+    the outdated incidents in PagerDuty, Opsgenie or Alertmanager.";
 
 /// The last step of a restore or a recovery.
 pub(super) const REVIEW_ADVICE: &str = "Applications are held, so nothing changes in any cluster. Those that already \
@@ -143,6 +149,10 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
                  Git.",
             made.missing
         )?;
+    }
+    let version = made.header.state_version;
+    if !options.omits_notifications && Feature::Notifications.is_in(version) && !Feature::Incidents.is_in(version) {
+        writeln!(talk, "\n{INCIDENT_ADVICE}")?;
     }
     writeln!(talk, "\nThese credentials from the backup are valid:\n{}\n{REVOCATION_ADVICE}", made.credentials)?;
     writeln!(talk, "\nDo not start any hub of the old hub cluster again.")?;

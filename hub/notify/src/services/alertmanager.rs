@@ -121,7 +121,8 @@ impl Alertmanager {
                 Ok(Value::Array(alerts)) => {
                     for alert in &alerts {
                         let labels = alert.get("labels").filter(|labels| labels.is_object()).map(Value::to_string);
-                        listing.add(json::text(alert, &["annotations", ORIGIN]), &labels.unwrap_or_default());
+                        let key = listing::field(alert, &["labels", "incident"]);
+listing.add(json::text(alert, &["annotations", ORIGIN]), &key, &labels.unwrap_or_default());
                     }
                 }
                 Ok(_) => failures.push(listing::no_list("Alertmanager")),

@@ -1,7 +1,8 @@
 //! Asks a service which incidents of one installation are open, for hubs that have lost their own records.
 //!
 //! Templates can choose the key and the labels of an incident. Each incident therefore also carries its origin,
-//! `INSTALLATION/TENANT/RECIPIENT/KEY`, as a detail or an annotation that no template controls.
+//! `INSTALLATION/TENANT/RECIPIENT/KEY`, as a detail or an annotation that no template controls. An incident from before
+//! state version 8 has no origin, and is recognized by its default key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use super::{
     message::{IncidentAction, Message},
     settings::{Service, Settings},
 };
-use crate::INSTALLATION;
+use crate::{INSTALLATION, IncidentSubject};
 
 /// The name of the detail or the annotation with the origin.
 pub(super) const ORIGIN: &str = "windlass_incident";
@@ -34,6 +35,8 @@ pub struct OpenIncident {
     pub key: String,
     /// The labels, deduplication key or alias that resolves the incident.
     pub identity: String,
+    /// Whether the incident names this installation. If not, it has no recipient, and may belong to any installation.
+    pub has_origin: bool,
 }
 
 /// The question to a service, and the part of the answer that has arrived.
@@ -75,21 +78,36 @@ impl Listing {
         self.watched.contains_key(identity)
     }
 
-    /// Adds an incident if its origin names this installation and tenant.
-    pub(super) fn add(&mut self, origin: &str, identity: &str) {
+    /// Adds an incident if its origin names this installation and tenant, or if it has no origin and the service lists it
+    /// under a key of Windlass.
+    pub(super) fn add(&mut self, origin: &str, listed_key: &str, identity: &str) {
+        if origin.len() > FIELD_BYTES_MAX || !(1..=STATE_BYTES_MAX).contains(&identity.len()) {
+            return;
+        }
+        if origin.is_empty() && is_bare_key(listed_key) && !self.watches(identity) {
+            let (key, identity) = (listed_key.to_owned(), identity.to_owned());
+            self.insert(OpenIncident { recipient: String::new(), key, identity, has_origin: false });
+        }
         let fields: Vec<&str> = origin.splitn(4, '/').collect();
         let [name, tenant, recipient, key] = *fields.as_slice() else { return };
-        let is_valid = origin.len() <= FIELD_BYTES_MAX && (1..=STATE_BYTES_MAX).contains(&identity.len());
-        if !is_valid || tenant != self.tenant || !self.installations.contains(&percent::decode(name)) {
+        if tenant != self.tenant || !self.installations.contains(&percent::decode(name)) {
             return;
         }
         let recipient = percent::decode(recipient);
         if self.watched.get(identity).is_none_or(|recipients| !recipients.contains(&recipient)) {
-            self.bytes += size_of::<OpenIncident>() + origin.len() + identity.len();
-            let incident = OpenIncident { recipient, key: key.to_owned(), identity: identity.to_owned() };
-            self.found.extend((self.bytes <= FOUND_BYTES_MAX).then_some(incident));
+            self.insert(OpenIncident { recipient, key: key.to_owned(), identity: identity.to_owned(), has_origin: true });
         }
     }
+
+    fn insert(&mut self, incident: OpenIncident) {
+        self.bytes += size_of::<OpenIncident>() + incident.recipient.len() + incident.key.len() + incident.identity.len();
+        self.found.extend((self.bytes <= FOUND_BYTES_MAX).then_some(incident));
+    }
+}
+
+/// Returns whether `key` is the key of a problem without the name of an installation.
+pub(super) fn is_bare_key(key: &str) -> bool {
+    IncidentSubject::parse(key).is_some()
 }
 
 /// Returns a string of a listed item, or an empty one if it is too long.

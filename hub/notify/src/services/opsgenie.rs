@@ -73,18 +73,24 @@ impl Opsgenie {
             Request::new("GET", join_url(&self.api_url, &path), String::new())
                 .header("authorization", format!("GenieKey {key}"))
         };
-        let query = encode_query(&[("query", format!("status:open AND details.key:{ORIGIN}"))]);
-        let open = PagedList { server: "Opsgenie", request: get(format!("v2/alerts?{query}")), field: "data" };
+        let paged = |query: &str| {
+            let request = get(format!("v2/alerts?{}", encode_query(&[("query", query)])));
+            PagedList { server: "Opsgenie", request, field: "data" }
+        };
         let select = |alert: &Value| (listing::field(alert, &["id"]), listing::field(alert, &["alias"]));
-        for (id, alias) in open.read(transport, select).await? {
+        let marked = paged(&format!("status:open AND details.key:{ORIGIN}")).read(transport, select).await?;
+        // If this longer list fails, the alerts with an origin are still read.
+        let all = paged("status:open").read(transport, select).await;
+        let unmarked: Vec<_> = all.iter().flatten().filter(|(_, alias)| listing::is_bare_key(alias)).cloned().collect();
+        for (id, alias) in [marked, unmarked].concat() {
             if !read.contains(&id) && !listing.watches(&alias) {
                 let alert =
                     transport.request(get(format!("v2/alerts/{}", percent::encode(&id)))).await?.success("Opsgenie")?;
-                listing.add(json::text(&alert, &["data", "details", ORIGIN]), &alias);
+                listing.add(json::text(&alert, &["data", "details", ORIGIN]), &alias, &alias);
                 read.insert(id);
             }
         }
-        Ok(())
+        all.map(drop)
     }
 
     /// Creates or closes an alert. The state of an open incident is its alias.

@@ -65,7 +65,7 @@ impl PagerDuty {
             let id = percent::encode(&id);
             let alerts = paged(&format!("incidents/{id}/alerts?statuses%5B%5D=triggered"), "alerts");
             for (origin, key) in alerts.read(transport, origin_and_key).await? {
-                listing.add(&origin, &key);
+                listing.add(&origin, &key, &key);
             }
         }
         Ok(())

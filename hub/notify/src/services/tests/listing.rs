@@ -53,13 +53,19 @@ fn opsgenie_reads_each_unknown_alert_once_although_a_key_is_refused() {
     let mut recorder = Recorder::replying(&[
         (403, json!({"message": "no read access"})),
         (200, open.clone()),
+        (200, json!({"data": [{"id": "3", "alias": "backup-failed"}, {"id": "4", "alias": "another tool"}]})),
         (200, json!({"data": opening(&opsgenie, "live", template)})),
+        (200, json!({"data": {}})),
+        (200, open.clone()),
         (200, open),
     ]);
     let (found, failure) = list(&opsgenie, &mut recorder, &[("c", "watched")]);
-    assert_eq!((found, failure.unwrap().contains("no read access")), (vec!["a/b hub-down/7 lost".to_owned()], true));
+    assert_eq!(found, [" backup-failed backup-failed", "a/b hub-down/7 lost"]);
+    assert!(failure.unwrap().contains("no read access"));
     let page = "GET https://api.opsgenie.com/v2/alerts?query=status%3Aopen+AND+details.key%3Awindlass_incident&limit=100&offset=0";
-    assert_eq!(recorder.calls(), [page, page, "GET https://api.opsgenie.com/v2/alerts/2", page]);
+    let all = "GET https://api.opsgenie.com/v2/alerts?query=status%3Aopen&limit=100&offset=0";
+    let (second, third) = ("GET https://api.opsgenie.com/v2/alerts/2", "GET https://api.opsgenie.com/v2/alerts/3");
+    assert_eq!(recorder.calls(), [page, page, all, second, third, page, all]);
 }
 
 #[test]

@@ -49,7 +49,7 @@ impl Evaluator {
             let Some(subject) = subject.or_else(|| is_alert.then(|| config_map(state, &target.scope))) else {
                 continue;
             };
-            let endpoint = endpoints.get(&incident.recipient);
+            let endpoint = endpoints.get(&incident.recipient).filter(|_| incident.has_origin);
             if is_watched(outbox.records(), &subject, (kind, &incident), endpoint.filter(|_| !is_alert)) {
                 continue;
             }
@@ -74,12 +74,23 @@ impl Evaluator {
             }
         }
         let others = LazyCell::new(|| recipients_beside(&self.settings, target));
-        if let Some(OpenIncident { key, recipient, .. }) = unknown.iter().find(|it| !others.contains(&it.recipient)) {
-            let reason = format!("the incident {key} has the unknown recipient {recipient:?}; add that recipient");
-            findings.failure.get_or_insert_with(|| Failure::temporary(reason));
+        if let Some(incident) = unknown.iter().find(|it| !it.has_origin || !others.contains(&it.recipient)) {
+            findings.failure.get_or_insert_with(|| unresolvable(incident));
         }
         findings
     }
+}
+
+/// Returns the reason why the hubs cannot resolve an incident that has no known recipient.
+fn unresolvable(OpenIncident { key, recipient, has_origin, .. }: &OpenIncident) -> Failure {
+    Failure::temporary(if *has_origin {
+        format!("the incident {key} has the unknown recipient {recipient:?}; add that recipient")
+    } else {
+        format!(
+            "the incident {key} is from an earlier Windlass version and names no installation; if it belongs to this \
+             one, close it manually"
+        )
+    })
 }
 
 /// Returns the recipients of all services of the same namespace that may share the account of `target`.

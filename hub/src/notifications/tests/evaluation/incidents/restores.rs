@@ -346,3 +346,23 @@ fn a_guess_does_not_suppress_an_outage_whose_trigger_has_already_sent() {
     world.settle(2);
     assert_eq!(world.open()[0], [1, 1]);
 }
+
+#[test]
+fn a_lost_incident_without_an_installation_is_reported_until_it_is_closed() {
+    let mut world = World::with_token();
+    world.set_problem(BACKUP, false);
+    world.page("backup-failed", "");
+    world.page("another tool", "");
+    world.services.alerts.insert(json!({"incident": "backup-failed"}).to_string());
+    world.restore(world.hub.state.clone());
+    world.settle(6);
+    let errors: Vec<String> = world.reports().into_iter().map(|it| it.header.error).collect();
+    assert!(errors.len() == 2 && errors.iter().all(|it| it.contains("names no installation")), "{errors:?}");
+    assert!(world.services.pages.contains(ALERT));
+    assert_eq!(world.open()[BACKUP], [1, 1], "they may belong to another installation");
+
+    world.services.pages.remove("\"backup-failed\"");
+    world.work(1, DAY);
+    world.settle(3);
+    assert_eq!(Vec::from_iter(&world.services.pages), ["\"another tool\""]);
+}
