@@ -72,7 +72,7 @@ struct PluginFixture {
     agent: InProcessAgent,
     sidecars: Sidecars,
     repository: GitRepo,
-    _git: GitServer,
+    git: GitServer,
 }
 
 impl PluginFixture {
@@ -88,7 +88,7 @@ impl PluginFixture {
         let agent = fleet.join(1, "east", "https://east.example.com").await?;
         let git = GitServer::temporary().await?;
         let repository = git.create("shop")?;
-        Ok(Some(Self { fleet, agent, sidecars, repository, _git: git }))
+        Ok(Some(Self { fleet, agent, sidecars, repository, git }))
     }
 
     fn push(&self, path: &str, content: &str) -> Result<String> {
@@ -299,5 +299,47 @@ fn only_a_hard_refresh_replaces_the_output_and_no_rollback_undoes_it() -> Result
         fleet.hub.until("web", is_refused).await?;
         ensure!(fleet.hub.windlass(&["app", "rollback", "web", "2"]).await?.0 == 0, "the newest output was refused");
         Ok(())
+    })
+}
+
+#[test]
+fn data_that_moves_into_a_remote_base_beside_a_plugin_is_not_pruned() -> Result<()> {
+    scenario(async {
+        let Some(site) = PluginFixture::start(60).await? else { return Ok(()) };
+        let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+        let claim =
+            json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": spec});
+        let shared = site.git.create("shared")?;
+        shared.write("base/kustomization.yaml", "configMapGenerator: [{name: base}]")?;
+        shared.write("giver/claim.yaml", &claim.to_string())?;
+        shared.write("giver/map.yaml", &crate::plan::config_map("giver", "").to_string())?;
+        shared.commit_and_push("first")?;
+        site.repository
+            .write("overlay/kustomization.yaml", &format!("resources: ['{}//base?ref=main']", shared.url()))?;
+        site.push("web/generate.sh", &script("one"))?;
+        let source = |url: &str, path: &str| json!({"repoURL": url, "path": path, "targetRevision": "main"});
+        let mut mixed = json!([source(site.repository.url(), "web"), source(site.repository.url(), "overlay")]);
+        mixed[0]["plugin"] = named();
+        let is_synced = |it: &Value| same(it, "/status/sync/status", "Synced");
+        for (name, sources) in [("web", mixed), ("giver", json!([source(shared.url(), "giver")]))] {
+            let application = json!({
+                "apiVersion": "argoproj.io/v1alpha1", "kind": "Application", "metadata": {"name": name},
+                "spec": {
+                    "project": "default", "sources": sources,
+                    "destination": {"name": "east", "namespace": "web"}, "syncPolicy": automated(true, true),
+                },
+            });
+            site.fleet.create(Kind::Application, &application).await?;
+            site.fleet.until(name, is_synced).await?;
+        }
+
+        shared.git(&["mv", "giver/claim.yaml", "base"])?;
+        shared.write("base/kustomization.yaml", "resources: [claim.yaml]")?;
+        shared.commit_and_push("move")?;
+        site.has_condition("web", "ComparisonError", "data since the plugin ran").await?;
+        site.has_condition("giver", "PrunePending", "web").await?;
+        site.fleet.change("web", |it| it["metadata"]["annotations"] = json!({REFRESH: "hard"})).await?;
+        site.fleet.until("web", |it| same(it, "/status/resources/1/name", "data")).await?;
+        site.fleet.until("giver", is_synced).await.map(drop)
     })
 }

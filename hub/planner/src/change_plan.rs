@@ -98,7 +98,7 @@ struct PlanRun {
     live: PlanState,
     access: PlanAccess,
     repositories: Repositories,
-    change: ProposedChange,
+    change: Arc<ProposedChange>,
     /// The source rules of each live project, with only the plugins that it permits for plans.
     rules: BTreeMap<String, Arc<SourceRules>>,
     /// The annotations of Secrets that are masked.
@@ -204,7 +204,7 @@ impl ChangePlanner {
             live,
             access,
             repositories,
-            change,
+            change: Arc::new(change),
             rules,
             masked,
             readable,

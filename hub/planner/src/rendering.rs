@@ -17,6 +17,7 @@ mod inputs;
 mod memo;
 mod plugin_jobs;
 mod plugins;
+mod recorded_remotes;
 mod removed_data;
 mod sops;
 mod sources;
@@ -46,7 +47,7 @@ use windlass_source::{RemoteVersion, Remotes};
 use windlass_store::blobs::BlobLease;
 
 pub(crate) use self::plugin_jobs::Purpose;
-pub(crate) use self::unreviewed::{Captured, PlanRenderer, is_within_project};
+pub(crate) use self::unreviewed::{Captured, ChangedBranch, PlanRenderer, is_within_project};
 pub use self::{
     build_environment::EnvironmentBuilder,
     cache_copy::RenderCacheCopier,

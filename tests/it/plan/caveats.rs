@@ -143,3 +143,25 @@ fn a_denial_of_a_child_that_the_base_branch_has_is_not_an_error() -> Result<()> 
         .await
     })
 }
+
+#[test]
+fn a_plan_shows_the_change_of_a_remote_base_on_the_same_branch() -> Result<()> {
+    scenario(async {
+        let fixture = database().await?;
+        let remote = format!("{}//base?ref=main", fixture.repository.url());
+        fixture.write("db/kustomization.yaml", &json!({"resources": ["claim.yaml", "map.yaml", remote]}))?;
+        fixture.write("base/kustomization.yaml", &json!({"resources": ["map.yaml"]}))?;
+        fixture.write("base/map.yaml", &config_map("base", "deployed-value"))?;
+        fixture.settle(&fixture.push("main")?, 2).await?;
+        for (path, is_read) in [("base/map.yaml", true), ("base/unused.yaml", false)] {
+            fixture.write(path, &config_map("base", "proposed-value"))?;
+            fixture.propose()?;
+            let (_, plan) = fixture.plan(&CHANGE).await?;
+            ensure!(
+                plan["problems"] == json!([]) && plan.to_string().contains("proposed-value") == is_read,
+                "{plan:#}"
+            );
+        }
+        Ok(())
+    })
+}

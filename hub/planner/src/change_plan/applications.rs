@@ -199,6 +199,7 @@ impl PlanRun {
     }
 
     async fn reads_no_change(self: &Arc<Self>, record: &ObjectRecord, base: Option<&Output>) -> bool {
+        let base = base.filter(|base| !self.change.reaches_any(&base.rendering.remotes));
         let Some(read) = base.and_then(|base| base.rendering.read.clone()) else { return false };
         let (run, used) = (Arc::clone(self), SourceUse::of(record));
         off_thread(move || ReadCheck::new(&run.change).is_unchanged(used.sources(), &read.by_source(), ""))

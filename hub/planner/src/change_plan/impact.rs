@@ -23,7 +23,7 @@ use windlass_render::{EntryKind, Tree};
 use windlass_source::{Repository, Sources};
 
 use super::{PlanError, PlanRun, revisions::ProposedChange};
-use crate::rendering::ReadPaths;
+use crate::rendering::{ChangedBranch as _, ReadPaths};
 
 /// The length of a Git object ID. The IDs of fetched charts and of directories that contain them are longer.
 const GIT_ID_CHARS: usize = 40;
@@ -142,12 +142,15 @@ impl PlanRun {
             return BTreeSet::new();
         }
         let applications = live.objects(Kind::Application, None).filter(|(key, record)| {
+            let read =
+                live.newest_version(&key.name).and_then(|it| self.services.renderer.reads(record, it.bundle.digest));
+            if read.as_ref().is_some_and(|it| self.change.reaches_any(&it.remotes)) {
+                return true;
+            }
             let used = SourceUse::of(record);
             if !used.sources().iter().any(|source| check.reaches(source)) {
                 return false;
             }
-            let read =
-                live.newest_version(&key.name).and_then(|it| self.services.renderer.reads(record, it.bundle.digest));
             !read.is_some_and(|it| check.is_unchanged(used.sources(), &it.read.by_source(), &it.revision))
         });
         let sets = live.objects(Kind::ApplicationSet, None).filter(|(_, set)| self.affects_set(&set.value()));

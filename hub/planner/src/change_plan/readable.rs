@@ -25,7 +25,7 @@ use super::{
     confined_tree::{ConfinedTree, KnownPaths, RecordingTree, Withheld, lock},
     living,
 };
-use crate::rendering::{Captured, NotRendered, OpenedSource, Rendering, SourceRef};
+use crate::rendering::{Captured, ChangedBranch as _, NotRendered, OpenedSource, Rendering, SourceRef};
 
 /// The maximum number of Applications with different sources that one plan renders to learn which files they read.
 const READERS_MAX: usize = 1_000;
@@ -72,7 +72,7 @@ impl PlanRun {
             || self.change.files.len() == 0
             || self.access.may_override(&[&self.live.state, &stage.state], name)
         {
-            let captured = Captured::new(side == Side::Proposed, None);
+            let captured = Captured::new((side == Side::Proposed).then(|| Arc::clone(&self.change) as _), None);
             return Ok(self.services.renderer.render(application, opened, &self.repositories, captured).await);
         }
         // Most changes need only the Application's own inputs, which saves rendering all others.
@@ -120,7 +120,7 @@ impl PlanRun {
             opened.with_tree(|tree| Arc::new(ConfinedTree { tree, paths, uploads, may_be_archived, withheld }))
         };
         let confined: Vec<OpenedSource> = opened.iter().zip(&sources).map(confine).collect();
-        let captured = Captured::new(true, Some(lock(&self.readable.remotes).clone()));
+        let captured = Captured::new(Some(Arc::clone(&self.change) as _), Some(lock(&self.readable.remotes).clone()));
         let rendered = self.services.renderer.render(application, &confined, &self.repositories, captured).await;
         let mut withheld = lock(&withheld).clone();
         withheld.refused = withheld.refused.or_else(|| rendered.1.refused_remote.clone());

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -14,10 +15,10 @@ use windlass_decide::{
 use windlass_hub_state::repositories::Reader;
 use windlass_model::repository_url::RepositoryUrl;
 use windlass_render::Tree;
-use windlass_source::{CommitId, Origin, Repository, SourceError, Sources};
+use windlass_source::{CommitId, Origin, RemoteVersion, Repository, SourceError, Sources};
 
 use super::{PlanError, PlanRun, Side, off_thread, overlay::LocalFiles};
-use crate::rendering::{SourceRef, is_within_project};
+use crate::rendering::{ChangedBranch, SourceRef, is_within_project};
 
 /// The names under which the default branch is looked for, because a server's `HEAD` is only known by its commit.
 const DEFAULT_BRANCHES: [&str; 2] = ["main", "master"];
@@ -139,8 +140,27 @@ impl ProposedChange {
         url == self.url || RepositoryUrl::new(url).identity() == self.identity
     }
 
-    /// Returns whether a source that tracks this revision of this repository would get the change.
-    pub(super) fn reaches(&self, url: &str, revision: &str) -> bool {
+    /// Returns whether one of the remote inputs of a render would get the change.
+    pub(super) fn reaches_any(&self, remotes: &[RemoteVersion]) -> bool {
+        remotes.iter().any(|remote| match remote {
+            RemoteVersion::Reference { origin, reference, .. } => self.reaches(&origin.url, reference),
+            RemoteVersion::File { .. } => false,
+        })
+    }
+}
+
+impl fmt::Debug for ProposedChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProposedChange").field("label", &self.label).finish_non_exhaustive()
+    }
+}
+
+impl ChangedBranch for ProposedChange {
+    fn files(&self) -> Option<Arc<dyn Tree>> {
+        self.has_same_submodules.then(|| Arc::clone(&self.tree))
+    }
+
+    fn reaches(&self, url: &str, revision: &str) -> bool {
         let is_base =
             if matches!(revision.trim(), "" | "HEAD") { self.is_default } else { branch(revision) == self.base };
         is_base && self.is_in(url)

@@ -58,6 +58,7 @@ impl Renderer {
             let fetched = tokio::time::timeout_at(until, self.remotes.mount(url, &repository, mounted)).await;
             let (reason, is_transient) = match fetched {
                 Ok(Ok(version)) => {
+                    self.mount_change(url, mounted)?;
                     versions.extend(version);
                     continue;
                 }

@@ -29,7 +29,7 @@ use super::{
     NotRendered, OpenedSource, Renderer, Rendering, build_environment,
     memo::Memo,
     plugin_jobs::{JobKey, JobResult, PluginJobs, Purpose, lock},
-    revision, sops,
+    recorded_remotes, revision, sops,
     work::{self, SourceInput},
 };
 
@@ -167,7 +167,12 @@ impl Renderer {
         let (jobs, key) = (&work.shared.jobs, (application.application().clone(), purpose));
         let is_refreshing = jobs.is_refreshing(&key) || (purpose == Purpose::Target && work.has_unfinished_refresh());
         if !is_refreshing && let Some(rendering) = Box::pin(work.restore(self)).await? {
-            return Ok(Some(rendering));
+            if purpose != Purpose::Target {
+                return Ok(Some(rendering));
+            }
+            return Box::pin(recorded_remotes::check(self, (application, opened), repositories, rendering))
+                .await
+                .map(Some);
         }
         let mut warning = None;
         if !jobs.is_undiscovered(&key, work.directories) {

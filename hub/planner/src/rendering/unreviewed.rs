@@ -16,8 +16,8 @@ use windlass_hub_core::ObjectRecord;
 use windlass_hub_state::{blobs::BundleError, repositories::Repositories};
 use windlass_model::ids::Digest;
 use windlass_protocol::message::BundleRef;
-use windlass_render::{HelmSecrets, Randomness};
-use windlass_source::Repository;
+use windlass_render::{GitDirectory, HelmSecrets, MountedTree, Randomness, Tree};
+use windlass_source::{RemoteVersion, Repository};
 
 use super::{
     NotRendered, OpenedSource, RenderReads, Renderer, Rendering, STRING_OVERHEAD, plugin_jobs::lock,
@@ -28,6 +28,15 @@ use super::{
 const YIELD_STEP: Duration = Duration::from_millis(20);
 /// The number of such checks after which a render of a plan starts anyway, so that a busy hub still finishes plans.
 const YIELDS_MAX: usize = 50;
+
+/// The branch that a plan would change.
+pub(crate) trait ChangedBranch: std::fmt::Debug + Send + Sync {
+    /// Returns whether an input that tracks this revision of this repository would get the change.
+    fn reaches(&self, url: &str, revision: &str) -> bool;
+
+    /// Returns the changed files, or `None` if the submodules may have changed too.
+    fn files(&self) -> Option<Arc<dyn Tree>>;
+}
 
 /// The results of one render that a real render would store or discard.
 #[derive(Debug, Default)]
@@ -41,15 +50,16 @@ pub(crate) struct Captured {
     pub(crate) remotes: BTreeSet<String>,
     /// The one of them that is not among `permitted_remotes`.
     pub(crate) refused_remote: Option<String>,
-    is_confined: bool,
+    /// The change, if the render is of its side. Such a render is confined to the repositories of its project.
+    change: Option<Arc<dyn ChangedBranch>>,
     permitted_remotes: Option<BTreeSet<String>>,
 }
 
 impl Captured {
-    /// Returns the start of a render. If `is_confined`, it fetches only repositories of its project, and of those only
+    /// Returns the start of a render. With a `change`, it fetches only repositories of its project, and of those only
     /// `permitted_remotes`, if given.
-    pub(crate) fn new(is_confined: bool, permitted_remotes: Option<BTreeSet<String>>) -> Self {
-        Self { is_confined, permitted_remotes, ..Self::default() }
+    pub(crate) fn new(change: Option<Arc<dyn ChangedBranch>>, permitted_remotes: Option<BTreeSet<String>>) -> Self {
+        Self { change, permitted_remotes, ..Self::default() }
     }
 }
 
@@ -61,6 +71,7 @@ pub(crate) struct KnownReads {
     /// The commit of each source, separated by commas.
     pub(crate) revision: String,
     pub(crate) read: RenderReads,
+    pub(crate) remotes: Box<[RemoteVersion]>,
 }
 
 /// The renderer of all plans on one hub. Its workers are separate from those of real renders.
@@ -132,9 +143,10 @@ impl Renderer {
     /// Remembers the files that a rendering of a stored Application has read. Only plans use them.
     pub(crate) fn note_reads(&self, record: &ObjectRecord, rendering: &Rendering) {
         let Some(read) = rendering.read.clone() else { return };
-        let bytes = read.paths().map(|path| path.len() + 3 * STRING_OVERHEAD).sum();
+        let remotes: Box<[RemoteVersion]> = rendering.remotes.as_slice().into();
+        let bytes = read.paths().map(|path| path.len() + 3 * STRING_OVERHEAD).sum::<usize>() + size_of_val(&*remotes);
         let BundleRef { digest: bundle, revision } = rendering.observed.bundle.clone();
-        let known = KnownReads { generation: record.generation, bundle, revision, read };
+        let known = KnownReads { generation: record.generation, bundle, revision, read, remotes };
         lock(&self.reads).insert(Digest::of(record.uid.as_bytes()), known, bytes);
     }
 
@@ -160,6 +172,28 @@ impl Renderer {
         }
     }
 
+    /// Replaces a mounted remote base with the files of the plan's change, if it tracks the changed branch.
+    pub(super) fn mount_change(&self, url: &str, mounted: &mut MountedTree) -> Result<(), NotRendered> {
+        let (Some(captured), Some(directory)) = (&self.captured, GitDirectory::parse(url)) else { return Ok(()) };
+        let mut captured = lock(captured);
+        let change = captured.change.as_ref().filter(|it| it.reaches(&directory.repository, &directory.reference));
+        let obstacle = match change.map(|change| change.files()) {
+            None => return Ok(()),
+            // An uploaded kustomization could read every file of the mounted repository.
+            Some(_) if captured.permitted_remotes.is_some() => {
+                "uploaded files need the RBAC permission `applications, override` for that: push the change, and plan \
+                 it with --revision"
+            }
+            Some(None) => "a submodule or a symbolic link may have changed: review the change without a plan",
+            Some(Some(files)) => {
+                mounted.add_repository(&directory, files);
+                return Ok(());
+            }
+        };
+        captured.is_restricted = true;
+        Err(vec![format!("it has a remote base on the changed branch, and {obstacle}")].into())
+    }
+
     /// Fails if this render is confined, and may not fetch `part` of `repository`, which is a path or a chart.
     pub(super) fn check_reach(
         &self,
@@ -171,7 +205,7 @@ impl Renderer {
         let (repository, mut captured) = (repository(), lock(captured));
         let remote = format!("{part:?} from {}", windlass_decide::access::without_password(&repository.url));
         captured.remotes.insert(remote.clone());
-        if !captured.is_confined || is_within_project(&repository) {
+        if captured.change.is_none() || is_within_project(&repository) {
             if captured.permitted_remotes.as_ref().is_none_or(|permitted| permitted.contains(&remote)) {
                 return Ok(());
             }
