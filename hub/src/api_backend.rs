@@ -177,6 +177,10 @@ impl Backend for NodeBackend {
         self.bundles.await_detail_text(*digest)
     }
 
+    fn late_details(&self) -> tokio::sync::watch::Receiver<()> {
+        self.bundles.late_details()
+    }
+
     fn store_details(&self, details: Vec<(Digest, Vec<u8>)>) -> BoxFuture<'_, Result<Box<dyn Send>, BackendError>> {
         /// The number of concurrent writes, which share an fsync.
         const AT_ONCE: usize = 32;

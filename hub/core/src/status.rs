@@ -26,6 +26,8 @@ use crate::{
 
 /// The condition type for an Application that has the `skip-reconcile` annotation, or whose cluster has it.
 pub const RECONCILE_SKIPPED: &str = "ReconcileSkipped";
+/// The condition type of an Application whose detailed status report is missing on the hub that responds.
+pub const STATUS_INCOMPLETE: &str = "StatusIncompleteWarning";
 
 /// Returns the sync status against the target bundle. It is OutOfSync until the agent has reported on that bundle.
 #[must_use]

@@ -31,6 +31,7 @@ mod hold;
 mod index_cache;
 mod leases;
 mod measure;
+mod missed_details;
 mod push;
 mod read;
 mod recent;

@@ -7,7 +7,10 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::{Result, ensure};
 use regex::Regex;
-use windlass_hub_core::{notifications::NOTIFICATION_WARNING, status::RECONCILE_SKIPPED};
+use windlass_hub_core::{
+    notifications::NOTIFICATION_WARNING,
+    status::{RECONCILE_SKIPPED, STATUS_INCOMPLETE},
+};
 use windlass_model::{
     resource::{ClusterPhase, KINDS, RolloutPhase},
     status::catalogue::{APPLICATION_CONDITIONS, CLUSTER_WARNINGS, CatalogueEntry},
@@ -33,6 +36,11 @@ const HUB_CONDITIONS: &[CatalogueEntry] = &[
         RECONCILE_SKIPPED,
         "The Application or its Cluster is paused, so the Application is not compared, synced or self-healed.",
         "To resume, remove the annotation `argocd.argoproj.io/skip-reconcile`.",
+    ),
+    entry(
+        STATUS_INCOMPLETE,
+        "The hub cannot get the agent's last status report, so the Application lacks its resources, images and some conditions.",
+        "Check that the hubs can reach each other. If no hub has the report, the next change of a resource replaces it.",
     ),
 ];
 

@@ -8,7 +8,10 @@ use windlass_decide::{
     rules::redaction::{self, Corrections},
 };
 use windlass_formats::json;
-use windlass_hub_core::{ObjectKey, State, app_of_apps, status::reported_start};
+use windlass_hub_core::{
+    ObjectKey, State, app_of_apps,
+    status::{STATUS_INCOMPLETE, reported_start},
+};
 use windlass_model::{
     application_status::{
         ApplicationStatus, ApplicationStatusMut,
@@ -16,7 +19,7 @@ use windlass_model::{
     },
     ids::NamespacedName,
     resource::{KINDS, Kind},
-    status::{ResourceStatus, SyncStatus},
+    status::{Condition, ResourceStatus, SyncStatus},
 };
 use windlass_protocol::message;
 
@@ -31,6 +34,13 @@ pub(crate) struct Detail<'a> {
     sync_started_at: String,
     conditions: Vec<Value>,
     images: Option<Vec<String>>,
+}
+
+/// Returns the report that stands in for one that this hub cannot get. Its empty list of images hides those of the target.
+pub(crate) fn unavailable_report() -> String {
+    let message =
+        "no reachable hub has the agent's last status report, so its resources, images and conditions are not shown";
+    json!({"conditions": [Condition::new(STATUS_INCOMPLETE, message)], "images": []}).to_string()
 }
 
 /// A JSON path and the raw JSON to insert at it.

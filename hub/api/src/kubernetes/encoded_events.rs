@@ -50,7 +50,7 @@ impl EncodedEvents {
         kept.texts.get(&text_key(presentation, key.kind.info(), record)).cloned()
     }
 
-    /// Returns the encoding of an object, and caches it for other watches unless the object is a Secret.
+    /// Returns the encoding of an object, and caches it for other watches unless it is a Secret or may be incomplete.
     pub(crate) fn make(
         &self,
         presentation: &Presentation,
@@ -62,7 +62,7 @@ impl EncodedEvents {
             return Ok(text);
         }
         let text = Bytes::from(presentation.object(view, key, record, Header::Absent)?);
-        if key.kind != Kind::Secret {
+        if key.kind != Kind::Secret && !view.has_missed_details() {
             let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
             kept.bytes += text.len();
             if let Some(old) = kept.texts.insert(text_key(presentation, key.kind.info(), record), text.clone()) {

@@ -5,7 +5,10 @@ use std::{
     borrow::Cow,
     collections::BTreeMap,
     fmt,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -24,12 +27,12 @@ use windlass_hub_core::{
 use windlass_hub_state::{clock::time_of_day, sealing::Sealer};
 use windlass_model::{
     application_status,
-    ids::NamespacedName,
+    ids::{Digest, NamespacedName},
     resource::{Kind, SECRET_TYPE_LABEL},
     secrets,
 };
 
-use super::detail::{Detail, SplicedJson, filter_report};
+use super::detail::{Detail, SplicedJson, filter_report, unavailable_report};
 use crate::server::{backend::Backend, error::ApiError};
 
 /// A state snapshot as one caller may see it. It is cheap to create, but its methods may read blobs, so encode long
@@ -47,6 +50,8 @@ pub(crate) struct View {
     masked: Arc<OnceLock<Vec<String>>>,
     /// Whether the hubs have no majority to confirm the state. If so, Clusters are shown with `status.stale`.
     is_stale: bool,
+    /// Whether an Application was shown without its detailed status report.
+    has_missed_details: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for View {
@@ -57,7 +62,12 @@ impl fmt::Debug for View {
 
 impl View {
     pub(crate) fn new(state: Arc<State>, rights: Arc<Rights>, sealer: Arc<Sealer>, backend: Arc<dyn Backend>) -> Self {
-        Self { state, rights, sealer, backend, held: Arc::default(), masked: Arc::default(), is_stale: false }
+        let (held, masked, has_missed_details) = Default::default();
+        Self { state, rights, sealer, backend, held, masked, is_stale: false, has_missed_details }
+    }
+
+    pub(super) fn has_missed_details(&self) -> bool {
+        self.has_missed_details.load(Ordering::Relaxed)
     }
 
     /// Returns the view, marked as stale or not.
@@ -238,21 +248,26 @@ impl View {
 
     /// Returns an Application's detailed status report, without the resources that users may not see.
     pub(super) fn detail(&self, key: &ObjectKey, record: &ObjectRecord) -> Option<(String, Corrections)> {
-        read_detail(&self.state, &*self.backend, key, record)
+        let read = |digest: &Digest| {
+            let text = self.backend.detail(digest);
+            self.has_missed_details.fetch_or(text.is_none(), Ordering::Relaxed);
+            text
+        };
+        read_detail(&self.state, read, key, record)
     }
 }
 
 fn read_detail(
     state: &State,
-    backend: &dyn Backend,
+    read: impl FnOnce(&Digest) -> Option<String>,
     key: &ObjectKey,
     record: &ObjectRecord,
 ) -> Option<(String, Corrections)> {
     let digest = Some(key).filter(|key| key.kind == Kind::Application).and_then(|key| detail_of(state, key, record));
-    Some(filter_report(state, &key.name, backend.detail(&digest?)?))
+    Some(filter_report(state, &key.name, read(&digest?).unwrap_or_else(unavailable_report)))
 }
 
-fn detail_of(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Option<windlass_model::ids::Digest> {
+fn detail_of(state: &State, key: &ObjectKey, record: &ObjectRecord) -> Option<Digest> {
     let assignment = state.assignment(&key.name).filter(|assignment| assignment.uid == record.uid)?;
     assignment.receipt.as_ref()?.detail.filter(|_| !state.has_details_of_replaced_agent(&key.name))
 }
@@ -294,7 +309,7 @@ fn show_refusal_as_reconciled(application: &mut Value) {
 /// a blocking thread.
 #[must_use]
 pub fn application_with_status(state: &State, backend: &dyn Backend, key: &ObjectKey, record: &ObjectRecord) -> Value {
-    let (detail, corrections) = read_detail(state, backend, key, record).unzip();
+    let (detail, corrections) = read_detail(state, |digest| backend.detail(digest), key, record).unzip();
     let (detail, mut value) = (Detail::read(detail.as_deref()), record.value());
     complete_status(&mut value, state, key, record, &detail, corrections.as_ref());
     detail.fill(&mut value);
@@ -379,6 +394,14 @@ mod tests {
         }});
         assert_eq!(value, expect);
         assert_eq!(text, expect.to_string());
+    }
+
+    #[test]
+    fn a_missing_report_is_stated_and_hides_the_images_of_the_target() {
+        let mut value = json!({"status": {"summary": {"images": ["web:2"]}}});
+        Detail::read(Some(&unavailable_report())).merge(&mut value);
+        assert_eq!(value["status"]["conditions"][0]["type"], "StatusIncompleteWarning");
+        assert_eq!(value["status"]["summary"]["images"], json!([]));
     }
 
     #[test]

@@ -26,7 +26,10 @@ use windlass_decide::{
 use windlass_formats::time::Millis;
 use windlass_hub_core::{Change, ChangeType, ObjectKey, ObjectRecord};
 use windlass_hub_state::events::Gone;
-use windlass_model::{ids::StateRevision, resource::FieldError};
+use windlass_model::{
+    ids::StateRevision,
+    resource::{FieldError, Kind},
+};
 
 use super::{
     encoded_events::{EncodedEvents, is_stored_text},
@@ -103,6 +106,7 @@ impl ApiServer {
             bookmarks: query.flag("allowWatchBookmarks"),
             bookmarked_at: Instant::now(),
             changes,
+            late_details: self.context.backend.late_details(),
             deadline: Instant::now() + time,
             stopping: request.stopping.clone(),
             finished: false,
@@ -197,6 +201,8 @@ struct Watch {
     bookmarks: bool,
     bookmarked_at: Instant,
     changes: watch::Receiver<()>,
+    /// Changes when the client may have an Application without its resources, which no new revision would correct.
+    late_details: watch::Receiver<()>,
     deadline: Instant,
     stopping: CancellationToken,
     finished: bool,
@@ -373,6 +379,9 @@ impl Watch {
                 self.finished = changed.is_err();
                 Ok(None)
             }
+            Ok(()) = self.late_details.changed(), if self.presentation.kind == Kind::Application => Err(ApiError::expired(
+                "missing status reports have arrived: list the Applications again and start a new watch",
+            )),
             () = tokio::time::sleep_until(bookmark_at), if self.bookmarks => self.newest_bookmark().map(Some),
             () = tokio::time::sleep_until(self.deadline) => {
                 self.finished = true;

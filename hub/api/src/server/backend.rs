@@ -36,6 +36,9 @@ pub trait Backend: Send + Sync {
     /// `None` if this hub cannot get it. It may read a file or wait for another hub, so call it on a blocking thread.
     fn detail(&self, digest: &Digest) -> Option<String>;
 
+    /// Returns a signal that changes when reports have arrived that [`Self::detail`] could not return.
+    fn late_details(&self) -> tokio::sync::watch::Receiver<()>;
+
     /// Stores detailed status reports on a majority of the hubs. They are protected from garbage collection until the
     /// result is dropped.
     fn store_details(&self, details: Vec<(Digest, Vec<u8>)>) -> BoxFuture<'_, Result<Box<dyn Send>, BackendError>>;

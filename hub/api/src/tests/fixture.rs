@@ -51,6 +51,7 @@ pub(super) struct Hub {
     pub(super) replica: Replica,
     pub(super) live: Arc<LiveState>,
     pub(super) operator_key_file: PathBuf,
+    pub(super) late_details: tokio::sync::watch::Sender<()>,
     _directory: TempDir,
 }
 
@@ -95,6 +96,7 @@ impl Hub {
         tokio::spawn(accounts::sweep(replica.clone(), Arc::clone(&sealer), CancellationToken::new()));
         let operator_key_file = directory.path().join("operator.key");
         windlass_hub_state::trust::write_private(&operator_key_file, "09".repeat(32).as_bytes()).unwrap();
+        let late_details = tokio::sync::watch::Sender::new(());
         let context = ApiContext {
             dex_server: None,
             confirm_key_groups: false,
@@ -102,12 +104,12 @@ impl Hub {
             replica: replica.clone(),
             sealer,
             operator_key_file: operator_key_file.clone(),
-            backend: Arc::new(Stub),
+            backend: Arc::new(Stub(late_details.clone())),
             limits,
             addresses: Addresses::default(),
         };
         let router = ApiServer::new(context.clone()).router();
-        Self { router, context, replica, live, operator_key_file, _directory: directory }
+        Self { router, context, replica, live, operator_key_file, late_details, _directory: directory }
     }
 
     /// Sends a request without adding credentials.
@@ -187,7 +189,7 @@ async fn initialize(replica: &Replica, sealer: &Sealer) {
 }
 
 /// A backend that returns fixed responses.
-struct Stub;
+struct Stub(tokio::sync::watch::Sender<()>);
 
 impl Backend for Stub {
     fn stored_content(&self) -> &dyn windlass_decide::quotas::StoredContent {
@@ -223,6 +225,10 @@ impl Backend for Stub {
 
     fn detail(&self, _: &Digest) -> Option<String> {
         None
+    }
+
+    fn late_details(&self) -> tokio::sync::watch::Receiver<()> {
+        self.0.subscribe()
     }
 
     fn store_details(&self, _: Vec<(Digest, Vec<u8>)>) -> BoxFuture<'_, Result<Box<dyn Send>, BackendError>> {

@@ -215,3 +215,14 @@ async fn a_watch_of_one_application_reports_a_deletion_since_the_clients_read() 
     assert_eq!(next(&mut late).await, "ADDED");
     assert_eq!(next(&mut fresh).await, "ADDED");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_details_make_only_the_watchers_of_applications_list_again() {
+    let hub = Hub::start().await;
+    let mut applications = Lines::open(&hub, &format!("{APPLICATIONS}?watch=1")).await;
+    let mut config_maps = Lines::open(&hub, &format!("{CONFIG_MAPS}?watch=1")).await;
+    hub.late_details.send_replace(());
+    assert_eq!(applications.next().await.unwrap()["object"]["code"], 410);
+    hub.create(CONFIG_MAPS, &config_map("new")).await;
+    assert_eq!(config_maps.next().await.unwrap()["type"], "ADDED");
+}

@@ -122,7 +122,7 @@ impl Alertmanager {
                     for alert in &alerts {
                         let labels = alert.get("labels").filter(|labels| labels.is_object()).map(Value::to_string);
                         let key = listing::field(alert, &["labels", "incident"]);
-listing.add(json::text(alert, &["annotations", ORIGIN]), &key, &labels.unwrap_or_default());
+                        listing.add(json::text(alert, &["annotations", ORIGIN]), &key, &labels.unwrap_or_default());
                     }
                 }
                 Ok(_) => failures.push(listing::no_list("Alertmanager")),

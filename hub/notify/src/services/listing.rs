@@ -95,12 +95,18 @@ impl Listing {
         }
         let recipient = percent::decode(recipient);
         if self.watched.get(identity).is_none_or(|recipients| !recipients.contains(&recipient)) {
-            self.insert(OpenIncident { recipient, key: key.to_owned(), identity: identity.to_owned(), has_origin: true });
+            self.insert(OpenIncident {
+                recipient,
+                key: key.to_owned(),
+                identity: identity.to_owned(),
+                has_origin: true,
+            });
         }
     }
 
     fn insert(&mut self, incident: OpenIncident) {
-        self.bytes += size_of::<OpenIncident>() + incident.recipient.len() + incident.key.len() + incident.identity.len();
+        self.bytes +=
+            size_of::<OpenIncident>() + incident.recipient.len() + incident.key.len() + incident.identity.len();
         self.found.extend((self.bytes <= FOUND_BYTES_MAX).then_some(incident));
     }
 }

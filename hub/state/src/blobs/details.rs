@@ -17,7 +17,7 @@ use windlass_model::ids::Digest;
 use windlass_raft::NodeId;
 use windlass_store::blobs::{BlobDigest, BlobLease};
 
-use super::{BundleError, Bundles, blocking};
+use super::{BundleError, Bundles, blocking, missed_details::MissedDetails};
 use crate::batch_pace::BatchPace;
 
 /// The maximum size of a batch. A larger detail is stored alone.
@@ -37,8 +37,7 @@ pub(super) struct Details {
     queue: Mutex<DetailQueue>,
     room: Arc<Semaphore>,
     cache: Mutex<DetailCache>,
-    /// The time at which a reader last waited in vain for a detail from another hub.
-    pub(super) missed_at: Mutex<Option<Instant>>,
+    pub(super) missed: MissedDetails,
 }
 
 #[derive(Debug, Default)]
@@ -83,7 +82,7 @@ impl Default for Details {
             queue: Mutex::default(),
             room: Arc::new(Semaphore::new(QUEUED_DETAILS_MAX)),
             cache: Mutex::default(),
-            missed_at: Mutex::default(),
+            missed: MissedDetails::default(),
         }
     }
 }

@@ -3,12 +3,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    sync::{Arc, PoisonError, mpsc},
+    sync::{Arc, mpsc},
     time::Duration,
 };
 
 use serde_json::Value;
-use tokio::{runtime::Handle, time::Instant};
+use tokio::{runtime::Handle, sync::watch};
 use windlass_hub_core::State;
 use windlass_model::ids::Digest;
 use windlass_protocol::message::{DeltaBase, Detail, ResourceRef};
@@ -21,8 +21,6 @@ use super::{BundleError, Bundles, blocking, fetch::distinct};
 const READ_ATTEMPTS: usize = 3;
 /// The time for which a reader waits for a detailed status report from another hub.
 const DETAIL_WAIT_MAX: Duration = Duration::from_secs(3);
-/// The time after a failed wait in which no reader waits, so that a list does not wait for each lost report.
-const DETAIL_WAIT_PAUSE: Duration = Duration::from_secs(10);
 
 /// The content of the blobs that were found, and the digests of referenced blobs that are missing.
 type Served = (BTreeMap<Digest, Arc<Vec<u8>>>, Vec<Digest>);
@@ -57,19 +55,24 @@ impl Bundles {
         if let Some(text) = self.detail_text(&digest) {
             return Some(text);
         }
-        let missed_at = || self.shared.details.missed_at.lock().unwrap_or_else(PoisonError::into_inner);
-        if missed_at().is_some_and(|at| at.elapsed() < DETAIL_WAIT_PAUSE) {
-            return None;
+        let missed = &self.shared.details.missed;
+        if missed.may_wait() {
+            let (this, (finished, fetch)) = (self.clone(), mpsc::sync_channel(1));
+            Handle::try_current().ok()?.spawn(async move { finished.send(this.recover(vec![digest]).await) });
+            // A repair can also deliver the report, so the result of the fetch does not decide.
+            let _ = fetch.recv_timeout(DETAIL_WAIT_MAX);
         }
-        let (this, (finished, fetch)) = (self.clone(), mpsc::sync_channel(1));
-        Handle::try_current().ok()?.spawn(async move { finished.send(this.recover(vec![digest]).await) });
-        // A repair can also deliver the report, so the result of the fetch does not decide.
-        let _ = fetch.recv_timeout(DETAIL_WAIT_MAX);
         let text = self.detail_text(&digest);
         if text.is_none() {
-            *missed_at() = Some(Instant::now());
+            missed.record(digest);
         }
         text
+    }
+
+    /// Returns a signal that changes when reports have arrived that [`Self::await_detail_text`] could not return.
+    #[must_use]
+    pub fn late_details(&self) -> watch::Receiver<()> {
+        self.shared.details.missed.subscribe()
     }
 
     /// Returns an agent's detailed status report, or `None` if it is invalid or no reachable hub has it.

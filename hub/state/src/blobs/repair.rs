@@ -62,6 +62,7 @@ impl Bundles {
         let sources = distinct(group.members(), group.this());
         let bundles = referenced.bundles.clone();
         let repaired = self.fetch_missing(&group, referenced.bundles, referenced.details, &sources, true).await?;
+        self.shared.details.missed.announce(|digest| self.blobs.has(&BlobDigest(digest.0)));
         let mut whole = self.shared.complete_bundles.lock().unwrap_or_else(PoisonError::into_inner);
         whole.retain(|digest| bundles.contains(digest));
         drop(whole);

@@ -113,4 +113,11 @@ async fn a_reader_gets_a_detail_that_only_other_hubs_have() {
     let three = fleet.at(3);
     let read = move || [0, 1].map(|number| three.await_detail_text(detail(number).0).map(String::into_bytes));
     assert_eq!(tokio::task::spawn_blocking(read).await.unwrap(), [Some(detail(0).1), None]);
+
+    let late = fleet.at(3).late_details();
+    fleet.at(3).repair().await.unwrap();
+    assert!(!late.has_changed().unwrap());
+    let _late_lease = put(&fleet.at(3), 1).await.unwrap();
+    fleet.at(3).repair().await.unwrap();
+    assert!(late.has_changed().unwrap());
 }
