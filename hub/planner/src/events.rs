@@ -122,6 +122,9 @@ impl Backlog {
 
     /// Returns whether a change may cause an Event that would be queued or logged. It parses no JSON in the usual case.
     fn needs_reading(&mut self, state: &State, bundles: Option<&Bundles>, change: &Change) -> bool {
+        if change.kind() == Kind::Rollout && change.change != ChangeType::Deleted {
+            self.events.count_rollout(&change.key.name, Instant::now());
+        }
         let is_in_large_change =
             change.kind() == Kind::Application && self.events.count_change(&change.key.name, Instant::now());
         // The progress of Rollouts is logged even if the queue is full.

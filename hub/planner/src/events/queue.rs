@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::{Duration, Instant};
 use windlass_decide::event_objects::{EventDraft, Importance};
-use windlass_model::ids::NamespacedName;
+use windlass_model::{ids::NamespacedName, resource::Kind};
 
 use super::PENDING_MAX;
 
-/// The maximum number of Applications that can change within one [`CHANGE_WINDOW`] and have their routine Events stored.
+/// The maximum number of objects of a kind that can change within one [`CHANGE_WINDOW`] and have their routine Events stored.
 pub(super) const SMALL_CHANGE_MAX: usize = 50;
 /// The period in which changed Applications are counted.
 pub(super) const CHANGE_WINDOW: Duration = Duration::from_secs(10);
@@ -17,35 +17,62 @@ pub(super) const CHANGE_WINDOW: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct EventQueue {
     events: BTreeMap<(Importance, String), EventDraft>,
-    window_start: Option<Instant>,
-    /// The Applications that have changed in the current window, up to one more than [`SMALL_CHANGE_MAX`].
+    applications: ChangeWindow,
+    /// A commit starts one Rollout for each Application without an ApplicationSet.
+    rollouts: ChangeWindow,
+}
+
+/// Counts the objects of one kind that have changed recently.
+#[derive(Debug, Default)]
+struct ChangeWindow {
+    start: Option<Instant>,
+    /// The objects that have changed in the current window, up to one more than [`SMALL_CHANGE_MAX`].
     changed: BTreeSet<NamespacedName>,
-    /// Whether too many Applications have changed in this window or in the one just before it.
-    is_large_change: bool,
+    /// Whether too many objects have changed in this window or in the one just before it.
+    is_large: bool,
+}
+
+impl ChangeWindow {
+    /// Counts a changed object, and returns whether a large change begins with it.
+    fn count(&mut self, name: &NamespacedName, now: Instant) -> bool {
+        let age = now.duration_since(*self.start.get_or_insert(now));
+        if age >= CHANGE_WINDOW {
+            self.is_large = self.changed.len() > SMALL_CHANGE_MAX && age < CHANGE_WINDOW * 2;
+            self.changed.clear();
+            self.start = Some(now);
+        }
+        if self.changed.len() <= SMALL_CHANGE_MAX {
+            self.changed.insert(name.clone());
+        }
+        self.changed.len() > SMALL_CHANGE_MAX && !std::mem::replace(&mut self.is_large, true)
+    }
+}
+
+/// Returns whether an Event only repeats what the status of its Rollout shows.
+fn is_routine_of_rollout(event: &EventDraft) -> bool {
+    event.kind == Kind::Rollout && event.importance() == Importance::Routine
 }
 
 impl EventQueue {
     /// Counts a changed Application, and returns whether it is part of a large change.
     pub(super) fn count_change(&mut self, application: &NamespacedName, now: Instant) -> bool {
-        let age = now.duration_since(*self.window_start.get_or_insert(now));
-        if age >= CHANGE_WINDOW {
-            self.is_large_change = self.changed.len() > SMALL_CHANGE_MAX && age < CHANGE_WINDOW * 2;
-            self.changed.clear();
-            self.window_start = Some(now);
-        }
-        if self.changed.len() <= SMALL_CHANGE_MAX {
-            self.changed.insert(application.clone());
-        }
-        if self.changed.len() > SMALL_CHANGE_MAX && !self.is_large_change {
-            self.is_large_change = true;
+        if self.applications.count(application, now) {
             self.events.retain(|_, event| !event.is_derivable());
         }
-        self.is_large_change
+        self.applications.is_large
+    }
+
+    pub(super) fn count_rollout(&mut self, rollout: &NamespacedName, now: Instant) {
+        if self.rollouts.count(rollout, now) {
+            self.events.retain(|_, event| !is_routine_of_rollout(event));
+        }
     }
 
     /// Queues an Event, or counts it if it is a repetition. A full queue drops its least important Event.
     pub(super) fn push(&mut self, event: EventDraft) {
-        if self.is_large_change && event.is_derivable() {
+        if (self.applications.is_large && event.is_derivable())
+            || (self.rollouts.is_large && is_routine_of_rollout(&event))
+        {
             return;
         }
         let key = (event.importance(), event.name.clone());

@@ -159,3 +159,18 @@ fn a_large_change_ends_after_a_window_with_few_changes() {
     assert_eq!((0..=SMALL_CHANGE_MAX).filter(|number| is_large(*number, 0)).count(), 1);
     assert_eq!([1, 2].map(|windows| is_large(0, windows)), [true, false]);
 }
+
+#[test]
+fn many_rollouts_store_no_routine_events() {
+    let (mut queue, now) = (EventQueue::default(), Instant::now());
+    let mut push = |number: usize, reason: &str| {
+        let key = ObjectKey::new(Kind::Rollout, "argocd", number.to_string());
+        let content = EventContent { reason: reason.to_owned(), message: String::new(), warning: false };
+        queue.count_rollout(&key.name, now);
+        queue.push(EventDraft::new(&key, "uid", StateRevision(1), content, NOW));
+        !queue.is_empty()
+    };
+    assert!((0..SMALL_CHANGE_MAX).all(|number| push(number, "RolloutSucceeded")));
+    assert!(!push(SMALL_CHANGE_MAX, "RolloutSucceeded"));
+    assert!(push(0, "RolloutPaused"));
+}
