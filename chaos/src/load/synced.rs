@@ -66,7 +66,8 @@ pub(super) struct SyncTimes {
 impl SyncWatch {
     pub(super) async fn start(api: &Api, set: &str) -> Result<Self> {
         let path = format!("{APPLICATIONS}?labelSelector=set%3D{set}");
-        let list = api.get(0, &format!("{APPLICATIONS}?limit=1")).await?;
+        // An abandoned first page would make the hub keep this state for the further pages.
+        let list = api.get(0, &format!("{APPLICATIONS}?fieldSelector=metadata.name%3Dnone")).await?;
         let version = json::text(&list, &["metadata", "resourceVersion"]);
         let response = api.stream(0, &format!("{path}&watch=1&resourceVersion={version}"), PHASE_TIMEOUT).await?;
         Ok(Self { api: api.clone(), path, response })
