@@ -21,6 +21,8 @@ use std::{
     sync::atomic::AtomicBool,
 };
 
+use windlass_store::disk::PacedFile;
+
 use self::block::{BlockReader, BlockWriter, Kind};
 use super::{
     codec::{Reader, Writer},
@@ -76,11 +78,11 @@ pub(super) fn write(
     stop: &AtomicBool,
 ) -> Result<File, SnapshotError> {
     let failed = || SnapshotError::io("write", path);
-    let mut blocks = BlockWriter::start(BufWriter::new(file), stop).map_err(failed())?;
+    let mut blocks = BlockWriter::start(BufWriter::new(PacedFile::new(&file)), stop).map_err(failed())?;
     blocks.block(Kind::Header, &encode_meta(meta)).map_err(failed())?;
     source.write(&mut blocks).map_err(failed())?;
-    let out = blocks.finish().map_err(failed())?;
-    out.into_inner().map_err(|error| failed()(error.into_error()))
+    blocks.finish().map_err(failed())?;
+    Ok(file)
 }
 
 /// Opens a snapshot and returns its metadata and a reader for the state. The reader fails at the first damaged block.

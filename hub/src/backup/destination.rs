@@ -169,8 +169,8 @@ fn write_file(directory: &Path, name: &str, backup: &Backup) -> Result<Summary, 
     let partial = directory.join(format!("{name}{PARTIAL}"));
     let result = (|| {
         let file = disk::create_private(&partial).map_err(BackupError::file("create", &partial))?;
-        let (out, summary) = backup.write(BufWriter::with_capacity(BUFFER_BYTES, file))?;
-        let file = out.into_inner().map_err(|error| BackupError::from_io(error.into_error()))?;
+        let (out, summary) = backup.write(BufWriter::with_capacity(BUFFER_BYTES, disk::PacedFile::new(&file)))?;
+        out.into_inner().map_err(|error| BackupError::from_io(error.into_error()))?;
         disk::publish(&file, &partial, &path)?;
         Ok(summary)
     })();

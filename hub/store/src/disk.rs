@@ -13,6 +13,43 @@ use rustix::fs::{StatVfs, StatVfsMountFlags};
 
 use super::StoreError;
 
+/// The maximum number of unsynced bytes of a [`PacedFile`].
+const UNSYNCED_BYTES_MAX: usize = 1 << 20;
+
+/// A large file that is synced while it is written.
+///
+/// A sync of the Raft log waits for the disk's other writes. One sync of a whole snapshot can take longer than the election
+/// timeout.
+#[derive(Debug)]
+pub struct PacedFile<'a> {
+    file: &'a File,
+    unsynced: usize,
+}
+
+impl<'a> PacedFile<'a> {
+    /// Wraps a file. The caller must still sync its end.
+    #[must_use]
+    pub const fn new(file: &'a File) -> Self {
+        Self { file, unsynced: 0 }
+    }
+}
+
+impl Write for PacedFile<'_> {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        if self.unsynced >= UNSYNCED_BYTES_MAX {
+            self.file.sync_data()?;
+            self.unsynced = 0;
+        }
+        let written = self.file.write(bytes.get(..UNSYNCED_BYTES_MAX - self.unsynced).unwrap_or(bytes))?;
+        self.unsynced += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.file.flush()
+    }
+}
+
 /// Creates or truncates a file and sets its mode to 0600.
 ///
 /// # Errors
@@ -131,3 +168,20 @@ const INODES_MIN: u64 = 256;
 /// Disk space reserved for the Raft log and its snapshots. It lasts a busy fleet for hours, which gives an operator
 /// time to free space.
 const LOG_RESERVE_BYTES: u64 = 256 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_paced_file_gets_every_byte_and_limits_the_unsynced_ones() {
+        let content: Vec<u8> = (0..=250).cycle().take(3 * UNSYNCED_BYTES_MAX + 7).collect();
+        for size in [100_003, UNSYNCED_BYTES_MAX, content.len()] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let mut paced = PacedFile::new(file.as_file());
+            content.chunks(size).for_each(|chunk| paced.write_all(chunk).unwrap());
+            assert_eq!(paced.unsynced, 7);
+            assert!(std::fs::read(file.path()).unwrap() == content);
+        }
+    }
+}
