@@ -98,13 +98,6 @@ impl RaftNode {
         drop(pause);
         yielded
     }
-
-    /// Waits until this node has applied the log up to `index`. Returns `false` if that takes longer than `limit`.
-    pub async fn wait_applied(&self, index: u64, limit: Duration) -> bool {
-        let mut status = self.status();
-        let applied = status.wait_for(|status| status.applied >= Some(index));
-        tokio::time::timeout(limit, applied).await.is_ok_and(|outcome| outcome.is_ok())
-    }
 }
 
 /// Extra wait after the leader lease expires, to allow for timer differences and message delay.

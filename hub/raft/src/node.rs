@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock},
+    time::Duration,
 };
 
 use openraft::error::{InitializeError, RaftError};
@@ -113,7 +114,8 @@ impl RaftNode {
         };
         let (log, folder, state) =
             tokio::task::spawn_blocking(load).await.map_err(|error| StartError::Raft(error.to_string()))??;
-        let snapshot = state.applied().map(|id| id.index);
+        let applied = state.applied();
+        let snapshot = applied.borrow().map(|id| id.index);
         tracing::info!(node = identity.node, snapshot, "state restored");
         let factory = Factory {
             network,
@@ -129,7 +131,7 @@ impl RaftNode {
         let (bytes_max, changes_max) = (config.compact_bytes, config.compact_changes);
         let compaction =
             Compaction { raft: raft.clone(), log, folder: Arc::clone(&folder), replicated, bytes_max, changes_max };
-        Ok(Self::spawn(config, store, raft, compaction, folder, factory, leadership))
+        Ok(Self::spawn(config, store, raft, compaction, folder, ReadConfirmer::new(factory, applied), leadership))
     }
 
     fn spawn(
@@ -138,7 +140,7 @@ impl RaftNode {
         raft: Raft,
         compaction: Compaction,
         folder: Arc<SnapshotFolder>,
-        factory: Factory,
+        reads: ReadConfirmer,
         publish_leadership: watch::Sender<Leadership>,
     ) -> Self {
         let stop = CancellationToken::new();
@@ -156,7 +158,7 @@ impl RaftNode {
         majority.observe(Instant::now(), &status.borrow());
         let majority = Arc::new(Mutex::new(majority));
         let postponing =
-            postpone_elections(raft.clone(), Arc::clone(&factory.network), leadership.clone(), config.heartbeat);
+            postpone_elections(raft.clone(), Arc::clone(&reads.factory.network), leadership.clone(), config.heartbeat);
         let postponing = stop.clone().run_until_cancelled_owned(postponing);
         let tasks = vec![
             tokio::spawn(async move { postponing.await.unwrap_or_default() }),
@@ -171,7 +173,7 @@ impl RaftNode {
             store,
             folder,
             proposer,
-            reads: ReadConfirmer::new(factory),
+            reads,
             status,
             leadership,
             majority,
@@ -208,8 +210,25 @@ impl RaftNode {
     /// Waits until this node has applied every write that was acknowledged before the call, and returns that log index.
     /// This makes the next read linearizable. Works only on the leader.
     pub async fn read_index(&self) -> Result<u64, ReadError> {
-        let confirmed = self.inner.reads.read_index(&self.inner.raft);
+        let reads = &self.inner.reads;
+        let applied = async {
+            let index = reads.commit_index(&self.inner.raft).await?;
+            reads.until_applied(|id| id.index >= index).await.map(|_| index)
+        };
+        tokio::time::timeout(self.inner.config.request_timeout, applied).await.unwrap_or(Err(ReadError::Timeout))
+    }
+
+    /// Returns the index that another node must pass to [`Self::wait_applied`] before a linearizable read. Works only on the
+    /// leader, which may not have applied that index yet.
+    pub async fn commit_index(&self) -> Result<u64, ReadError> {
+        let confirmed = self.inner.reads.commit_index(&self.inner.raft);
         tokio::time::timeout(self.inner.config.request_timeout, confirmed).await.unwrap_or(Err(ReadError::Timeout))
+    }
+
+    /// Waits until this node has applied the log up to `index`. Returns `false` if that takes longer than `limit`.
+    pub async fn wait_applied(&self, index: u64, limit: Duration) -> bool {
+        let applied = self.inner.reads.until_applied(|id| id.index >= index);
+        tokio::time::timeout(limit, applied).await.is_ok_and(|outcome| outcome.is_ok())
     }
 
     /// Pauses new proposals until the returned guard is dropped. Proposals that were already passed to openraft

@@ -17,12 +17,12 @@ use openraft::{
     ServerState,
     raft::{AppendEntriesRequest, AppendEntriesResponse},
 };
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
 use super::{
     network::{Factory, HEARTBEAT_TIMEOUT, send_append},
     propose::{leader_hint, stop_reason},
-    types::{Membership, NodeId, Peer, Raft, Vote},
+    types::{LogId, Membership, NodeId, Peer, Raft, Vote},
 };
 
 /// An error from confirming that this node's state is current enough for a linearizable read.
@@ -46,7 +46,8 @@ pub enum ReadError {
 
 /// The source of read indexes on the leader.
 pub(super) struct ReadConfirmer {
-    factory: Factory,
+    pub(super) factory: Factory,
+    applied: watch::Receiver<Option<LogId>>,
     /// The newest heartbeat to each voter.
     probes: Mutex<BTreeMap<NodeId, Probe>>,
 }
@@ -68,12 +69,12 @@ enum ProbeResult {
 }
 
 impl ReadConfirmer {
-    pub(super) fn new(factory: Factory) -> Self {
-        Self { factory, probes: Mutex::default() }
+    pub(super) fn new(factory: Factory, applied: watch::Receiver<Option<LogId>>) -> Self {
+        Self { factory, applied, probes: Mutex::default() }
     }
 
-    /// Waits until this node has applied every write that was acknowledged before the call, and returns that log index.
-    pub(super) async fn read_index(&self, raft: &Raft) -> Result<u64, ReadError> {
+    /// Returns a committed log index that covers every entry that any node had applied before the call.
+    pub(super) async fn commit_index(&self, raft: &Raft) -> Result<u64, ReadError> {
         let state = raft.with_raft_state(|state| {
             (state.server_state, *state.vote_ref(), state.committed, Arc::clone(state.membership_state.effective()))
         });
@@ -86,12 +87,17 @@ impl ReadConfirmer {
         }
         self.confirm_with_quorum(vote, members).await?;
         // A new leader knows which entries are committed only when it has committed one of its own.
-        let mut metrics = raft.metrics();
-        let caught_up = metrics.wait_for(|now| {
-            now.last_applied >= committed && now.last_applied.is_some_and(|applied| applied.leader_id >= vote.leader_id)
-        });
-        let applied = caught_up.await.map_err(|_| ReadError::Stopped("the hub is shutting down".into()))?.last_applied;
-        Ok(committed.filter(|id| id.leader_id == vote.leader_id).or(applied).map_or(0, |id| id.index))
+        match committed.filter(|id| id.leader_id == vote.leader_id) {
+            Some(own) => Ok(own.index),
+            None => self.until_applied(|id| id.leader_id >= vote.leader_id).await,
+        }
+    }
+
+    /// Waits until the last applied entry satisfies `is_reached`, and returns its index.
+    pub(super) async fn until_applied(&self, is_reached: impl Fn(LogId) -> bool) -> Result<u64, ReadError> {
+        let mut applied = self.applied.clone();
+        let last = applied.wait_for(|last| last.is_some_and(&is_reached)).await.ok().and_then(|last| *last);
+        last.map(|id| id.index).ok_or_else(|| ReadError::Stopped("the hub is shutting down".into()))
     }
 
     async fn confirm_with_quorum(&self, vote: Vote, members: &Membership) -> Result<(), ReadError> {

@@ -10,9 +10,13 @@ pub trait Replicated: Send + Sync + 'static {
     /// One task calls this in log order, with the same arguments on every node, and again during replay after a
     /// restart. Commands from the same log entry share an `index`.
     ///
-    /// It must not panic: errors belong in the result. It runs on the async runtime, so it must take well under a
-    /// millisecond.
+    /// It must not panic: errors belong in the result.
     fn apply(&self, index: u64, term: u64, command: &[u8]) -> Vec<u8>;
+
+    /// Returns whether a short command can take milliseconds to apply. Other short commands run on the async runtime.
+    fn is_slow(&self, _command: &[u8]) -> bool {
+        false
+    }
 
     /// Returns the number of object changes since the last call of [`Replicated::snapshot`] or [`Replicated::restore`].
     /// It measures the work that a restart would have to repeat.

@@ -9,7 +9,10 @@ use std::{
 };
 
 use openraft::{AnyError, EntryPayload, RaftSnapshotBuilder, Snapshot, storage::RaftStateMachine};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::{
+    runtime::{Handle, RuntimeFlavor},
+    sync::watch,
+};
 
 use super::{
     replicated::{Replicated, RestoreError, SnapshotSource},
@@ -27,7 +30,7 @@ pub(super) struct StateMachine {
     node: NodeId,
     replicated: Arc<dyn Replicated>,
     folder: Arc<SnapshotFolder>,
-    applied: Option<LogId>,
+    applied: watch::Sender<Option<LogId>>,
     membership: StoredMembership,
 }
 
@@ -52,7 +55,13 @@ impl StateMachine {
         replicated: Arc<dyn Replicated>,
         folder: Arc<SnapshotFolder>,
     ) -> Result<Self, InstallError> {
-        let mut this = Self { node, replicated, folder, applied: None, membership: StoredMembership::default() };
+        let mut this = Self {
+            node,
+            replicated,
+            folder,
+            applied: watch::Sender::new(None),
+            membership: StoredMembership::default(),
+        };
         if let Some((meta, file)) = this.folder.newest() {
             load(this.replicated.as_ref(), &meta, &file)?;
             this.set_position(meta);
@@ -60,13 +69,13 @@ impl StateMachine {
         Ok(this)
     }
 
-    /// Returns the ID of the last applied log entry.
-    pub(super) fn applied(&self) -> Option<&LogId> {
-        self.applied.as_ref()
+    /// Follows the ID of the last applied log entry. openraft's metrics show it only after a whole series of entries.
+    pub(super) fn applied(&self) -> watch::Receiver<Option<LogId>> {
+        self.applied.subscribe()
     }
 
     fn set_position(&mut self, meta: SnapshotMeta) {
-        self.applied = meta.last_log_id;
+        self.applied.send_replace(meta.last_log_id);
         self.membership = meta.last_membership;
     }
 
@@ -79,7 +88,8 @@ impl StateMachine {
         };
         let caught = || std::panic::catch_unwind(AssertUnwindSafe(apply)).map_err(|_| ApplyPanic);
         let bytes: usize = commands.iter().map(|command| command.len()).sum();
-        if bytes < LARGE_ENTRY_BYTES { caught() } else { run_without_worker(caught) }
+        let is_slow = bytes >= LARGE_ENTRY_BYTES || commands.iter().any(|command| self.replicated.is_slow(command));
+        if is_slow { run_without_worker(caught) } else { caught() }
     }
 }
 
@@ -87,7 +97,7 @@ impl RaftStateMachine<Config> for StateMachine {
     type SnapshotBuilder = FileSnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
-        Ok((self.applied, self.membership.clone()))
+        Ok((*self.applied.borrow(), self.membership.clone()))
     }
 
     async fn apply<I>(&mut self, entries: I) -> Result<Vec<CommandResults>, StorageError>
@@ -107,7 +117,7 @@ impl RaftStateMachine<Config> for StateMachine {
                     CommandResults(Vec::new())
                 }
             };
-            self.applied = Some(entry.log_id);
+            self.applied.send_replace(Some(entry.log_id));
             answers.push(answer);
             // Yield regularly so that a long replay does not block the runtime's thread.
             tokio::task::consume_budget().await;
@@ -116,9 +126,9 @@ impl RaftStateMachine<Config> for StateMachine {
     }
 
     async fn get_snapshot_builder(&mut self) -> FileSnapshotBuilder {
-        let (index, term) = self.applied.map_or((0, 0), |id| (id.index, id.leader_id.term));
+        let (index, term) = self.applied.borrow().map_or((0, 0), |id| (id.index, id.leader_id.term));
         let meta = SnapshotMeta {
-            last_log_id: self.applied,
+            last_log_id: *self.applied.borrow(),
             last_membership: self.membership.clone(),
             snapshot_id: format!("{term}-{index}-{}", self.node),
         };

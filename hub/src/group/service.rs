@@ -56,7 +56,7 @@ impl GroupService {
                     PeerResponse::Unknown(error.to_string())
                 }
             },
-            PeerRequest::ReadIndex => match raft.read_index().await {
+            PeerRequest::ReadIndex => match raft.commit_index().await {
                 Ok(index) => PeerResponse::Index(index),
                 Err(ReadError::NotLeader { .. }) => PeerResponse::NotLeader,
                 Err(error) => PeerResponse::Unknown(error.to_string()),

@@ -196,6 +196,15 @@ impl Replicated for LiveState {
         encode_reply(&result)
     }
 
+    fn is_slow(&self, command: &[u8]) -> bool {
+        codec::from_bytes::<Envelope>(command, ENVELOPE_BYTES_MAX).is_ok_and(|envelope| match envelope.command {
+            // These are frequent, and change only the objects that they name.
+            Command::Batch { .. } | Command::Write { .. } | Command::Clock { .. } => false,
+            Command::Tick { .. } => self.state().has_unannounced_statuses(),
+            _ => true,
+        })
+    }
+
     fn changes_since_snapshot(&self) -> u64 {
         self.changes_since_snapshot.load(Ordering::Relaxed)
     }

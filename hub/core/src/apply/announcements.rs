@@ -65,27 +65,30 @@ impl Transaction {
 
     /// Raises the resource versions of the marked objects of each kind, the oldest first. The others wait for the next tick.
     fn raise_marked_versions(&mut self) {
-        let (state, marked) = (self.state.clone(), std::mem::take(&mut self.state.unannounced));
+        let state = self.state.clone();
         let sets: BTreeMap<&str, &ObjectKey> =
             state.objects(Kind::ApplicationSet, None).map(|(key, set)| (set.uid.as_str(), key)).collect();
-        let mut due = BTreeMap::<(StateRevision, ObjectKey), Vec<&StatusGroup>>::new();
-        for (group, revision) in &marked {
-            for key in state.members_of_group(group, &sets) {
-                let Some(object) = state.object(&key).filter(|it| it.revision <= **revision) else { continue };
-                due.entry((object.revision, key)).or_default().push(group);
-            }
+        let mut due: Vec<((StateRevision, &ObjectKey), &Arc<ObjectRecord>, usize)> = Vec::new();
+        for (index, (group, revision)) in state.unannounced.iter().enumerate() {
+            let members = state.members_of_group(group, &sets);
+            let objects = members.iter().filter_map(|key| state.objects.get_key_value(key));
+            let unwritten = objects.filter(|(_, object)| object.revision <= **revision);
+            due.extend(unwritten.map(|(key, object)| ((object.revision, key), object, index)));
         }
-        let (mut counts, mut unfinished) = (BTreeMap::<Kind, usize>::new(), BTreeSet::<&StatusGroup>::new());
-        for ((_, key), groups) in due {
+        due.sort_unstable_by_key(|(order, ..)| *order);
+        let (mut counts, mut unfinished) = (BTreeMap::<Kind, usize>::new(), BTreeSet::<usize>::new());
+        for marks in due.chunk_by(|left, right| left.0 == right.0) {
+            let Some(((_, key), object, _)) = marks.first() else { continue };
             let count = counts.entry(key.kind).or_default();
             *count += 1;
-            match state.object(&key).filter(|_| *count <= ENVELOPE_OBJECTS_MAX) {
-                Some(object) => self.raise_resource_version(&key, object),
-                None => unfinished.extend(groups),
+            if *count <= ENVELOPE_OBJECTS_MAX {
+                self.raise_resource_version(key, object);
+            } else {
+                unfinished.extend(marks.iter().map(|(.., group)| *group));
             }
         }
-        for (group, revision) in marked.iter().filter(|(group, _)| unfinished.contains(group)) {
-            self.state.unannounced.insert_mut(group.clone(), Arc::clone(revision));
+        for (_, group) in state.unannounced.keys().enumerate().filter(|(index, _)| !unfinished.contains(index)) {
+            self.state.unannounced.remove_mut(group);
         }
     }
 }

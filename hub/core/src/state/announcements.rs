@@ -72,6 +72,12 @@ impl ObjectRecord {
 }
 
 impl State {
+    /// Returns whether the next tick raises resource versions.
+    #[must_use]
+    pub fn has_unannounced_statuses(&self) -> bool {
+        !self.unannounced.is_empty() || !self.freezes.unannounced.is_empty()
+    }
+
     /// Returns the Applications whose computed status may have changed since their resource version was last raised.
     /// Returns `None` if that applies to any Application.
     #[must_use]
