@@ -6,7 +6,7 @@ use std::{fs, os::unix::fs::symlink, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
-use windlass_model::resource::Kind;
+use windlass_model::{manifest::ResourceKey, resource::Kind};
 use windlass_tests::{GitRepo, GitServer, Process, START_DEADLINE, Workdir, scenario, skip, wait_until};
 
 use crate::{
@@ -333,13 +333,18 @@ fn data_that_moves_into_a_remote_base_beside_a_plugin_is_not_pruned() -> Result<
             site.fleet.until(name, is_synced).await?;
         }
 
+        let key =
+            ResourceKey { kind: "PersistentVolumeClaim".to_owned(), ..crate::embedded::config_map("web", "data") };
+        let live = || site.agent.cluster.with(|cluster| cluster.get(&key).map(|it| (**it).clone())).context("no claim");
+        let uid = live()?["metadata"]["uid"].take();
         shared.git(&["mv", "giver/claim.yaml", "base"])?;
         shared.write("base/kustomization.yaml", "resources: [claim.yaml]")?;
         shared.commit_and_push("move")?;
         site.has_condition("web", "ComparisonError", "data since the plugin ran").await?;
         site.has_condition("giver", "PrunePending", "web").await?;
         site.fleet.change("web", |it| it["metadata"]["annotations"] = json!({REFRESH: "hard"})).await?;
-        site.fleet.until("web", |it| same(it, "/status/resources/1/name", "data")).await?;
-        site.fleet.until("giver", is_synced).await.map(drop)
+        site.fleet.until("web", is_synced).await?;
+        site.fleet.until("giver", is_synced).await?;
+        same(&live()?, "/metadata/uid", uid)
     })
 }
