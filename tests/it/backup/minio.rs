@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use windlass_chaos::host::{Process, free_port};
-use windlass_tests::{Workdir, built, scenario};
+use windlass_tests::{START_DEADLINE, Workdir, built, scenario, wait_until};
 
 use super::{
     restart_with_schedule,
@@ -27,6 +27,13 @@ fn a_host_that_starts_with_the_name_of_the_bucket_does_not_select_it() -> Result
         command.envs([("MINIO_ROOT_USER", key), ("MINIO_ROOT_PASSWORD", key)]);
         command.envs([("MINIO_UPDATE", "off"), ("MINIO_BROWSER", "off")]).current_dir(folder.path());
         let _minio = Process::start("minio", folder.path(), command)?.into_peer();
+        // While MinIO starts, it responds with `Retry-After: 60`, and the hub waits for that long.
+        windlass_transport::install_crypto_provider();
+        let client = reqwest::Client::builder().no_proxy().build()?;
+        wait_until(START_DEADLINE, "MinIO", async || {
+            Ok(Some(client.get(format!("http://{address}/minio/health/cluster")).send().await?.error_for_status()?))
+        })
+        .await?;
 
         let (mut group, key) = (group(1).await?, folder.write("key", key)?);
         let section = format!(
