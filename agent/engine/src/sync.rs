@@ -82,6 +82,7 @@ mod hub_restore;
 mod inputs;
 mod job_checks;
 mod live_cache;
+mod live_objects;
 mod lost_takeovers;
 mod managed;
 mod namespace;

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use windlass_compression::{compress_delta, compress_delta_quickly, decompress};
+use windlass_compression::{compress_delta, compress_delta_quickly, compress_for_memory, decompress};
 use windlass_model::ids::{Digest, NamespacedName, ReceiptSeq};
 use windlass_protocol::{
     message::{CHUNK_BYTES, DetailBase, ReceiptUpload},
@@ -92,7 +92,7 @@ impl SentDetails {
         let Ok(frame) = compress(earlier, content) else { return super::chunks(digest, content).collect() };
         let next = match previous {
             Some((earlier, sent)) if is_transient && content.len() < earlier.len() => Some((sent.base, sent.frame)),
-            Some(_) => compress_delta_quickly(&[], content).ok().map(|whole| (DetailBase::of(content), whole)),
+            Some(_) => compress_for_memory(content).ok().map(|whole| (DetailBase::of(content), whole)),
             None => Some((DetailBase::of(content), frame.clone())),
         };
         if let Some((base, frame)) = next.filter(|(_, frame)| self.bytes + frame.len() <= BASES_BYTES_MAX) {

@@ -20,6 +20,8 @@ pub use self::messages::{Compressible, MessageHistory, UnpackError};
 const LEVEL: i32 = 6;
 /// The level for large content that changes often. It takes a tenth of the time, and finds long repetitions as well.
 const QUICK_LEVEL: i32 = 3;
+/// The level for content that never leaves the process.
+const MEMORY_LEVEL: i32 = -1;
 /// The base 2 logarithm of the smallest window that zstd supports.
 const WINDOW_LOG_MIN: u32 = 10;
 /// The base 2 logarithm of the largest window that zstd decoders accept by default.
@@ -52,6 +54,11 @@ pub enum CompressionError {
 /// Returns `content` as one zstd frame.
 pub fn compress(content: &[u8]) -> Result<Vec<u8>, CompressionError> {
     compress_delta(&[], content)
+}
+
+/// Like [`compress`], but for a frame that is only kept in memory, where time matters more than size.
+pub fn compress_for_memory(content: &[u8]) -> Result<Vec<u8>, CompressionError> {
+    compress_at(MEMORY_LEVEL, LONG_BASE_BYTES, &[], content)
 }
 
 /// Returns the content of a frame from [`compress`], if it has at most `limit` bytes.

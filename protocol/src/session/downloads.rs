@@ -291,7 +291,12 @@ impl Downloads {
     fn move_into(&mut self, change: &mut DesiredChange, name: NamespacedName, pending: PendingApplication) {
         for digest in pending.bundles {
             let resources = self.bundles.get(&digest).and_then(|bundle| bundle.resources.as_deref());
-            change.content.extend(resources.into_iter().flatten().map(|resource| resource.digest));
+            let mut manifests: BTreeSet<Digest> = resources.into_iter().flatten().map(|it| it.digest).collect();
+            // Building a set is faster than inserting, so only the smaller one is inserted.
+            if manifests.len() > change.content.len() {
+                std::mem::swap(&mut manifests, &mut change.content);
+            }
+            change.content.extend(manifests);
             change.content.insert(digest);
         }
         change.tombstones.extend(pending.tombstones);

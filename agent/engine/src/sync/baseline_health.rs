@@ -86,8 +86,7 @@ fn health_without_exempt_resources(
     let released = view.inputs.assignment.released.as_ref()?.digest;
     let baseline_health = record.baseline_health.as_ref().filter(|it| it.release == released && !it.has_old_placement);
     let exempt = baseline_health.map(|known| known.objects.as_slice()).unwrap_or_default();
-    let mut statuses = view.cache.ours().filter_map(|(_, live)| Some(live.health.as_ref()?.0.status));
-    if exempt.is_empty() && !statuses.any(|status| status == HealthStatus::Suspended) {
+    if exempt.is_empty() && !view.cache.our_health().any(|status| status == HealthStatus::Suspended) {
         return None;
     }
     let comparison = view.bundles.comparison(released).filter(|comparison| comparison.is_known())?;
@@ -240,10 +239,9 @@ fn unhealthy<'a>(
     view: View<'a>,
     comparison: &'a Comparison,
 ) -> impl Iterator<Item = (&'a ResolvedManifest, &'a ResourceComparison, Health)> {
-    let known = comparison.items().zip(view.cache.find_all(comparison.placed.keys()));
-    known.filter_map(move |((item, verdict), known)| {
+    view.cache.health_inputs(comparison).filter_map(move |(item, known)| {
         let health = view.health_of(item, known).filter(|health| health.status != HealthStatus::Healthy)?;
-        health::affects_application_health(&item.manifest).then_some((item, verdict, health))
+        health::affects_application_health(&item.manifest).then_some((item, comparison.verdict(&item.key)?, health))
     })
 }
 

@@ -13,6 +13,7 @@ use windlass_model::{
 
 use super::{
     live_cache::{CacheLookup, LiveCache},
+    live_objects::KnownPresence,
     walk::lookup_sorted,
 };
 use crate::{
@@ -42,6 +43,8 @@ pub(super) struct Comparison {
     postponed: BTreeSet<ResourceKey>,
     /// The sorted keys of the resources whose deletion may destroy data. Every decision reads them.
     pub(super) with_data: Box<[SharedKey]>,
+    /// The result of [`LiveCache::has_all`].
+    pub(super) presence: KnownPresence,
 }
 
 /// The result of comparing one manifest with the cluster.
@@ -121,7 +124,7 @@ impl Comparison {
         });
         let unsynced = unsynced.collect();
         let with_data = placed.items.keys().filter(|key| may_own_data(key)).cloned().collect();
-        Self { placed, customizations, unsynced, postponed, with_data }
+        Self { placed, customizations, unsynced, postponed, with_data, presence: KnownPresence::default() }
     }
 
     /// Compares the `changed` resources again. They must include the postponed ones.

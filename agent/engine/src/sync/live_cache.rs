@@ -13,7 +13,12 @@ use windlass_model::{
     status::{Health, HealthStatus},
 };
 
-use super::{compare::Comparison, facts::LiveFacts, walk::seeker};
+use super::{
+    compare::Comparison,
+    facts::LiveFacts,
+    live_objects::LiveObjects,
+    walk::{lookup_sorted, seeker},
+};
 use crate::{
     action::ActionId,
     discovery::GroupKind,
@@ -25,14 +30,14 @@ use crate::{
     packed::Packed,
     resume::{Baseline, InventoryItem, InventoryMap, SavedInventory},
     retries,
-    scope::SharedKey,
+    scope::{ResolvedManifest, SharedKey},
     tracking::{self, Owner},
 };
 
 /// The cached live objects, inventory and watch state of one Application.
 #[derive(Debug, Default)]
 pub(super) struct LiveCache {
-    live: BTreeMap<SharedKey, Live>,
+    live: LiveObjects,
     kinds: BTreeMap<GroupKind, Watch>,
     /// The UID of each resource that the Application manages. The UID is empty if the resource has not been created
     /// yet.
@@ -274,6 +279,32 @@ impl LiveCache {
         keys.map(move |key| (key, self.known(key, seek(key))))
     }
 
+    /// Returns whether every resource of a bundle exists and is permitted.
+    pub(super) fn has_all(&self, comparison: &Comparison) -> bool {
+        self.live.confirm(&comparison.presence, || {
+            let mut seek = seeker(&self.live);
+            comparison.placed.items.iter().all(|(key, item)| !item.is_forbidden && seek(key).is_some())
+        })
+    }
+
+    /// Returns the resources of a bundle, sorted by key. It can omit those that exist and have no health.
+    pub(super) fn health_inputs<'a>(
+        &'a self,
+        comparison: &'a Comparison,
+    ) -> impl Iterator<Item = (&'a ResolvedManifest, CacheLookup<'a>)> {
+        let has_all = self.has_all(comparison);
+        let some = has_all.then(|| self.live.keys_with_health()).into_iter().flatten();
+        let all = (!has_all).then(|| comparison.placed.keys()).into_iter().flatten();
+        let mut seek = seeker(&comparison.placed.items);
+        self.find_each(some.chain(all)).filter_map(move |(key, known)| Some((&**seek(key)?, known)))
+    }
+
+    /// Returns the health of each owned object that has one.
+    pub(super) fn our_health(&self) -> impl Iterator<Item = HealthStatus> {
+        let assessed = lookup_sorted(&self.live, self.live.keys_with_health()).flatten();
+        assessed.filter(|live| live.owner == Owner::Ours).filter_map(|live| Some(live.health.as_ref()?.0.status))
+    }
+
     fn known<'a>(&self, key: &ResourceKey, live: Option<&'a Live>) -> CacheLookup<'a> {
         if let Some(live) = live {
             return CacheLookup::Live(live);
@@ -484,9 +515,7 @@ impl LiveCache {
 
     /// Assesses the health of all cached objects again, after the health checks have changed.
     pub(super) fn assess_again(&mut self, context: &AssessmentContext<'_>) {
-        for live in self.live.values_mut() {
-            live.health = health::assess(&live.object.parse(), context.extension);
-        }
+        self.live.assess_again(|object| health::assess(&object.parse(), context.extension));
     }
 
     /// Removes a deleted object from the cache, unless `uid` shows that the cached object is a different one.
@@ -522,11 +551,7 @@ impl LiveCache {
         if self.inventory.remove(key).is_some() {
             self.inventory_changed = true;
         }
-        if let Some(live) = self.live.get_mut(key)
-            && live.owner == Owner::Ours
-        {
-            live.owner = Owner::Nobody;
-        }
+        self.live.disown(key);
     }
 
     /// Removes the cached objects that are neither owned by this Application nor `needed`.

@@ -265,7 +265,7 @@ impl Observer {
 /// the sync.
 pub(super) fn is_ready(view: View<'_>, record: &Record, digest: Digest) -> bool {
     let Some(comparison) = view.bundles.comparison(digest) else { return false };
-    are_read(view.cache, comparison.placed.keys())
+    (view.cache.has_all(comparison) || are_read(view.cache, comparison.placed.keys()))
         && are_read(view.cache, view.cache.inventory_keys())
         && DueHooks::of(record).select(comparison).all(|hook| is_read(view.cache, &hook.key))
         && namespace_to_create(view.inputs).is_none_or(|key| is_read(view.cache, &key))

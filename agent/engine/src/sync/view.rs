@@ -48,9 +48,8 @@ impl View<'_> {
 
     /// Returns the worst health of one bundle's resources, or `None` while any is unknown.
     pub(super) fn health_with(self, comparison: &Comparison) -> Option<HealthStatus> {
-        let placed = &comparison.placed;
         let mut worst = HealthStatus::Healthy;
-        for (item, known) in placed.items.values().zip(self.cache.find_all(placed.keys())) {
+        for (item, known) in self.cache.health_inputs(comparison) {
             let health = match known {
                 CacheLookup::Unknown => None,
                 known => Some(self.health_of(item, known).map_or(HealthStatus::Healthy, |health| health.status)),

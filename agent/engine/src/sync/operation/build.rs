@@ -149,6 +149,9 @@ impl Runner<'_> {
 
     /// Fails the tasks that would write a value again whose source is gone.
     fn deny_kept_values(&self, bundle: &BundleRef, tasks: &mut [Task]) {
+        if self.inputs.kept_values.is_empty() {
+            return;
+        }
         for task in tasks {
             let (TaskWork::Apply { manifest, .. } | TaskWork::Hook { manifest, .. }) = &task.work else { continue };
             let live = self.cache.get(&task.key).map(|live| &live.object);
