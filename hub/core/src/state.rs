@@ -338,6 +338,8 @@ pub struct State {
     owned: Map<(String, ObjectKey), ()>,
     /// Cluster records, by the UID of the Cluster object. Change them with `insert_cluster` and `remove_cluster`.
     pub(crate) clusters: Map<String, ClusterRecord>,
+    /// The number of cluster records with a session, by the node ID of its hub.
+    session_counts: Map<u64, usize>,
     /// The UIDs of the cluster records that have tombstones.
     deleting_clusters: Map<String, ()>,
     /// An index of the tombstones by Application and Cluster UID.

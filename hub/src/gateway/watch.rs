@@ -9,9 +9,7 @@ use std::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use windlass_decide::fitness::Suitability;
-use windlass_hub_core::State;
 use windlass_hub_state::wake::Wakeup;
-use windlass_model::ids::StateRevision;
 use windlass_protocol::message::GoAway;
 
 use super::{
@@ -38,8 +36,6 @@ struct PeriodicChecks {
     contact: LeaderContact,
     suspects: SessionMismatches,
     balance: Balance,
-    /// The number of sessions of each hub, and the revision of the state in which they were counted.
-    counted: Option<(StateRevision, BTreeMap<u64, usize>)>,
     followers: BTreeMap<u64, (Option<u64>, Instant)>,
 }
 
@@ -50,7 +46,6 @@ pub(super) async fn run(gateway: Gateway, stop: CancellationToken) {
         contact: LeaderContact::new(now),
         suspects: SessionMismatches::default(),
         balance: Balance::default(),
-        counted: None,
         followers: BTreeMap::new(),
     };
     let (mut wakeup, leadership) = (Wakeup::new(&watch.gateway.replica), watch.gateway.replica.raft().leadership());
@@ -73,17 +68,6 @@ pub(super) async fn run(gateway: Gateway, stop: CancellationToken) {
             review = Instant::now() + REVIEW;
         }
     }
-}
-
-/// Returns the number of recorded sessions of each hub.
-fn count_sessions(state: &State) -> BTreeMap<u64, usize> {
-    let mut sessions: BTreeMap<u64, usize> = state.hubs().map(|(node, _)| (node, 0)).collect();
-    for (_, record) in state.clusters() {
-        if let Some(count) = record.session.and_then(|node| sessions.get_mut(&node)) {
-            *count += 1;
-        }
-    }
-    sessions
 }
 
 impl PeriodicChecks {
@@ -113,15 +97,10 @@ impl PeriodicChecks {
             return;
         }
         let state = self.gateway.replica.state();
-        // Every change of a session also changes the status of its Cluster.
-        let revision = state.meta().revision;
-        let counted = self.counted.take().filter(|(at, sessions)| {
-            *at == revision && state.hubs().map(|(node, _)| node).eq(sessions.keys().copied())
-        });
-        let (_, sessions) = &*self.counted.insert(counted.unwrap_or_else(|| (revision, count_sessions(&state))));
         // An unfit hub refuses agents, so the other hubs would keep exchanging theirs to make up for it.
         let view = self.gateway.fitness.handover_view();
-        let mut sessions = sessions.clone();
+        let mut sessions: BTreeMap<u64, usize> =
+            state.hubs().map(|(node, _)| (node, state.session_count(node))).collect();
         sessions.retain(|node, _| view.voters.get(node) != Some(&Suitability::Unfit));
         if sessions.len() < 2 {
             return;

@@ -76,6 +76,7 @@ impl State {
     }
 
     pub(crate) fn insert_cluster(&mut self, uid: String, record: ClusterRecord) {
+        self.count_session(&uid, record.session);
         self.index_tombstones(&uid, &record);
         if record.tombstones.is_empty() {
             self.deleting_clusters.remove_mut(&uid);
@@ -101,7 +102,25 @@ impl State {
         }
     }
 
+    /// Returns the number of clusters whose session is recorded on a hub.
+    #[must_use]
+    pub fn session_count(&self, node: u64) -> usize {
+        self.session_counts.get(&node).map_or(0, |count| **count)
+    }
+
+    fn count_session(&mut self, uid: &str, new: Option<u64>) {
+        let old = self.clusters.get(uid).and_then(|known| known.session);
+        for (node, change) in [(old, -1), (new, 1)] {
+            let Some(node) = node.filter(|_| old != new) else { continue };
+            match self.session_count(node).saturating_add_signed(change) {
+                0 => _ = self.session_counts.remove_mut(&node),
+                count => self.session_counts.insert_mut(node, Arc::new(count)),
+            }
+        }
+    }
+
     pub(crate) fn remove_cluster(&mut self, uid: &str) {
+        self.count_session(uid, None);
         self.index_tombstones(uid, &ClusterRecord::default());
         self.deleting_clusters.remove_mut(uid);
         self.clusters.remove_mut(uid);
@@ -226,6 +245,23 @@ mod tests {
                 for cluster in NAMES {
                     let own: Vec<_> = expected.iter().filter(|(_, it)| it.0 == cluster).map(|(hash, _)| *hash).collect();
                     prop_assert_eq!(state.tokens_of(cluster), own);
+                }
+            }
+        }
+
+        #[test]
+        fn the_session_counts_agree_with_a_scan(writes in proptest::collection::vec(
+            (name(), proptest::option::of(proptest::option::of(0..3_u64))), 1..20,
+        )) {
+            let mut state = State::default();
+            for (uid, session) in writes {
+                match session {
+                    Some(session) => state.insert_cluster(uid.to_owned(), ClusterRecord { session, ..ClusterRecord::default() }),
+                    None => state.remove_cluster(uid),
+                }
+                for node in 0..3 {
+                    let scanned = state.clusters().filter(|(_, record)| record.session == Some(node));
+                    prop_assert_eq!(state.session_count(node), scanned.count());
                 }
             }
         }
