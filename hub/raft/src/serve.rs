@@ -157,7 +157,7 @@ impl RaftNode {
             ));
         }
         let mut file = tokio::fs::File::from_std(file);
-        let mut chunk = vec![0; CHUNK_BYTES];
+        let (mut chunk, mut unsynced) = (vec![0; CHUNK_BYTES], 0);
         while partial.length < offer.length {
             let read = tokio::time::timeout(self.config().snapshot_timeout, content.read(&mut chunk));
             let count = match read.await {
@@ -175,6 +175,11 @@ impl RaftNode {
             file.write_all(chunk.get(..count).unwrap_or_default()).await.map_err(|error| error.to_string())?;
             // Flush so that the next transfer can resume after these bytes if this one breaks.
             file.flush().await.map_err(|error| error.to_string())?;
+            unsynced += count;
+            if unsynced >= windlass_store::disk::UNSYNCED_BYTES_MAX {
+                file.sync_data().await.map_err(|error| error.to_string())?;
+                unsynced = 0;
+            }
         }
         drop(file);
         let path = partial.path.clone();

@@ -13,8 +13,8 @@ use rustix::fs::{StatVfs, StatVfsMountFlags};
 
 use super::StoreError;
 
-/// The maximum number of unsynced bytes of a [`PacedFile`].
-const UNSYNCED_BYTES_MAX: usize = 1 << 20;
+/// The maximum number of unsynced bytes of a large file; see [`PacedFile`].
+pub const UNSYNCED_BYTES_MAX: usize = 1 << 20;
 
 /// A large file that is synced while it is written.
 ///
