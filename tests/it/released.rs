@@ -69,7 +69,8 @@ fn released_backups_restore_without_loss() -> Result<()> {
                 let mut restore = Command::new(Binaries::locate()?.path("windlass")?);
                 restore.args(["admin", "restore"]).arg(&backup).arg("--config").arg(config);
                 let output = restore.output()?;
-                ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+                let advice = String::from_utf8_lossy(&output.stderr);
+                ensure!(output.status.success() && advice.contains("cannot resolve the incidents"), "{advice}");
                 fs::copy(archive.join("hub/admin.kubeconfig"), folder.join("admin.kubeconfig"))?;
                 Ok(())
             })

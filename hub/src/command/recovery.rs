@@ -20,7 +20,7 @@ const REVOCATION_ADVICE: &str = "Warning: any of them may have been revoked sinc
     hub, run `windlass proj untrust NAME` before you resume its Applications.";
 
 /// The warning for a backup whose lost history has opened incidents without the name of the installation.
-const INCIDENT_ADVICE: &str = "Warning: the hubs cannot resolve the incidents that the earlier Windlass version opened \
+const INCIDENT_ADVICE: &str = "Warning: the hubs cannot resolve the incidents that an earlier Windlass version opened \
     after this backup. They alert you to those with a default key. If your templates set dedupKey, alias or labels, close \
     the outdated incidents in PagerDuty, Opsgenie or Alertmanager.";
 
@@ -151,7 +151,7 @@ pub(super) async fn restore_group(config: Config, flags: RestoreFlags) -> anyhow
         )?;
     }
     let version = made.header.state_version;
-    if !options.omits_notifications && Feature::Notifications.is_in(version) && !Feature::Incidents.is_in(version) {
+    if !options.omits_notifications && !Feature::Incidents.is_in(version) {
         writeln!(talk, "\n{INCIDENT_ADVICE}")?;
     }
     writeln!(talk, "\nThese credentials from the backup are valid:\n{}\n{REVOCATION_ADVICE}", made.credentials)?;
