@@ -1,6 +1,7 @@
 //! Tests config management plugins against the real `argocd-cmp-server`.
 
 mod plan;
+mod remotes;
 
 use std::{fs, os::unix::fs::symlink, process::Command, time::Duration};
 
@@ -316,7 +317,8 @@ fn data_that_moves_into_a_remote_base_beside_a_plugin_is_not_pruned() -> Result<
         shared.commit_and_push("first")?;
         site.repository
             .write("overlay/kustomization.yaml", &format!("resources: ['{}//base?ref=main']", shared.url()))?;
-        site.push("web/generate.sh", &script("one"))?;
+        let gate = "while [ -e $SHARED/closed ]; do sleep 0.1; done";
+        site.push("web/generate.sh", &format!("{gate}\n{}", script("one")))?;
         let source = |url: &str, path: &str| json!({"repoURL": url, "path": path, "targetRevision": "main"});
         let mut mixed = json!([source(site.repository.url(), "web"), source(site.repository.url(), "overlay")]);
         mixed[0]["plugin"] = named();
@@ -339,12 +341,18 @@ fn data_that_moves_into_a_remote_base_beside_a_plugin_is_not_pruned() -> Result<
         let uid = live()?["metadata"]["uid"].take();
         shared.git(&["mv", "giver/claim.yaml", "base"])?;
         shared.write("base/kustomization.yaml", "resources: [claim.yaml]")?;
-        shared.commit_and_push("move")?;
-        site.has_condition("web", "ComparisonError", "data since the plugin ran").await?;
+        let gate = site.sidecars.home.write("closed", "")?;
+        let commit = shared.commit_and_push("move")?;
         site.has_condition("giver", "PrunePending", "web").await?;
-        site.fleet.change("web", |it| it["metadata"]["annotations"] = json!({REFRESH: "hard"})).await?;
-        site.fleet.until("web", is_synced).await?;
-        site.fleet.until("giver", is_synced).await?;
+        fs::remove_file(gate)?;
+        let has_claim = |it: &Value| {
+            ensure!(live()?["metadata"]["annotations"].to_string().contains("web:"), "the claim has another owner");
+            is_synced(it)
+        };
+        site.fleet.until("web", has_claim).await?;
+        site.fleet
+            .until("giver", |it| same(it, "/status/sync/revisions/0", commit.as_str()).and_then(|()| is_synced(it)))
+            .await?;
         same(&live()?, "/metadata/uid", uid)
     })
 }

@@ -1,10 +1,10 @@
 //! Tests upgrading from the latest released version: hubs are replaced one by one under load, and released agents work
 //! with the new hub.
 
+pub(crate) mod older_hub;
 mod parents;
 mod rendering;
 mod rollouts;
-mod version_6;
 
 use std::{path::PathBuf, time::Duration};
 

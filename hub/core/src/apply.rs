@@ -256,7 +256,10 @@ impl Transaction {
                 self.transition_command(command).map(done)
             }
             Command::Dependencies { changes } => self.store_dependencies(changes).map(done),
-            Command::PluginRun { change } => self.record_plugin_run(change).map(done),
+            Command::PluginRun { change } => self.record_plugin_run(change, None).map(done),
+            Command::PluginRunWithRemotes { change, remotes } => {
+                self.record_plugin_run(change, Some(*remotes)).map(done)
+            }
             Command::Rerendered { results } => self.record_rerendered(results).map(done),
             Command::Notifications { serial, writes } => self.store_notifications(*serial, writes).map(done),
             Command::Silence { changes } => self.silence(changes).map(done),
@@ -337,6 +340,7 @@ impl Transaction {
             | Command::AdvanceRevisions { .. }
             | Command::Rerendered { .. }
             | Command::PluginRun { .. }
+            | Command::PluginRunWithRemotes { .. }
             | Command::Dependencies { .. }
             | Command::StageTransition { .. }
             | Command::Transition { .. }

@@ -424,6 +424,8 @@ pub enum Command {
     /// Replaces the author marks `user` and `unknown`. Each entry has an object's key, its UID and its new mark, which may be
     /// empty. It contains no object, so it fits into a log entry, and it is never rejected.
     StoreAuthors { marks: Vec<(ObjectKey, String, String)> },
+    /// A [`Self::PluginRun`] with the fingerprint of the run's remote inputs.
+    PluginRunWithRemotes { change: Box<crate::state::PluginRunChange>, remotes: Digest },
 }
 
 impl Command {
@@ -495,6 +497,7 @@ impl Command {
             | Self::Freeze { .. }
             | Self::Hold { .. }
             | Self::FollowPart { .. }
+            | Self::PluginRunWithRemotes { .. }
             | Self::StoreAuthors { .. } => 8,
         }
     }

@@ -125,6 +125,8 @@ pub enum Feature {
     JobChecks,
     /// The decision annotation of a Rollout can request the rollback of a step.
     StepRollbacks,
+    /// The run of a plugin records the versions of the remote inputs of the other sources.
+    PluginRemotes,
     /// Parents can contain themselves, and the settings for their routes and sync waves apply. A change of an Application's
     /// spec stores the `reconciledAt` that a read returned until then.
     ParentSettings,
@@ -237,6 +239,7 @@ impl Feature {
             | Self::LedgerExtensions
             | Self::ReleaseSpecs
             | Self::ParentSettings
+            | Self::PluginRemotes
             | Self::StepRollbacks => 8,
         }
     }

@@ -90,6 +90,7 @@ enum Record {
     Hold(Box<Named<crate::state::holds::HoldRecord>>),
     SiteDelivery(String, Box<Named<crate::air_gap::SiteDelivery>>),
     Unannounced(Box<Named<Announcement>>),
+    PluginRunsWithRemotes(NamespacedName, crate::state::PluginRuns, Vec<Option<Digest>>),
 }
 
 /// An error in encoding or decoding a snapshot.
@@ -212,7 +213,7 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
         put(&Record::Rendering(name.clone(), (**record).clone()))?;
     }
     for (name, record) in &state.plugin_runs {
-        put(&Record::PluginRuns(name.clone(), (**record).clone()))?;
+        put(&plugin_record(name.clone(), (**record).clone()))?;
     }
     for (name, record) in &state.specs {
         put(&Record::Spec(name.clone(), Named((**record).clone())))?;
@@ -265,6 +266,15 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
     Ok(())
 }
 
+fn plugin_record(name: NamespacedName, record: crate::state::PluginRuns) -> Record {
+    let remotes: Vec<Option<Digest>> = record.runs.iter().map(|run| run.remotes).collect();
+    if remotes.iter().any(Option::is_some) {
+        Record::PluginRunsWithRemotes(name, record, remotes)
+    } else {
+        Record::PluginRuns(name, record)
+    }
+}
+
 /// Writes the records of gated rollouts and of dependencies.
 fn put_rollout_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Result<(), E>) -> Result<(), E> {
     let rollouts = &state.gated_rollouts;
@@ -311,6 +321,7 @@ impl Reader {
     ///
     /// # Errors
     /// Returns [`SnapshotError`] if the record is invalid or the state version is unsupported.
+    #[expect(clippy::too_many_lines, reason = "a table with one entry for each type of record")]
     pub fn record(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let bad = |message: String| SnapshotError::Record { index: self.read, message };
         if self.announced.is_some() {
@@ -345,6 +356,9 @@ impl Reader {
             Record::Staged(part, changes) => state.staged.insert_mut(part, Arc::new(changes)),
             Record::Tried(name, record) => state.tried.insert_mut(name, Arc::new(record)),
             Record::PluginRuns(name, record) => state.plugin_runs.insert_mut(name, Arc::new(record)),
+            Record::PluginRunsWithRemotes(name, record, remotes) => {
+                state.plugin_runs.insert_mut(name, Arc::new(record.with_remotes(remotes)));
+            }
             Record::Dependencies(cluster, records) => state.dependencies.insert_mut(cluster, Arc::new(records)),
             Record::Spec(name, record) => state.specs.insert_mut(name, Arc::new(record.0)),
             Record::Rendering(name, record) => state.renderings.insert_mut(name, Arc::new(record)),
@@ -449,6 +463,7 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
         | Record::Tried(..)
         | Record::Rendering(..)
         | Record::PluginRuns(..)
+        | Record::PluginRunsWithRemotes(..)
         | Record::Spec(..)
         | Record::VersionEnd(..)
         | Record::Replaced(..)

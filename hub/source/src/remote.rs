@@ -13,6 +13,7 @@ use std::{
 };
 
 use tokio::sync::watch;
+use windlass_model::ids::Digest;
 use windlass_render::{GitDirectory, MountedTree, Tree, is_signed_url, is_web_address};
 
 use super::{ChartTrust, CommitId, CommitTree, Origin, RefState, Repository, SourceError, Sources};
@@ -30,8 +31,8 @@ pub struct Remotes {
 pub enum RemoteVersion {
     /// A Git reference or a chart's version constraint, and its result.
     Reference { origin: Origin, reference: String, commit: CommitId },
-    /// A file, and the start of its download.
-    File { url: String, read_at: Instant },
+    /// A file, the digest of its content, and the start of its download.
+    File { url: String, content: Digest, read_at: Instant },
 }
 
 /// A downloaded Helm chart: its original archive and its unpacked files.
@@ -98,8 +99,10 @@ impl Remotes {
             let address = repository(url);
             match self.file(&address).await {
                 Ok((Some(content), read_at)) => {
+                    let version =
+                        RemoteVersion::File { url: address.url.clone(), content: Digest::of(&content), read_at };
                     mounted.add_file(url, content);
-                    return Ok(Some(RemoteVersion::File { url: address.url.clone(), read_at }));
+                    return Ok(Some(version));
                 }
                 Ok((None, _)) => {}
                 Err(error) => unread = Some(error),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use windlass_model::{resource::ALLOW_UNRESOLVED_SECRETS_ANNOTATION, status::conditions};
 use windlass_tests::{GitRepo, scenario};
 
-use super::version_6::OlderHub;
+use super::older_hub::OlderHub;
 use crate::fleet::{Fleet, automated, same};
 
 const CHART: &str = "apiVersion: v2\nname: shop\nversion: 1.0.0\n";

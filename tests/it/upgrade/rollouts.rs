@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use windlass_tests::scenario;
 
-use super::version_6::OlderHub;
+use super::older_hub::OlderHub;
 use crate::{
     fleet::{Fleet, same},
     rollbacks::{create_gated, decide, until_phase, write_settings},

@@ -69,6 +69,7 @@ impl State {
             | Command::AdvanceRevisions { .. }
             | Command::Rerendered { .. }
             | Command::PluginRun { .. }
+            | Command::PluginRunWithRemotes { .. }
             | Command::Dependencies { .. }
             | Command::StageTransition { .. }
             | Command::Transition { .. }

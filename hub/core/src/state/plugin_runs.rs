@@ -1,7 +1,7 @@
 //! The results of config management plugins, by the inputs that they were computed from.
 //!
 //! A plugin can print different manifests on every run. Invariant: while an Application's inputs stay the same, every
-//! leader uses the bundle that was recorded first, until a user requests a hard refresh.
+//! leader uses the bundle that was recorded first, until a remote input changes or a user requests a hard refresh.
 //!
 //! A record does not protect its bundle from garbage collection. A bundle that nothing else refers to is not deployed,
 //! so a new run can replace it.
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use windlass_model::ids::{Digest, NamespacedName};
 
 use super::State;
+use crate::Command;
 
 /// The number of runs that are recorded for one Application. Syncs of other revisions add runs too.
 pub const PLUGIN_RUNS_MAX: usize = 4;
@@ -27,13 +28,17 @@ pub struct PluginRun {
     pub warnings: Vec<String>,
     /// For each source, the files that were skipped because they cannot be parsed as manifests.
     pub unreadable: Vec<Vec<String>>,
-    /// Set if a hard refresh has changed the output for these inputs.
+    /// Set if a hard refresh or a remote input has changed the output for these inputs.
     pub replaced: Option<ReplacedOutput>,
     /// Whether a hard refresh has started and not yet succeeded. A new leader continues it.
     pub is_refreshing: bool,
+    /// The fingerprint of the remote inputs of the other sources. The encoding of a run is frozen, so the log and the
+    /// snapshot store it beside the run.
+    #[serde(skip)]
+    pub remotes: Option<Digest>,
 }
 
-/// The deployments whose plugin output a hard refresh has replaced. A rollback cannot restore them.
+/// The deployments whose plugin output has been replaced. A rollback cannot restore them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedOutput {
     /// The revision that was rendered again.
@@ -61,7 +66,25 @@ pub struct PluginRunChange {
     pub replaces: Option<Digest>,
 }
 
+impl From<PluginRunChange> for Command {
+    fn from(change: PluginRunChange) -> Self {
+        let change = Box::new(change);
+        match change.run.as_ref().and_then(|run| run.remotes) {
+            Some(remotes) => Self::PluginRunWithRemotes { change, remotes },
+            None => Self::PluginRun { change },
+        }
+    }
+}
+
 impl PluginRuns {
+    /// Returns decoded runs with their [`PluginRun::remotes`].
+    pub(crate) fn with_remotes(mut self, remotes: Vec<Option<Digest>>) -> Self {
+        for (run, remotes) in self.runs.iter_mut().zip(remotes) {
+            run.remotes = remotes;
+        }
+        self
+    }
+
     /// Adds a run, and drops the oldest one beyond the limit. The run that produced `target` is never dropped.
     pub(crate) fn add(&mut self, run: PluginRun, replaces: Option<Digest>, target: Option<Digest>) {
         if self.runs.iter().any(|known| known.inputs == run.inputs && Some(known.bundle) != replaces) {
@@ -98,6 +121,7 @@ mod tests {
             plugins: Vec::new(),
             replaced: None,
             is_refreshing: false,
+            remotes: None,
             source_type: String::new(),
             warnings: Vec::new(),
             unreadable: Vec::new(),
@@ -113,6 +137,22 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_snapshot_keeps_the_remote_inputs_of_each_run(remotes in prop::collection::vec(any::<Option<u8>>(), 0..5)) {
+            let runs = remotes.iter().map(|it| PluginRun { remotes: it.map(|it| Digest::of(&[it])), ..run(0, 0) });
+            let (name, runs) = (NamespacedName::new("argocd", "web"), runs.collect::<Vec<_>>());
+            let (mut state, mut records) = (State::default(), Vec::new());
+            state.meta.version = crate::STATE_VERSION;
+            state.plugin_runs.insert_mut(name.clone(), PluginRuns { uid: String::new(), runs: runs.clone() }.into());
+            let keep = |record| {
+                records.push(record);
+                Ok(())
+            };
+            crate::snapshot::write::<crate::snapshot::SnapshotError>(&state, keep).unwrap();
+            let loaded = crate::snapshot::read(records.iter().map(Vec::as_slice)).unwrap();
+            prop_assert_eq!(loaded.plugin_runs(&name, ""), runs.as_slice());
+        }
+
         #[test]
         fn the_run_of_the_target_survives_all_other_runs(later in prop::collection::vec((0_u8..12, 1_u8..9), 0..40)) {
             let deployed = run(0, 0);

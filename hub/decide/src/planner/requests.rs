@@ -317,8 +317,9 @@ pub fn replaced_output_message(
     let id = restored_entry(&record.value(), asked)?.get("id")?.as_u64()?;
     (id <= replaced.history_id).then(|| {
         format!(
-            "cannot roll back to history ID {id}: a hard refresh has since replaced the plugin's output for revision \
-             {revision}; restore the earlier values where the plugin reads them, then request a hard refresh"
+            "cannot roll back to history ID {id}: a changed remote input or a hard refresh has since replaced the \
+             manifests of revision {revision}; restore the earlier input or the values that the plugin reads, then \
+             request a hard refresh"
         )
     })
 }

@@ -2,7 +2,10 @@
 
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};
-use windlass_hub_core::state::{Rerendered, State};
+use windlass_hub_core::{
+    feature::Feature,
+    state::{Rerendered, State},
+};
 use windlass_model::{
     application_status::ApplicationStatus,
     ids::Digest,
@@ -21,6 +24,7 @@ pub struct OutdatedTarget {
     released: Option<Digest>,
     /// Whether the Application's sources are still those that the target was planned for.
     has_same_sources: bool,
+    uses_plugin: bool,
     result: Rerendered,
 }
 
@@ -44,6 +48,7 @@ impl OutdatedTarget {
             released: assignment.and_then(|it| it.released.as_ref()).map(|bundle| bundle.digest),
             has_same_sources: assignment
                 .is_some_and(|it| state.requested_parameters(application, it) == change.policy.parameters),
+            uses_plugin: !state.plugin_runs(application, uid).is_empty(),
             result: Rerendered { application: application.clone(), uid: uid.clone(), version, held: None },
         })
     }
@@ -55,14 +60,24 @@ impl OutdatedTarget {
         (is_new && self.released.is_some_and(|released| released != rendered.digest)).then_some(self.version)
     }
 
+    /// Returns whether the earlier version would have kept the target, whatever its remote inputs contain. A render cannot
+    /// show that, because the plugin's run has been replaced.
+    #[must_use]
+    pub fn ignored_remote_inputs(&self, rendered: &BundleRef) -> bool {
+        self.uses_plugin && !Feature::PluginRemotes.is_in(self.version) && self.is_unedited(rendered)
+    }
+
+    fn is_unedited(&self, rendered: &BundleRef) -> bool {
+        self.has_same_sources && self.target.as_ref().is_some_and(|target| target.revision == rendered.revision)
+    }
+
     /// Returns the record that states whether the new manifests need a manual sync. `earlier` is the bundle rendered at
     /// [`Self::version_to_compare`], or `None` if that rendering failed.
     #[must_use]
     pub fn decide(self, rendered: &BundleRef, earlier: Option<Digest>) -> Rerendered {
         let would_have_stayed = self.target.as_ref().is_some_and(|target| {
             // With the same commit and sources, only the cluster's version or a setting can have made `earlier` differ.
-            let is_unedited = self.has_same_sources && target.revision == rendered.revision;
-            is_unedited || earlier.is_none_or(|earlier| earlier == target.digest)
+            self.is_unedited(rendered) || earlier.is_none_or(|earlier| earlier == target.digest)
         });
         let is_held =
             self.version_to_compare(rendered).is_some() && earlier != Some(rendered.digest) && would_have_stayed;
@@ -110,6 +125,7 @@ mod tests {
             target: Some(BundleRef { digest: digest("old"), revision: "c1".to_owned() }),
             released: released.map(digest),
             has_same_sources: true,
+            uses_plugin: false,
             result: Rerendered { application, uid: "u1".to_owned(), version: 7, held: None },
         };
         let rendered = BundleRef { digest: digest(content), revision: revision.to_owned() };

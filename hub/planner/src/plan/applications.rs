@@ -339,7 +339,7 @@ impl RenderJob {
             return PlanResult { awaited_room: Some(refusal.room()), ..result };
         }
         renderer.note_reads(&self.record, &rendering);
-        let rerendered = self.compare_versions(&rendering.observed.bundle, &opened, renderer).await;
+        let rerendered = self.compare_versions(&rendering, &opened, renderer).await;
         let deployed = self.deployed.as_ref().map(|bundle| bundle.digest);
         let removes_data = removes_data(renderer, deployed, rendering.observed.bundle.digest).await;
         let read = rendering.read.as_ref().map(|read| read.paths().collect());
@@ -362,13 +362,14 @@ impl RenderJob {
     /// out whether the upgrade alone changed the manifests.
     async fn compare_versions(
         &self,
-        rendered: &BundleRef,
+        rendering: &rendering::Rendering,
         opened: &[OpenedSource],
         renderer: &Renderer,
     ) -> Option<Rerendered> {
         let outdated = self.outdated.clone()?;
-        let mut earlier = None;
-        if let Some(state_version) = outdated.version_to_compare(rendered) {
+        let (rendered, mut earlier) = (&rendering.observed.bundle, None);
+        let is_comparable = rendering.remotes.is_empty() || !outdated.ignored_remote_inputs(rendered);
+        if let Some(state_version) = outdated.version_to_compare(rendered).filter(|_| is_comparable) {
             let mut render = self.render.clone();
             render.state_version = state_version;
             // Boxed, since it is rare and would otherwise enlarge the future of every Application.

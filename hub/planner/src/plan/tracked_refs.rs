@@ -48,7 +48,7 @@ pub(super) fn snapshot(state: &RefState) -> RefSnapshot<CommitId> {
 pub(super) fn remote_input(version: RemoteVersion) -> RemoteInput<Polled> {
     match version {
         RemoteVersion::Reference { origin, reference, commit } => RemoteInput::Reference((origin, reference), commit),
-        RemoteVersion::File { url, read_at } => RemoteInput::File(url, read_at.into()),
+        RemoteVersion::File { url, read_at, .. } => RemoteInput::File(url, read_at.into()),
     }
 }
 

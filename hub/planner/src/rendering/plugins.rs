@@ -13,7 +13,8 @@ use windlass_decide::{
     projects::PLUGINS_ANNOTATION,
 };
 use windlass_hub_core::{
-    Command, ObjectKey,
+    ObjectKey,
+    feature::Feature,
     state::{PluginRun, PluginRunChange, ReplacedOutput},
 };
 use windlass_hub_state::{replica::Replica, repositories::Repositories};
@@ -29,7 +30,8 @@ use super::{
     NotRendered, OpenedSource, Renderer, Rendering, build_environment,
     memo::Memo,
     plugin_jobs::{JobKey, JobResult, PluginJobs, Purpose, lock},
-    recorded_remotes, revision, sops,
+    recorded_remotes::{self, RecordedOutput},
+    revision, sops,
     work::{self, SourceInput},
 };
 
@@ -166,13 +168,16 @@ impl Renderer {
         };
         let (jobs, key) = (&work.shared.jobs, (application.application().clone(), purpose));
         let is_refreshing = jobs.is_refreshing(&key) || (purpose == Purpose::Target && work.has_unfinished_refresh());
+        let mut inputs = work.inputs;
         if !is_refreshing && let Some(rendering) = Box::pin(work.restore(self)).await? {
             if purpose != Purpose::Target {
                 return Ok(Some(rendering));
             }
-            return Box::pin(recorded_remotes::check(self, (application, opened), repositories, rendering))
-                .await
-                .map(Some);
+            let recorded = (rendering, work.recorded().and_then(|run| run.remotes));
+            match Box::pin(recorded_remotes::check(self, (application, opened), repositories, recorded)).await? {
+                RecordedOutput::Current(rendering) => return Ok(Some(*rendering)),
+                RecordedOutput::Outdated(remotes) => inputs = Digest::of(format!("{inputs} {remotes}").as_bytes()),
+            }
         }
         let mut warning = None;
         if !jobs.is_undiscovered(&key, work.directories) {
@@ -180,7 +185,7 @@ impl Renderer {
                 let job = PluginWork::clone(&work).run_job(self.clone(), key.clone(), is_retry, is_refreshing);
                 tokio::spawn(Box::pin(job)).abort_handle()
             };
-            match jobs.poll(&key, work.inputs, start) {
+            match jobs.poll(&key, inputs, start) {
                 Some(JobResult::Undecided(problem)) => warning = Some(problem),
                 Some(JobResult::Failed { problems, is_transient }) => {
                     return Err(NotRendered::new(problems, is_transient));
@@ -485,7 +490,7 @@ impl PluginWork {
         let _permit = if is_retry { self.shared.retries.acquire().await.ok() } else { None };
         let repositories = Repositories::new(&self.shared.replica.state(), &renderer.surroundings.sealer);
         let result = match self.run(&renderer, &repositories, is_refreshing).await {
-            Ok(Some((rendering, plugins))) => self.record(&renderer, rendering, plugins, is_refreshing).await,
+            Ok(Some((rendering, plugins))) => self.record(&renderer, rendering, plugins, key.1, is_refreshing).await,
             Ok(None) if key.1 == Purpose::Target && !self.runs.is_empty() => {
                 self.propose(None).await.map(|()| JobResult::Undiscovered(self.directories))
             }
@@ -505,11 +510,15 @@ impl PluginWork {
         renderer: &Renderer,
         rendering: Rendering,
         plugins: Vec<String>,
+        purpose: Purpose,
         is_refreshing: bool,
     ) -> Result<JobResult, NotRendered> {
         renderer.replicate(&rendering.lease).await.map_err(|error| transient(&error))?;
+        let remotes = recorded_remotes::fingerprint(&rendering.remotes)
+            .filter(|_| Feature::PluginRemotes.is_in(self.application.state_version));
+        let replaces = |run: &PluginRun| is_refreshing || (purpose == Purpose::Target && run.remotes != remotes);
         let replaced = match self.recorded() {
-            Some(run) if is_refreshing && run.bundle != rendering.observed.bundle.digest => self.replaced_output(),
+            Some(run) if replaces(run) && run.bundle != rendering.observed.bundle.digest => self.replaced_output(),
             recorded => recorded.and_then(|run| run.replaced.clone()),
         };
         // The warnings about routes follow the settings, so they are not recorded.
@@ -529,6 +538,7 @@ impl PluginWork {
             unreadable: rendering.unreadable.to_vec(),
             replaced,
             is_refreshing: false,
+            remotes,
         };
         self.propose(Some(run)).await.map(|()| JobResult::Recorded)
     }
@@ -542,13 +552,13 @@ impl PluginWork {
     }
 
     async fn propose(&self, run: Option<PluginRun>) -> Result<(), NotRendered> {
-        let change = Box::new(PluginRunChange {
+        let change = PluginRunChange {
             application: self.application.application().clone(),
             uid: self.application.uid().to_owned(),
             run,
             replaces: self.recorded().map(|run| run.bundle),
-        });
-        let proposed = self.shared.replica.propose("hub", "plugin", Vec::new(), Command::PluginRun { change }).await;
+        };
+        let proposed = self.shared.replica.propose("hub", "plugin", Vec::new(), change.into()).await;
         proposed.map(drop).map_err(|error| transient(&error))
     }
 }

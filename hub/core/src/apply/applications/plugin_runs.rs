@@ -2,15 +2,21 @@
 
 use std::sync::Arc;
 
+use windlass_model::ids::Digest;
+
 use crate::{
     apply::{Transaction, within_limit},
     command::Rejection,
-    state::{ObjectKey, PluginRunChange, PluginRuns},
+    state::{ObjectKey, PluginRun, PluginRunChange, PluginRuns},
 };
 
 impl Transaction {
     /// Stores or removes the runs of an Application. Does nothing if the Application no longer exists.
-    pub(in crate::apply) fn record_plugin_run(&mut self, change: &PluginRunChange) -> Result<(), Rejection> {
+    pub(in crate::apply) fn record_plugin_run(
+        &mut self,
+        change: &PluginRunChange,
+        remotes: Option<Digest>,
+    ) -> Result<(), Rejection> {
         let PluginRunChange { application, uid, run, replaces } = change;
         if self.state.object(&ObjectKey::application(application)).is_none_or(|record| record.uid != *uid) {
             return Ok(());
@@ -22,7 +28,7 @@ impl Transaction {
         within_limit(run.plugins.len())?;
         let target = self.state.assignment(application).and_then(|it| it.target.as_ref()).map(|bundle| bundle.digest);
         let mut record = PluginRuns { uid: uid.clone(), runs: self.state.plugin_runs(application, uid).to_vec() };
-        record.add(run.clone(), *replaces, target);
+        record.add(PluginRun { remotes, ..run.clone() }, *replaces, target);
         self.state.plugin_runs.insert_mut(application.clone(), Arc::new(record));
         Ok(())
     }

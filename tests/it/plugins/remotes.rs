@@ -1,0 +1,73 @@
+//! Tests an Application that has a plugin beside a source with a remote base.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use windlass_model::status::conditions::RENDERING_CHANGED;
+use windlass_tests::scenario;
+
+use super::{Sidecars, named, script};
+use crate::{
+    fleet::{AgentOptions, Fleet, automated, same},
+    upgrade::older_hub::OlderHub,
+};
+
+#[test]
+fn each_version_of_a_remote_base_runs_the_plugin_once_and_an_upgrade_deploys_none() -> Result<()> {
+    scenario(async {
+        let Some(sidecars) = Sidecars::start().await? else { return Ok(()) };
+        let section = format!("[plugins]\nsocket_directory = {:?}\n", sidecars.home.path());
+        let older = OlderHub::new()?;
+        let hub = older.start_peer_at(7, &section);
+        let mut fleet = Fleet::start_around(hub, ["east"], AgentOptions::default()).await?;
+        let (shared, repository) = (fleet.repository("shared")?, fleet.repository("shop")?);
+        let publish = |name: &str| {
+            let generator = format!("configMapGenerator: [{{name: {name}, options: {{disableNameSuffixHash: true}}}}]");
+            shared.write("base/kustomization.yaml", &generator)?;
+            shared.commit_and_push(name)
+        };
+        let runs = || fs::read_to_string(sidecars.home.join("runs")).unwrap().lines().count();
+        publish("first")?;
+        repository.write("overlay/kustomization.yaml", &format!("resources: ['{}//base?ref=main']", shared.url()))?;
+        repository.write("web/generate.sh", &script("$(echo >>$SHARED/runs)"))?;
+        repository.commit_and_push("first")?;
+        let mut application = fleet.application("web", &repository, "web", automated(true, true))?;
+        let source = application["spec"].as_object_mut().unwrap().remove("source");
+        application["spec"]["sources"] = json!([source, source]);
+        application["spec"]["sources"][0]["plugin"] = named();
+        application["spec"]["sources"][1]["path"] = json!("overlay");
+        fleet.hub.apply(&application).await?;
+        fleet.hub.until("web", |it| same(it, "/status/sync/status", "Synced")).await?;
+
+        shared.write("base/claim.yaml", "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data}")?;
+        shared.write("base/kustomization.yaml", "resources: [claim.yaml]")?;
+        shared.commit_and_push("data")?;
+        fleet.hub.restart().await?;
+        let is_refused = |it: &Value| {
+            ensure!(it["status"]["conditions"].to_string().contains("data since the plugin ran"), "no condition");
+            Ok(())
+        };
+        fleet.hub.until("web", is_refused).await?;
+
+        publish("second")?;
+        fleet.hub.restart().await?;
+        older.remove(&fleet.hub).await?;
+        let is_held = |it: &Value| {
+            ensure!(it["status"]["conditions"].to_string().contains(RENDERING_CHANGED), "no condition");
+            ensure!(it["status"]["resources"].to_string().contains("second"), "not compared");
+            same(it, "/status/sync/status", "OutOfSync")
+        };
+        fleet.hub.until("web", is_held).await?;
+        ensure!(fleet.first()?.look.find("configmaps", "web", "second").await?.is_none(), "the upgrade has deployed");
+
+        publish("third")?;
+        fleet.hub.restart().await?;
+        fleet.first()?.look.until_gone("configmaps", "web", "first").await?;
+        fleet.first()?.look.until("configmaps", "web", "third", |_| Ok(())).await?;
+        fleet.hub.restart().await?;
+        ensure!(fleet.hub.windlass(&["app", "get", "web", "--refresh"]).await?.0 == 0, "the refresh has failed");
+        ensure!(runs() == 3, "the plugin has run {} times", runs());
+        Ok(())
+    })
+}
