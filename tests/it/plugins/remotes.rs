@@ -40,18 +40,20 @@ fn each_version_of_a_remote_base_runs_the_plugin_once_and_an_upgrade_deploys_non
         fleet.hub.apply(&application).await?;
         fleet.hub.until("web", |it| same(it, "/status/sync/status", "Synced")).await?;
 
-        shared.write("base/claim.yaml", "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data}")?;
-        shared.write("base/kustomization.yaml", "resources: [claim.yaml]")?;
-        shared.commit_and_push("data")?;
-        fleet.hub.restart().await?;
-        let is_refused = |it: &Value| {
-            ensure!(it["status"]["conditions"].to_string().contains("data since the plugin ran"), "no condition");
-            Ok(())
+        let is_unknown = |it: &Value| {
+            ensure!(it["status"]["conditions"].to_string().contains("since the plugin ran"), "no condition");
+            same(it, "/status/sync/status", "Unknown")
         };
-        fleet.hub.until("web", is_refused).await?;
+        publish("refreshed")?;
+        fleet.hub.restart().await?;
+        fleet.hub.until("web", is_unknown).await?;
+        fleet.hub.windlass(&["app", "get", "web", "--hard-refresh"]).await?;
+        fleet.first()?.look.until_gone("configmaps", "web", "first").await?;
+        fleet.hub.until("web", |it| same(it, "/status/sync/status", "Synced")).await?;
 
         publish("second")?;
         fleet.hub.restart().await?;
+        fleet.hub.until("web", is_unknown).await?;
         older.remove(&fleet.hub).await?;
         let is_held = |it: &Value| {
             ensure!(it["status"]["conditions"].to_string().contains(RENDERING_CHANGED), "no condition");
@@ -63,11 +65,11 @@ fn each_version_of_a_remote_base_runs_the_plugin_once_and_an_upgrade_deploys_non
 
         publish("third")?;
         fleet.hub.restart().await?;
-        fleet.first()?.look.until_gone("configmaps", "web", "first").await?;
+        fleet.first()?.look.until_gone("configmaps", "web", "refreshed").await?;
         fleet.first()?.look.until("configmaps", "web", "third", |_| Ok(())).await?;
         fleet.hub.restart().await?;
         ensure!(fleet.hub.windlass(&["app", "get", "web", "--refresh"]).await?.0 == 0, "the refresh has failed");
-        ensure!(runs() == 3, "the plugin has run {} times", runs());
+        ensure!(runs() == 4, "the plugin has run {} times", runs());
         Ok(())
     })
 }

@@ -6,10 +6,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use windlass_decide::planner::RenderableApplication;
-use windlass_engine::neighbours::may_own_data;
 use windlass_hub_core::feature::Feature;
 use windlass_hub_state::repositories::Repositories;
-use windlass_model::{ids::Digest, manifest::ResourceKey, sources};
+use windlass_model::{ids::Digest, sources};
 use windlass_render::SourceType;
 use windlass_source::RemoteVersion;
 
@@ -48,32 +47,17 @@ pub(super) async fn check(
         tools.iter().map(|tool| (*tool == SourceType::Plugin.name()).then(Arc::default)).collect();
     let others = renderer.render_sources(application, opened, repositories, &without_plugins).await?;
     let Some(current) = fingerprint(&others.remotes) else { return Ok(RecordedOutput::Current(Box::new(recorded))) };
-    if !Feature::PluginRemotes.is_in(application.state_version) {
-        check_data(renderer, &recorded, &others).await?;
-    } else if known != Some(current) {
-        return Ok(RecordedOutput::Outdated(current));
+    if known != Some(current) {
+        if Feature::PluginRemotes.is_in(application.state_version) {
+            return Ok(RecordedOutput::Outdated(current));
+        }
+        // This state version cannot hold the result of a new run for a sync, so the upgrade would deploy it.
+        let problem = "a remote base or chart dependency may have changed since the plugin ran. Upgrade all hubs, or \
+                       request a hard refresh to render all sources again";
+        return Err(NotRendered::new(vec![problem.to_owned()], false));
     }
     // Rollouts recognise a change by its new inputs.
     let inputs: BTreeSet<_> = recorded.inputs.iter().chain(others.inputs.iter()).copied().collect();
     let (remotes, inputs) = (others.remotes, inputs.into_iter().collect());
     Ok(RecordedOutput::Current(Box::new(Rendering { remotes, inputs, ..recorded })))
-}
-
-/// Fails if the other sources contain data that the recorded manifests lack, so that its old Application does not prune
-/// it. This applies during an upgrade, while no fingerprint can be stored.
-async fn check_data(renderer: &Renderer, recorded: &Rendering, others: &Rendering) -> Result<(), NotRendered> {
-    let indexes = renderer.indexes(vec![recorded.observed.bundle.digest, others.observed.bundle.digest]).await;
-    let Some([known, current]) = indexes.as_deref() else {
-        return Err(NotRendered::new(vec!["the hub cannot read the recorded output of the plugin".to_owned()], true));
-    };
-    let known: BTreeSet<&ResourceKey> = known.iter().map(|it| &it.key).collect();
-    if let Some(key) = current.iter().map(|it| &it.key).find(|key| may_own_data(key) && !known.contains(key)) {
-        let problem = format!(
-            "a remote base or chart dependency has added {key} since the plugin ran. Request a hard refresh to render \
-             all sources again"
-        );
-        // The remote input can also change back.
-        return Err(NotRendered::new(vec![problem], true));
-    }
-    Ok(())
 }
