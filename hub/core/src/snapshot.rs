@@ -38,10 +38,10 @@ pub const RECORD_BYTES_MAX: usize = 16 * 1024 * 1024;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Record {
     Meta(Meta),
-    Object(ObjectKey, ObjectRecord),
+    Object(ObjectKey, Arc<ObjectRecord>),
     Cluster(String, ClusterRecord),
     Token(Digest, TokenRecord),
-    Assignment(NamespacedName, Box<AssignmentRecord>),
+    Assignment(NamespacedName, Arc<AssignmentRecord>),
     Rollout(NamespacedName, RolloutRecord),
     Request(RequestId, RequestRecord),
     /// The final record, which carries the record count so that truncation is detected.
@@ -62,7 +62,7 @@ enum Record {
     Replaced(NamespacedName, ReplacedRecord),
     Silent(String, DisconnectionRecord),
     Quarantined((ObjectKey, Digest), QuarantineRecord),
-    Ending((String, NamespacedName), Box<AssignmentRecord>),
+    Ending((String, NamespacedName), Arc<AssignmentRecord>),
     Clock(u64, Millis),
     Gates(NamespacedName, Box<GatesRecord>),
     Candidate(NamespacedName, Owner),
@@ -135,7 +135,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
     };
     put(&Record::Meta(state.meta.clone()))?;
     for (key, record) in &state.objects {
-        put(&Record::Object(key.clone(), (**record).clone()))?;
+        put(&Record::Object(key.clone(), Arc::clone(record)))?;
     }
     for (uid, record) in &state.clusters {
         put(&Record::Cluster(uid.clone(), (**record).clone()))?;
@@ -144,7 +144,7 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
         put(&Record::Token(*hash, (**record).clone()))?;
     }
     for (name, record) in &state.assignments {
-        put(&Record::Assignment(name.clone(), Box::new((**record).clone())))?;
+        put(&Record::Assignment(name.clone(), Arc::clone(record)))?;
     }
     for (name, record) in &state.rollouts {
         put(&Record::Rollout(name.clone(), (**record).clone()))?;
@@ -225,7 +225,7 @@ fn put_remaining_records<E>(state: &State, put: &mut impl FnMut(&Record) -> Resu
         put(&Record::Clock(*node, **ahead))?;
     }
     for (key, record) in &state.endings {
-        put(&Record::Ending(key.clone(), Box::new((**record).clone())))?;
+        put(&Record::Ending(key.clone(), Arc::clone(record)))?;
     }
     for (name, record) in &state.legacy.gates {
         put(&Record::Gates(name.clone(), Box::new((**record).clone())))?;
@@ -337,10 +337,10 @@ impl Reader {
                 return Err(SnapshotError::TooOld(meta.version));
             }
             Record::Meta(meta) => state.meta = meta,
-            Record::Object(key, record) => state.insert_object(key.clone(), state.sharing_labels(&key, record)),
+            Record::Object(key, record) => state.load_object(key, record),
             Record::Cluster(uid, record) => state.insert_cluster(uid, record),
             Record::Token(hash, record) => state.insert_token(hash, record),
-            Record::Assignment(name, record) => state.insert_assignment(name, *record),
+            Record::Assignment(name, record) => state.insert_assignment(name, Arc::unwrap_or_clone(record)),
             Record::Rollout(name, record) => state.rollouts.insert_mut(name, Arc::new(record)),
             Record::Request(request, record) => load_request(state, request, record),
             Record::Hub(node, record) => state.hubs.insert_mut(node, Arc::new(record)),
@@ -369,7 +369,7 @@ impl Reader {
             Record::Clock(node, ahead) => state.clocks.insert_mut(node, Arc::new(ahead)),
             Record::GroupKey(record) => state.group_key = Some(Arc::new(record)),
             Record::HeldKeys(node, record) => state.held_keys.insert_mut(node, Arc::new(record)),
-            Record::Ending(key, record) => state.endings.insert_mut(key, Arc::new(*record)),
+            Record::Ending(key, record) => state.endings.insert_mut(key, record),
             Record::Gates(name, record) => state.legacy.gates.insert_mut(name, Arc::new(*record)),
             Record::Audit(link) => state.audit.insert_mut(link.number, Arc::new(link)),
             Record::Checked(member, record) => state.legacy.checked.insert_mut(member, Arc::new(record)),

@@ -50,6 +50,7 @@ use windlass_model::{
     resource::{Kind, RolloutPhase, RolloutSpec},
 };
 use windlass_protocol::message::{Assignment, AssignmentPolicy, AssignmentReceipt, BundleRef, Operation, Tombstone};
+use windlass_rollout::fleet_map::{FleetKey, FleetMap, KeyWriter};
 
 pub(crate) use self::specs::{PostponedChange, RequestedSettings, SpecRecord};
 pub(crate) use self::{
@@ -94,6 +95,8 @@ use crate::{
 
 /// An ordered map that is cheap to clone.
 pub(crate) type Map<K, V> = RedBlackTreeMapSync<K, Arc<V>>;
+/// The same for records that grow with the fleet and are searched often.
+pub(crate) type LargeMap<K, V> = FleetMap<K, Arc<V>>;
 
 /// The kind, namespace and name of an object in the hub's API.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -113,6 +116,14 @@ impl ObjectKey {
     #[must_use]
     pub fn application(name: &NamespacedName) -> Self {
         Self { kind: Kind::Application, name: name.clone() }
+    }
+}
+
+impl FleetKey for ObjectKey {
+    fn write_fields(&self, out: &mut KeyWriter) {
+        // Kinds are ordered by their discriminants, which fit into a byte.
+        out.byte(self.kind as u8);
+        self.name.write_fields(out);
     }
 }
 
@@ -333,11 +344,11 @@ pub struct State {
     /// The control namespace if it is not the default, from state version 7.
     pub(crate) control_namespace: Option<Arc<str>>,
     /// All objects. Change them with `insert_object` and `remove_object`, which update `owned`.
-    pub(crate) objects: Map<ObjectKey, ObjectRecord>,
+    pub(crate) objects: LargeMap<ObjectKey, ObjectRecord>,
     /// An index of the Applications by the UID of each owner.
     owned: Map<(String, ObjectKey), ()>,
     /// Cluster records, by the UID of the Cluster object. Change them with `insert_cluster` and `remove_cluster`.
-    pub(crate) clusters: Map<String, ClusterRecord>,
+    pub(crate) clusters: LargeMap<String, ClusterRecord>,
     /// The number of cluster records with a session, by the node ID of its hub.
     session_counts: Map<u64, usize>,
     /// The UIDs of the cluster records that have tombstones.
@@ -355,9 +366,9 @@ pub struct State {
     /// The descriptions and exports of those Clusters, by UID, from state version 8.
     pub(crate) site_deliveries: Map<String, crate::air_gap::SiteDelivery>,
     /// Assignments, by Application name.
-    pub(crate) assignments: Map<NamespacedName, AssignmentRecord>,
+    pub(crate) assignments: LargeMap<NamespacedName, AssignmentRecord>,
     /// An index of the assignments by Cluster UID and Application name.
-    assigned: Map<(String, NamespacedName), ()>,
+    assigned: FleetMap<(String, NamespacedName), ()>,
     /// An index of the Applications that have no assignment and are not being deleted.
     unassigned: Map<NamespacedName, ()>,
     pub(crate) rollouts: Map<NamespacedName, RolloutRecord>,
@@ -394,9 +405,9 @@ pub struct State {
     /// Parts of plans that have not been carried out yet, by plan and part number.
     pub(crate) staged: Map<(String, u32), Vec<PlannedChange>>,
     /// The newest commit that was rendered for each Application, if it did not produce a new target.
-    pub(crate) tried: Map<NamespacedName, TriedRecord>,
+    pub(crate) tried: LargeMap<NamespacedName, TriedRecord>,
     /// Replaced bundles that an agent may still report on, by Application.
-    pub(crate) replaced: Map<NamespacedName, ReplacedRecord>,
+    pub(crate) replaced: LargeMap<NamespacedName, ReplacedRecord>,
     /// Clusters whose heartbeat timeout has expired, by UID.
     pub(crate) silent: Map<String, DisconnectionRecord>,
     /// Bundles that must not be deployed automatically, by Application and bundle digest.

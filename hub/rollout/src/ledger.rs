@@ -10,7 +10,9 @@ use windlass_formats::time::Millis;
 use windlass_model::ids::{Digest, NamespacedName, Ordinal};
 
 use self::index::ScopeIndex;
-use crate::{Entry, Member, Pause, Recipe, Request, Rollout, RolloutId, Track, stored::StoredWrite};
+use crate::{
+    Entry, Member, Pause, Recipe, Request, Rollout, RolloutId, Track, fleet_map::FleetMap, stored::StoredWrite,
+};
 
 /// The identity of the Applications that share their rollouts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -38,11 +40,11 @@ pub struct Scope {
     serial: u64,
     header: ScopeHeader,
     requests: Vec<Request>,
-    tracks: Map<NamespacedName, Arc<Track>>,
+    tracks: FleetMap<NamespacedName, Arc<Track>>,
     rollouts: Map<RolloutId, Arc<Rollout>>,
-    members: Map<RolloutId, Map<NamespacedName, Arc<Member>>>,
+    members: Map<RolloutId, FleetMap<NamespacedName, Arc<Member>>>,
     /// The members with an absent version.
-    removals: Map<RolloutId, Map<NamespacedName, Arc<Member>>>,
+    removals: Map<RolloutId, FleetMap<NamespacedName, Arc<Member>>>,
     recipes: Map<RolloutId, Arc<Recipe>>,
     index: ScopeIndex,
 }
@@ -51,7 +53,7 @@ pub struct Scope {
 #[derive(Clone, Debug, Default)]
 pub struct Ledger {
     scopes: Map<Arc<ScopeId>, Scope>,
-    applications: Map<NamespacedName, Arc<ScopeId>>,
+    applications: FleetMap<NamespacedName, Arc<ScopeId>>,
     rollouts: Map<NamespacedName, (Arc<ScopeId>, RolloutId)>,
 }
 
@@ -211,7 +213,7 @@ impl Scope {
     fn store_member(&mut self, id: RolloutId, application: &NamespacedName, member: &Arc<Member>) {
         let all = if member.is_removal() { &mut self.removals } else { &mut self.members };
         if !all.contains_key(&id) {
-            all.insert_mut(id, Map::default());
+            all.insert_mut(id, FleetMap::default());
         }
         // The map is edited in place. A clone of it would copy a path of nodes for every write.
         let Some(members) = all.get_mut(&id) else { return };
@@ -313,13 +315,15 @@ impl Ledger {
     /// Returns the bundles that the hubs must keep. A digest may appear more than once.
     pub fn bundles(&self) -> impl Iterator<Item = Digest> + '_ {
         self.scopes.values().flat_map(|scope| {
-            let members = scope.members.values().flat_map(Map::values).flat_map(|member| member.bundles());
+            let members = scope.members.values().flat_map(FleetMap::values).flat_map(|member| member.bundles());
             scope.tracks.values().flat_map(|track| track.bundles()).chain(members)
         })
     }
 
-    fn open(&self, id: &ScopeId) -> (Arc<ScopeId>, Scope) {
+    /// Takes a scope out of the ledger for an edit. Its maps are then copied only if an earlier state shares them.
+    fn open(&mut self, id: &ScopeId) -> (Arc<ScopeId>, Scope) {
         let known = self.scopes.get_key_value(id).map(|(id, scope)| (Arc::clone(id), scope.clone()));
+        self.scopes.remove_mut(id);
         known.unwrap_or_else(|| (Arc::new(id.clone()), Scope::default()))
     }
 

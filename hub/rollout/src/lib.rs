@@ -33,6 +33,7 @@ mod commits;
 mod cursor;
 mod facts;
 mod fields;
+pub mod fleet_map;
 mod ledger;
 mod member;
 mod order;

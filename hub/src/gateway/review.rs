@@ -54,6 +54,9 @@ impl SessionMismatches {
 /// Returns a disconnection for each session that is recorded on one of the unreachable hubs in `gone`, grouped by hub.
 pub(super) fn stale_of_others(state: &State, gone: &BTreeSet<u64>) -> BTreeMap<u64, Vec<SessionChange>> {
     let mut changes: BTreeMap<u64, Vec<SessionChange>> = BTreeMap::new();
+    if gone.iter().all(|node| state.session_count(*node) == 0) {
+        return changes;
+    }
     for (cluster, record) in state.clusters() {
         if let Some(node) = record.session.filter(|node| gone.contains(node)) {
             let (cluster, incarnation) = (cluster.clone(), record.incarnation);

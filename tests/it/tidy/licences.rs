@@ -124,7 +124,8 @@ fn one(words: &mut Words<'_>) -> Result<bool> {
         let exception = words.next().context("WITH is followed by nothing")?;
         return Ok(LICENCES.contains(&format!("{word} WITH {exception}").as_str()));
     }
-    Ok(LICENCES.contains(&word))
+    // A plus sign also offers later versions of the licence.
+    Ok(LICENCES.contains(&word.strip_suffix('+').unwrap_or(word)))
 }
 
 #[cfg(test)]
@@ -136,6 +137,8 @@ mod tests {
         for (expression, wanted) in [
             ("MIT", true),
             ("GPL-3.0-only", false),
+            ("MPL-2.0+", true),
+            ("GPL-2.0+", false),
             ("MIT/Apache-2.0", true),
             ("MIT OR GPL-3.0-only", true),
             ("MIT AND GPL-3.0-only", false),

@@ -23,7 +23,7 @@ pub const MIGRATED_INPUTS_END: Input = Input(1 << 20);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RolloutState {
     pub(crate) ledger: Ledger,
-    pub(crate) observations: Map<NamespacedName, Observation>,
+    pub(crate) observations: crate::state::LargeMap<NamespacedName, Observation>,
     /// The transitions that are too large for one log entry, and are being staged or stored.
     pub(crate) pending: Map<ScopeId, PendingTransition>,
     pub(crate) parts: Map<(ScopeId, u32), TransitionPart>,

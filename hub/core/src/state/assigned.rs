@@ -60,7 +60,7 @@ impl State {
         let known = self.assignments.get(&application).is_some_and(|known| known.cluster == record.cluster);
         if !known {
             self.remove_assignment(&application);
-            self.assigned.insert_mut((record.cluster.clone(), application.clone()), Arc::new(()));
+            self.assigned.insert_mut((record.cluster.clone(), application.clone()), ());
             self.unassigned.remove_mut(&application);
         }
         self.assignments.insert_mut(application, Arc::new(record));

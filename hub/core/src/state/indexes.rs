@@ -52,6 +52,12 @@ impl State {
         Arc::new(record)
     }
 
+    /// Inserts an object from a snapshot.
+    pub(crate) fn load_object(&mut self, key: ObjectKey, record: Arc<ObjectRecord>) {
+        let record = self.sharing_labels(&key, Arc::unwrap_or_clone(record));
+        self.insert_object(key, record);
+    }
+
     pub(crate) fn insert_object(&mut self, key: ObjectKey, record: Arc<ObjectRecord>) {
         let is_indexed = |known: &Arc<ObjectRecord>| known.owners == record.owners && known.deleting == record.deleting;
         if key.kind != Kind::Application || self.objects.get(&key).is_some_and(is_indexed) {
