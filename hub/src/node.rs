@@ -431,6 +431,8 @@ async fn start_replica(config: &Config, trust: &Trust, sealer: &Sealer) -> anyho
         heartbeat: config.heartbeat,
         election_min: config.heartbeat * 3,
         election_max: config.heartbeat * 6,
+        // In a large fleet, these threads have a lower priority than the log entries that API reads wait for.
+        snapshot_runtime: Some(tokio::runtime::Handle::current()),
         ..RaftConfig::new(config.data.join("snapshots"))
     };
     let starting = RaftNode::start(raft_config, store, Arc::clone(&live) as _, peers.network());

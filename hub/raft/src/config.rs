@@ -38,6 +38,8 @@ pub struct RaftConfig {
     /// Time after which the receiver aborts a snapshot transfer that makes no progress. The next transfer resumes where
     /// it stopped. The default is 60 s.
     pub snapshot_timeout: Duration,
+    /// The runtime whose blocking threads write snapshots. By default it is Raft's own, whose CPU time they then share.
+    pub snapshot_runtime: Option<tokio::runtime::Handle>,
 }
 
 impl RaftConfig {
@@ -57,6 +59,7 @@ impl RaftConfig {
             in_flight_bytes_max: 64 << 20,
             request_timeout: Duration::from_secs(10),
             snapshot_timeout: Duration::from_secs(60),
+            snapshot_runtime: None,
         }
     }
 

@@ -112,8 +112,9 @@ impl RaftNode {
             let state = StateMachine::restore(identity.node, machine, Arc::clone(&folder))?;
             Ok((log, folder, state))
         };
-        let (log, folder, state) =
+        let (log, folder, mut state) =
             tokio::task::spawn_blocking(load).await.map_err(|error| StartError::Raft(error.to_string()))??;
+        state.snapshot_runtime.clone_from(&config.snapshot_runtime);
         let applied = state.applied();
         let snapshot = applied.borrow().map(|id| id.index);
         tracing::info!(node = identity.node, snapshot, "state restored");

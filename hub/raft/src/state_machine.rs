@@ -32,6 +32,7 @@ pub(super) struct StateMachine {
     folder: Arc<SnapshotFolder>,
     applied: watch::Sender<Option<LogId>>,
     membership: StoredMembership,
+    pub(super) snapshot_runtime: Option<Handle>,
 }
 
 /// An error from loading a snapshot into the state machine.
@@ -61,6 +62,7 @@ impl StateMachine {
             folder,
             applied: watch::Sender::new(None),
             membership: StoredMembership::default(),
+            snapshot_runtime: None,
         };
         if let Some((meta, file)) = this.folder.newest() {
             load(this.replicated.as_ref(), &meta, &file)?;
@@ -133,7 +135,8 @@ impl RaftStateMachine<Config> for StateMachine {
             snapshot_id: format!("{term}-{index}-{}", self.node),
         };
         let source = Mutex::new(Some(self.replicated.snapshot()));
-        FileSnapshotBuilder { meta, source, folder: Arc::clone(&self.folder) }
+        let runtime = self.snapshot_runtime.clone().unwrap_or_else(Handle::current);
+        FileSnapshotBuilder { meta, source, folder: Arc::clone(&self.folder), runtime }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotFile>, StorageError> {
@@ -165,6 +168,7 @@ impl RaftStateMachine<Config> for StateMachine {
 
 /// Writes one copy of the state to a snapshot file while later entries are being applied.
 pub(super) struct FileSnapshotBuilder {
+    runtime: Handle,
     meta: SnapshotMeta,
     /// The state to write. The mutex is only there because openraft requires builders to be `Sync`.
     source: Mutex<Option<Box<dyn SnapshotSource>>>,
@@ -178,7 +182,8 @@ impl RaftSnapshotBuilder<Config> for FileSnapshotBuilder {
             return Err(StorageIoError::write_snapshot(Some(self.meta.signature()), reason).into());
         };
         let (folder, meta) = (Arc::clone(&self.folder), self.meta.clone());
-        let file = blocking(move || folder.write(meta, source)).await?.map_err(|error| snapshot_failed(&error))?;
+        let written = self.runtime.spawn_blocking(move || folder.write(meta, source)).await;
+        let file = written.map_err(|error| snapshot_failed(&error))?.map_err(|error| snapshot_failed(&error))?;
         Ok(Snapshot { meta: self.meta.clone(), snapshot: Box::new(file) })
     }
 }
