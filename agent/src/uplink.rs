@@ -231,13 +231,21 @@ impl Uplink {
         let (mut prefer, mut avoid) = (None, None);
         loop {
             let hubs = self.hubs(record);
-            let mut next = NextAttempt::Wait;
+            let (mut next, mut pause) = (NextAttempt::Wait, Duration::ZERO);
             for hub in round(&hubs, self.number(), prefer.take().as_deref(), avoid.as_deref()) {
+                sleep(pause).await;
                 self.writer.until(|writer| writer.role() == Role::Active).await;
                 // Use a short timeout at first, so that a dead hub does not delay trying the others.
                 let connect_timeout =
                     if backoff.failures() == 0 && hubs.len() > 1 { FIRST_ATTEMPT } else { LATER_ATTEMPT };
+                let started = Instant::now();
                 let ended = self.session(dialer, &hub, record, connect_timeout).await;
+                pause = match ended {
+                    SessionEnd::Failed { connected: false, .. } => {
+                        backoff.pause_after_attempt(started.elapsed(), hubs.len(), self.number())
+                    }
+                    _ => Duration::ZERO,
+                };
                 next = self.handle_session_end(dialer, &hub, record, ended).await;
                 match next {
                     NextAttempt::Wait => continue,

@@ -76,21 +76,26 @@ impl LightAgent {
     pub(super) async fn run(mut self, dialer: Dialer, pacer: Option<DialPacer>, statistics: AgentStatistics) {
         let mut backoff = ReconnectBackoff::default();
         loop {
-            let mut hubs = self.hubs.clone();
+            let (mut hubs, mut pause) = (self.hubs.clone(), Duration::ZERO);
             while !hubs.is_empty() {
+                tokio::time::sleep(std::mem::take(&mut pause)).await;
                 let hub = hubs.swap_remove(pick(&mut self.random, hubs.len()));
                 let is_first_round = backoff.failures() == 0 && self.hubs.len() > 1;
                 let limit = if is_first_round { FIRST_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
                 if let Some(pacer) = &pacer {
                     pacer.wait().await;
                 }
+                let started = tokio::time::Instant::now();
                 match Box::pin(self.connect(&dialer, &hub, limit, &statistics)).await {
                     Ok(SessionEnd::Redirected) => backoff.reset(),
                     Ok(SessionEnd::Lost) => {
                         backoff.reset();
                         break;
                     }
-                    Err(error) => statistics.record_failure(&error),
+                    Err(error) => {
+                        statistics.record_failure(&error);
+                        pause = backoff.pause_after_attempt(started.elapsed(), self.hubs.len(), self.random.next_u64());
+                    }
                 }
             }
             tokio::time::sleep(backoff.next_delay(self.random.next_u64())).await;
