@@ -428,6 +428,14 @@ impl Checkpoint {
         digests.iter().copied().filter(|digest| !self.inner.blobs.contains(*digest)).collect()
     }
 
+    /// Like [`Self::missing`], but for async tasks. It needs a blocking thread only while the manifest cache is in use.
+    pub(crate) async fn find_missing(&self, digests: Vec<Digest>) -> Result<Vec<Digest>, CheckpointError> {
+        match self.inner.blobs.try_missing(&digests) {
+            Some(missing) => Ok(missing),
+            None => self.run(move |disk| Ok(disk.missing(&digests))).await,
+        }
+    }
+
     /// Returns the list of a bundle's manifests.
     ///
     /// # Errors

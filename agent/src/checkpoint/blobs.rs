@@ -115,6 +115,12 @@ impl BlobFiles {
         self.contents().locations.contains_key(&digest)
     }
 
+    /// Returns the digests for which no blob is stored, or `None` if that would have to wait for a disk operation.
+    pub(super) fn try_missing(&self, digests: &[Digest]) -> Option<Vec<Digest>> {
+        let contents = self.contents.try_lock().ok()?;
+        Some(digests.iter().copied().filter(|digest| !contents.locations.contains_key(digest)).collect())
+    }
+
     /// Returns a blob after verifying it. If it is damaged or was encrypted with another key, drops it and returns
     /// `None`, so that it is fetched from the hub again.
     pub(super) fn read(&self, digest: Digest) -> Result<Option<Vec<u8>>, CheckpointError> {

@@ -28,6 +28,9 @@ const WRITE_FAILED: &str = "cannot write the checkpoint";
 /// The start of sled's message for a database that is in use. That error has no type of its own.
 const LOCKED: &str = "could not acquire lock";
 
+/// The new content of some chunks, by their keys. `None` removes a chunk.
+type Batch = Vec<(sled::IVec, Option<sled::IVec>)>;
+
 /// One result of a prefix scan. Each record has its own `Result`, so a damaged record does not hide the others.
 #[derive(Debug)]
 pub(super) struct ScannedRecord<T> {
@@ -53,7 +56,7 @@ struct StoreState {
     /// The error of the write that closed the database.
     cause: String,
     /// The batches that revert the failed ones, oldest first. A batch can reach the disk although its sync has failed.
-    undo: Vec<sled::Batch>,
+    undo: Vec<Batch>,
     /// The size of the failed batches.
     rejected_bytes: usize,
 }
@@ -70,24 +73,24 @@ impl Database {
         Ok(Self { tree, file })
     }
 
-    fn write(&self, batch: sled::Batch) -> sled::Result<()> {
-        self.tree.apply_batch(batch)?;
+    fn write(&self, batch: Batch) -> sled::Result<()> {
+        apply(&self.tree, batch)?;
         self.tree.flush()?;
         Ok(self.file.sync_data()?)
     }
 
     /// Writes records durably, and adds their previous content to `undo`.
-    fn commit(&self, records: &[(String, Option<Vec<u8>>)], undo: &mut sled::Batch) -> sled::Result<()> {
+    fn commit(&self, records: &[(String, Option<Vec<u8>>)], undo: &mut Batch) -> sled::Result<()> {
         let (batch, previous) = self.changes(records)?;
         *undo = previous;
         self.write(batch)
     }
 
     /// Returns the batch that writes the changed chunks, and the batch that restores them.
-    fn changes(&self, records: &[(String, Option<Vec<u8>>)]) -> sled::Result<(sled::Batch, sled::Batch)> {
+    fn changes(&self, records: &[(String, Option<Vec<u8>>)]) -> sled::Result<(Batch, Batch)> {
         // If a key is repeated, its last record applies.
         let records: BTreeMap<&str, Option<&[u8]>> = records.iter().map(|(key, it)| (&**key, it.as_deref())).collect();
-        let (mut batch, mut previous) = (sled::Batch::default(), sled::Batch::default());
+        let (mut batch, mut previous) = (Batch::default(), Batch::default());
         for (key, record) in records {
             let stored = self.tree.scan_prefix(chunk_prefix(key));
             let mut stored = stored.collect::<sled::Result<BTreeMap<sled::IVec, sled::IVec>>>()?;
@@ -98,15 +101,12 @@ impl Database {
                 if old.as_deref() == Some(chunk) {
                     continue;
                 }
-                batch.insert(name.clone(), chunk);
-                match old {
-                    Some(old) => previous.insert(name, old),
-                    None => previous.remove(name),
-                }
+                batch.push((name.clone(), Some(chunk.into())));
+                previous.push((name, old));
             }
             for (name, old) in stored {
-                batch.remove(name.clone());
-                previous.insert(name, old);
+                batch.push((name.clone(), None));
+                previous.push((name, Some(old)));
             }
         }
         Ok((batch, previous))
@@ -158,7 +158,7 @@ impl Store {
         // The turn outlasts a failure's handling, so the next writer of these records finds the database closed.
         let _turn = self.writers.turn(records.iter().map(|(key, _)| key.clone()).collect());
         // This reference keeps sled's lock, so the database cannot be reopened before `undo` is registered.
-        let (database, mut undo) = (self.database()?, sled::Batch::default());
+        let (database, mut undo) = (self.database()?, Batch::default());
         database.commit(records, &mut undo).map_err(|error| {
             let mut state = self.state();
             (state.open, state.cause) = (None, error.to_string());
@@ -246,6 +246,22 @@ impl Store {
     fn failed(&self, what: &'static str, error: sled::Error) -> CheckpointError {
         CheckpointError::Store { what, path: self.path.clone(), source: source_of(error) }
     }
+}
+
+/// Changes chunks atomically.
+fn apply(tree: &sled::Tree, batch: Batch) -> sled::Result<()> {
+    // One insertion is atomic by itself. For a batch, sled writes a second buffer and wakes all its threads again.
+    if let [(name, Some(chunk))] = batch.as_slice() {
+        return tree.insert(name, chunk.clone()).map(drop);
+    }
+    let mut all = sled::Batch::default();
+    for (name, chunk) in batch {
+        match chunk {
+            Some(chunk) => all.insert(name, chunk),
+            None => all.remove(name),
+        }
+    }
+    tree.apply_batch(all)
 }
 
 fn open_tree(path: &Path, cache_bytes: u64) -> sled::Result<sled::Db> {
@@ -443,10 +459,7 @@ mod tests {
         let (batch, _) = database.changes(&[("a".into(), Some(record(2)))]).unwrap();
         database.write(batch.clone()).unwrap();
         assert_eq!(store.read("a").unwrap(), Some(record(2)));
-        // Applying the batch to an empty tree shows which chunks it has.
-        let replaced = database.tree.open_tree("replaced").unwrap();
-        replaced.apply_batch(batch).unwrap();
-        let names: Vec<Vec<u8>> = replaced.iter().keys().map(|name| name.unwrap().to_vec()).collect();
+        let names: Vec<Vec<u8>> = batch.iter().map(|(name, _)| name.to_vec()).collect();
         assert_eq!(names, [chunk_key("a", 0), chunk_key("a", 20)]);
     }
 

@@ -360,7 +360,7 @@ impl Session<'_> {
                 AgentAction::Load(digest) => self.load_index(digest).await?,
                 AgentAction::Transfer(action) => self.transfer(action).await?,
                 AgentAction::Lookup(digests) => {
-                    let missing = self.uplink.checkpoint.run(move |disk| Ok(disk.missing(&digests))).await?;
+                    let missing = self.uplink.checkpoint.find_missing(digests).await?;
                     self.machine.handle_missing(missing);
                 }
                 AgentAction::Store { digest, content } => {

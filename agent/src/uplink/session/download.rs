@@ -42,7 +42,8 @@ impl Session<'_> {
     pub(super) async fn load_index(&mut self, digest: Digest) -> anyhow::Result<()> {
         self.progress.due.get_or_insert_with(|| Instant::now() + FIRST_REPORT_AFTER);
         self.uplink.checkpoint.pin_bundle(digest);
-        let content = self.uplink.checkpoint.run(move |disk| disk.blob(digest)).await?;
+        let is_stored = self.uplink.checkpoint.find_missing(vec![digest]).await?.is_empty();
+        let content = if is_stored { self.uplink.checkpoint.run(move |disk| disk.blob(digest)).await? } else { None };
         Ok(self.machine.handle_loaded(digest, content.as_deref())?)
     }
 
