@@ -149,14 +149,14 @@ impl Gateway {
         let remote = connection.remote_address();
         match connection.peer().clone() {
             Peer::Unauthenticated => {
-                if let Err(error) = enrol::serve(&self, &connection).await {
+                if let Err(error) = Box::pin(enrol::serve(&self, &connection)).await {
                     tracing::debug!(%remote, %error, "agent enrolment failed");
                 }
                 connection.close(CloseCode::DONE, "done");
             }
             Peer::Authenticated(identity) => match &identity.subject {
                 Subject::Cluster { name, uid } => {
-                    // Box the session's large future, so that connections that only enrol do not pay for its size.
+                    // Both futures are large. The boxes keep each type of connection from paying for the other.
                     let result = Box::pin(session::serve(&self, &connection, uid, &identity, force)).await;
                     match result {
                         Ok(()) => tracing::info!(cluster = name, %remote, "agent session ended"),

@@ -9,8 +9,8 @@ use crate::{
     checks::{CHECKS_CAPABILITY, COMPLETE_RESULTS_CAPABILITY},
     clock::TIME_CAPABILITY,
     message::{
-        COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY, DOWNLOAD_CAPABILITY, ENDED_CAPABILITY, Hello,
-        PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RELEASE_HEALTH_CAPABILITY,
+        ATTACHED_CAPABILITY, COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY, DOWNLOAD_CAPABILITY,
+        ENDED_CAPABILITY, Hello, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, RELEASE_HEALTH_CAPABILITY,
     },
 };
 
@@ -59,7 +59,7 @@ pub fn hello_for_slow_links(software: &str) -> Hello {
     hello
         .capabilities
         .extend([COMPRESSED_MESSAGES_CAPABILITY, BANDWIDTH_CAPABILITY, DOWNLOAD_CAPABILITY].map(str::to_owned));
-    hello.capabilities.push(crate::site_status::SITE_ACTIONS_CAPABILITY.to_owned());
+    hello.capabilities.extend([crate::site_status::SITE_ACTIONS_CAPABILITY, ATTACHED_CAPABILITY].map(str::to_owned));
     hello
 }
 

@@ -35,8 +35,8 @@ pub use self::{
     compression::{COMPRESSED_MESSAGES_CAPABILITY, DetailBase},
     dismissal::{DISMISSAL_CAPABILITY, Dismissal, Occupancy},
     download::{
-        BlobEncoding, BlobPart, ContentChecksum, DOWNLOAD_CAPABILITY, DOWNLOAD_FACT, DeltaBase, DownloadProgress,
-        FETCH_BYTES_MAX, FetchRequest, ResumeOffset, WantedBlob,
+        ATTACHED_CAPABILITY, AttachedBlob, BlobEncoding, BlobPart, ContentChecksum, DOWNLOAD_CAPABILITY, DOWNLOAD_FACT,
+        DeltaBase, DownloadProgress, FETCH_BYTES_MAX, FetchRequest, ResumeOffset, WantedBlob,
     },
     receipt::{AssignmentReceipt, OperationReport, RELEASE_HEALTH_CAPABILITY, Receipt, ReleaseHealth},
 };
@@ -168,6 +168,9 @@ pub enum HubControl {
     /// Requests the actions of users at a formerly air-gapped site that follow the one with this identifier. Only for
     /// agents with [`SITE_ACTIONS_CAPABILITY`](crate::site_status::SITE_ACTIONS_CAPABILITY).
     ListSiteActions { after: Option<u64> },
+    /// Small blobs that the next delta probably needs. The agent uses those that it would request, and drops the others.
+    /// Only for agents with [`ATTACHED_CAPABILITY`].
+    Attached(Vec<AttachedBlob>),
 }
 
 /// Whether an agent may retry after a refusal.

@@ -22,6 +22,7 @@
 //! If both sides have [`DOWNLOAD_CAPABILITY`](crate::message::DOWNLOAD_CAPABILITY), a download takes this form instead:
 //!
 //! ```text
+//!   <------------------------- Attached(blobs)        optional; if they suffice, only `Have` follows
 //!   <------------------------- Desired(delta, parts)
 //!   Received(epoch, generation) --------->  the next delta may follow at once
 //!   Fetch(blobs, byte limit) ------------>  repeated, the most urgent blobs first

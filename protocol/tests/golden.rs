@@ -20,10 +20,10 @@ use windlass_protocol::{
     checks::CheckResult,
     codec,
     message::{
-        AgentControl, AgentEnrolment, Assignment, AssignmentPolicy, AssignmentReceipt, Automated, BlobReply,
-        BlobRequest, BundleIndex, BundleRef, Cascade, Delta, DetailBase, Dismissal, EnrolReply, EnrolRequest, GoAway,
-        Hello, HubControl, Occupancy, Operation, OperationReport, Receipt, ReceiptReply, ReceiptUpload, ReleaseHealth,
-        ResourceRef, Retry, StreamOpen, Tombstone,
+        AgentControl, AgentEnrolment, Assignment, AssignmentPolicy, AssignmentReceipt, AttachedBlob, Automated,
+        BlobEncoding, BlobReply, BlobRequest, BundleIndex, BundleRef, Cascade, ContentChecksum, Delta, DetailBase,
+        Dismissal, EnrolReply, EnrolRequest, GoAway, Hello, HubControl, Occupancy, Operation, OperationReport, Receipt,
+        ReceiptReply, ReceiptUpload, ReleaseHealth, ResourceRef, Retry, StreamOpen, Tombstone,
     },
     terminal::{TerminalId, TerminalInput, TerminalRequest},
 };
@@ -310,9 +310,7 @@ fn compressed(lines: &mut Lines) {
 }
 
 fn downloads(lines: &mut Lines) {
-    use windlass_protocol::message::{
-        BlobEncoding, BlobPart, ContentChecksum, DeltaBase, FetchRequest, ResumeOffset, WantedBlob,
-    };
+    use windlass_protocol::message::{BlobPart, DeltaBase, FetchRequest, ResumeOffset, WantedBlob};
 
     let (epoch, generation) = (Epoch(2), Generation(3));
     lines.add("agent.received", &AgentControl::Received { epoch, generation });
@@ -341,6 +339,9 @@ fn histories(lines: &mut Lines) {
 
     lines.add("hub.mark", &HubControl::Mark(HistoryMark { epoch: Epoch(2), generation: Generation(3), tag: 4 }));
     lines.add("hub.list", &HubControl::ListReleases);
+    let encoding = BlobEncoding { checksum: ContentChecksum([2; 16]), size: 1, base: None };
+    let attached = AttachedBlob { digest: Digest([1; 32]), encoding, frame: vec![3] };
+    lines.add("hub.attached", &HubControl::Attached(vec![attached]));
     lines.add("agent.releases", &AgentControl::Releases(RunningReport::Applications(Vec::new())));
     lines.add("agent.listed", &AgentControl::Releases(RunningReport::Complete(vec![application()])));
 }

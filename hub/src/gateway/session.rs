@@ -32,8 +32,8 @@ use windlass_protocol::{
     handshake,
     history::HistoryClaim,
     message::{
-        AgentControl, BlobRequest, COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY, ENDED_CAPABILITY,
-        FACTS_BYTES_MAX, GoAway, HubControl, Receipt, ReceiptUpload, StreamOpen,
+        ATTACHED_CAPABILITY, AgentControl, BlobRequest, COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY,
+        ENDED_CAPABILITY, FACTS_BYTES_MAX, GoAway, HubControl, Receipt, ReceiptUpload, StreamOpen,
     },
     session::{HubAction, HubSession},
 };
@@ -397,7 +397,7 @@ impl Session {
                 // Pick up any changes since the session started.
                 self.command(SessionCommand::StateChanged)
             }
-            OutboxResult::Admitted(CommitOutcome::Refused(_)) => self.admissible().await,
+            OutboxResult::Admitted(CommitOutcome::Refused(_)) => Box::pin(self.admissible()).await,
             OutboxResult::Admitted(CommitOutcome::Unknown(reason)) => Err(refused(&reason)),
             OutboxResult::Committed(up_to, CommitOutcome::Committed) => {
                 self.machine.handle_committed(up_to);
@@ -424,7 +424,7 @@ impl Session {
                     self.takes_ended = agreed.has_capability(ENDED_CAPABILITY);
                     self.takes_dismissals = agreed.has_capability(DISMISSAL_CAPABILITY);
                     self.histories = agreed.has_capability(COMPRESSED_MESSAGES_CAPABILITY).then(Histories::default);
-                    self.admit(incarnation).await?;
+                    Box::pin(self.admit(incarnation)).await?;
                 }
                 HubAction::Acknowledged { epoch, generation } => {
                     if !self.is_history_compared {
@@ -463,7 +463,7 @@ impl Session {
                 }
                 HubAction::Facts(facts) => self.gateway.outbox.facts(&self.cluster, facts),
                 HubAction::Renew(signing_request) => {
-                    let chain = self.renew(&signing_request).await?;
+                    let chain = Box::pin(self.renew(&signing_request)).await?;
                     streams.control.send(&HubControl::Certificate { chain }).await?;
                     self.expiry = Instant::now() + self.gateway.trust.agent_life().min(FOREVER);
                 }
@@ -498,6 +498,12 @@ impl Session {
         }
         if let Some(mark) = state.history_mark(&self.cluster).filter(|_| self.claim.is_some()) {
             self.machine.send_control(HubControl::Mark(mark));
+        }
+        if self.capabilities.iter().any(|name| name == ATTACHED_CAPABILITY) {
+            let attached = blobs::attached::for_delta(&self.gateway, &state, &parts);
+            if !attached.is_empty() {
+                self.machine.send_control(HubControl::Attached(attached));
+            }
         }
         self.machine.handle_delta(parts);
     }

@@ -18,7 +18,7 @@ pub use self::messages::{Compressible, MessageHistory, UnpackError};
 
 /// The compression level. Higher levels need much more time and memory, and gain little on manifests.
 const LEVEL: i32 = 6;
-/// The level for large content that changes often. It takes a tenth of the time, and finds long repetitions as well.
+/// The level for messages, and for large content that changes often. It is faster, and finds long repetitions as well.
 const QUICK_LEVEL: i32 = 3;
 /// The level for content that never leaves the process.
 const MEMORY_LEVEL: i32 = -1;

@@ -12,7 +12,7 @@ use windlass_protocol::{
     message::{AgentControl, HubControl, ReceiptUpload},
 };
 
-use crate::{CompressionError, compress_delta, decompress_delta};
+use crate::{CompressionError, compress_delta_quickly, decompress_delta};
 
 /// The size of the history in bytes, which is part of the protocol. A hub keeps up to three histories per agent.
 const HISTORY_BYTES: usize = 1536;
@@ -51,7 +51,7 @@ impl MessageHistory {
             return message;
         }
         let Ok(encoded) = codec::to_bytes(&message, MAX_FRAME) else { return message };
-        match compress_delta(&self.recent, &encoded) {
+        match compress_delta_quickly(&self.recent, &encoded) {
             Ok(frame) if frame.len() <= PACKED_BYTES_MAX => {
                 self.remember(&encoded);
                 M::from_frame(frame)

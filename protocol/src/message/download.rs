@@ -8,6 +8,8 @@ use windlass_model::ids::Digest;
 
 /// The capability for [`FetchRequest`], and for receiving further deltas during a download.
 pub const DOWNLOAD_CAPABILITY: &str = "fetch";
+/// The capability for [`HubControl::Attached`](super::HubControl::Attached).
+pub const ATTACHED_CAPABILITY: &str = "attached";
 /// The key of the [`DownloadProgress`] in a Cluster's `status.facts`.
 pub const DOWNLOAD_FACT: &str = "download";
 /// The maximum number of content bytes in the response to one [`FetchRequest`].
@@ -97,6 +99,15 @@ pub struct BlobPart {
     pub offset: u64,
     #[serde(with = "crate::codec::as_bytes")]
     pub content: Vec<u8>,
+}
+
+/// A whole encoded blob that the hub sends without a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttachedBlob {
+    pub digest: Digest,
+    pub encoding: BlobEncoding,
+    #[serde(with = "crate::codec::as_bytes")]
+    pub frame: Vec<u8>,
 }
 
 impl WantedBlob {

@@ -18,8 +18,8 @@ use super::{
 use crate::{
     handshake::{self, NegotiatedProtocol},
     message::{
-        AgentControl, Assignment, BlobRequest, DOWNLOAD_CAPABILITY, Delta, Dismissal, GoAway, Hello, HubControl,
-        ReceiptReply, Retry, Tombstone,
+        AgentControl, Assignment, AttachedBlob, BlobRequest, DOWNLOAD_CAPABILITY, Delta, Dismissal, GoAway, Hello,
+        HubControl, ReceiptReply, Retry, Tombstone,
     },
     rules::{RULES_BYTES_MAX, RulesDocument},
 };
@@ -142,6 +142,8 @@ pub struct AgentSession {
     is_downloading: bool,
     downloads: Downloads,
     transfers: Transfers,
+    /// The unused blobs of the last [`HubControl::Attached`]. They came in one frame, which limits their size.
+    attached: Vec<AttachedBlob>,
     /// The number of actions whose result from the disk is outstanding.
     disk_requests: usize,
     /// The blobs that are being decoded and have saved parts.
@@ -184,6 +186,7 @@ impl AgentSession {
             is_downloading: false,
             downloads: Downloads::default(),
             transfers: Transfers::new(),
+            attached: Vec::new(),
             disk_requests: 0,
             decoding_saved: BTreeSet::new(),
             unavailable: BTreeSet::new(),
@@ -281,7 +284,12 @@ impl AgentSession {
                 Ok(())
             }
             HubControl::Rules { digest, offset, total, content } => self.handle_rules(digest, offset, total, content),
+            HubControl::Attached(blobs) if self.is_resumable => {
+                self.attached = blobs;
+                Ok(())
+            }
             HubControl::Compressed { .. }
+            | HubControl::Attached(_)
             | HubControl::Bandwidth(_)
             | HubControl::Mark(_)
             | HubControl::ListReleases

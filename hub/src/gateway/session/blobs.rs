@@ -1,5 +1,6 @@
 //! Sends requested blobs to an agent. A task exists only while a request is being served.
 
+pub(super) mod attached;
 mod fetch;
 
 use std::{collections::VecDeque, sync::Arc};

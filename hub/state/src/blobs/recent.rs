@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use windlass_model::ids::Digest;
-use windlass_protocol::message::DeltaBase;
+use windlass_protocol::message::{DeltaBase, ResourceRef, WantedBlob};
 use windlass_store::blobs::BlobDigest;
 
 use super::Bundles;
@@ -24,6 +24,8 @@ const BLOB_BYTES_MAX: usize = 16 << 10;
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// The estimated memory of an entry in addition to its content.
 const ENTRY_BYTES: usize = 160;
+/// The maximum number of manifests in the result of [`Bundles::expected_requests`].
+const EXPECTED_MANIFESTS_MAX: usize = 16;
 
 /// The cached blobs by digest.
 #[derive(Debug, Default)]
@@ -62,6 +64,20 @@ impl Bundles {
     #[must_use]
     pub fn recent_delta_base(&self, base: &DeltaBase) -> Option<Bytes> {
         self.recent_blob(&base.digest).filter(|content| DeltaBase::new(base.digest, content) == *base)
+    }
+
+    /// Returns the requests with which an agent that has the bundle `old` gets the bundle `new`, as far as both versions of a
+    /// blob are [recent](Self::recent_blob). The caller must know that the agent's cluster may read both bundles.
+    pub fn expected_requests(&self, old: Digest, new: Digest) -> Vec<WantedBlob> {
+        let request = |digest: Digest, base: Digest| {
+            let base = Some(DeltaBase::new(base, &self.recent_blob(&base)?));
+            self.recent_blob(&digest).map(|_| WantedBlob { digest, base, resume: None })
+        };
+        let Some(index) = request(new, old) else { return Vec::new() };
+        let [old, new] = [old, new].map(|bundle| self.cached_index(&bundle).unwrap_or_default());
+        let bases: BTreeMap<_, Digest> = old.iter().map(|resource| (&resource.key, resource.digest)).collect();
+        let changed = |it: &ResourceRef| request(it.digest, *bases.get(&it.key).filter(|base| **base != it.digest)?);
+        std::iter::once(index).chain(new.iter().filter_map(changed).take(EXPECTED_MANIFESTS_MAX)).collect()
     }
 
     /// Caches a blob if it is small and hashes to its digest.

@@ -13,7 +13,9 @@ use windlass_model::ids::{Digest, Epoch, Generation};
 
 use super::{AgentAction, AgentSession, UNAVAILABLE_WAIT, UNREQUESTED_BLOB};
 use crate::{
-    message::{AgentControl, Assignment, BlobPart, BlobReply, BlobRequest, Delta, DownloadProgress, WANT_MAX},
+    message::{
+        AgentControl, Assignment, AttachedBlob, BlobPart, BlobReply, BlobRequest, Delta, DownloadProgress, WANT_MAX,
+    },
     session::{SessionError, TransferAction},
 };
 
@@ -187,9 +189,15 @@ impl AgentSession {
         }
         self.downloads.refresh();
         if self.downloads.are_all_ready() {
-            self.is_downloading = false;
+            (self.is_downloading, self.attached) = (false, Vec::new());
             self.transfers.finish_download(&mut self.actions);
             return self.checkpoint();
+        }
+        if let Some(position) = self.attached.iter().position(|blob| self.downloads.is_missing(blob.digest)) {
+            self.protect();
+            let AttachedBlob { digest, encoding, frame } = self.attached.swap_remove(position);
+            self.disk_requests += 1;
+            return self.actions.push_back(AgentAction::Transfer(TransferAction::Decode { digest, encoding, frame }));
         }
         self.request_blobs();
         if !self.is_resumable {
@@ -198,13 +206,17 @@ impl AgentSession {
         if !self.has_requested_delta {
             self.request_delta();
         }
-        if std::mem::take(&mut self.is_protection_outdated) {
-            let waiting = self.downloads.waiting_applications();
-            self.actions.push_back(AgentAction::Transfer(TransferAction::Protect(waiting)));
-        }
+        self.protect();
         let is_save_due = self.has_unsaved_blobs && self.now.since(self.saved_at) >= SAVE_EVERY;
         if !self.is_all_or_nothing && (is_save_due || self.downloads.is_any_ready()) {
             self.checkpoint();
+        }
+    }
+
+    fn protect(&mut self) {
+        if std::mem::take(&mut self.is_protection_outdated) {
+            let waiting = self.downloads.waiting_applications();
+            self.actions.push_back(AgentAction::Transfer(TransferAction::Protect(waiting)));
         }
     }
 

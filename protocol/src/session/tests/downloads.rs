@@ -98,6 +98,15 @@ impl Link {
         self.hub.handle_changed(Epoch(1), Generation(generation));
     }
 
+    /// Sends the hub's small blobs without a request. The agent lacks the `base`, if there is one.
+    fn attach(&mut self, base: Option<Digest>) {
+        let blobs = self.store.blobs.iter().filter(|(_, content)| content.len() < 20_000).map(|(digest, content)| {
+            let frame = [&[0], content.as_slice()].concat();
+            AttachedBlob { digest: *digest, encoding: BlobEncoding::new(&frame, base), frame }
+        });
+        self.hub.send_control(HubControl::Attached(blobs.collect()));
+    }
+
     /// Loses the frames in transit, and starts a session from the agent's disk.
     fn reconnect(&mut self) {
         (self.agent, self.hub) = sessions(self.position, self.history.len() - 1);
@@ -206,6 +215,9 @@ impl Link {
             }
             TransferAction::Protect(waiting) => self.protected = waiting,
             TransferAction::RemoveParts(digest) => drop(self.prefixes.remove(&digest)),
+            TransferAction::Decode { digest, encoding, .. } if encoding.base.is_some() => {
+                self.agent.handle_decoded(digest, None).unwrap();
+            }
             TransferAction::Decode { digest, encoding, frame } => {
                 assert_eq!(BlobEncoding::new(&frame, None), encoding);
                 let content = frame[1..].iter().map(|byte| byte ^ frame[0]).collect();
@@ -317,6 +329,21 @@ fn resources_are_protected_as_soon_as_a_delta_arrives() {
 }
 
 #[test]
+fn attached_blobs_replace_requests_if_they_are_needed_and_their_base_exists() {
+    for base in [None, Some(Digest([9; 32]))] {
+        let mut link = Link::new();
+        link.commit("web", &[10]);
+        link.finish();
+        let (before, unneeded) = (link.received_bytes, link.bundle(&[40]));
+        link.commit("web", &[10, 20, 30]);
+        link.attach(base);
+        link.finish();
+        assert_eq!(link.received_bytes > before, base.is_some());
+        assert!(!link.blobs.contains_key(&unneeded.digest));
+    }
+}
+
+#[test]
 fn a_rollback_precedes_a_smaller_change() {
     let mut link = Link::new();
     link.commit("broken", &[10]);
@@ -418,6 +445,7 @@ fn a_downloading_application_may_want_its_resources_in_either_scope() {
 #[derive(Clone, Debug)]
 enum Event {
     Commit(u8, Vec<u32>),
+    Attach { lacks_base: bool },
     Deliver { frames: u8, prefers_control: bool, delay: u64 },
     Reconnect { hub_version: u8, is_all_or_nothing: bool },
 }
@@ -426,6 +454,7 @@ fn event() -> impl Strategy<Value = Event> {
     let sizes = prop::collection::vec(prop::sample::select(vec![0, 7, 900, 16_383, 17_000, 30_000, 45_000]), 0..4);
     prop_oneof![
         2 => (0..4_u8, sizes).prop_map(|(application, sizes)| Event::Commit(application, sizes)),
+        1 => prop::bool::weighted(0.2).prop_map(|lacks_base| Event::Attach { lacks_base }),
         4 => (1..8_u8, any::<bool>(), 0..3_000_u64)
             .prop_map(|(frames, prefers_control, delay)| Event::Deliver { frames, prefers_control, delay }),
         1 => (0..2_u8, prop::bool::weighted(0.2))
@@ -449,6 +478,7 @@ proptest! {
         for event in events {
             match event {
                 Event::Commit(application, sizes) => link.commit(&application.to_string(), &sizes),
+                Event::Attach { lacks_base } => link.attach(lacks_base.then_some(Digest([9; 32]))),
                 Event::Deliver { frames, prefers_control, delay } => {
                     for _ in 0..frames {
                         link.deliver(prefers_control, delay);

@@ -12,12 +12,15 @@ use windlass_hub_state::blobs::Bundles;
 use windlass_model::ids::Digest;
 use windlass_protocol::message::{BlobEncoding, BlobReply, FETCH_BYTES_MAX, FetchRequest, WantedBlob};
 
-use crate::gateway::{Gateway, shared_frames::EncodedBlob};
+use crate::gateway::{
+    Gateway,
+    shared_frames::{EncodedBlob, SharedFrames},
+};
 
 /// The maximum number of partly sent blobs that a session keeps in memory. Others are compressed again for each range.
 const CACHED_BLOBS_MAX: usize = 2;
 /// The maximum size of the blobs and bases of one request that are compressed without a handover to a blocking thread.
-const DIRECT_BYTES_MAX: usize = 32 << 10;
+pub(super) const DIRECT_BYTES_MAX: usize = 32 << 10;
 
 /// The blobs that a session has partly sent, oldest first.
 #[derive(Debug, Default)]
@@ -55,11 +58,7 @@ pub(super) async fn respond(
         if own.is_some() || !shareable.contains(&wanted.digest) {
             return own;
         }
-        gateway.frames.find(wanted).or_else(|| {
-            let blob = Arc::new(encode_recent(&bundles, wanted, &mut room)?);
-            gateway.frames.insert(wanted, &blob);
-            Some(blob)
-        })
+        shared_frame(&gateway.frames, &bundles, wanted, &mut room)
     };
     if let Some(blobs) = request.blobs.iter().map(ready).collect::<Option<Vec<Arc<EncodedBlob>>>>() {
         let mut blobs = blobs.into_iter();
@@ -114,6 +113,20 @@ fn replies(
     }
     replies.push(BlobReply::End);
     Ok(replies)
+}
+
+/// Returns the frame of a blob that the cluster may read, if it is cached or [`encode_recent`] can make it.
+pub(super) fn shared_frame(
+    frames: &SharedFrames,
+    bundles: &Bundles,
+    wanted: &WantedBlob,
+    room: &mut usize,
+) -> Option<Arc<EncodedBlob>> {
+    frames.find(wanted).or_else(|| {
+        let blob = Arc::new(encode_recent(bundles, wanted, room)?);
+        frames.insert(wanted, &blob);
+        Some(blob)
+    })
 }
 
 /// Returns the same frame as [`encode`], if the blob and the offered base are in memory and fit into `room`.
