@@ -2,7 +2,6 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {name: api}
 spec:
-  progressDeadlineSeconds: 2
   selector: {matchLabels: {app: api}}
   template:
     metadata: {labels: {app: api}}
