@@ -3,10 +3,14 @@
 //! bincode cannot decode a self-describing value, so [`Json`] is encoded as a JSON string. Map keys are sorted, so
 //! equal values have equal bytes. Digests are computed from this canonical form.
 
+mod spliced;
+
 use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use serde_json::Value;
+
+pub use self::spliced::{RawFragment, write_array, write_spliced};
 
 /// A JSON value that is serialized as a JSON string in binary formats, and inline in human-readable formats.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

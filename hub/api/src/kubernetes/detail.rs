@@ -1,13 +1,13 @@
 //! Merges an agent's detailed status report into an Application's status. The resource lists can have thousands of
 //! entries and are sent to every watcher on each change, so they are copied as raw JSON without parsing.
 
-use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
+use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 use windlass_decide::{
     access::check_hub_object,
     rules::redaction::{self, Corrections},
 };
-use windlass_formats::json;
+use windlass_formats::json::{self, RawFragment};
 use windlass_hub_core::{
     ObjectKey, State, app_of_apps,
     status::{STATUS_INCOMPLETE, reported_start},
@@ -43,9 +43,6 @@ pub(crate) fn unavailable_report() -> String {
     json!({"conditions": [Condition::new(STATUS_INCOMPLETE, message)], "images": []}).to_string()
 }
 
-/// A JSON path and the raw JSON to insert at it.
-type RawFragment<'a> = (&'a [&'a str], &'a RawValue);
-
 impl<'a> Detail<'a> {
     /// Parses a detailed status report. Returns an empty report if `text` is missing or invalid.
     pub(crate) fn read(text: Option<&'a str>) -> Self {
@@ -64,7 +61,7 @@ impl<'a> Detail<'a> {
     pub(crate) fn lists(&self) -> Vec<RawFragment<'a>> {
         [(RESOURCES, self.resources), (SYNC_RESULT_RESOURCES, self.sync_result)]
             .into_iter()
-            .filter_map(|(path, list)| Some((path, list?)))
+            .filter_map(|(path, list)| Some((path, list?.get())))
             .collect()
     }
 
@@ -101,7 +98,7 @@ impl<'a> Detail<'a> {
     pub(crate) fn fill(&self, value: &mut Value) {
         for (path, list) in self.lists() {
             if json::at(value, path).is_some() {
-                json::set(value, path, serde_json::from_str(list.get()).unwrap_or_default());
+                json::set(value, path, serde_json::from_str(list).unwrap_or_default());
             }
         }
     }
@@ -131,31 +128,4 @@ pub(crate) fn filter_report(state: &State, application: &NamespacedName, text: S
         denied.map(|denied| denied.to_string()).or_else(|| hub_denial(line))
     });
     (serde_json::to_string(&detail).unwrap_or_default(), corrections)
-}
-
-/// A JSON value that is serialized with raw JSON fragments in place of the values at the given paths.
-pub(crate) struct SplicedJson<'a> {
-    pub(crate) value: &'a Value,
-    pub(crate) texts: &'a [RawFragment<'a>],
-}
-
-impl Serialize for SplicedJson<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if let Some((_, text)) = self.texts.iter().find(|(path, _)| path.is_empty()) {
-            return text.serialize(serializer);
-        }
-        let Some(map) = self.value.as_object().filter(|_| !self.texts.is_empty()) else {
-            return self.value.serialize(serializer);
-        };
-        let mut written = serializer.serialize_map(Some(map.len()))?;
-        for (key, value) in map {
-            let below = self.texts.iter().filter_map(|(path, text)| {
-                let (first, rest) = path.split_first()?;
-                (first == key).then_some((rest, *text))
-            });
-            let below: Vec<RawFragment<'_>> = below.collect();
-            written.serialize_entry(key, &SplicedJson { value, texts: &below })?;
-        }
-        written.end()
-    }
 }

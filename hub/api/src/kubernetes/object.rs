@@ -32,8 +32,11 @@ use windlass_model::{
     secrets,
 };
 
-use super::detail::{Detail, SplicedJson, filter_report, unavailable_report};
+use super::detail::{Detail, filter_report, unavailable_report};
 use crate::server::{backend::Backend, error::ApiError};
+
+/// The room that is reserved for the computed fields of an object.
+const COMPUTED_BYTES: usize = 256;
 
 /// A state snapshot as one caller may see it. It is cheap to create, but its methods may read blobs, so encode long
 /// lists on a blocking thread.
@@ -152,14 +155,16 @@ impl View {
             return Ok(wording::translate_object_text(key.kind, &record.body));
         }
         let (detail, corrections) = self.detail(key, record).unzip();
+        let mut text =
+            String::with_capacity(record.body.size() + detail.as_ref().map_or(0, String::len) + COMPUTED_BYTES);
         let detail = Detail::read(detail.as_deref());
         let (stored, history) =
             if key.kind == Kind::Application { record.value_without_history() } else { (record.value(), None) };
         let value = self.value_with_placeholders(key, record, stored, &detail, corrections.as_ref())?;
         let mut texts = detail.lists();
-        texts.extend(history.map(|history| (["status", "history"].as_slice(), history)));
-        // Serializing JSON values cannot fail.
-        Ok(Cow::Owned(serde_json::to_string(&SplicedJson { value: &value, texts: &texts }).unwrap_or_default()))
+        texts.extend(history.map(|history| (["status", "history"].as_slice(), history.get())));
+        json::write_spliced(&mut text, &value, &texts);
+        Ok(Cow::Owned(text))
     }
 
     /// Returns an object as a JSON value, including the fields that are computed on read.
@@ -384,7 +389,8 @@ mod tests {
         let detail = detail.to_string();
         let detail = Detail::read(Some(&detail));
         detail.merge(&mut value);
-        let text = serde_json::to_string(&SplicedJson { value: &value, texts: &detail.lists() }).unwrap();
+        let mut text = String::new();
+        json::write_spliced(&mut text, &value, &detail.lists());
         detail.fill(&mut value);
         let expect = json!({"status": {
             "conditions": [own, {"type": "B", "message": "n"}],

@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, fmt};
 
 use serde::{
-    Deserializer, Serialize, Serializer,
+    Deserializer,
     de::{Error as _, MapAccess, Visitor},
 };
 use serde_json::{Map, Value, value::RawValue};
+use windlass_formats::json::{self, RawFragment};
 
 use crate::work::ObjectWork;
 
@@ -18,6 +19,8 @@ const OPERATION: &str = "operationState";
 const SYNC: &str = "sync";
 /// The member of [`SYNC`] that copies the sources and the destination from the spec.
 const COMPARED_TO: &str = "comparedTo";
+/// The room that is reserved for what an edit adds. A typical history entry fits.
+const GROWTH_BYTES: usize = 512;
 
 /// The fields of an Application's status that an edit does not read, in addition to the history.
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,6 +42,8 @@ pub(crate) struct PartialStatus<'a> {
     facts: Option<&'a RawValue>,
     operation: Option<&'a RawValue>,
     compared_to: Option<&'a RawValue>,
+    /// The size of the JSON that was parsed.
+    parsed_bytes: usize,
 }
 
 impl<'a> PartialStatus<'a> {
@@ -46,7 +51,8 @@ impl<'a> PartialStatus<'a> {
     pub(super) fn parse(text: &'a str, unread: UnreadFields) -> Option<Self> {
         ObjectWork::Parse.count();
         let mut deserializer = serde_json::Deserializer::from_str(text);
-        Deserializer::deserialize_map(&mut deserializer, StatusVisitor(unread)).ok()
+        let status = Deserializer::deserialize_map(&mut deserializer, StatusVisitor(unread)).ok()?;
+        Some(Self { parsed_bytes: text.len(), ..status })
     }
 
     /// Wraps a status that is completely parsed.
@@ -86,52 +92,34 @@ impl<'a> PartialStatus<'a> {
 
     pub(crate) fn to_text(&self) -> String {
         ObjectWork::StatusRebuild.count();
-        // Serializing JSON values cannot fail.
-        serde_json::to_string(self).unwrap_or_default()
+        let unparsed: [(&[&str], Option<&RawValue>); 4] = [
+            (&[HISTORY], self.history),
+            (&[FACTS], self.facts),
+            (&[OPERATION], self.operation),
+            (&[SYNC, COMPARED_TO], self.compared_to),
+        ];
+        let history = self.opened_history();
+        let mut fragments: Vec<RawFragment<'_>> =
+            unparsed.into_iter().filter_map(|(path, raw)| Some((path, raw?.get()))).collect();
+        // An edit may have replaced a placeholder.
+        fragments.retain(|(path, _)| json::at(&self.value, path).is_some_and(Value::is_null));
+        fragments.extend(history.as_deref().map(|text| ([HISTORY].as_slice(), text)));
+        let mut text = String::with_capacity(self.parsed_bytes + GROWTH_BYTES);
+        json::write_spliced(&mut text, &self.value, &fragments);
+        text
     }
 
-    fn field<'s>(&'s self, name: &str, value: &'s Value) -> Fragment<'s> {
-        let entry = |entry: &'s Value| {
-            let raw = entry.as_u64().and_then(|position| self.entries.get(usize::try_from(position).ok()?));
-            raw.map_or(Fragment::Parsed(entry), |raw| Fragment::Raw(raw))
-        };
-        match (name, value, self.history, self.facts) {
-            (HISTORY, Value::Null, Some(raw), _) | (FACTS, Value::Null, _, Some(raw)) => Fragment::Raw(raw),
-            (HISTORY, Value::Array(entries), ..) => Fragment::List(entries.iter().map(entry).collect()),
-            (OPERATION, ..) => Fragment::restored(value, self.operation),
-            (SYNC, Value::Object(members), ..) if self.compared_to.is_some() => {
-                let mut fragments = BTreeMap::new();
-                for (name, member) in members {
-                    let raw = self.compared_to.filter(|_| name == COMPARED_TO);
-                    fragments.insert(name.as_str(), Fragment::restored(member, raw));
-                }
-                Fragment::Members(fragments)
+    /// Returns the JSON of a history in which numbers stand for entries.
+    fn opened_history(&self) -> Option<String> {
+        let entries = self.value.get(HISTORY)?.as_array().filter(|_| !self.entries.is_empty())?;
+        let mut text = String::with_capacity(self.parsed_bytes);
+        json::write_array(&mut text, entries, |text, entry| {
+            match entry.as_u64().and_then(|position| self.entries.get(usize::try_from(position).ok()?)) {
+                Some(raw) => text.push_str(raw.get()),
+                None => json::write_spliced(text, entry, &[]),
             }
-            _ => Fragment::Parsed(value),
-        }
-    }
-}
-
-#[derive(Serialize)]
-#[serde(untagged)]
-enum Fragment<'a> {
-    Raw(&'a RawValue),
-    Parsed(&'a Value),
-    List(Vec<Self>),
-    Members(BTreeMap<&'a str, Self>),
-}
-
-impl<'a> Fragment<'a> {
-    /// Returns the unparsed JSON of a field, unless an edit has replaced its placeholder.
-    fn restored(value: &'a Value, raw: Option<&'a RawValue>) -> Self {
-        raw.filter(|_| value.is_null()).map_or(Self::Parsed(value), Self::Raw)
-    }
-}
-
-impl Serialize for PartialStatus<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Some(fields) = self.value.as_object() else { return self.value.serialize(serializer) };
-        serializer.collect_map(fields.iter().map(|(name, value)| (name, self.field(name, value))))
+        });
+        Some(text)
     }
 }
 
