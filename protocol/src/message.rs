@@ -144,7 +144,13 @@ pub enum HubControl {
     Refresh { application: NamespacedName, hard: bool },
     /// A part, of at most [`CHUNK_BYTES`], of the cluster's rules document ([`crate::rules`]). It is sent only to
     /// agents whose hello includes the digest of their current rules.
-    Rules { digest: Digest, offset: u64, total: u64, content: Vec<u8> },
+    Rules {
+        digest: Digest,
+        offset: u64,
+        total: u64,
+        #[serde(with = "crate::codec::as_bytes")]
+        content: Vec<u8>,
+    },
     /// The hub's wall-clock time, sent after its hello and then periodically. Only for agents with
     /// [`TIME_CAPABILITY`](crate::clock::TIME_CAPABILITY).
     Time { now: Millis },
@@ -433,7 +439,13 @@ pub enum BlobRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BlobReply {
     /// A part of a blob, of at most [`CHUNK_BYTES`]. The blob is complete when `offset + content.len()` equals `total`.
-    Chunk { digest: Digest, offset: u64, total: u64, content: Vec<u8> },
+    Chunk {
+        digest: Digest,
+        offset: u64,
+        total: u64,
+        #[serde(with = "crate::codec::as_bytes")]
+        content: Vec<u8>,
+    },
     /// The hub does not have the blob, or the agent's assignments do not reference it.
     Unavailable { digest: Digest },
     /// A part of the response to a [`BlobRequest::Fetch`].
@@ -448,7 +460,13 @@ pub enum ReceiptUpload {
     /// Status reports with their sequence numbers, oldest first.
     Receipts { receipts: Vec<(ReceiptSeq, Receipt)> },
     /// A part, of at most [`CHUNK_BYTES`], of a [`Detail`] blob that a later status report references.
-    Detail { digest: Digest, offset: u64, total: u64, content: Vec<u8> },
+    Detail {
+        digest: Digest,
+        offset: u64,
+        total: u64,
+        #[serde(with = "crate::codec::as_bytes")]
+        content: Vec<u8>,
+    },
     /// Another message of this type, compressed against the earlier ones on this stream. Only for peers with
     /// [`COMPRESSED_MESSAGES_CAPABILITY`].
     Compressed {

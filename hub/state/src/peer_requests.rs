@@ -24,7 +24,7 @@ const RESPONSE_BYTES_MAX: usize = 4 * ENVELOPE_BYTES_MAX - 1_024;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerRequest {
     /// Forwards an encoded command envelope to the leader, which proposes it.
-    Propose(Vec<u8>),
+    Propose(#[serde(with = "codec::as_bytes")] Vec<u8>),
     /// Requests from the leader the log index that a linearizable read must wait for.
     ReadIndex,
     /// Makes the receiver start a Raft election.
@@ -48,7 +48,7 @@ pub enum PeerRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerResponse {
     /// The encoded result of a forwarded command.
-    Answer(Vec<u8>),
+    Answer(#[serde(with = "codec::as_bytes")] Vec<u8>),
     /// The log index that the caller must have applied before a linearizable read.
     Index(u64),
     Done,
