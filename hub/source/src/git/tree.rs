@@ -6,6 +6,7 @@
 //! listings but read as missing. Names that are not UTF-8 are omitted from listings.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, PoisonError,
@@ -48,7 +49,7 @@ impl std::fmt::Debug for CommitTree {
 /// A cache of decoded directories. Its total number of entries is limited by `max_entries`.
 #[derive(Default)]
 struct Directories {
-    decoded: BTreeMap<ObjectId, Arc<Directory>>,
+    decoded: gix::hashtable::HashMap<ObjectId, Arc<Directory>>,
     entries: usize,
 }
 
@@ -62,17 +63,17 @@ struct Node {
 }
 
 /// The result of walking a path from the root of the tree.
-struct Walk {
+struct Walk<'a> {
     /// The names and nodes along the resolved path, starting at the root.
-    stack: Vec<(String, Node)>,
+    stack: Vec<(Cow<'a, str>, Node)>,
     has_links: bool,
     /// The remaining path components, in reverse order, if the walk stopped at a submodule.
-    rest: Vec<String>,
+    rest: Vec<Cow<'a, str>>,
 }
 
-impl Walk {
+impl Walk<'_> {
     fn path(&self) -> String {
-        self.stack.iter().skip(1).map(|(name, _)| name.as_str()).collect::<Vec<_>>().join("/")
+        self.stack.iter().skip(1).map(|(name, _)| &**name).collect::<Vec<_>>().join("/")
     }
 }
 
@@ -190,11 +191,13 @@ impl CommitTree {
         Ok(walk.map(|walk| (walk.path(), walk.rest.into_iter().rev().collect::<Vec<_>>().join("/"))))
     }
 
-    fn walk(&self, path: &str) -> Result<Option<Walk>, TreeError> {
-        let mut todo: Vec<String> = components(path)?.into_iter().rev().collect();
+    fn walk<'a>(&self, path: &'a str) -> Result<Option<Walk<'a>>, TreeError> {
+        let mut todo = components(path)?;
+        todo.reverse();
         let root = Node { kind: EntryKind::Directory, is_executable: false, id: self.root };
         // The directories from the root to the current position, with their names.
-        let mut stack = vec![(String::new(), root)];
+        let mut stack = Vec::with_capacity(todo.len() + 1);
+        stack.push((Cow::Borrowed(""), root));
         let mut links = 0;
         while let Some(name) = todo.pop() {
             if name == ".." {
@@ -216,7 +219,7 @@ impl CommitTree {
             if here.kind != EntryKind::Directory {
                 return Ok(None);
             }
-            let Some(node) = self.directory(path, here.id)?.get(&name).copied() else {
+            let Some(node) = self.directory(path, here.id)?.get(&*name).copied() else {
                 return Ok(None);
             };
             if node.kind == EntryKind::Symlink {
@@ -225,7 +228,7 @@ impl CommitTree {
                 if links > Self::MAX_LINKS {
                     return Err(link(path, "too many symbolic links, or a cycle of them"));
                 }
-                todo.extend(self.link(path, node.id)?);
+                todo.extend(self.link(path, node.id)?.into_iter().map(Cow::Owned));
             } else {
                 stack.push((name, node));
             }
@@ -389,7 +392,7 @@ impl Tree for CommitTree {
 }
 
 /// Splits a path into components. Rejects absolute paths, NUL characters, and empty, `.` or `..` components.
-fn components(path: &str) -> Result<Vec<String>, TreeError> {
+fn components(path: &str) -> Result<Vec<Cow<'_, str>>, TreeError> {
     if path.is_empty() {
         return Ok(Vec::new());
     }
@@ -403,7 +406,7 @@ fn components(path: &str) -> Result<Vec<String>, TreeError> {
         .map(|part| match part {
             "" | "." => Err(io(path, "the path has an empty component")),
             ".." => Err(io(path, "the path leaves the repository")),
-            part => Ok(part.to_owned()),
+            part => Ok(part.into()),
         })
         .collect()
 }
