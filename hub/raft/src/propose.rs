@@ -231,4 +231,5 @@ const PIPELINE: usize = 2;
 /// Maximum number of commands in one log entry.
 const GROUP_COMMANDS: usize = 500;
 /// Maximum total size of the commands in one log entry. A single larger command gets an entry of its own.
-const GROUP_BYTES: usize = 1 << 20;
+/// A consistent read waits until the committed entries are applied, so large commands are not combined.
+const GROUP_BYTES: usize = 48 << 10;

@@ -24,7 +24,7 @@ use super::{
 pub(super) const ITEMS_MAX: usize = ENVELOPE_OBJECTS_MAX;
 /// The number of items at which a batch is full. Consistent API reads wait while a batch is applied, so only a single
 /// large upload may exceed it.
-pub(super) const ITEMS_FULL: usize = 128;
+pub(super) const ITEMS_FULL: usize = 96;
 /// The size limit for cluster facts in one batch. Together with the status reports, they must fit in one log entry.
 const FACTS_BYTES_MAX: usize = 256 * 1024;
 /// The size limit for the status reports in one batch, which must fit into one command.
