@@ -6,7 +6,7 @@
 use windlass_hub_core::State;
 use windlass_hub_state::blobs::Bundles;
 use windlass_model::ids::Digest;
-use windlass_protocol::message::{Assignment, AttachedBlob, Delta};
+use windlass_protocol::message::{AttachedBlob, Delta};
 
 use super::fetch::{DIRECT_BYTES_MAX, shared_frame};
 use crate::gateway::{Gateway, shared_frames::SharedFrames};
@@ -21,17 +21,16 @@ pub(in crate::gateway) fn for_delta(gateway: &Gateway, state: &State, parts: &[D
     let assignments = parts.iter().filter(|part| part.known.is_none()).flat_map(|part| &part.assignments);
     let steps = assignments.take(ASSIGNMENTS_MAX).filter_map(|assignment| {
         let reported = state.on_agent(&assignment.application)?.receipt.as_ref()?.target;
-        step(assignment).filter(|(_, target)| reported != Some(*target))
+        let bundles = [&assignment.target, &assignment.released, &assignment.last_good];
+        step(bundles.map(|it| it.as_ref().map(|it| it.digest)), reported)
     });
     encode(&gateway.frames, &gateway.bundles, steps)
 }
 
-/// Returns the earlier bundle of an assignment and its target, unless the agent has run the target before.
-fn step(assignment: &Assignment) -> Option<(Digest, Digest)> {
-    let [target, released, last_good] =
-        [&assignment.target, &assignment.released, &assignment.last_good].map(|it| it.as_ref().map(|it| it.digest));
+/// Returns the earlier bundle of an assignment and its target, unless the agent has the target already.
+fn step([target, released, last_good]: [Option<Digest>; 3], reported: Option<Digest>) -> Option<(Digest, Digest)> {
     let earlier = if released == target { last_good } else { released };
-    earlier.zip(target).filter(|_| last_good != target)
+    earlier.zip(target).filter(|_| last_good != target && reported != target)
 }
 
 fn encode(
@@ -60,13 +59,26 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn the_base_is_the_bundle_that_the_agent_runs() {
+        let [good, running, new] = [1, 2, 3].map(|byte| Some(Digest([byte; 32])));
+        assert_eq!(step([new, new, good], running), good.zip(new), "released at once");
+        assert_eq!(step([new, running, good], running), running.zip(new), "waiting for a rollout");
+        assert_eq!(step([new, new, good], new), None, "released after the agent has compared it");
+        assert_eq!(step([good, good, good], new), None, "reverted");
+        assert_eq!(step([new, new, None], running), None, "only the report names another bundle");
+    }
+
     #[tokio::test]
     async fn only_small_changes_of_manifests_other_than_secrets_are_attached() {
         let folder = tempfile::tempdir().unwrap();
         let limits = BundleLimits { resources: 4, manifest_bytes: 10_000, bundle_bytes: 20_000 };
         let store = BlobStore::open(folder.path(), BlobOptions::default()).unwrap();
         let bundles = Bundles::new(store, Arc::new(Sealer::new(&[1; 32]).unwrap()), limits);
-        let object = |kind: &str, name: &str, value: &str| json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "data": {"key": value}});
+        let object = |kind: &str, name: &str, value: &str| {
+            let data = json!({"key": value});
+            json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "data": data})
+        };
         let save = async |value: &str| {
             let noise = (0..100).map(|line| Digest::of(format!("{value}{line}").as_bytes()).to_string());
             let manifests = [
