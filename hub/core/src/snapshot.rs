@@ -125,7 +125,18 @@ pub enum SnapshotError {
 ///
 /// # Errors
 /// Returns any error from `write`, or [`SnapshotError::Record`] if a record cannot be encoded.
-pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
+pub fn write<E: From<SnapshotError>>(state: &State, write: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
+    write_releasing(state.clone(), write)
+}
+
+/// Like [`write()`], but releases each object and assignment once it is written. A busy hub replaces many of them
+/// meanwhile, and would otherwise keep both revisions until the end.
+pub fn write_releasing<E: From<SnapshotError>>(
+    mut state: State,
+    mut write: impl FnMut(Vec<u8>) -> Result<(), E>,
+) -> Result<(), E> {
+    let (objects, assignments) = (std::mem::take(&mut state.objects), std::mem::take(&mut state.assignments));
+    let state = &state;
     let mut records = 0_u64;
     let mut put = |record: &Record| -> Result<(), E> {
         let encoded = codec::to_temporary_bytes(record, RECORD_BYTES_MAX)
@@ -134,18 +145,14 @@ pub fn write<E: From<SnapshotError>>(state: &State, mut write: impl FnMut(Vec<u8
         write(encoded)
     };
     put(&Record::Meta(state.meta.clone()))?;
-    for (key, record) in &state.objects {
-        put(&Record::Object(key.clone(), Arc::clone(record)))?;
-    }
+    objects.try_consume(|key, record| put(&Record::Object(key.clone(), Arc::clone(record))))?;
     for (uid, record) in &state.clusters {
         put(&Record::Cluster(uid.clone(), (**record).clone()))?;
     }
     for (hash, record) in &state.tokens {
         put(&Record::Token(*hash, (**record).clone()))?;
     }
-    for (name, record) in &state.assignments {
-        put(&Record::Assignment(name.clone(), Arc::clone(record)))?;
-    }
+    assignments.try_consume(|name, record| put(&Record::Assignment(name.clone(), Arc::clone(record))))?;
     for (name, record) in &state.rollouts {
         put(&Record::Rollout(name.clone(), (**record).clone()))?;
     }

@@ -24,7 +24,7 @@ pub struct RaftConfig {
     /// Expect twice this size on disk: the log since the previous snapshot is kept in case the newest one is damaged.
     pub compact_bytes: u64,
     /// Number of object changes after which a snapshot is taken, since one entry can change hundreds of objects. The
-    /// default of 50,000 limits the replay at startup to seconds.
+    /// default of 100,000 limits the replay at startup to seconds.
     pub compact_changes: u64,
     /// Maximum size of one command in bytes. The default is 1 MiB.
     pub command_bytes_max: usize,
@@ -53,7 +53,7 @@ impl RaftConfig {
             election_max: Duration::from_millis(600),
             compact_entries: 20_000,
             compact_bytes: 64 << 20,
-            compact_changes: 50_000,
+            compact_changes: 100_000,
             command_bytes_max: 1 << 20,
             in_flight_max: 4_096,
             in_flight_bytes_max: 64 << 20,

@@ -71,6 +71,11 @@ impl<K: FleetKey, V> FleetMap<K, V> {
         Entries(self.0.iter())
     }
 
+    /// Calls `visit` for each entry in order, and releases this map's reference to the entry afterwards.
+    pub fn try_consume<E>(self, mut visit: impl FnMut(&K, &V) -> Result<(), E>) -> Result<(), E> {
+        self.0.into_iter().try_for_each(|(_, entry)| visit(&entry.0, &entry.1))
+    }
+
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         self.iter().map(|(key, _)| key)
     }
@@ -139,6 +144,17 @@ mod tests {
             start + *random.pick(&["", "\0", "\u{10FFFF}"])
         };
         (text(), NamespacedName::new(text(), text()))
+    }
+
+    #[test]
+    fn consuming_releases_each_entry_before_the_next() {
+        let (mut map, value) = (FleetMap::default(), Arc::new(()));
+        (0..1_000).for_each(|index| map.insert_mut(format!("{index:03}"), Arc::clone(&value)));
+        let mut visited = Vec::new();
+        let visit =
+            |key: &String, value: &Arc<()>| key.parse().map(|key| visited.push((key, Arc::strong_count(value))));
+        map.try_consume(visit).unwrap();
+        assert_eq!(visited, (0..1_000).map(|index| (index, 1_001 - index)).collect::<Vec<(usize, _)>>());
     }
 
     #[test]

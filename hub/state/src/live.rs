@@ -268,7 +268,7 @@ struct StateSnapshot(Arc<State>);
 
 impl SnapshotSource for StateSnapshot {
     fn write(self: Box<Self>, out: &mut dyn Write) -> std::io::Result<()> {
-        snapshot::write::<WriteError>(&self.0, |record| {
+        snapshot::write_releasing::<WriteError>(Arc::unwrap_or_clone(self.0), |record| {
             let length = u32::try_from(record.len()).map_err(std::io::Error::other)?;
             out.write_all(&length.to_le_bytes())?;
             out.write_all(&record)?;

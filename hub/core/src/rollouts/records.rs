@@ -11,7 +11,7 @@ use windlass_model::{
 use windlass_protocol::{checks::CheckResult, message::ReleaseHealth};
 use windlass_rollout::{Hold, Input, Ledger, Record, ScopeId, Write};
 
-use crate::state::Map;
+use crate::state::{LargeMap, Map};
 
 /// The good bundle of a hold that blocks only its own version, because the hubs may no longer have the failed bundle to
 /// compare others with. Only the migration from state version 6 creates such holds.
@@ -23,7 +23,7 @@ pub const MIGRATED_INPUTS_END: Input = Input(1 << 20);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RolloutState {
     pub(crate) ledger: Ledger,
-    pub(crate) observations: crate::state::LargeMap<NamespacedName, Observation>,
+    pub(crate) observations: LargeMap<NamespacedName, Observation>,
     /// The transitions that are too large for one log entry, and are being staged or stored.
     pub(crate) pending: Map<ScopeId, PendingTransition>,
     pub(crate) parts: Map<(ScopeId, u32), TransitionPart>,

@@ -16,7 +16,8 @@ pub trait FleetKey: Ord {
 /// The encoding of a key. Invariant: two encodings compare like their keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SortKey {
-    head: [u8; INLINE_BYTES],
+    /// The first bytes as big-endian words, which are compared without a call to `memcmp`.
+    head: [u64; INLINE_BYTES / 8],
     tail: Option<Arc<[u8]>>,
 }
 
@@ -24,7 +25,9 @@ impl SortKey {
     pub(super) fn of(key: &(impl FleetKey + ?Sized)) -> Self {
         let mut out = KeyWriter { head: [0; INLINE_BYTES], length: 0, tail: Vec::new() };
         key.write_fields(&mut out);
-        Self { head: out.head, tail: (!out.tail.is_empty()).then(|| out.tail.into()) }
+        let (words, _) = out.head.as_chunks::<8>();
+        let head = std::array::from_fn(|index| words.get(index).copied().map_or(0, u64::from_be_bytes));
+        Self { head, tail: (!out.tail.is_empty()).then(|| out.tail.into()) }
     }
 }
 
