@@ -237,7 +237,8 @@ pub struct AssignmentRecord {
     pub last_good: Option<BundleRef>,
     /// A counter that increases whenever `released` changes.
     pub ordinal: Ordinal,
-    pub policy: AssignmentPolicy,
+    /// Assignments with equal policies can share them.
+    pub policy: Arc<AssignmentPolicy>,
     /// The most recently requested operation.
     pub operation: Option<Operation>,
     /// The ID of the most recently requested operation.
@@ -251,6 +252,11 @@ pub struct AssignmentRecord {
 }
 
 impl AssignmentRecord {
+    /// Returns the policy for an edit that affects no other assignment.
+    pub fn policy_mut(&mut self) -> &mut AssignmentPolicy {
+        Arc::make_mut(&mut self.policy)
+    }
+
     /// Returns the assignment in the form that is sent to the agent.
     #[must_use]
     pub fn assignment(&self, application: &NamespacedName) -> Assignment {
@@ -263,7 +269,7 @@ impl AssignmentRecord {
             released: self.released.clone(),
             last_good: self.last_good.clone(),
             ordinal: self.ordinal,
-            policy: self.policy.clone(),
+            policy: (*self.policy).clone(),
             operation: self.operation.clone().filter(|_| !self.has_ended()),
         }
     }

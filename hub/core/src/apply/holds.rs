@@ -162,7 +162,7 @@ impl Transaction {
         let emptied = |record: &AssignmentRecord| {
             let mut record =
                 AssignmentRecord { released: None, last_good: None, operation: None, ..with_unknown_status(record) };
-            record.policy.prune_approval = None;
+            record.policy_mut().prune_approval = None;
             record
         };
         if let Some(record) = self.state.assignment(name).cloned() {

@@ -56,9 +56,15 @@ impl State {
         }
     }
 
-    pub(crate) fn insert_assignment(&mut self, application: NamespacedName, record: AssignmentRecord) {
-        let known = self.assignments.get(&application).is_some_and(|known| known.cluster == record.cluster);
-        if !known {
+    pub(crate) fn insert_assignment(&mut self, application: NamespacedName, mut record: AssignmentRecord) {
+        let known = self.assignments.get(&application);
+        // A policy takes 0.5 KiB, and the Applications of an ApplicationSet often have the same one.
+        let has_policy = |other: &&Arc<AssignmentRecord>| other.policy == record.policy;
+        let preceding = || self.assignments.range(..&application).next_back().map(|(_, other)| other);
+        if let Some(other) = known.filter(has_policy).or_else(|| preceding().filter(has_policy)) {
+            record.policy = Arc::clone(&other.policy);
+        }
+        if known.is_none_or(|known| known.cluster != record.cluster) {
             self.remove_assignment(&application);
             self.assigned.insert_mut((record.cluster.clone(), application.clone()), ());
             self.unassigned.remove_mut(&application);

@@ -105,9 +105,9 @@ impl State {
     pub fn requested_policy(&self, application: &NamespacedName, record: &AssignmentRecord) -> AssignmentPolicy {
         match self.spec_record(application, &record.uid).and_then(|known| known.requested.clone()) {
             Some(RequestedSettings { automated, sync_options, ignore_differences, parameters }) => {
-                AssignmentPolicy { automated, sync_options, ignore_differences, parameters, ..record.policy.clone() }
+                AssignmentPolicy { automated, sync_options, ignore_differences, parameters, ..(*record.policy).clone() }
             }
-            None => record.policy.clone(),
+            None => (*record.policy).clone(),
         }
     }
 

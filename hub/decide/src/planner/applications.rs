@@ -612,7 +612,7 @@ fn differs_from_state(state: &State, change: &TargetChange) -> bool {
             state.restraint(&change.application).and_then(|_| state.postponed_placement(&change.application));
         let policy = match state.is_tracked(&change.application) || postponed.is_some() {
             true => state.requested_policy(&change.application, assignment),
-            false => assignment.policy.clone(),
+            false => (*assignment.policy).clone(),
         };
         // The planner neither grants nor revokes prune approvals, so ignore them here.
         let mut policy = AssignmentPolicy { prune_approval: None, ..policy };

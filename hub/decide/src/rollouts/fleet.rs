@@ -419,7 +419,7 @@ impl Fleet for HubFleet<'_> {
     }
 
     fn assigned_rules(&self, application: &NamespacedName) -> Option<SyncRules> {
-        recordable_rules(self.hub.state, application, |record| record.policy.clone())
+        recordable_rules(self.hub.state, application, |record| (*record.policy).clone())
     }
 
     fn requested_rules(&self, application: &NamespacedName) -> Option<SyncRules> {

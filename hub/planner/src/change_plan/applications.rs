@@ -230,7 +230,7 @@ impl PlanRun {
             argo_cd_namespace: from.as_ref().and_then(|it| argo_cd::spared_namespace(draft, &it.placement.cluster)),
             from,
             to: None,
-            policy: assignment.policy.clone(),
+            policy: (*assignment.policy).clone(),
             cascades: resources::cascades(&draft.object(key).unwrap_or(stored).value()),
             is_denied: false,
         };

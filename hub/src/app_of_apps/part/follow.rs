@@ -67,7 +67,7 @@ impl AgentWaves {
             None => AssignmentPolicy { automated: None, prune_approval: None, parameters: 0, ..parent.policy.clone() },
         };
         let is_same = |part: &AssignmentRecord| {
-            part.policy == policy
+            *part.policy == policy
                 && part.target.as_ref().is_some_and(|known| known.digest == target.digest)
                 && (given.is_some() || part.namespace == parent.namespace)
         };

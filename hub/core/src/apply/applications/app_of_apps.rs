@@ -66,7 +66,7 @@ impl Transaction {
             released: Some(bundle.clone()),
             last_good: before,
             ordinal,
-            policy: policy.clone(),
+            policy: policy.clone().into(),
             operation: None,
             changed_at: self.next_generation(cluster),
             receipt: known.and_then(|part| part.receipt),
@@ -111,7 +111,7 @@ impl Transaction {
         part.operation = Some(Operation { id: part.last_operation, ..operation.clone() });
         if operation.terminate {
             // An agent that has not started the wave would start it automatically.
-            part.policy.automated = None;
+            part.policy_mut().automated = None;
             // An idle agent does not report a termination, but it does report a new ordinal.
             part.ordinal = part.ordinal.next();
         }
@@ -142,9 +142,9 @@ impl Transaction {
         if part.released.is_none() {
             part.namespace.clone_from(&whole.namespace);
         }
-        (part.target, part.policy) = (Some(target.clone()), policy.clone());
+        (part.target, part.policy) = (Some(target.clone()), policy.clone().into());
         if part.is_part_terminated() {
-            part.policy.automated = None;
+            part.policy_mut().automated = None;
         }
         part.changed_at = self.next_generation(cluster);
         self.put_parent(application, ParentRecord { part: Some(part), ..record });

@@ -113,7 +113,10 @@ impl Transaction {
             }
             new_assignment(change, cluster)
         };
-        let approval = std::mem::replace(&mut record.policy, change.policy.clone()).prune_approval;
+        let approval = record.policy.prune_approval.clone();
+        if *record.policy != change.policy {
+            record.policy = change.policy.clone().into();
+        }
         record.namespace.clone_from(&change.namespace);
         record.tracking_name.clone_from(&change.tracking_name);
         // If a later commit renders the same bundle, the target keeps the revision that first produced it.
@@ -121,9 +124,9 @@ impl Transaction {
         let is_new = new_digest.is_some() && new_digest != record.target.as_ref().map(|bundle| bundle.digest);
         if is_new {
             record.target.clone_from(&change.target);
-        } else {
+        } else if record.policy.prune_approval != approval {
             // A prune approval applies to one target only. A new target needs its own approval.
-            record.policy.prune_approval = approval;
+            record.policy_mut().prune_approval = approval;
         }
         Ok(Some(AssignmentDraft { before, record, is_new }))
     }
@@ -418,7 +421,7 @@ fn new_assignment(change: &TargetChange, cluster: &str) -> AssignmentRecord {
         released: None,
         last_good: None,
         ordinal: Ordinal::ZERO,
-        policy: change.policy.clone(),
+        policy: change.policy.clone().into(),
         operation: None,
         last_operation: OperationId::ZERO,
         changed_at: Generation::ZERO,

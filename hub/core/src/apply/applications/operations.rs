@@ -82,7 +82,7 @@ impl Transaction {
             && (!operation.dry_run || !self.state.has(Feature::HarmlessDryRuns));
         if approves {
             let bundle = operation.bundle.as_ref().or(record.released.as_ref());
-            record.policy.prune_approval = bundle.map(|bundle| bundle.digest.to_string());
+            record.policy_mut().prune_approval = bundle.map(|bundle| bundle.digest.to_string());
         }
         // An approval is for the running release. It neither deploys nor rolls back a change that waits at a gate.
         let is_released = |bundle: &BundleRef| record.released.as_ref().is_some_and(|it| it.digest == bundle.digest);

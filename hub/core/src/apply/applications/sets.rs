@@ -257,7 +257,7 @@ impl Transaction {
             tracking_name: assignment.tracking_name.clone(),
             namespace: assignment.namespace.clone(),
             target: assignment.released.clone().or_else(|| assignment.target.clone()),
-            policy: assignment.policy.clone(),
+            policy: (*assignment.policy).clone(),
             conditions: Vec::new(),
             source_type: json::text(&status, &["sourceType"]).to_owned(),
             images: serde_json::from_value(images).unwrap_or_default(),

@@ -74,8 +74,8 @@ impl Transaction {
     ) {
         let requested = released.and_then(|released| {
             let requested = RequestedSettings::of(&record.policy);
-            released.rules.restrict(&mut record.policy);
-            record.policy.parameters = released.parameters;
+            released.rules.restrict(record.policy_mut());
+            record.policy_mut().parameters = released.parameters;
             (requested != RequestedSettings::of(&record.policy)).then_some(requested)
         });
         self.edit_spec_record(application, &record.uid, |known| known.requested = requested);
@@ -89,7 +89,7 @@ impl Transaction {
         rules: &SyncRules,
     ) {
         let released = ReleasedSettings { rules: rules.clone(), parameters: record.policy.parameters };
-        record.policy = self.state.requested_policy(application, record);
+        record.policy = self.state.requested_policy(application, record).into();
         self.restrict_policy(application, record, Some(&released));
     }
 
@@ -101,7 +101,7 @@ impl Transaction {
         running: &AssignmentPolicy,
     ) {
         let released = ReleasedSettings { rules: SyncRules::of(running, ""), parameters: running.parameters };
-        record.policy = self.state.requested_policy(application, record);
+        record.policy = self.state.requested_policy(application, record).into();
         self.restrict_policy(application, record, Some(&released));
     }
 
@@ -122,7 +122,7 @@ impl Transaction {
     ) {
         let Some(rules) = version.rules() else { return };
         let mut released = ReleasedSettings { rules: rules.clone(), parameters: record.policy.parameters };
-        record.policy = self.state.requested_policy(application, record);
+        record.policy = self.state.requested_policy(application, record).into();
         if record.released.as_ref().is_none_or(|bundle| bundle.digest != version.bundle.digest) {
             released.parameters = record.policy.parameters;
         }
@@ -192,7 +192,7 @@ impl Transaction {
         application: &NamespacedName,
         record: &mut AssignmentRecord,
     ) {
-        record.policy = self.state.requested_policy(application, record);
+        record.policy = self.state.requested_policy(application, record).into();
         self.restrict_policy(application, record, None);
     }
 

@@ -133,10 +133,10 @@ impl Transaction {
         let Some(running) = hold.running().filter(|_| record.cluster != app_of_apps::CLUSTER) else { return };
         self.adopt_settings(name, record, &running.policy);
         record.namespace.clone_from(&running.namespace);
-        record.policy.namespace_labels.clone_from(&running.policy.namespace_labels);
-        record.policy.namespace_annotations.clone_from(&running.policy.namespace_annotations);
+        record.policy_mut().namespace_labels.clone_from(&running.policy.namespace_labels);
+        record.policy_mut().namespace_annotations.clone_from(&running.policy.namespace_annotations);
         // The agent syncs again if its approval changes.
-        record.policy.prune_approval.clone_from(&running.policy.prune_approval);
+        record.policy_mut().prune_approval.clone_from(&running.policy.prune_approval);
     }
 
     fn follow_part_counters(&mut self, name: &NamespacedName, hold: &Hold) {

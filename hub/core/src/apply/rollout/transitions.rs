@@ -273,8 +273,8 @@ impl Transaction {
             (record.cluster, record.receipt, record.operation) = (to.cluster.clone(), None, None);
         }
         record.namespace.clone_from(&to.namespace);
-        record.policy.namespace_labels.clone_from(&to.labels);
-        record.policy.namespace_annotations.clone_from(&to.annotations);
+        record.policy_mut().namespace_labels.clone_from(&to.labels);
+        record.policy_mut().namespace_annotations.clone_from(&to.annotations);
         true
     }
 

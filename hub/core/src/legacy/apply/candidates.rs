@@ -236,7 +236,7 @@ impl Transaction {
                 // The next manual sync deploys this target. No sync is started here.
                 let mut record = (*record).clone();
                 // Self-heal and pruning were enabled only by the ApplicationSet's steps.
-                record.policy.automated = None;
+                record.policy_mut().automated = None;
                 self.release_bundle(&application, &mut record, target, None);
                 self.put_assignment(&application, record);
             }

@@ -236,6 +236,17 @@ fn a_dry_run_approves_no_prune() {
 }
 
 #[test]
+fn a_prune_approval_does_not_reach_an_application_that_shares_the_policy() {
+    let (mut site, mut operation) = (Site::without_policy(STATE_VERSION), Site::operation(None, false));
+    let policies = |site: &Site| ["a", "b"].map(|name| site.state().assignment(&app(name)).unwrap().policy.clone());
+    let [first, second] = policies(&site);
+    assert!(std::sync::Arc::ptr_eq(&first, &second));
+    operation.sync_options = vec![APPROVE_PRUNE_OPTION.to_owned()];
+    site.operate("a", operation);
+    assert_eq!(policies(&site).map(|policy| policy.prune_approval.is_some()), [true, false]);
+}
+
+#[test]
 fn a_frozen_member_is_left_out_and_catches_up() {
     let mut site = site(CANARY);
     site.edit(Kind::Application, "d", |it| it["metadata"]["labels"]["sale"] = json!("yes"));

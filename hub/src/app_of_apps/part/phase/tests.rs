@@ -39,7 +39,7 @@ pub(in crate::app_of_apps::part) fn part(digest: Digest) -> AssignmentRecord {
         released: bundle,
         last_good: None,
         ordinal: Ordinal(2),
-        policy: AssignmentPolicy::default(),
+        policy: AssignmentPolicy::default().into(),
         operation: None,
         last_operation: OperationId(0),
         changed_at: Generation::ZERO,
@@ -58,8 +58,8 @@ fn receipt(ordinal: u64, sync: SyncStatus, operation: Option<OperationReport>) -
 /// Returns a part whose bundle has been released again, after the agent's operation `earlier`.
 fn repeated(earlier: Option<OperationReport>) -> AssignmentRecord {
     let mut part = AssignmentRecord { receipt: receipt(1, SyncStatus::Synced, earlier), ..part(wave()) };
-    part.policy.sync_options = part.repetition_option(wave()).into_iter().collect();
-    part.policy.automated = Some(Automated::default());
+    part.policy_mut().sync_options = part.repetition_option(wave()).into_iter().collect();
+    part.policy_mut().automated = Some(Automated::default());
     part
 }
 
@@ -86,7 +86,7 @@ proptest! {
         // The agent's clock may have gone back.
         part.receipt = receipt(1 + u64::from(is_current), sync, later.map(|phase| report(phase, 10)).or(earlier));
         if is_terminated {
-            (part.operation, part.policy.automated) = (Some(windlass_decide::planner::termination()), None);
+            (part.operation, part.policy_mut().automated) = (Some(windlass_decide::planner::termination()), None);
         }
         let is_applied = is_current && later.map_or(sync == SyncStatus::Synced, |phase| phase == Succeeded);
         let has_stopped = is_current && later.is_none_or(OperationPhase::is_final);
@@ -126,7 +126,7 @@ fn only_a_successful_sync_shows_that_an_older_agent_has_run_its_hooks() {
     let earlier = report(Succeeded, 20);
     let mut part = repeated(Some(earlier.clone()));
     let options = AssignmentRecord::hook_options(Some(&part));
-    part.policy.sync_options = options.to_vec();
+    part.policy_mut().sync_options = options.to_vec();
     for (theirs, expected) in
         [(earlier.clone(), Running), (report(Failed, 30), Failed), (report(Succeeded, 30), Succeeded)]
     {
@@ -154,14 +154,14 @@ fn a_sync_ends_as_error_and_names_the_hooks_of_each_wave_without_a_reported_sync
     ] {
         let mut part = repeated(Some(earlier.clone()));
         let released = HookRecord::default().start_wave(Some(&part), &names, &[]);
-        released.write(&mut part.policy.sync_options);
+        released.write(&mut part.policy_mut().sync_options);
         assert_eq!(HookRecord::of(&part), released);
         assert_eq!(released.warning(), None);
         part.receipt = receipt(2, SyncStatus::Synced, theirs);
         let finished = HookRecord::of(&part).finish_wave(hooks::have_run(&part, false, None).unwrap());
         // The next sync starts a new record, but the next wave does not.
         assert_eq!(finished.clone().start_wave(Some(&part), "", &[]), HookRecord::default());
-        finished.start_wave(Some(&part), "", &[names.as_str()]).write(&mut part.policy.sync_options);
+        finished.start_wave(Some(&part), "", &[names.as_str()]).write(&mut part.policy_mut().sync_options);
         let mut own = report(Succeeded, 50);
         let skipped = HookRecord::of(&part).warning();
         assert_eq!(require_hooks(&mut own, skipped.as_deref(), SENT), !has_run);
@@ -181,7 +181,7 @@ fn a_sync_ends_as_error_and_names_the_hooks_of_each_wave_without_a_reported_sync
 fn an_older_agent_heals_only_after_the_hub_has_read_the_result_of_its_hooks() {
     let heals = |record: &HookRecord| {
         let automated = Automated { self_heal: true, prune: true, allow_empty: true };
-        let mut policy = part(wave()).policy;
+        let mut policy = (*part(wave()).policy).clone();
         policy.automated = Some(automated);
         record.suspend_self_heal(&mut policy);
         assert!(policy.automated.unwrap().prune);
@@ -215,7 +215,7 @@ fn an_older_agent_has_run_its_hooks_only_if_the_result_of_its_sync_lists_them() 
         for (was_older, is_older) in [(true, true), (true, false), (false, true), (false, false)] {
             let mut part = part(wave());
             let record = HookRecord::default().start_wave(None, "Job/migrate", &[]).for_agent(was_older);
-            record.write(&mut part.policy.sync_options);
+            record.write(&mut part.policy_mut().sync_options);
             assert_eq!(HookRecord::of(&part), record);
             part.receipt = receipt(2, SyncStatus::Synced, Some(report(phase, 9_000)));
             let expected = if was_older || is_older { expected } else { Some(true) };
