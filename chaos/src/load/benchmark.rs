@@ -1,6 +1,10 @@
 //! One run of a benchmark: its output, its figures, and their comparison with those of other binaries.
 
-use std::{fmt, time::Duration};
+use std::{
+    fmt,
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 /// A run of a benchmark. It prints lines as they come, and keeps the figures for the final table.
 pub struct Benchmark<'a> {
@@ -8,6 +12,7 @@ pub struct Benchmark<'a> {
     pub(super) idle_period: Duration,
     print: &'a mut dyn FnMut(String),
     figures: Figures,
+    changes: Vec<Range<Instant>>,
 }
 
 impl fmt::Debug for Benchmark<'_> {
@@ -19,7 +24,7 @@ impl fmt::Debug for Benchmark<'_> {
 impl<'a> Benchmark<'a> {
     /// Starts a run that passes each line of its output to `print`.
     pub fn new(idle_period: Duration, print: &'a mut dyn FnMut(String)) -> Self {
-        Self { idle_period, print, figures: Figures::default() }
+        Self { idle_period, print, figures: Figures::default(), changes: Vec::new() }
     }
 
     pub(super) fn print(&mut self, line: String) {
@@ -28,11 +33,17 @@ impl<'a> Benchmark<'a> {
 
     /// Records one value of a figure. `None` means that the binaries do not report it.
     pub(super) fn record(&mut self, name: &str, value: impl Into<Option<f64>>) {
-        let value = value.into();
-        match self.figures.0.iter_mut().find(|(known, _)| known == name) {
-            Some((_, values)) => values.extend(value),
-            None => self.figures.0.push((name.to_owned(), Vec::from_iter(value))),
-        }
+        self.figures.add(name, value.into());
+    }
+
+    /// Records the time that a change has taken from its webhook until its result was visible.
+    pub(super) fn record_change(&mut self, name: &str, begun: Instant, time: Duration) {
+        self.record(name, time.as_secs_f64());
+        self.changes.push(begun..begun + time);
+    }
+
+    pub(super) fn is_during_change(&self, time: Instant) -> bool {
+        self.changes.iter().any(|change| change.contains(&time))
     }
 
     /// Ends the run and returns its figures.
@@ -42,11 +53,23 @@ impl<'a> Benchmark<'a> {
     }
 }
 
-/// The measured values of each figure of one run, in the order of their first measurement.
+/// The measured values of each figure of one build, in the order of their first measurement.
 #[derive(Debug, Default)]
 pub struct Figures(Vec<(String, Vec<f64>)>);
 
 impl Figures {
+    fn add(&mut self, name: &str, values: impl IntoIterator<Item = f64>) {
+        match self.0.iter_mut().find(|(known, _)| known == name) {
+            Some((_, known)) => known.extend(values),
+            None => self.0.push((name.to_owned(), Vec::from_iter(values))),
+        }
+    }
+
+    /// Adds the values of another run.
+    pub(super) fn append(&mut self, run: Self) {
+        run.0.into_iter().for_each(|(name, values)| self.add(&name, values));
+    }
+
     /// Returns the median of a figure, or the upper of its two middle values. Returns `None` if it was not measured.
     #[must_use]
     pub fn median(&self, name: &str) -> Option<f64> {
@@ -87,6 +110,13 @@ mod tests {
         let mut benchmark = Benchmark::new(Duration::ZERO, &mut print);
         values.iter().for_each(|(name, value)| benchmark.record(name, *value));
         benchmark.finish()
+    }
+
+    #[test]
+    fn a_median_covers_the_values_of_all_rounds() {
+        let mut pool = figures(&[("time", Some(1.0)), ("time", Some(2.0)), ("time", Some(3.0))]);
+        pool.append(figures(&[("time", Some(8.0)), ("time", Some(9.0)), ("parses", Some(4.0))]));
+        assert_eq!((pool.median("time"), pool.median("parses")), (Some(3.0), Some(4.0)));
     }
 
     #[test]

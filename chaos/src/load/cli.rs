@@ -29,9 +29,12 @@ pub struct LoadArguments {
     /// Number of hubs to start
     #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
     hubs: u8,
-    /// Directory with other binaries, such as the last release. They run first, and the ratios to them are printed
+    /// Directory with other binaries, such as the last release. The ratios to them are printed
     #[arg(long, global = true, value_name = "DIR")]
     baseline: Option<PathBuf>,
+    /// Number of runs, whose values are pooled. With --baseline, the builds take turns, so a drift of the machine affects both
+    #[arg(long, global = true, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    rounds: u8,
     /// Time for which idle processes are measured. The default covers each of a session's timers once
     #[arg(long, global = true, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     idle_seconds: u64,
@@ -132,14 +135,26 @@ pub(crate) fn run(arguments: &LoadArguments) -> ExitCode {
 async fn perform(arguments: &LoadArguments) -> Result<()> {
     let (programs, print) = (Programs::locate()?, &mut |line: String| println!("{line}"));
     programs.path("windlass-hub")?;
-    let mut baseline = None;
-    if let Some(folder) = &arguments.baseline {
-        print(format!("baseline, with the binaries in {}:", folder.display()));
-        baseline = Some(Box::pin(measure(arguments, Programs::within(folder.clone()), print)).await?);
-        print("\nbinaries under test:".to_owned());
+    let (mut figures, mut baseline) = (Figures::default(), Figures::default());
+    for round in 0..arguments.rounds {
+        for is_baseline in [round % 2 == 0, round % 2 == 1] {
+            let (programs, pool) = match (&arguments.baseline, is_baseline) {
+                (None, true) => continue,
+                (None, false) => (programs.clone(), &mut figures),
+                (Some(folder), true) => {
+                    print(format!("baseline, with the binaries in {}:", folder.display()));
+                    (Programs::within(folder.clone()), &mut baseline)
+                }
+                (Some(_), false) => {
+                    print("binaries under test:".to_owned());
+                    (programs.clone(), &mut figures)
+                }
+            };
+            pool.append(Box::pin(measure(arguments, programs, print)).await?);
+            print(String::new());
+        }
     }
-    let figures = Box::pin(measure(arguments, programs, print)).await?;
-    print(format!("\n{}", figures.table(baseline.as_ref())));
+    print(figures.table(arguments.baseline.is_some().then_some(&baseline)));
     Ok(())
 }
 

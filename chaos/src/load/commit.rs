@@ -152,7 +152,7 @@ impl Target<'_> {
         let times = watch.wait(clusters, &commit, begun).await?;
         wait_for_quiet(&fixture.group).await?;
         let (sent, received) = fleet.statistics.traffic();
-        benchmark.record("time until the last cluster is Synced, s", times.last.as_secs_f64());
+        benchmark.record_change("time until the last cluster is Synced, s", begun, times.last);
         let cost = self.idle.record_cost(measurement, (fixture, fleet), clusters, benchmark).await?;
         let mut line =
             format!("first Synced after {:.2?}, last after {:.2?}; per cluster: {cost}", times.first, times.last);

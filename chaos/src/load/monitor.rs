@@ -12,10 +12,13 @@ use crate::cluster::{api::Api, fleet::CLUSTERS, group::Group, latency::Latencies
 /// The pause between two reads.
 const READ_PAUSE: Duration = Duration::from_millis(50);
 
+/// The start and the duration of a read.
+type Read = (Instant, Duration);
+
 /// A client that reads one Cluster from each hub in turn.
 pub(super) struct HubMonitor {
     leader: (usize, u64),
-    reader: JoinHandle<(Latencies, u64)>,
+    reader: JoinHandle<(Vec<Read>, u64)>,
     stop: DropGuard,
 }
 
@@ -34,7 +37,14 @@ impl HubMonitor {
     /// Prints and records the latency of the reads. Fails if a hub does not respond, or if there was an election since the start.
     pub(super) async fn finish(self, group: &Group, benchmark: &mut Benchmark<'_>) -> Result<()> {
         drop(self.stop);
-        let (latencies, failed) = self.reader.await?;
+        let (reads, failed) = self.reader.await?;
+        let (mut latencies, mut during_changes) = (Latencies::default(), Latencies::default());
+        for (begun, time) in reads {
+            latencies.push(time);
+            if benchmark.is_during_change(begun) {
+                during_changes.push(time);
+            }
+        }
         ensure_hubs_respond(group).await?;
         let (before, now) = (self.leader, group.leader_and_term().await.context("the hubs have no leader")?);
         let describe = |(hub, term): (usize, u64)| format!("hub {} in term {term}", hub + 1);
@@ -42,19 +52,22 @@ impl HubMonitor {
         benchmark
             .print(format!("API reads: {latencies}, {failed} failed; the leader did not change during these reads"));
         benchmark.record("P99 latency of API reads, ms", latencies.percentile(99).map(|it| it.as_secs_f64() * 1e3));
+        if let Some(time) = during_changes.percentile(99) {
+            benchmark.record("P99 latency of API reads during the commits, ms", time.as_secs_f64() * 1e3);
+        }
         Ok(())
     }
 }
 
-/// Returns the durations of all reads, and the number of reads that failed.
-async fn read_until(api: &Api, stop: &CancellationToken) -> (Latencies, u64) {
-    let (mut latencies, mut failed) = (Latencies::default(), 0_u64);
+/// Returns all reads, and the number of reads that failed.
+async fn read_until(api: &Api, stop: &CancellationToken) -> (Vec<Read>, u64) {
+    let (mut reads, mut failed) = (Vec::new(), 0_u64);
     let path = format!("{CLUSTERS}/{}", cluster_name(0));
     for hub in (0..api.hubs()).cycle().take_while(|_| !stop.is_cancelled()) {
         let begun = Instant::now();
         failed += u64::from(api.get(hub, &path).await.is_err());
-        latencies.push(begun.elapsed());
+        reads.push((begun, begun.elapsed()));
         tokio::time::sleep(READ_PAUSE).await;
     }
-    (latencies, failed)
+    (reads, failed)
 }

@@ -55,7 +55,7 @@ pub async fn measure(
         wait_for_rollout(&fixture, &commit, "Succeeded", has_phase("Succeeded")).await?;
         let time = begun.elapsed();
         wait_for_quiet(group).await?;
-        benchmark.record("time until the rollout has succeeded, s", time.as_secs_f64());
+        benchmark.record_change("time until the rollout has succeeded, s", begun, time);
         let cost = idle.record_cost(measurement, (&fixture, &fleet), agents.agents, benchmark).await?;
         benchmark.print(format!("commit {number}: {STEPS} steps rolled out in {time:.2?}; per cluster: {cost}"));
     }
