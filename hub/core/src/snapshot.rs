@@ -348,7 +348,7 @@ impl Reader {
             Record::Cluster(uid, record) => state.insert_cluster(uid, record),
             Record::Token(hash, record) => state.insert_token(hash, record),
             Record::Assignment(name, record) => state.insert_assignment(name, Arc::unwrap_or_clone(record)),
-            Record::Rollout(name, record) => state.rollouts.insert_mut(name, Arc::new(record)),
+            Record::Rollout(name, record) => state.insert_rollout(name, record),
             Record::Request(request, record) => load_request(state, request, record),
             Record::Hub(node, record) => state.hubs.insert_mut(node, Arc::new(record)),
             Record::HubToken(hash, record) => state.hub_tokens.insert_mut(hash, Arc::new(record)),
@@ -495,8 +495,14 @@ pub fn bundles_in(record: &[u8]) -> Result<Vec<Digest>, SnapshotError> {
 /// Returns the hash of the state. It is equal on all replicas that have applied the same log entries.
 #[must_use]
 pub fn hash(state: &State) -> Digest {
+    hash_releasing(state.clone())
+}
+
+/// Like [`hash`], but releases the records as [`write_releasing`] does.
+#[must_use]
+pub fn hash_releasing(state: State) -> Digest {
     let mut whole = blake3::Hasher::new();
-    let result = write::<SnapshotError>(state, |record| {
+    let result = write_releasing::<SnapshotError>(state, |record| {
         whole.update(&(record.len() as u64).to_le_bytes());
         whole.update(&record);
         Ok(())

@@ -13,12 +13,14 @@ mod disconnection;
 mod failures;
 mod footprint;
 pub mod freeze;
+mod groups;
 pub mod holds;
 mod hubs;
 mod indexes;
 mod inexact_searches;
 mod keys;
 mod lookups;
+mod members;
 mod owners;
 mod parsed_fields;
 mod plans;
@@ -68,9 +70,10 @@ pub use self::{
     hubs::{Hashes, HubRecord, HubTokenRecord, TrustRecord},
     keys::{GroupKey, HeldKeys, KeyId},
     lookups::{OwnerFlags, SpecFlags, StatusFlags},
+    members::Members,
     owners::Owner,
     parsed_fields::{HeadId, ParsedFields},
-    plans::{Members, PlanRecord},
+    plans::PlanRecord,
     plugin_runs::{PLUGIN_RUNS_MAX, PluginRun, PluginRunChange, PluginRuns, ReplacedOutput},
     quarantine::QuarantineRecord,
     rerendering::{RenderingRecord, Rerendered},
@@ -144,8 +147,8 @@ pub struct ObjectRecord {
     pub generation: u64,
     /// `metadata.labels`, copied here so that selectors need not parse the JSON. Records with equal labels can share them.
     pub labels: Arc<BTreeMap<String, String>>,
-    /// The UIDs in `metadata.ownerReferences`.
-    pub owners: Vec<String>,
+    /// The UIDs in `metadata.ownerReferences`. Records with equal owners can share them.
+    pub owners: Arc<[String]>,
     /// Whether `metadata.deletionTimestamp` is set.
     pub deleting: bool,
     /// The object as JSON. For a Secret, the data is omitted.
@@ -165,7 +168,7 @@ impl ObjectRecord {
             revision: StateRevision::ZERO,
             generation: 0,
             labels: Arc::default(),
-            owners: Vec::new(),
+            owners: Arc::default(),
             deleting: false,
             body: object.to_string().into(),
             sealed: None,
@@ -239,8 +242,8 @@ pub struct AssignmentRecord {
     pub ordinal: Ordinal,
     /// Assignments with equal policies can share them.
     pub policy: Arc<AssignmentPolicy>,
-    /// The most recently requested operation.
-    pub operation: Option<Operation>,
+    /// The most recently requested operation. It is boxed because most assignments have none.
+    pub operation: Option<Box<Operation>>,
     /// The ID of the most recently requested operation.
     pub last_operation: OperationId,
     /// The cluster's generation when a field that the agent receives last changed.
@@ -270,7 +273,7 @@ impl AssignmentRecord {
             last_good: self.last_good.clone(),
             ordinal: self.ordinal,
             policy: (*self.policy).clone(),
-            operation: self.operation.clone().filter(|_| !self.has_ended()),
+            operation: self.operation.as_deref().filter(|_| !self.has_ended()).cloned(),
         }
     }
 
@@ -352,7 +355,7 @@ pub struct State {
     /// All objects. Change them with `insert_object` and `remove_object`, which update `owned`.
     pub(crate) objects: LargeMap<ObjectKey, ObjectRecord>,
     /// An index of the Applications by the UID of each owner.
-    owned: Map<(String, ObjectKey), ()>,
+    owned: groups::GroupIndex<ObjectKey>,
     /// Cluster records, by the UID of the Cluster object. Change them with `insert_cluster` and `remove_cluster`.
     pub(crate) clusters: LargeMap<String, ClusterRecord>,
     /// The number of cluster records with a session, by the node ID of its hub.
@@ -373,8 +376,8 @@ pub struct State {
     pub(crate) site_deliveries: Map<String, crate::air_gap::SiteDelivery>,
     /// Assignments, by Application name.
     pub(crate) assignments: LargeMap<NamespacedName, AssignmentRecord>,
-    /// An index of the assignments by Cluster UID and Application name.
-    assigned: FleetMap<(String, NamespacedName), ()>,
+    /// An index of the assignments by Cluster UID.
+    assigned: groups::GroupIndex<NamespacedName>,
     /// An index of the Applications that have no assignment and are not being deleted.
     unassigned: Map<NamespacedName, ()>,
     pub(crate) rollouts: Map<NamespacedName, RolloutRecord>,
@@ -458,6 +461,12 @@ impl State {
         &self.meta
     }
 
+    /// Returns the newest state hashes that the hubs have published.
+    #[must_use]
+    pub fn hashes(&self) -> &Hashes {
+        &self.hashes
+    }
+
     #[must_use]
     pub fn object(&self, key: &ObjectKey) -> Option<&Arc<ObjectRecord>> {
         self.objects.get(key)
@@ -531,10 +540,16 @@ impl State {
     /// agent's share.
     #[must_use]
     pub fn on_agent(&self, application: &NamespacedName) -> Option<&AssignmentRecord> {
-        match self.assignment(application) {
-            Some(record) if record.cluster == app_of_apps::CLUSTER => self.parent(application)?.part.as_ref(),
-            record => record.map(|record| &**record),
-        }
+        self.agent_share(application, self.assignment(application)?)
+    }
+
+    /// Like [`Self::on_agent`], for a caller that has the `whole` assignment already.
+    pub(crate) fn agent_share<'a>(
+        &'a self,
+        application: &NamespacedName,
+        whole: &'a AssignmentRecord,
+    ) -> Option<&'a AssignmentRecord> {
+        if whole.cluster == app_of_apps::CLUSTER { self.parent(application)?.part.as_ref() } else { Some(whole) }
     }
 
     /// Returns all assignments. An app-of-apps Application that also deploys through an agent appears twice: once as a

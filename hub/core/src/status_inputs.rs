@@ -52,8 +52,10 @@ impl State {
     #[must_use]
     pub fn status_inputs(&self, application: &NamespacedName, uid: &str) -> StatusInputs<'_> {
         let replaced = self.replaced.get(application).filter(|record| record.uid == uid);
-        let runs = self.on_agent(application).filter(|record| record.uid == uid).map(|record| record.cluster.as_str());
-        let assignment = self.assignment(application).filter(|record| record.uid == uid).map(|record| &**record);
+        let (name, whole) = self.assignments.get_key_value(application).map(|(name, it)| (name, &**it)).unzip();
+        let on_agent = whole.and_then(|whole| self.agent_share(application, whole));
+        let runs = on_agent.filter(|record| record.uid == uid).map(|record| record.cluster.as_str());
+        let assignment = whole.filter(|record| record.uid == uid);
         let target = assignment.and_then(|record| record.target.as_ref());
         let owner = ObjectKey::application(application);
         let quarantine = target.and_then(|target| self.quarantine(&owner, &target.digest));
@@ -63,10 +65,7 @@ impl State {
             !is_held && quarantine.is_none() && target.is_some_and(|target| Some(target.digest) != released);
         StatusInputs {
             version: self.meta().version,
-            waiting: (is_waiting && self.has(Feature::WaitingReasons))
-                .then(|| self.assignments.get_key_value(application))
-                .flatten()
-                .map(|(application, _)| (self, application)),
+            waiting: name.filter(|_| is_waiting && self.has(Feature::WaitingReasons)).map(|name| (self, name)),
             stored: self.objects.get_key_value(&owner).map(|(key, _)| (self, &key.name)),
             knowledge: self.knowledge(application),
             is_rerendered: self.has_held_target(application),

@@ -327,7 +327,7 @@ mod tests {
                 revision: StateRevision(1),
                 generation: 1,
                 labels: Arc::default(),
-                owners: Vec::new(),
+                owners: Arc::default(),
                 deleting: value.pointer("/metadata/deletionTimestamp").is_some(),
                 body: value.to_string().into(),
                 sealed: None,

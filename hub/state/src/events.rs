@@ -154,7 +154,7 @@ mod tests {
             revision: StateRevision(revision),
             generation: 1,
             labels: Arc::default(),
-            owners: Vec::new(),
+            owners: Arc::default(),
             deleting: false,
             body: "x".repeat(bytes).into(),
             sealed: None,

@@ -209,7 +209,7 @@ impl ApiServer {
             revision: given_revision(&value)?.unwrap_or_default(),
             generation: json::at(&value, &["metadata", "generation"]).and_then(Value::as_u64).unwrap_or_default(),
             labels: std::sync::Arc::default(),
-            owners: Vec::new(),
+            owners: [].into(),
             deleting: json::at(&value, &["metadata", "deletionTimestamp"]).is_some(),
             body: body.clone().into(),
             sealed,

@@ -20,7 +20,7 @@ pub fn lineage(state: &State, parent: &NamespacedName) -> BTreeSet<ObjectKey> {
     let mut names = chain(parent);
     // An ApplicationSet can be gone before its Applications are.
     let top = names.last().and_then(|name| state.object(&ObjectKey::application(name)));
-    let deleted: Vec<_> = top.iter().flat_map(|it| &it.owners).filter_map(|uid| state.deletion(uid)).collect();
+    let deleted: Vec<_> = top.iter().flat_map(|it| &*it.owners).filter_map(|uid| state.deletion(uid)).collect();
     names.extend(deleted.iter().filter_map(|set| set.parent()).flat_map(|name| chain(&name)));
     let applications = names.iter().map(ObjectKey::application);
     applications.flat_map(|key| [owner(state, &key), key]).chain(deleted.iter().map(|set| set.object.clone())).collect()

@@ -60,7 +60,7 @@ impl AssignmentRecord {
     #[must_use]
     pub fn part_request(&self) -> Option<&Operation> {
         let is_wave = self.policy.sync_options.iter().any(|it| it == windlass_model::resource::RESYNC_OPTION);
-        self.operation.as_ref().filter(|asked| is_wave && !asked.terminate)
+        self.operation.as_deref().filter(|asked| is_wave && !asked.terminate)
     }
 
     /// Returns the sync option for a release of `bundle` to a part, if the agent may report it as applied without a new sync.

@@ -114,7 +114,7 @@ impl Marks<'_> {
         }
         match change.kind() {
             Kind::Application => {
-                let owners = change.object.owners.iter().chain(previous.into_iter().flat_map(|it| &it.owners));
+                let owners = change.object.owners.iter().chain(previous.into_iter().flat_map(|it| &*it.owners));
                 self.groups.extend(owners.cloned().map(StatusGroup::Set));
                 if is_edit() {
                     self.edited_application(&change.key.name);

@@ -269,7 +269,7 @@ impl Transaction {
         self.touched.remove(key);
         let revision = self.next_revision();
         json::set(&mut value, &["metadata", "resourceVersion"], json!(revision.to_string()));
-        let object = self.state.sharing_labels(key, record(&value, revision, sealed));
+        let object = self.state.sharing_metadata(key, record(&value, revision, sealed));
         self.state.insert_object(key.clone(), Arc::clone(&object));
         if previous.is_none() && self.unfinished.contains(key) {
             return;

@@ -21,19 +21,13 @@ impl State {
         &'a self,
         cluster: &'a str,
     ) -> impl Iterator<Item = (&'a NamespacedName, &'a AssignmentRecord)> + 'a {
-        let whole = self.assigned_to(cluster).filter_map(|name| Some((name, &**self.assignments.get(name)?)));
+        let whole = self.assigned.members(cluster).filter_map(|name| Some((name, &**self.assignments.get(name)?)));
         whole.chain(self.parts_on(cluster))
     }
 
     /// Returns the number of [`Self::assignments_of`] without looking up each of them.
     pub(crate) fn count_assignments(&self, cluster: &str) -> usize {
-        self.assigned_to(cluster).count() + self.parts_on(cluster).count()
-    }
-
-    fn assigned_to<'a>(&'a self, cluster: &'a str) -> impl Iterator<Item = &'a NamespacedName> {
-        let from = (cluster.to_owned(), NamespacedName::new("", ""));
-        let names = self.assigned.range(from..).map(|((of, name), _)| (of, name));
-        names.take_while(move |(of, _)| *of == cluster).map(|(_, name)| name)
+        self.assigned.count(cluster) + self.parts_on(cluster).count()
     }
 
     fn parts_on<'a>(&'a self, cluster: &'a str) -> impl Iterator<Item = (&'a NamespacedName, &'a AssignmentRecord)> {
@@ -58,7 +52,7 @@ impl State {
 
     pub(crate) fn insert_assignment(&mut self, application: NamespacedName, mut record: AssignmentRecord) {
         let known = self.assignments.get(&application);
-        // A policy takes 0.5 KiB, and the Applications of an ApplicationSet often have the same one.
+        // The Applications of an ApplicationSet often have the same policy.
         let has_policy = |other: &&Arc<AssignmentRecord>| other.policy == record.policy;
         let preceding = || self.assignments.range(..&application).next_back().map(|(_, other)| other);
         if let Some(other) = known.filter(has_policy).or_else(|| preceding().filter(has_policy)) {
@@ -66,7 +60,7 @@ impl State {
         }
         if known.is_none_or(|known| known.cluster != record.cluster) {
             self.remove_assignment(&application);
-            self.assigned.insert_mut((record.cluster.clone(), application.clone()), ());
+            self.assigned.insert(&record.cluster, application.clone());
             self.unassigned.remove_mut(&application);
         }
         self.assignments.insert_mut(application, Arc::new(record));
@@ -74,8 +68,7 @@ impl State {
 
     pub(crate) fn remove_assignment(&mut self, application: &NamespacedName) {
         let Some(known) = self.assignments.get(application) else { return };
-        let entry = (known.cluster.clone(), application.clone());
-        self.assigned.remove_mut(&entry);
+        self.assigned.remove(&known.cluster, application);
         self.assignments.remove_mut(application);
         self.index_unassigned(application);
     }

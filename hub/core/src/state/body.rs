@@ -45,7 +45,31 @@ pub(super) struct BodyLayout {
     status: Range<usize>,
 }
 
+/// A [`BodyLayout`] in half the space, because every object keeps one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PackedLayout {
+    /// The ranges in the order of their fields. That of a missing spec is empty.
+    ranges: [(u32, u32); 4],
+    has_operation: bool,
+}
+
+impl PackedLayout {
+    pub(super) fn unpack(self) -> Option<BodyLayout> {
+        let widen = |(start, end): (u32, u32)| Some(usize::try_from(start).ok()?..usize::try_from(end).ok()?);
+        let [version, annotations, spec, status] = self.ranges.map(widen);
+        let (spec, has_operation) = (spec.filter(|spec| !spec.is_empty()), self.has_operation);
+        Some(BodyLayout { version: version?, annotations: annotations?, has_operation, spec, status: status? })
+    }
+}
+
 impl BodyLayout {
+    pub(super) fn pack(&self) -> Option<PackedLayout> {
+        let narrow = |range: &Range<usize>| u32::try_from(range.start).ok().zip(u32::try_from(range.end).ok());
+        let spec = self.spec.clone().unwrap_or_default();
+        let ranges = [narrow(&self.version)?, narrow(&self.annotations)?, narrow(&spec)?, narrow(&self.status)?];
+        Some(PackedLayout { ranges, has_operation: self.has_operation })
+    }
+
     /// Returns `None` for JSON that the state machine has not written.
     pub(super) fn of(body: &str) -> Option<Self> {
         #[derive(Deserialize)]
@@ -172,7 +196,7 @@ impl ObjectRecord {
 
     pub fn spec(&self) -> Option<Value> {
         match self.layout() {
-            Some(layout) => parse_part(self.body.serialized().get(layout.spec.clone()?)?),
+            Some(layout) => parse_part(self.body.serialized().get(layout.spec?)?),
             None => json::remove(&mut self.value(), &["spec"]),
         }
     }
@@ -193,7 +217,7 @@ impl ObjectRecord {
     }
 
     pub(crate) fn status_text(&self) -> Option<&str> {
-        self.body.serialized().get(self.layout()?.status.clone())?.strip_prefix(STATUS_KEY)
+        self.body.serialized().get(self.layout()?.status)?.strip_prefix(STATUS_KEY)
     }
 
     /// Returns the next revision of this object, with another status. Returns `None` if the state machine has not
@@ -204,7 +228,7 @@ impl ObjectRecord {
 
     /// Returns the next revision of this object, with the same content.
     pub(crate) fn with_revision(&self, revision: StateRevision) -> Option<Self> {
-        self.with_status_member(["", self.body.serialized().get(self.layout()?.status.clone())?], revision)
+        self.with_status_member(["", self.body.serialized().get(self.layout()?.status)?], revision)
     }
 
     fn with_status_member(&self, [key, status]: [&str; 2], revision: StateRevision) -> Option<Self> {
@@ -227,11 +251,11 @@ impl ObjectRecord {
             revision,
             generation: self.generation,
             labels: Arc::clone(&self.labels),
-            owners: self.owners.clone(),
+            owners: Arc::clone(&self.owners),
             deleting: self.deleting,
             body: body.into(),
             sealed: self.sealed.clone(),
-            known: self.known.for_new_status(layout),
+            known: self.known.for_new_status(&layout),
         })
     }
 }

@@ -178,7 +178,7 @@ impl State {
                 return DeletionOrigin { user, ..DeletionOrigin::default() };
             }
         };
-        let mut uids = self.object(&owner).map(|it| &it.uid).into_iter().chain(&object.owners);
+        let mut uids = self.object(&owner).map(|it| &it.uid).into_iter().chain(&*object.owners);
         let inherited = uids.find_map(|uid| self.deletion(uid).filter(|it| !it.deleted_by.is_empty()));
         let owner = inherited.map_or(&owner, |record| &record.object);
         let mut origin = inherited.map(|record| record.origin.clone()).unwrap_or_default();

@@ -20,10 +20,9 @@ impl State {
         owner: &'a str,
         namespace: &'a str,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<ObjectRecord>)> + 'a {
-        let from = (owner.to_owned(), ObjectKey::application(&NamespacedName::new(namespace, "")));
-        let entries = self.owned.range(from..).map(|(entry, _)| entry);
-        let own = entries.take_while(move |(uid, key)| uid == owner && key.name.namespace == namespace);
-        own.filter_map(|(_, key)| Some((key, self.objects.get(key)?)))
+        let keys = self.owned.range(owner, ObjectKey::new(Kind::Application, namespace, "")..);
+        keys.take_while(move |key| key.name.namespace == namespace)
+            .filter_map(|key| Some((key, self.objects.get(key)?)))
     }
 
     /// Returns the clusters whose agents have not completed a deletion, sorted by UID.
@@ -42,19 +41,22 @@ impl State {
         own.filter_map(|(_, uid)| Some((uid, self.clusters.get(uid)?)))
     }
 
-    /// Returns a new record that shares its labels with its previous revision, or else with the preceding object, if they
-    /// are equal. Even one label takes 0.6 KiB, and the Applications of an ApplicationSet often have the same ones.
-    pub(crate) fn sharing_labels(&self, key: &ObjectKey, mut record: ObjectRecord) -> Arc<ObjectRecord> {
+    /// Returns a new record that shares equal labels and owners with its previous revision, or else with the preceding
+    /// object. Even one label takes 0.6 KiB, and the Applications of an ApplicationSet often have the same ones.
+    pub(crate) fn sharing_metadata(&self, key: &ObjectKey, mut record: ObjectRecord) -> Arc<ObjectRecord> {
         let nearest = self.objects.range(..=key.clone()).next_back();
         if let Some((_, known)) = nearest.filter(|(_, known)| known.labels == record.labels) {
             record.labels = Arc::clone(&known.labels);
+        }
+        if let Some((_, known)) = nearest.filter(|(_, known)| known.owners == record.owners) {
+            record.owners = Arc::clone(&known.owners);
         }
         Arc::new(record)
     }
 
     /// Inserts an object from a snapshot.
     pub(crate) fn load_object(&mut self, key: ObjectKey, record: Arc<ObjectRecord>) {
-        let record = self.sharing_labels(&key, Arc::unwrap_or_clone(record));
+        let record = self.sharing_metadata(&key, Arc::unwrap_or_clone(record));
         self.insert_object(key, record);
     }
 
@@ -65,16 +67,16 @@ impl State {
             return;
         }
         self.remove_object(&key);
-        for owner in &record.owners {
-            self.owned.insert_mut((owner.clone(), key.clone()), Arc::new(()));
+        for owner in &*record.owners {
+            self.owned.insert(owner, key.clone());
         }
         self.objects.insert_mut(key.clone(), record);
         self.index_unassigned(&key.name);
     }
 
     pub(crate) fn remove_object(&mut self, key: &ObjectKey) {
-        for owner in self.objects.get(key).into_iter().flat_map(|known| &known.owners) {
-            self.owned.remove_mut(&(owner.clone(), key.clone()));
+        for owner in self.objects.get(key).into_iter().flat_map(|known| &*known.owners) {
+            self.owned.remove(owner, key);
         }
         if self.objects.remove_mut(key) && key.kind == Kind::Application {
             self.index_unassigned(&key.name);
@@ -189,16 +191,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_record_keeps_its_labels_and_shares_equal_ones(writes in proptest::collection::vec((name(), name()), 1..20)) {
+        fn a_record_keeps_its_labels_and_owners_and_shares_equal_ones(
+            writes in proptest::collection::vec((name(), name(), name()), 1..20),
+        ) {
             let mut state = State::default();
-            for (name, tier) in writes {
+            for (name, tier, owner) in writes {
                 let key = ObjectKey::new(Kind::Application, "argocd", name);
                 let labels = Arc::new([("tier".to_owned(), tier.to_owned())].into());
-                let record = ObjectRecord { labels, ..ObjectRecord::unstored(&json!({})) };
-                let stored = state.sharing_labels(&key, record.clone());
+                let record = ObjectRecord { labels, owners: [owner.to_owned()].into(), ..ObjectRecord::unstored(&json!({})) };
+                let stored = state.sharing_metadata(&key, record.clone());
                 prop_assert_eq!(&*stored, &record);
                 if let Some((_, nearest)) = state.all_objects().take_while(|(other, _)| **other <= key).last() {
                     prop_assert_eq!(Arc::ptr_eq(&nearest.labels, &stored.labels), nearest.labels == record.labels);
+                    prop_assert_eq!(Arc::ptr_eq(&nearest.owners, &stored.owners), nearest.owners == record.owners);
                 }
                 state.insert_object(key, stored);
             }
@@ -222,7 +227,7 @@ mod tests {
                     let scanned = all.filter(|(_, record)| record.owners.iter().any(|uid| uid == owner));
                     prop_assert!(state.applications_owned_by(owner, namespace).eq(scanned));
                 }
-                prop_assert!(state.owned.keys().all(|(_, key)| state.object(key).is_some()));
+                prop_assert!(NAMES.iter().flat_map(|it| state.owned.members(it)).all(|key| state.object(key).is_some()));
             }
         }
 

@@ -239,12 +239,12 @@ impl ObjectRecord {
     fn annotations_text(&self) -> Option<&str> {
         let json = self.body.serialized();
         let parse = || json_at(json, &["metadata", "annotations"]);
-        self.layout().map_or_else(parse, |layout| json.get(layout.annotations.clone()))
+        self.layout().map_or_else(parse, |layout| json.get(layout.annotations))
     }
 
     fn spec_text(&self) -> Option<&str> {
         let json = self.body.serialized();
-        self.layout().map_or_else(|| json_at(json, &["spec"]), |layout| json.get(layout.spec.clone()?))
+        self.layout().map_or_else(|| json_at(json, &["spec"]), |layout| json.get(layout.spec?))
     }
 
     /// Returns the JSON of the status, even if the state machine has not written this record.

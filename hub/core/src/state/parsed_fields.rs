@@ -18,7 +18,9 @@ use windlass_model::{
 use windlass_protocol::dependencies::DEPENDS_ON_ANNOTATION;
 
 use super::{
-    Body, Footprint, ObjectRecord, OwnerFlags, SpecFlags, StatusBasis, StatusFlags, body::BodyLayout, sites::SiteFields,
+    Body, Footprint, ObjectRecord, OwnerFlags, SpecFlags, StatusBasis, StatusFlags,
+    body::{BodyLayout, PackedLayout},
+    sites::SiteFields,
 };
 use crate::{app_of_apps, summary, work::ObjectWork};
 
@@ -26,14 +28,20 @@ use crate::{app_of_apps, summary, work::ObjectWork};
 #[derive(Debug, Default)]
 pub struct ParsedFields {
     head: OnceLock<Arc<HeadFields>>,
-    layout: OnceLock<Option<BodyLayout>>,
+    layout: OnceLock<Option<PackedLayout>>,
     status: OnceLock<StatusFlags>,
-    may_list_missing_features: OnceLock<bool>,
     basis: OnceLock<Box<StatusBasis>>,
+    rare: OnceLock<Box<RareFields>>,
+    derived: OnceLock<Box<dyn Any + Send + Sync>>,
+}
+
+/// The cached values that most revisions of an Application never get.
+#[derive(Debug, Default)]
+struct RareFields {
+    may_list_missing_features: OnceLock<bool>,
     summary: OnceLock<Option<Body>>,
     site: OnceLock<Option<Box<SiteFields>>>,
     repositories: OnceLock<Box<[String]>>,
-    derived: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 /// The cached values that do not depend on the status. Revisions that differ only in their status share them.
@@ -65,9 +73,13 @@ impl ParsedFields {
         self.head.get_or_init(Arc::default)
     }
 
+    fn rare(&self) -> &RareFields {
+        self.rare.get_or_init(Box::default)
+    }
+
     /// Returns the values that remain valid when the status is replaced.
-    pub(super) fn for_new_status(&self, layout: BodyLayout) -> Self {
-        Self { head: Arc::clone(self.head()).into(), layout: Some(layout).into(), ..Self::default() }
+    pub(super) fn for_new_status(&self, layout: &BodyLayout) -> Self {
+        Self { head: Arc::clone(self.head()).into(), layout: layout.pack().into(), ..Self::default() }
     }
 }
 
@@ -77,8 +89,8 @@ impl ObjectRecord {
         HeadId(Arc::clone(self.known.head()))
     }
 
-    pub(super) fn layout(&self) -> Option<&BodyLayout> {
-        self.known.layout.get_or_init(|| BodyLayout::of(self.body.serialized())).as_ref()
+    pub(super) fn layout(&self) -> Option<BodyLayout> {
+        self.known.layout.get_or_init(|| BodyLayout::of(self.body.serialized())?.pack()).as_ref()?.unpack()
     }
 
     pub(crate) fn status_basis(&self) -> Option<&StatusBasis> {
@@ -94,14 +106,12 @@ impl ObjectRecord {
 
     /// Copies the results of the searches in the `previous` revision of a Cluster, from which only its counters differ.
     pub(crate) fn reuse_searches_of(&self, previous: &Self) {
-        if self.head_id() != previous.head_id() {
-            return;
+        let Some(searches) = previous.known.rare.get().filter(|_| self.head_id() == previous.head_id()) else { return };
+        if matches!(searches.site.get(), Some(None)) {
+            self.known.rare().site.get_or_init(|| None);
         }
-        if matches!(previous.known.site.get(), Some(None)) {
-            self.known.site.get_or_init(|| None);
-        }
-        if let Some(found) = previous.known.may_list_missing_features.get() {
-            self.known.may_list_missing_features.get_or_init(|| *found);
+        if let Some(found) = searches.may_list_missing_features.get() {
+            self.known.rare().may_list_missing_features.get_or_init(|| *found);
         }
     }
 
@@ -111,7 +121,7 @@ impl ObjectRecord {
 
     /// Returns the cached result of a `search` of a Cluster's status for the list of features that its agent lacks.
     pub(super) fn may_list_missing_features(&self, search: impl FnOnce() -> bool) -> bool {
-        *self.known.may_list_missing_features.get_or_init(search)
+        *self.known.rare().may_list_missing_features.get_or_init(search)
     }
 
     /// Returns `spec.project`, or `default` if it is not set.
@@ -185,7 +195,7 @@ impl ObjectRecord {
     /// Returns the identities of the repositories that an Application uses or has used, without duplicates.
     #[must_use]
     pub fn repository_identities(&self) -> &[String] {
-        self.known.repositories.get_or_init(|| {
+        self.known.rare().repositories.get_or_init(|| {
             let value = self.value();
             let identities: BTreeSet<_> =
                 sources::current_and_past_repositories(&value).map(RepositoryUrl::identity).collect();
@@ -195,7 +205,7 @@ impl ObjectRecord {
 
     /// Returns the schedule and the hold of a Cluster, or `None` if it has neither.
     pub(super) fn site(&self) -> Option<&SiteFields> {
-        self.known.site.get_or_init(|| SiteFields::parse(self)).as_deref()
+        self.known.rare().site.get_or_init(|| SiteFields::parse(self)).as_deref()
     }
 
     /// Returns a value that another crate derives from the JSON, and caches it. An object caches one such value, so this returns
@@ -211,7 +221,7 @@ impl ObjectRecord {
             ObjectWork::Parse.count();
             summary::of(kind, self.body.serialized()).map(|text| text.as_str().to_owned().into())
         };
-        self.known.summary.get_or_init(summarize).as_ref()
+        self.known.rare().summary.get_or_init(summarize).as_ref()
     }
 }
 

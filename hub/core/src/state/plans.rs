@@ -1,9 +1,8 @@
-//! The records of plans that are too large for one command, and the states of a Rollout's members.
+//! The records of plans that are too large for one command, and of their Rollouts.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use rpds::RedBlackTreeMapSync;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use windlass_formats::time::Millis;
 use windlass_model::{
     ids::NamespacedName,
@@ -26,76 +25,15 @@ pub struct PlanRecord {
     pub next: Option<u32>,
 }
 
-/// The state of each Rollout member that has an outcome, with a count for each state. Thousands of members report one
-/// by one, so neither updating nor counting may iterate over all of them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Members {
-    states: RedBlackTreeMapSync<NamespacedName, MemberState>,
-    counts: BTreeMap<MemberState, usize>,
-}
-
-impl Members {
-    /// Returns the state of a member, or `None` if it has no outcome yet.
-    #[must_use]
-    pub fn get(&self, application: &NamespacedName) -> Option<MemberState> {
-        self.states.get(application).copied()
-    }
-
-    /// Returns the members that have an outcome, sorted by Application name.
-    pub fn iter(&self) -> impl Iterator<Item = (&NamespacedName, MemberState)> {
-        self.states.iter().map(|(name, state)| (name, *state))
-    }
-
-    /// Returns the number of members that have an outcome.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.states.size()
-    }
-
-    /// Returns whether no member has an outcome yet.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.states.is_empty()
-    }
-
-    /// Returns the number of members in `state`.
-    #[must_use]
-    pub fn count(&self, state: MemberState) -> usize {
-        self.counts.get(&state).copied().unwrap_or_default()
-    }
-
-    /// Clears the outcome of a member, which is then in progress again.
-    pub(crate) fn remove(&mut self, application: &NamespacedName) {
-        if let Some(count) = self.get(application).and_then(|before| self.counts.get_mut(&before)) {
-            *count = count.saturating_sub(1);
-        }
-        self.states.remove_mut(application);
-    }
-
-    pub(crate) fn insert(&mut self, application: NamespacedName, state: MemberState) {
-        self.remove(&application);
-        *self.counts.entry(state).or_default() += 1;
-        self.states.insert_mut(application, state);
-    }
-}
-
-impl Serialize for Members {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(&self.states)
-    }
-}
-
-impl<'de> Deserialize<'de> for Members {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut members = Self::default();
-        for (application, state) in BTreeMap::deserialize(deserializer)? {
-            members.insert(application, state);
-        }
-        Ok(members)
-    }
-}
-
 impl State {
+    pub(crate) fn insert_rollout(&mut self, name: NamespacedName, mut record: RolloutRecord) {
+        // Each owner keeps several finished Rollouts, and each of them lists all its Applications.
+        if record.phase.is_final() {
+            record.done.compact(&record.spec);
+        }
+        self.rollouts.insert_mut(name, Arc::new(record));
+    }
+
     /// Returns the plans that are staged or in progress, with the UIDs of their Rollouts.
     pub fn plans(&self) -> impl Iterator<Item = (&String, &PlanRecord)> {
         self.plans.iter().map(|(uid, record)| (uid, &**record))

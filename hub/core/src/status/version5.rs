@@ -22,7 +22,7 @@ pub(super) fn operation(
 ) {
     let bundle = record.bundles().find(|bundle| bundle.digest == report.bundle);
     let revision = bundle.map(|bundle| bundle.revision.as_str()).unwrap_or_default();
-    let asked = report.id.and_then(|id| record.operation.as_ref().filter(|operation| operation.id == id));
+    let asked = report.id.and_then(|id| record.operation.as_deref().filter(|operation| operation.id == id));
     let known = ApplicationStatus::new(status).operation_state().as_json().filter(|known| {
         let number = report.id.map(|id| json!(id.0.to_string()));
         let same = OperationState::new(known).started_at() == report.started_at.rfc3339();

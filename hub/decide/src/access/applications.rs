@@ -125,7 +125,7 @@ impl Authorizer<'_> {
     }
 
     fn rollout_policy(&self, key: &ObjectKey, application: &Value) -> Option<NamespacedName> {
-        let owners = self.state.object(key).map(|record| record.owners.clone()).unwrap_or_default();
+        let owners = self.state.object(key).map(|record| std::sync::Arc::clone(&record.owners)).unwrap_or_default();
         let record = ObjectRecord { owners, ..ObjectRecord::unstored(application) };
         PolicyIndex::of(self.state).follows(key, &record, "")?.1
     }

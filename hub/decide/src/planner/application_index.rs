@@ -5,6 +5,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash as _, Hasher as _},
+    sync::Arc,
 };
 
 use serde::Deserialize;
@@ -63,7 +64,7 @@ struct Owner {
 struct Application {
     revision: StateRevision,
     head: HeadId,
-    owners: Vec<String>,
+    owners: Arc<[String]>,
     fingerprint: u64,
     /// The size of the spec, labels and annotations, in bytes of JSON.
     bytes: usize,
@@ -143,12 +144,12 @@ impl ApplicationIndex {
         }
         self.forget(name);
         let (print, bytes) = measure(name, record.body.parse().unwrap_or_default());
-        for owner in &record.owners {
+        for owner in &*record.owners {
             let sum = self.owned.entry(owner.clone()).or_default();
             *sum = sum.wrapping_add(print);
         }
         self.note_request(name, record);
-        let owners = record.owners.clone();
+        let owners = Arc::clone(&record.owners);
         let known = Application { revision: record.revision, head, owners, fingerprint: print, bytes };
         self.generated_bytes += known.generated_bytes();
         self.applications.insert(name.clone(), known);
@@ -166,11 +167,11 @@ impl ApplicationIndex {
         self.asking.remove(name);
         let Some(known) = self.applications.remove(name) else { return };
         self.generated_bytes -= known.generated_bytes();
-        for owner in known.owners {
-            let left = self.owned.get(&owner).map_or(0, |sum| sum.wrapping_sub(known.fingerprint));
+        for owner in &*known.owners {
+            let left = self.owned.get(owner).map_or(0, |sum| sum.wrapping_sub(known.fingerprint));
             match left {
-                0 => drop(self.owned.remove(&owner)),
-                left => drop(self.owned.insert(owner, left)),
+                0 => drop(self.owned.remove(owner)),
+                left => drop(self.owned.insert(owner.clone(), left)),
             }
         }
     }

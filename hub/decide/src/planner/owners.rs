@@ -114,7 +114,7 @@ impl<'a> Graph<'a> {
             if !record.owners.is_empty() {
                 owned.push(object);
             }
-            for owner in &record.owners {
+            for owner in &*record.owners {
                 named.insert(owner.as_str());
                 dependents.entry(owner.as_str()).or_default().push(object);
             }

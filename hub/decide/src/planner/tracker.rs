@@ -54,7 +54,8 @@ pub enum Planning {
 pub struct Tracker<S: SourceTypes> {
     /// The committed results, for the rollout controller.
     pub renders: Renders,
-    planned: BTreeMap<NamespacedName, PlannedInputs<S>>,
+    /// The values are boxed, because insertions in the order of names leave half of each node empty.
+    planned: BTreeMap<NamespacedName, Box<PlannedInputs<S>>>,
     /// The digest of the projects, destinations and settings that Applications were last planned with. `None` forces
     /// all Applications to be planned again.
     context: Option<Digest>,
@@ -179,7 +180,7 @@ impl<S: SourceTypes> Tracker<S> {
     /// Returns the URLs of the Git repositories that these Applications were last planned with.
     #[must_use]
     pub fn repositories_of(&self, names: &BTreeSet<NamespacedName>) -> BTreeSet<String> {
-        let urls = names.iter().filter_map(|name| self.planned.get(name)).flat_map(PlannedInputs::repositories);
+        let urls = names.iter().filter_map(|name| self.planned.get(name)).flat_map(|seen| seen.repositories());
         urls.collect::<BTreeSet<_>>().into_iter().map(str::to_owned).collect()
     }
 
@@ -245,7 +246,7 @@ impl<S: SourceTypes> Tracker<S> {
         match seen {
             Some(seen) => {
                 self.fresh.remove(&name);
-                self.planned.insert(name, seen);
+                self.planned.insert(name, Box::new(seen));
             }
             None => self.retry([name]),
         }

@@ -159,7 +159,7 @@ impl PlanRun {
         // An ApplicationSet gives up an Application that has moved to a parent.
         let applied = changed.iter().filter_map(|key| draft.object(key));
         let applied = applied.filter(|it| !it.owners.is_empty() && it.parent(draft.control_namespace()).is_some());
-        let owners: BTreeSet<&String> = applied.flat_map(|record| &record.owners).collect();
+        let owners: BTreeSet<&String> = applied.flat_map(|record| &*record.owners).collect();
         let sets = draft.objects(Kind::ApplicationSet, None).filter(|(_, set)| owners.contains(&set.uid));
         for (key, _) in sets {
             if followed.removed.iter().all(|(_, removed)| removed != key) {

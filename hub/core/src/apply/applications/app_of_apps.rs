@@ -108,7 +108,7 @@ impl Transaction {
         let Some(record) = self.state.parent(application).cloned() else { return };
         let Some(mut part) = record.part.clone() else { return };
         part.last_operation = part.last_operation.next().max(operation.id);
-        part.operation = Some(Operation { id: part.last_operation, ..operation.clone() });
+        part.operation = Some(Box::new(Operation { id: part.last_operation, ..operation.clone() }));
         if operation.terminate {
             // An agent that has not started the wave would start it automatically.
             part.policy_mut().automated = None;

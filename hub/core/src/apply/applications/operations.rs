@@ -100,7 +100,7 @@ impl Transaction {
             operation.bundle.clone_from(&record.released);
         }
         self.terminate_part(application, uid, &operation);
-        record.operation = Some(operation);
+        record.operation = Some(Box::new(operation));
         self.put_assignment(application, record);
         Ok(())
     }

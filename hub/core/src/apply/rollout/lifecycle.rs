@@ -83,7 +83,7 @@ impl Transaction {
             done: Members::default(),
             created_at: self.state.meta.now,
         };
-        self.state.rollouts.insert_mut(name.clone(), Arc::new(record));
+        self.state.insert_rollout(name.clone(), record);
         self.dirty_rollouts.insert(name.clone());
         let key = ObjectKey { kind: Kind::Rollout, name: name.clone() };
         // Delay the watch event until the end of the envelope, when the spec and status have been written.
@@ -206,7 +206,7 @@ impl Transaction {
 
     pub(crate) fn put_rollout(&mut self, name: &NamespacedName, mut rollout: RolloutRecord) {
         rollout.phase = self.legacy_phase(name).unwrap_or_else(|| phase(&rollout));
-        self.state.rollouts.insert_mut(name.clone(), Arc::new(rollout));
+        self.state.insert_rollout(name.clone(), rollout);
         self.dirty_rollouts.insert(name.clone());
     }
 

@@ -114,7 +114,7 @@ impl Fleet {
     /// Returns the generated Applications that are not being deleted.
     fn living(&self) -> Vec<String> {
         let apps = self.hub.state.objects(Kind::Application, None);
-        let apps = apps.filter(|(_, record)| !record.deleting && record.owners == [SET]);
+        let apps = apps.filter(|(_, record)| !record.deleting && *record.owners == [SET]);
         apps.map(|(key, _)| key.name.name.clone()).collect()
     }
 

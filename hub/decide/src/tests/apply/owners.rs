@@ -68,7 +68,7 @@ fn dependents_are_deleted_when_all_known_owners_are_gone() {
     assert_eq!(names(&hub, "default"), ["foreign", "kept", "owner"]);
     assert_eq!(names(&hub, "argocd"), Vec::<String>::new(), "an owner must be in the namespace of its dependents");
     let kept = hub.state.object(&key("kept")).unwrap();
-    assert_eq!(kept.owners, ["uid-owner"], "the reference to a missing owner is removed");
+    assert_eq!(*kept.owners, ["uid-owner"], "the reference to a missing owner is removed");
     delete(&mut hub, key("owner")).unwrap();
     settle(&mut hub);
     assert_eq!(names(&hub, "default"), ["foreign"]);

@@ -86,7 +86,7 @@ proptest! {
         // The agent's clock may have gone back.
         part.receipt = receipt(1 + u64::from(is_current), sync, later.map(|phase| report(phase, 10)).or(earlier));
         if is_terminated {
-            (part.operation, part.policy_mut().automated) = (Some(windlass_decide::planner::termination()), None);
+            (part.operation, part.policy_mut().automated) = (Some(windlass_decide::planner::termination().into()), None);
         }
         let is_applied = is_current && later.map_or(sync == SyncStatus::Synced, |phase| phase == Succeeded);
         let has_stopped = is_current && later.is_none_or(OperationPhase::is_final);
@@ -107,7 +107,7 @@ proptest! {
 
 #[test]
 fn a_termination_names_its_obstacle_and_does_not_wait_for_an_agent_that_never_joined() {
-    let part = AssignmentRecord { operation: Some(windlass_decide::planner::termination()), ..part(wave()) };
+    let part = AssignmentRecord { operation: Some(windlass_decide::planner::termination().into()), ..part(wave()) };
     for own in [report(Succeeded, 50), terminated()] {
         assert!(shown(own.clone(), &part, AgentLink::Disconnected).message.contains("not connected"));
         assert!(shown(own.clone(), &part, AgentLink::AirGapped).message.contains("needs an export"));
@@ -134,7 +134,7 @@ fn only_a_successful_sync_shows_that_an_older_agent_has_run_its_hooks() {
         assert_eq!(shown(report(Succeeded, 50), &part, AgentLink::Connected).phase, expected);
     }
     part.receipt = receipt(2, SyncStatus::Synced, Some(earlier));
-    part.operation = Some(windlass_decide::planner::termination());
+    part.operation = Some(windlass_decide::planner::termination().into());
     assert_eq!(shown(report(Succeeded, 50), &part, AgentLink::Connected), terminated());
 }
 

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_base_is_the_bundle_that_the_agent_runs() {
+    fn the_base_comes_from_the_assignment_and_not_from_the_report() {
         let [good, running, new] = [1, 2, 3].map(|byte| Some(Digest([byte; 32])));
         assert_eq!(step([new, new, good], running), good.zip(new), "released at once");
         assert_eq!(step([new, running, good], running), running.zip(new), "waiting for a rollout");
