@@ -136,7 +136,7 @@ impl Planner {
         git_wait: Duration,
     ) -> Self {
         let watches = Watches::new(sources.clone());
-        let admission = Arc::new(Mutex::new(Admission::new(replica.state())));
+        let admission = Arc::new(Mutex::new(Admission::new(Arc::default())));
         Self {
             replica,
             sources,
@@ -282,6 +282,9 @@ impl Planner {
         self.pending_prunes.clear();
         self.background = Background::default();
         self.awaiting_room.clear();
+        // Only a pass replaces this state. A follower would keep it, with the old revision of every object.
+        let state = if self.secret.is_some() { self.replica.state() } else { Arc::default() };
+        self.admission = Arc::new(Mutex::new(Admission::new(state)));
         self.reviews = Reviews::new();
         self.providers.retain(&BTreeSet::new());
         self.renderer.cancel_plugin_jobs();

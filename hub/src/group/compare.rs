@@ -5,6 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::CancellationToken;
 use windlass_hub_core::{Command, Effect, State, snapshot, state::Hashes};
 use windlass_hub_state::replica::Replica;
@@ -19,42 +20,49 @@ const ATTEMPTS_MAX: usize = 5;
 ///
 /// Returns a message if this hub has diverged, in which case the caller must stop it. Returns `None` at shutdown.
 pub async fn compare(replica: Replica, shutdown: CancellationToken) -> Option<String> {
-    let mut picked = replica.live().states_to_hash();
     let mut effects = replica.live().effects();
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => return None,
-            changed = picked.changed() => {
-                if changed.is_err() {
-                    return None;
-                }
-                if let Some(state) = replica.live().take_state_to_hash() {
-                    state_hash(&replica, state).await;
-                }
-            }
-            batch = effects.recv() => match batch {
+    // Both run at once, because unread effects keep replaced objects in memory, and hashing a large state takes seconds.
+    let comparing = async {
+        loop {
+            match effects.recv().await {
                 Ok(batch) => {
-                    let stated = batch.iter().filter_map(|effect| match effect {
-                        Effect::Hashes(hashes) => Some(hashes),
+                    let reason = batch.iter().find_map(|effect| match effect {
+                        Effect::Hashes(hashes) => differs(&replica, hashes),
                         _ => None,
                     });
-                    for hashes in stated {
-                        if let Some(reason) = differs(&replica, hashes) {
-                            return Some(reason);
-                        }
+                    if reason.is_some() {
+                        return reason;
                     }
                 }
                 // A missed comparison is harmless, because the next one detects the same divergence.
-                Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => {}
-                Err(tokio::sync::broadcast::error::RecvError::Closed) => return None,
-            },
+                Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return None,
+            }
+        }
+    };
+    tokio::select! {
+        () = shutdown.cancelled() => None,
+        reason = comparing => reason,
+        reason = publish_hashes(&replica) => reason,
+    }
+}
+
+/// Hashes each selected state. Returns a message if a majority has already published another hash.
+async fn publish_hashes(replica: &Replica) -> Option<String> {
+    let mut picked = replica.live().states_to_hash();
+    loop {
+        picked.changed().await.ok()?;
+        let Some(state) = replica.live().take_state_to_hash() else { continue };
+        state_hash(replica, state).await;
+        if let Some(reason) = differs(replica, replica.state().hashes()) {
+            return Some(reason);
         }
     }
 }
 
 async fn state_hash(replica: &Replica, state: Arc<State>) {
     let applied = state.meta().applied;
-    let hashing = tokio::task::spawn_blocking(move || snapshot::hash(&state));
+    let hashing = tokio::task::spawn_blocking(move || snapshot::hash_releasing(Arc::unwrap_or_clone(state)));
     let Ok(hash) = hashing.await else { return };
     replica.live().set_hashed(applied, hash);
     tracing::debug!(applied, %hash, "computed the state hash");

@@ -1,17 +1,19 @@
 //! Tests ApplicationSets on a complete hub: SCM provider requests and failures, webhooks, and Git polling.
+//! Also tests the comparison of state hashes, and the memory that idle components retain.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use axum::response::IntoResponse;
 use http::StatusCode;
 use ring::hmac;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use windlass_formats::time::Millis;
 use windlass_hub_core::{
-    Command, ObjectKey, State,
+    Command, Effect, ObjectKey, State,
     command::{Part, Write},
 };
-use windlass_model::resource::Kind;
+use windlass_model::{ids::Digest, resource::Kind};
 use windlass_source::{CommitId, Repository};
 use windlass_test_support::soon;
 
@@ -22,7 +24,7 @@ use self::{
 use crate::{
     config::{Config, Flags},
     init::init,
-    node::Node,
+    node::{ApiRuntime, Components, Node, Sockets, Trust, operator_key, start_replica},
 };
 
 #[allow(dead_code, reason = "shared with the tests of another crate")]
@@ -38,25 +40,30 @@ struct Hub {
     _folder: TempDir,
 }
 
+async fn initialize() -> (Config, TempDir) {
+    windlass_transport::install_crypto_provider();
+    let folder = tempfile::tempdir().unwrap();
+    let secret = folder.path().join("webhook");
+    std::fs::write(&secret, SECRET).unwrap();
+    let any = Some("127.0.0.1:0".parse().unwrap());
+    let flags = Flags {
+        data: Some(folder.path().join("hub")),
+        listen_agents: any,
+        listen_api: any,
+        listen_peers: any,
+        webhook_secret_file: Some(secret),
+        ..Flags::default()
+    };
+    let mut config = Config::load(&flags).unwrap();
+    // Disable periodic planning and polling, so that only notifications trigger them.
+    (config.plan_period, config.git_poll) = (Duration::from_secs(3_600), Duration::from_secs(3_600));
+    init(&config).await.unwrap();
+    (config, folder)
+}
+
 impl Hub {
     async fn start() -> Self {
-        windlass_transport::install_crypto_provider();
-        let folder = tempfile::tempdir().unwrap();
-        let secret = folder.path().join("webhook");
-        std::fs::write(&secret, SECRET).unwrap();
-        let any = Some("127.0.0.1:0".parse().unwrap());
-        let flags = Flags {
-            data: Some(folder.path().join("hub")),
-            listen_agents: any,
-            listen_api: any,
-            listen_peers: any,
-            webhook_secret_file: Some(secret),
-            ..Flags::default()
-        };
-        let mut config = Config::load(&flags).unwrap();
-        // Disable periodic planning and polling, so that only notifications trigger them.
-        (config.plan_period, config.git_poll) = (Duration::from_secs(3_600), Duration::from_secs(3_600));
-        init(&config).await.unwrap();
+        let (config, folder) = initialize().await;
         Self { node: Node::start(&config).await.unwrap(), _folder: folder }
     }
 
@@ -215,5 +222,44 @@ async fn sets_poll_git_at_their_own_interval_and_on_refresh() {
     hub.node.replica.propose("user:test", "test", Vec::new(), command).await.unwrap();
     hub.wait_for(&["often-a", "often-b", "rarely-a", "rarely-b"]).await;
     hub.wait(|state| state.object(&key).is_some_and(|set| !set.has_annotation(REFRESH))).await;
+    hub.node.stop().await;
+}
+
+/// The planner of a follower runs no pass. A state that it kept would retain the old revision of every object.
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_components_do_not_keep_the_state_that_they_started_with() {
+    let (config, _folder) = initialize().await;
+    let sealer = operator_key(&config.trust(), None).unwrap();
+    let trust = Arc::new(Trust::load(&config.trust(), &sealer).unwrap());
+    let (replica, peers) = start_replica(&config, &trust, &sealer).await.unwrap();
+    soon(replica.raft().leadership().wait_for(|it| it.is_leader)).await.unwrap();
+    replica.read_barrier().await.unwrap();
+    let runtime = ApiRuntime::start().unwrap();
+    let sockets = Sockets::bind(&config, &trust, &replica, &runtime).unwrap();
+    let first = Arc::downgrade(&replica.state());
+    let _components = Components::build(&config, &replica, &trust, &sealer, &sockets, Vec::new()).unwrap();
+    replica.propose("hub", "test", Vec::new(), Command::Tick { elapsed: Millis(1) }).await.unwrap();
+    assert_eq!(first.strong_count(), 0);
+    replica.raft().shutdown().await;
+    peers.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hub_publishes_its_state_hash_and_stops_if_the_majority_has_another() {
+    let hub = Hub::start().await;
+    let replica = &hub.node.replica;
+    soon(replica.raft().leadership().wait_for(|it| it.is_leader)).await.unwrap();
+    let (node, mut effects) = (replica.raft().identity().node, replica.live().effects());
+    let propose = |command| replica.propose("hub", "test", Vec::new(), command);
+    while replica.state().meta().applied < 10_000 {
+        futures::future::try_join_all((0..200).map(|_| propose(Command::Tick { elapsed: Millis(0) }))).await.unwrap();
+    }
+    while !soon(effects.recv()).await.unwrap().iter().any(|it| matches!(it, Effect::Hashes(_))) {}
+    let (applied, own) = replica.live().hashed().unwrap();
+    assert_eq!(replica.state().hashes().majority(&[node]), Some(own));
+    let hash = Digest::of(b"another state");
+    propose(Command::StateHash { node, applied, hash }).await.unwrap();
+    let reason = soon(hub.node.failed()).await;
+    assert!(reason.contains(&format!("hash {own}, expected {hash}")), "{reason}");
     hub.node.stop().await;
 }
