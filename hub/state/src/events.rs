@@ -2,7 +2,7 @@
 //! the oldest buffered change gets [`Gone`].
 //!
 //! The newest changes are kept whole, because every watch reads them. In older ones, a replaced revision shares its unchanged
-//! parts with the revision before it.
+//! parts with the revision before it, or with the next one if the buffer does not reach back that far.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -62,19 +62,19 @@ impl OlderChange {
 
 impl Ring {
     fn push_older(&mut self, change: &Change) {
-        let previous = change.previous.as_ref().map(|previous| self.share_replaced(previous));
         let (key, object) = (change.key.clone(), Arc::clone(&change.object).into());
+        let previous = change.previous.as_ref().map(|previous| self.share_replaced(previous, &object));
         let (revision, bytes) = (change.revision, size(change));
         self.older.push_back(OlderChange { change: change.change, key, revision, object, previous, bytes });
     }
 
     /// Shrinks a replaced revision in the change that created it, and returns it. A current revision is never shrunk,
     /// because the state keeps it whole anyway.
-    fn share_replaced(&mut self, replaced: &Arc<ObjectRecord>) -> KeptRevision {
+    fn share_replaced(&mut self, replaced: &Arc<ObjectRecord>, next: &KeptRevision) -> KeptRevision {
         let whole = KeptRevision::from(Arc::clone(replaced));
         let position = self.older.partition_point(|change| change.revision < replaced.revision);
         let Some(origin) = self.older.get_mut(position).filter(|origin| origin.object.is(replaced)) else {
-            return whole;
+            return whole.sharing_with(next).unwrap_or(whole);
         };
         origin.object = origin.previous.as_ref().and_then(|earlier| whole.sharing_with(earlier)).unwrap_or(whole);
         origin.object.clone()
@@ -214,6 +214,22 @@ mod tests {
         let older = &ring.kinds[&Kind::Cluster].older;
         let bytes: usize = older.iter().map(|change| change.object.own_bytes()).sum();
         assert!(older.len() > 200 && bytes < older.len() * 1_000, "{} revisions keep {bytes} bytes", older.len());
+
+        // In a large fleet, the buffer has only one change of most objects.
+        let (mut ring, single) = (EventRing::default(), || changes.iter().step_by(2));
+        single().for_each(|change| ring.push(change.clone()));
+        let read = ring.after(Kind::Cluster, StateRevision::ZERO, usize::MAX).unwrap();
+        assert!(read.iter().map(|change| &**change).eq(single()));
+        let older = &ring.kinds[&Kind::Cluster].older;
+        let bytes: usize =
+            older.iter().filter_map(|change| change.previous.as_ref()).map(KeptRevision::own_bytes).sum();
+        assert!(older.len() > 50 && bytes < older.len() * 1_000, "{} revisions keep {bytes} bytes", older.len());
+
+        // The chain of revisions starts with one that is not in the buffer.
+        let mut ring = EventRing::default();
+        changes[9..].iter().for_each(|change| ring.push(change.clone()));
+        let read = ring.after(Kind::Cluster, StateRevision::ZERO, usize::MAX).unwrap();
+        assert!(read.iter().map(|change| &**change).eq(&changes[9..]));
     }
 
     #[test]

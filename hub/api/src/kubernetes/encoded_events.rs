@@ -25,7 +25,7 @@ use crate::server::{error::ApiError, media::Representation};
 /// The maximum number of cached events. It covers about one second of changes on a busy hub, in a few representations.
 const TEXTS_MAX: usize = 4_096;
 /// The maximum total size of the cached events.
-const BYTES_MAX: usize = 16 * 1024 * 1024;
+const BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A cache of recently encoded objects, shared by all watches that send the same object in the same representation.
 #[derive(Debug, Default)]
@@ -61,7 +61,8 @@ impl EncodedEvents {
         if let Some(text) = self.find(presentation, key, record) {
             return Ok(text);
         }
-        let text = Bytes::from(presentation.object(view, key, record, Header::Absent)?);
+        // The copy has no spare capacity, which the limit would not count.
+        let text = Bytes::copy_from_slice(presentation.object(view, key, record, Header::Absent)?.as_bytes());
         if key.kind != Kind::Secret && !view.has_missed_details() {
             let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
             kept.bytes += text.len();

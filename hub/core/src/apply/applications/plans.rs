@@ -104,7 +104,8 @@ impl Transaction {
         members.sort_by(|a, b| a.application.cmp(&b.application));
         let rollout = (!members.is_empty()).then(|| plan.rollout.clone());
         if let Some(name) = &rollout {
-            let steps = vec![RolloutStep { members }];
+            // The list is kept for a long time, so it moves to an allocation without spare capacity.
+            let steps = vec![RolloutStep { members: members.split_off(0) }];
             self.open_rollout(name, plan.uid, (plan.owner, plan.cause, revision), steps)?;
             self.forget_finished(name, plan.owner);
         }

@@ -1,4 +1,4 @@
-//! Keeps a replaced revision of an object as its difference from an earlier one.
+//! Keeps a replaced revision of an object as its difference from another one.
 //!
 //! Revisions that differ only in their status share the metadata and the spec, and the unchanged part of the history or
 //! the facts. The current revision is always one string, so that readers can borrow it.
@@ -11,7 +11,7 @@ use super::ObjectRecord;
 
 /// The starts of the long fields of a status. A wrong match only reduces what is shared.
 const LONG_FIELDS: [&str; 2] = ["\"facts\":", "\"history\":["];
-/// The number of characters by which a long field is found in the earlier status. A full history loses its first entries.
+/// The number of characters by which a long field is found in the other status. A full history loses its first entries.
 const PROBE_CHARS: usize = 48;
 /// The number of bytes that are compared at a time.
 const BLOCK_BYTES: usize = 128;
@@ -19,7 +19,7 @@ const BLOCK_BYTES: usize = 128;
 /// One revision of an object, for a buffer of past changes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct KeptRevision {
-    /// The revision itself, or an earlier one with the same metadata and spec.
+    /// The revision itself, or another one with the same metadata and spec.
     base: Arc<ObjectRecord>,
     difference: Option<Arc<StatusDifference>>,
 }
@@ -42,18 +42,18 @@ impl From<Arc<ObjectRecord>> for KeptRevision {
 }
 
 impl KeptRevision {
-    /// Returns this revision as its difference from `earlier`, if that saves at least a quarter of its size. Returns `None`
+    /// Returns this revision as its difference from `other`, if that saves at least a quarter of its size. Returns `None`
     /// too once the differences have cost as much as a whole revision, so that this one becomes a better base.
     #[must_use]
-    pub fn sharing_with(&self, earlier: &Self) -> Option<Self> {
-        let (record, base) = (&self.base, &earlier.base);
-        if self.difference.is_some() || record.head_id() != base.head_id() {
+    pub fn sharing_with(&self, other: &Self) -> Option<Self> {
+        let (record, base) = (&self.base, &other.base);
+        if self.difference.is_some() || Arc::ptr_eq(record, base) || record.head_id() != base.head_id() {
             return None;
         }
         let status = record.status_text()?;
         let (start, shared) = base.status_text().and_then(|known| common_part(status, known)).unwrap_or_default();
         let (before, after) = (status.get(..start)?, status.get(start + shared.len()..)?);
-        let (size, drift) = (record.body.size(), earlier.difference.as_ref().map_or(0, |it| it.drift) + after.len());
+        let (size, drift) = (record.body.size(), other.difference.as_ref().map_or(0, |it| it.drift) + after.len());
         ((before.len() + after.len()) * 4 <= size * 3 && drift <= size).then(|| {
             let (before, after) = (before.into(), after.into());
             let difference = StatusDifference { revision: record.revision, before, shared, after, drift };
@@ -76,7 +76,7 @@ impl KeptRevision {
         self.base.with_status(&status, difference.revision).map(Arc::new)
     }
 
-    /// Returns the number of bytes of JSON that this revision does not share with an earlier one.
+    /// Returns the number of bytes of JSON that this revision does not share with another one.
     #[must_use]
     pub fn own_bytes(&self) -> usize {
         self.difference.as_ref().map_or_else(|| self.base.body.size(), |it| it.before.len() + it.after.len())
