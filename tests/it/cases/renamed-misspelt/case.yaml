@@ -14,6 +14,9 @@ steps:
     expect:
     - {get: persistentvolumeclaim/ledger, path: .metadata.uid, is: $claim}
     - {get: deployment/checkout, path: .metadata.uid, is: $web}
+# A pending prune would wait until the new claim is bound, and this cluster has no volumes.
+- expect:
+  - {get: application/renamed-misspelt, path: '.status.conditions[?(@.type=="PrunePending")].type', is: ""}
 - commit: third
 - expect:
   - {get: deployment/checkout, is: ""}
