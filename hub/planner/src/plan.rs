@@ -3,6 +3,9 @@
 //!
 //! A pass skips an Application whose object, commit, project and clusters are unchanged since the last pass. A review in
 //! the background finds the changes that nothing signals.
+//!
+//! A pass releases the state that it has read before it carries out its last plan. That state would keep the old records
+//! of every Application and Cluster that the plan changes.
 
 mod applications;
 mod batches;
@@ -22,7 +25,7 @@ mod watch;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -104,8 +107,8 @@ pub struct Planner {
     /// The cluster Secrets that a quota refused in the last pass.
     secrets_over_quota: BTreeSet<ObjectKey>,
     background: Background,
-    /// The manifests and Applications that this pass has admitted.
-    admission: Arc<Mutex<Admission>>,
+    /// The manifests and Applications that this pass has admitted. It is empty while unused, because it keeps a state.
+    admission: OnceLock<Arc<Mutex<Admission>>>,
     awaiting_room: BTreeMap<NamespacedName, Room>,
     /// The new Applications for which the last rolled-out revision failed to render, each with that revision. It is not
     /// retried until the next round of the review.
@@ -136,7 +139,6 @@ impl Planner {
         git_wait: Duration,
     ) -> Self {
         let watches = Watches::new(sources.clone());
-        let admission = Arc::new(Mutex::new(Admission::new(Arc::default())));
         Self {
             replica,
             sources,
@@ -158,7 +160,7 @@ impl Planner {
             cluster_secrets: BTreeMap::new(),
             secrets_over_quota: BTreeSet::new(),
             background: Background::default(),
-            admission,
+            admission: OnceLock::new(),
             awaiting_room: BTreeMap::new(),
             unrendered: BTreeMap::new(),
             pending_prunes: BTreeMap::new(),
@@ -282,9 +284,6 @@ impl Planner {
         self.pending_prunes.clear();
         self.background = Background::default();
         self.awaiting_room.clear();
-        // Only a pass replaces this state. A follower would keep it, with the old revision of every object.
-        let state = if self.secret.is_some() { self.replica.state() } else { Arc::default() };
-        self.admission = Arc::new(Mutex::new(Admission::new(state)));
         self.reviews = Reviews::new();
         self.providers.retain(&BTreeSet::new());
         self.renderer.cancel_plugin_jobs();
@@ -320,6 +319,7 @@ impl Planner {
             // Plan the generated Applications in this same pass.
             self.application_index.refresh(&self.replica.state());
         }
+        drop(state);
         self.tracker.renders.note_unfinished_sets(!self.background.unfinished_sets.is_empty());
         self.collect_reviews();
         self.plan_applications(&repositories).await;
@@ -332,6 +332,7 @@ impl Planner {
         self.review_pending_prunes(&repositories).await;
         self.start_review(&repositories).await;
         self.watches.end();
+        self.admission.take();
     }
 
     /// Shows the head of the branch in the status of the next Applications that it does not change.

@@ -79,12 +79,14 @@ impl Planner {
             return;
         }
         unplanned.extend(wanted.iter().cloned());
-        for mut group in planner::groups(&state, wanted.clone(), GROUP) {
+        let groups = planner::groups(&state, wanted.clone(), GROUP);
+        // The last group gets the last reference to the state.
+        for (state, mut group) in std::iter::repeat_n(state, groups.len()).zip(groups) {
             // Each round that fails moves at least one project to the background.
-            let is_committed = loop {
+            let commit = loop {
                 group.retain(|name| wanted.contains(name));
-                let overdue = match self.plan_group(&state, &applications, &group, repositories).await {
-                    Ok(is_committed) => break is_committed,
+                let overdue = match self.render_group(&state, &applications, &group, repositories).await {
+                    Ok(commit) => break commit,
                     Err(overdue) => overdue,
                 };
                 for project in overdue {
@@ -97,6 +99,16 @@ impl Planner {
             };
             for name in &group {
                 wanted.remove(name);
+            }
+            drop(state);
+            if wanted.is_empty() {
+                self.admission.take();
+            }
+            let is_committed = match commit {
+                Some(commit) => self.commit_group(&applications, &group, commit).await,
+                None => false,
+            };
+            for name in &group {
                 if is_committed && !self.background.backlog.is_held(name) {
                     unplanned.remove(name);
                 }
@@ -115,7 +127,11 @@ impl Planner {
         self.awaiting_room.retain(|name, _| state.object(&ObjectKey::application(name)).is_some_and(|it| !it.deleting));
         let admitted = self.awaiting_room.extract_if(.., |_, room| admission.has_room(content, room));
         self.tracker.retry(admitted.map(|(name, _)| name));
-        self.admission = Arc::new(Mutex::new(admission));
+        self.admission = Arc::new(Mutex::new(admission)).into();
+    }
+
+    pub(super) fn admission(&self) -> &Arc<Mutex<Admission>> {
+        self.admission.get_or_init(|| Arc::new(Mutex::new(Admission::new(self.replica.state()))))
     }
 
     /// Makes this pass plan the Applications whose plugin has finished or must be retried.
@@ -217,7 +233,7 @@ impl Planner {
             }
             PreparedApplication::Render(render) => render,
         };
-        let admit = |cluster: &str| lock(&self.admission).admit_to_cluster((name, &render.project), cluster).err();
+        let admit = |cluster: &str| lock(self.admission()).admit_to_cluster((name, &render.project), cluster).err();
         if let Some(refusal) = render.cluster().and_then(admit) {
             let (change, found) = (render.refuse(refusal.to_string()), SourceResolution::Nothing);
             let result = PlanResult::unrendered(PlanOutcome::unrendered(Arc::clone(record), change, found, Vec::new()));
@@ -259,7 +275,7 @@ impl Planner {
             outdated,
             errors,
             places,
-            admission: Arc::clone(&self.admission),
+            admission: Arc::clone(self.admission()),
         }))
     }
 }

@@ -101,17 +101,17 @@ impl<'a> OpenProjects<'a> {
 }
 
 impl Planner {
-    /// Renders a group of Applications and proposes the changes. Returns whether all changes were committed.
+    /// Renders a group of Applications for [`Self::commit_group`]. Returns `None` during a shutdown.
     ///
     /// # Errors
-    /// Returns the projects whose turn is over. Nothing has been committed then.
-    pub(super) async fn plan_group(
+    /// Returns the projects whose turn is over.
+    pub(super) async fn render_group(
         &mut self,
         state: &Arc<State>,
         applications: &Applications,
         group: &[NamespacedName],
         repositories: &Arc<Repositories>,
-    ) -> Result<bool, Vec<String>> {
+    ) -> Result<Option<GroupCommit>, Vec<String>> {
         let (mut rendering, mut names) = (JoinSet::new(), group.iter());
         let mut commit = GroupCommit::new(self, state, self.background.backlog.pass());
         let mut open = OpenProjects::of(state, group);
@@ -140,13 +140,13 @@ impl Planner {
                 // The runtime is shutting down. A part of a group must not be committed.
                 Some(Err(_)) => {
                     self.tracker.retry(group.iter().cloned());
-                    return Ok(false);
+                    return Ok(None);
                 }
             };
             open.finish_one(self, result.outcome.record.project());
             self.add_result(&mut commit, result).await;
         }
-        Ok(self.commit_group(applications, group, commit).await)
+        Ok(Some(commit))
     }
 
     /// Returns how an Application is planned. A paused one gets its initial status.
@@ -228,6 +228,7 @@ impl Planner {
                 self.stage_result(&mut commit, result).await;
             }
         }
+        drop(commit.state);
         let others = match commit.failures.finish().await {
             Some(_) => commit.proposals.finish().await,
             None => None,

@@ -101,6 +101,7 @@ impl Proposals {
         while !self.staging.is_empty() {
             self.staged().await;
         }
+        drop(self.state);
         if self.failed || !secure(&self.renderer, &self.leases).await {
             // Staged parts that are never activated are discarded.
             return None;

@@ -451,7 +451,7 @@ impl Planner {
         bundle: &BundleRef,
     ) -> Result<(), String> {
         let (content, application) = (self.renderer.stored_content(), (render.application(), &*render.project));
-        let admitted = lock(&self.admission).admit_bundle(content, application, bundle.digest);
+        let admitted = lock(self.admission()).admit_bundle(content, application, bundle.digest);
         let sync = || serde_json::to_value(&asked.sync).unwrap_or_default();
         admitted
             .or_else(|refusal| if is_rollback(&record.value(), &sync()) { Ok(()) } else { Err(refusal.to_string()) })
