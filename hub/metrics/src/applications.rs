@@ -10,6 +10,7 @@ use windlass_hub_core::{ObjectRecord, State, status_inputs::StatusSummary};
 use windlass_metrics::Exposition;
 use windlass_model::{
     ids::NamespacedName,
+    resource::Kind,
     status::{HealthStatus, SyncStatus},
 };
 use windlass_rollout::{MemberState, Scope, Track};
@@ -78,7 +79,7 @@ struct Row<'a> {
     name: &'a NamespacedName,
     object: &'a ObjectRecord,
     fields: &'a ApplicationFields,
-    cluster: Option<AssignedCluster<'a>>,
+    cluster: Option<&'a AssignedCluster<'a>>,
     set: Option<&'a NamespacedName>,
     status: Status,
     is_syncing: bool,
@@ -132,7 +133,7 @@ pub(crate) struct GroupSizes<'a> {
 pub(crate) struct Applications<'a>(Vec<Row<'a>>);
 
 impl<'a> Applications<'a> {
-    pub(crate) fn of(state: &'a State, clusters: &Clusters<'a>, sets: &Sets<'a>, now: Millis) -> Self {
+    pub(crate) fn of(state: &'a State, clusters: &'a Clusters<'a>, sets: &Sets<'a>, now: Millis) -> Self {
         let rows = state.status_summaries().filter_map(|(key, object, summary, scope)| {
             let (fields, assignment) = (ApplicationFields::of(object)?, summary.assignment);
             let is_watched =
@@ -149,7 +150,10 @@ impl<'a> Applications<'a> {
                 watched_until: is_watched.then(|| summary.unreachable_since.unwrap_or(now)),
             })
         });
-        Self(rows.collect())
+        // A vector that grows by doubling would touch more than twice this memory.
+        let mut all = Vec::with_capacity(state.objects(Kind::Application, None).count());
+        all.extend(rows);
+        Self(all)
     }
 
     /// Writes the series of each Application.

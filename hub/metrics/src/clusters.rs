@@ -112,8 +112,8 @@ impl<'a> Clusters<'a> {
     }
 
     /// Returns the cluster that an assignment names.
-    pub(crate) fn destination(&self, uid: &str) -> Option<AssignedCluster<'a>> {
-        self.by_uid.get(uid).copied()
+    pub(crate) fn destination(&self, uid: &str) -> Option<&AssignedCluster<'a>> {
+        self.by_uid.get(uid)
     }
 
     pub(crate) fn write(&self, out: &mut Exposition<'_>) -> fmt::Result {
