@@ -130,6 +130,22 @@ fn data_is_pruned_only_a_while_after_the_hub_has_evaluated_the_other_application
 }
 
 #[test]
+fn a_prune_behind_an_unfinished_wave_names_the_pending_prune_only_while_it_lasts() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.release(&[claim("data", "1Gi"), config("a", "1")]);
+    driver.run(MINUTE);
+    driver.reconciler.handle_rules(ApplicationRules { has_pending_prune: true, ..ApplicationRules::default() });
+    driver.release(&[config("a", "1"), deployment("web", "bad:1")]);
+    driver.run(Millis(10_000));
+    let is_named = |driver: &Driver| driver.status().sync_result.iter().any(|it| it.message.contains("PrunePending"));
+    assert!(is_named(&driver));
+    driver.reconciler.handle_rules(ApplicationRules::default());
+    driver.run(Millis(10_000));
+    assert_eq!((driver.phase().0, requested(&driver)), (OperationPhase::Running, Vec::new()));
+    assert!(!is_named(&driver));
+}
+
+#[test]
 fn an_automated_sync_finishes_without_a_prune_that_waits_long_and_prunes_later() {
     for self_heal in [false, true] {
         let mut driver = Driver::new(Some(Automated { self_heal, ..ALL }));

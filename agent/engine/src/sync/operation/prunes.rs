@@ -114,8 +114,20 @@ impl Runner<'_> {
             }
         } else if let Some(last_wave) = last_wave {
             self.wait_behind(task, last_wave, PENDING_MESSAGE, now);
+            task.awaits_data_move = true;
         } else if let Some(until) = self.pruning.moves_known_at().filter(|until| now < *until) {
             (task.not_before, task.waiting_since) = (until, None);
+            task.message.clear();
+        }
+    }
+
+    /// Clears the messages that refer to a pending prune once it has ended. Their tasks may be in a later wave by now.
+    pub(super) fn clear_data_move_waits(&self, operation: &mut Operation) {
+        if self.inputs.rules.has_pending_prune {
+            return;
+        }
+        for task in operation.tasks.iter_mut().flatten().filter(|task| task.awaits_data_move && !task.is_final()) {
+            (task.awaits_data_move, task.waiting_since) = (false, None);
             task.message.clear();
         }
     }

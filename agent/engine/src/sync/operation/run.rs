@@ -136,6 +136,7 @@ impl Runner<'_> {
 
     /// Advances the first wave that is not complete.
     fn step_stage(&mut self, operation: &mut Operation, now: Millis) -> OperationStep {
+        self.clear_data_move_waits(operation);
         let stages: BTreeSet<Stage> =
             operation.tasks().iter().filter(|task| task.phase != Phase::SyncFail).map(Task::stage).collect();
         let last = stages.iter().next_back().copied();

@@ -59,6 +59,8 @@ pub(super) struct Task {
     pub(super) start_check: Option<HookStartCheck>,
     /// Whether this prune is waiting for a user's confirmation (`Prune=confirm`).
     pub(super) needs_confirmation: bool,
+    /// Whether this prune is waiting for the hub to find out if the resource has moved.
+    pub(super) awaits_data_move: bool,
     /// The reason why this prune is skipped.
     pub(super) skip_reason: Option<PruneSkipReason>,
     /// The container images in the manifest, for the sync result.
@@ -142,6 +144,7 @@ impl Task {
             before: None,
             start_check: None,
             needs_confirmation: false,
+            awaits_data_move: false,
             skip_reason: None,
             requested_deletion: None,
             deletion_cause: None,
