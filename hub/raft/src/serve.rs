@@ -7,13 +7,19 @@ use std::{collections::BTreeSet, io::Read};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use openraft::Snapshot;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use openraft::{
+    Snapshot,
+    raft::{AppendEntriesRequest, AppendEntriesResponse},
+};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
+    time::Instant,
+};
 
 use super::{
     node::RaftNode,
     snapshot,
-    types::{NodeId, Vote},
+    types::{Config, NodeId, Vote},
     wire::{Envelope, Offer, Request, Response},
 };
 
@@ -56,10 +62,7 @@ impl RaftNode {
     /// Handles one Raft request from the authenticated peer `from` and returns the encoded response.
     pub async fn serve(&self, from: u64, request: &[u8]) -> Result<Bytes, ServeError> {
         let response = match self.accept(from, request)? {
-            Request::Append(request) => match self.raft().append_entries(request).await {
-                Ok(response) => Response::Append(response),
-                Err(error) => Response::Failed(error.to_string()),
-            },
+            Request::Append(request) => self.handle_append(request).await,
             Request::Vote(request) => match self.raft().vote(request).await {
                 Ok(response) => Response::Vote(response),
                 Err(error) => Response::Failed(error.to_string()),
@@ -72,6 +75,23 @@ impl RaftNode {
             }
         };
         Ok(response.encode().into())
+    }
+
+    /// Stores new entries, and acknowledges them once this node has applied the committed entries before them.
+    ///
+    /// The leader could otherwise commit faster than its followers apply, and their consistent reads wait for that backlog.
+    /// The delay ends before openraft repeats the request, and never applies to a heartbeat.
+    pub(super) async fn handle_append(&self, request: AppendEntriesRequest<Config>) -> Response {
+        let deadline = Instant::now() + self.config().heartbeat * 3 / 4;
+        let backlog_end = request.leader_commit.min(request.prev_log_id).filter(|_| !request.entries.is_empty());
+        let response = match self.raft().append_entries(request).await {
+            Ok(response) => response,
+            Err(error) => return Response::Failed(error.to_string()),
+        };
+        if let (AppendEntriesResponse::Success, Some(end)) = (&response, backlog_end) {
+            self.wait_applied(end.index, deadline.saturating_duration_since(Instant::now())).await;
+        }
+        Response::Append(response)
     }
 
     /// Receives a snapshot from the authenticated peer `from` and installs it. If the stream breaks, the received bytes

@@ -1,6 +1,7 @@
 //! Tests of [`RaftNode`] through its public API: a single node, three nodes on an in-memory network, and crash
 //! recovery.
 
+mod slow_apply;
 mod slow_disk;
 mod slow_link;
 
