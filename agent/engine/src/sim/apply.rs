@@ -291,14 +291,31 @@ fn merge(value: &mut Value, applied: &Value, key: &str) {
                 items.clone_from(applied);
                 return;
             };
-            for new in applied {
-                let name = element_name(new, &keys);
-                match items.iter_mut().find(|item| element_name(item, &keys) == name) {
-                    Some(item) => merge(item, new, ""),
-                    None => items.push(new.clone()),
-                }
-            }
+            *items = merge_items(items, applied, &keys);
         }
         (value, applied) => *value = applied.clone(),
     }
+}
+
+/// Merges a keyed list. As in Kubernetes, the applied items get the applied order, and the others stay between them.
+fn merge_items(live: &[Value], applied: &[Value], keys: &[String]) -> Vec<Value> {
+    let find = |list: &[Value], item: &Value| {
+        list.iter().find(|other| element_name(other, keys) == element_name(item, keys)).cloned()
+    };
+    let merged = |new: &Value| {
+        let mut item = find(live, new).unwrap_or_default();
+        merge(&mut item, new, "");
+        item
+    };
+    let (mut items, mut pending) = (Vec::new(), applied.iter());
+    for item in live {
+        let next_shared = pending.clone().enumerate().find_map(|(index, new)| Some((index, find(live, new)?)));
+        if find(applied, item).is_none() {
+            items.push(item.clone());
+        } else if let Some((index, _)) = next_shared.filter(|(_, shared)| shared == item) {
+            items.extend(pending.by_ref().take(index + 1).map(merged));
+        }
+    }
+    items.extend(pending.map(merged));
+    items
 }

@@ -124,3 +124,22 @@ fn the_same_calls_give_the_same_cluster() {
     };
     assert_eq!(run(), run());
 }
+
+#[test]
+fn an_apply_orders_its_items_of_a_keyed_list_and_keeps_the_others() {
+    let mut cluster = cluster();
+    let mut apply = |names: &[&str], manager: &str| {
+        let mut manifest = deployment("web:1", 0);
+        let containers = names.iter().map(|name| json!({"name": name, "image": "init:1"}));
+        manifest["spec"]["template"]["spec"]["initContainers"] = containers.collect();
+        cluster.apply(&manifest, manager, DryRun::No).unwrap();
+        let stored = &cluster.get(&ResourceKey::of(&manifest)).unwrap()["spec"]["template"]["spec"]["initContainers"];
+        String::from_iter(stored.as_array().unwrap().iter().map(|item| item["name"].as_str().unwrap()))
+    };
+    // The expected orders are those of kube-apiserver 1.34.
+    assert_eq!(apply(&["a", "b"], "me"), "ab");
+    assert_eq!(apply(&["b", "a"], "me"), "ba");
+    assert_eq!(apply(&["x"], "injector"), "bax");
+    assert_eq!(apply(&["b", "c", "a"], "me"), "bcax");
+    assert_eq!(apply(&["a", "b", "d"], "me"), "axbd");
+}
