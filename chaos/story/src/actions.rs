@@ -30,7 +30,8 @@ use crate::{blueprint::Layout, world::World};
 
 /// The ordinary work of every episode, without which no rollout would start or finish.
 /// A kind that is listed several times is played more often.
-pub(crate) static ORDINARY: [&Kind; 4] = [&commits::GOOD_IMAGE, &rollouts::APPROVE, RELEASE, RELEASE];
+pub(crate) static ORDINARY: [&Kind; 5] =
+    [&commits::GOOD_IMAGE, &commits::FIELD_EDIT, &rollouts::APPROVE, RELEASE, RELEASE];
 /// The kind that takes a change all the way to production.
 pub(crate) const RELEASE: &Kind = &rollouts::RELEASE;
 

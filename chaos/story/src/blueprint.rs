@@ -7,6 +7,8 @@ use std::{
     fmt,
 };
 
+use crate::worker::PodSpec;
+
 /// The cluster of the first step. Its tenant has the same name.
 pub(crate) const STAGING: &str = "staging";
 /// The production cluster whose tenant is never removed alone, so that every shared change has a production step.
@@ -78,6 +80,8 @@ pub(crate) struct Blueprint {
     pub(crate) has_claim: bool,
     /// The content of the chart's ConfigMap.
     pub(crate) settings: Option<String>,
+    /// The Pod of the chart's Deployment `worker`, which gets the generated edits.
+    pub(crate) worker: PodSpec,
     pub(crate) database: String,
     /// The store whose manifests contain the volume.
     pub(crate) volume_owner: Store,
@@ -148,14 +152,16 @@ pub(crate) enum Field {
     Own,
     Claim,
     Settings,
+    /// The whole Pod of the worker.
+    Worker,
     Database,
     Volume,
 }
 
 impl Field {
     /// The fields of an Application of the shop.
-    pub(crate) const OF_SHOP: [Self; 6] =
-        [Self::Web, Self::Replicas, Self::Side, Self::Own, Self::Claim, Self::Settings];
+    pub(crate) const OF_SHOP: [Self; 7] =
+        [Self::Web, Self::Replicas, Self::Side, Self::Own, Self::Claim, Self::Settings, Self::Worker];
 
     /// Returns the name of the object that has the field. Objects of different kinds have different names.
     pub(crate) const fn object(self) -> &'static str {
@@ -165,6 +171,7 @@ impl Field {
             Self::Own => "own",
             Self::Claim => "data",
             Self::Settings => "settings",
+            Self::Worker => "worker",
             Self::Database => "database",
             Self::Volume => "volume",
         }
@@ -216,6 +223,7 @@ impl Blueprint {
             replicas: 1,
             has_claim: true,
             settings: Some("settings:0".to_owned()),
+            worker: PodSpec::first(),
             database: "database:0".to_owned(),
             volume_owner: Store::FIRST_OWNER,
             notes: 0,
@@ -247,6 +255,7 @@ impl Blueprint {
             Field::Own => Some(self.tenants.get(&slot.tenant).map_or("own:0", |tenant| &tenant.own).to_owned()),
             Field::Claim => self.has_claim.then(|| "present".to_owned()),
             Field::Settings => self.settings.clone(),
+            Field::Worker => Some(self.worker.version()),
             Field::Database => Some(self.database.clone()),
             Field::Volume => Some("present".to_owned()),
         }

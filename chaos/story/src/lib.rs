@@ -28,6 +28,7 @@ mod site;
 mod team_setup;
 mod teams;
 mod views;
+mod worker;
 mod world;
 
 use std::{

@@ -10,7 +10,10 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::blueprint::{Blueprint, Layout, STAGING, Shape, Spec, application};
+use crate::{
+    blueprint::{Blueprint, Layout, STAGING, Shape, Spec, application},
+    worker::PodSpec,
+};
 
 pub(crate) const ARGO: &str = "argoproj.io/v1alpha1";
 const POLICY_ANNOTATION: &str = "windlass.io/rollout-policy";
@@ -73,6 +76,7 @@ impl Manifests {
             ("web", Some(deployment("web", &blueprint.web, blueprint.replicas))),
             ("side", Some(deployment("side", "{{ .Values.side }}", 1))),
             ("own", Some(deployment("own", "{{ .Values.own }}", 1))),
+            ("worker", Some(worker(&blueprint.worker))),
             ("claim", blueprint.has_claim.then(|| claim("data"))),
             ("hook", self.layout.has_hook.then(|| hook(&blueprint.web))),
             ("smoke", Some(smoke_test::template())),
@@ -272,6 +276,10 @@ pub(crate) fn deployment(name: &str, image: &str, replicas: u64) -> Value {
     json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
         "spec": {"replicas": replicas, "selector": {"matchLabels": {"app": name}},
             "template": {"metadata": {"labels": {"app": name}}, "spec": {"containers": [{"name": "main", "image": image}]}}}})
+}
+
+fn worker(pod: &PodSpec) -> Value {
+    merged(deployment("worker", "", 1), &json!({"spec": {"template": {"spec": pod.0}}}))
 }
 
 fn claim(name: &str) -> Value {

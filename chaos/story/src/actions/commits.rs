@@ -18,9 +18,11 @@ use crate::{
 const TENANTS_MAX: usize = 5;
 
 pub(super) const GOOD_IMAGE: Kind = Kind::new("good-image", set_good_image);
+pub(super) const FIELD_EDIT: Kind = Kind::change("field-edit", edit_field);
 
 pub(super) const KINDS: &[Kind] = &[
     GOOD_IMAGE,
+    FIELD_EDIT,
     Kind::change("broken-image", set_broken_image),
     Kind::change("other-edit", edit_other_part),
     Kind::change("remove-file", remove_file),
@@ -59,6 +61,16 @@ fn set_broken_image(world: &mut World, random: &mut Random) -> Result<bool> {
     world.edit(|next, number| {
         next.web = format!("web:{number}{}", random.pick(&suffixes));
         next.web.clone()
+    })
+}
+
+/// Commits one generated edit of the worker. The repair leaves the worker unchanged, so a lost edit stays visible.
+fn edit_field(world: &mut World, random: &mut Random) -> Result<bool> {
+    let earlier = Vec::from_iter(world.history.versions.iter().map(|(_, version)| &version.blueprint.worker));
+    let Some(edit) = world.blueprint.worker.pick_edit(&earlier, random) else { return Ok(false) };
+    world.edit(|next, _| {
+        next.worker.0.clone_from(&edit.after);
+        format!("{}: {edit}", next.worker.version())
     })
 }
 

@@ -10,8 +10,10 @@ use crate::{
     history::{Event, Recorder},
     manifests::{merge, merged},
     views::{number, text},
+    worker::PodSpec,
 };
 
+const POD: &str = "/spec/template/spec";
 const IMAGE: &str = "/spec/template/spec/containers/0/image";
 
 /// The address of an object. An empty namespace or name selects all.
@@ -32,7 +34,8 @@ impl Key {
 pub(super) enum Write {
     Create,
     Replace,
-    /// A server-side apply. The story's manifests never drop a field, so it is a merge that can create the object.
+    /// A server-side apply: a merge that can create the object. It replaces the Pod of a template, which has no other
+    /// writer and is the only place where the story's manifests drop a field.
     Apply,
     /// A merge patch, which only users send.
     Patch,
@@ -109,6 +112,9 @@ impl Store {
                 merged(body.clone(), &json!({"metadata": metadata, "status": kept("/status")}))
             }
         };
+        if let Some((stored, applied)) = new.pointer_mut(POD).zip(body.pointer(POD)).filter(|_| write == Write::Apply) {
+            stored.clone_from(applied);
+        }
         if let Some(old) = old.filter(|old| old.get("spec") != new.get("spec")) {
             merge(&mut new, &json!({"metadata": {"generation": number(old, "/metadata/generation") + 1}}));
         }
@@ -229,6 +235,7 @@ impl Store {
                 Field::Replicas => number(object, "/spec/replicas").to_string(),
                 Field::Claim | Field::Volume => "present".to_owned(),
                 Field::Settings => text(object, "/data/value").to_owned(),
+                Field::Worker => PodSpec(object.pointer(POD).cloned().unwrap_or_default()).version(),
             };
             let value = new.map(read);
             if value != self.objects.get(key).map(read) {
