@@ -3,7 +3,9 @@
 //!
 //! `tests/data/released/README.md` describes the archives.
 
+mod fixture;
 mod resuming;
+mod safeguards;
 
 use std::{fs, path::Path, process::Command, sync::Arc};
 
@@ -28,6 +30,8 @@ const KEPT: [&str; 7] = [
     "/data",
     "/type",
 ];
+/// The fields of a freeze that do not depend on the agents.
+const KEPT_IN_FREEZE: [&str; 7] = ["id", "at", "by", "reason", "selector", "applications", "coversNewApplications"];
 
 /// Unpacks each archive into a temporary directory.
 fn archives() -> Result<Vec<Workdir>> {
@@ -45,13 +49,21 @@ fn archives() -> Result<Vec<Workdir>> {
     Ok(unpacked)
 }
 
+/// Returns whether an archive is from state version 8 or later, and so has a freeze, holds, a Job check and a kit.
+fn has_safeguards(archive: &Workdir) -> bool {
+    archive.join("held").exists()
+}
+
 #[test]
 fn released_hub_data_opens_without_loss() -> Result<()> {
     scenario(async {
         for archive in archives()? {
-            for data in ["hub", "restored"] {
+            for (data, objects) in [("hub", "objects"), ("restored", "objects"), ("held/hub", "held/objects")] {
+                if data == "held/hub" && !has_safeguards(&archive) {
+                    continue;
+                }
                 let hub = Hub::start_with(|_, folder| take_over(&archive, data, folder)).await?;
-                holds_everything(&hub, &archive).await.with_context(|| format!("the folder {data}"))?;
+                holds_everything(&hub, &archive, objects).await.with_context(|| format!("the folder {data}"))?;
             }
         }
         Ok(())
@@ -75,7 +87,7 @@ fn released_backups_restore_without_loss() -> Result<()> {
                 Ok(())
             })
             .await?;
-            holds_everything(&hub, &archive).await?;
+            holds_everything(&hub, &archive, "objects").await?;
         }
         Ok(())
     })
@@ -169,10 +181,11 @@ fn copy_directory(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the hub still has every object that the released version listed, with unchanged `KEPT` fields.
-async fn holds_everything(hub: &Hub, archive: &Workdir) -> Result<()> {
+/// Checks that the hub still has every object that the released version listed in the directory `objects`, with
+/// unchanged `KEPT` fields, and every freeze.
+async fn holds_everything(hub: &Hub, archive: &Workdir, objects: &str) -> Result<()> {
     let mut compared = 0;
-    for entry in fs::read_dir(archive.join("objects"))? {
+    for entry in fs::read_dir(archive.join(objects))? {
         let path = entry?.path();
         let resource = path.file_stem().and_then(|stem| stem.to_str()).context("a resource")?.to_owned();
         let before: Value = serde_json::from_slice(&fs::read(&path)?)?;
@@ -194,6 +207,13 @@ async fn holds_everything(hub: &Hub, archive: &Workdir) -> Result<()> {
     // Also check that blobs are readable, both plain manifests and an encrypted Secret.
     let (code, manifests) = hub.windlass(&["app", "manifests", "shop-east"]).await?;
     ensure!(code == 0 && manifests.contains("kind: Deployment") && manifests.contains("kind: Secret"), "{manifests}");
+    if has_safeguards(archive) {
+        let before: Value = serde_json::from_slice(&fs::read(archive.join("freezes.json"))?)?;
+        let now: Value = serde_json::from_str(&hub.windlass(&["freeze", "list", "-o", "json"]).await?.1)?;
+        for field in KEPT_IN_FREEZE {
+            same(&now, &format!("/0/{field}"), before[0].get(field).context(field)?.clone())?;
+        }
+    }
     Ok(())
 }
 

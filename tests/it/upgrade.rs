@@ -57,18 +57,8 @@ fn an_agent_of_the_release_syncs_prunes_and_heals() -> Result<()> {
         site.look.until("configmaps", "shop", "kept", |_| Ok(())).await?;
 
         let facts = &fleet.hub.look.get("clusters", "", "east").await?["status"]["facts"];
-        ensure!(
-            facts["missingFeatures"]
-                == json!([
-                    "user-rollbacks",
-                    "wave-operations",
-                    "argo-cd-components",
-                    "job-checks",
-                    "cluster-values",
-                    "secret-references"
-                ]),
-            "{facts}"
-        );
+        // Expect here each `AgentFeature` that is newer than the release.
+        ensure!(facts["agentVersion"].is_string() && facts["missingFeatures"].is_null(), "{facts}");
         Ok(())
     })
 }

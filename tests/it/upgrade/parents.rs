@@ -14,9 +14,9 @@ fn config_map(name: &str, value: &str, annotations: &Value) -> String {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"value": value}}).to_string()
 }
 
-/// The agent starts no sync if only a hook differs.
+/// In the second commit, only the hook differs in the cluster.
 #[test]
-fn the_phase_follows_the_hooks_and_self_heal_resumes_after_them() -> Result<()> {
+fn each_sync_runs_the_hooks_and_self_heal_continues() -> Result<()> {
     let Some(released) = released_hub() else { return Ok(()) };
     let options = AgentOptions { binary: Some(released.with_file_name("windlass-agent")), ..AgentOptions::default() };
     scenario(async {
@@ -31,9 +31,7 @@ fn the_phase_follows_the_hooks_and_self_heal_resumes_after_them() -> Result<()> 
         let mut root = fleet.application("root", &repository, ".", automated(true, true))?;
         root["spec"]["destination"]["namespace"] = json!("argocd");
         let annotations = json!({"argocd.argoproj.io/hook": "Sync"});
-        for (web, hook, phase, last_run) in
-            [("1", "1", "Succeeded", "1"), ("1", "2", "Error", "1"), ("3", "3", "Succeeded", "3")]
-        {
+        for (web, hook) in [("1", "1"), ("1", "2"), ("3", "3")] {
             // The change on the hub starts each sync.
             project["spec"]["description"] = json!(hook);
             repository.write("project.json", &project.to_string())?;
@@ -42,10 +40,13 @@ fn the_phase_follows_the_hooks_and_self_heal_resumes_after_them() -> Result<()> 
             let commit = repository.commit_and_push("a ConfigMap and a hook")?;
             fleet.hub.apply(&root).await?;
             fleet.hub.push_event(repository.url(), &commit).await?;
-            let has_ended = |it: &Value| same(it, "/status/operationState/phase", phase);
+            let has_ended = |it: &Value| {
+                same(it, "/status/operationState/syncResult/revision", commit.as_str())?;
+                same(it, "/status/operationState/phase", "Succeeded")
+            };
             fleet.hub.until("root", has_ended).await?;
             let ran = site.look.get("configmaps", NAMESPACE, "hook").await?;
-            ensure!(ran["data"]["value"] == last_run, "{ran}");
+            ensure!(ran["data"]["value"] == hook, "{ran}");
 
             site.plane.kubectl(&["-n", NAMESPACE, "delete", "configmap", "web"]).await?;
             site.look.until("configmaps", NAMESPACE, "web", |it| same(it, "/data/value", web)).await?;
