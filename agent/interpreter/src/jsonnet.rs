@@ -72,34 +72,29 @@ impl Jsonnet {
     /// only for the CLI and for a child whose hub was killed.
     pub const BOUNDED: Self = Self { processor_seconds: 90, memory_bytes: 1 << 30 };
 
-    /// Kills the child process and returns a message that explains why it produced no result.
-    fn exit_reason(self, child: &mut Child) -> String {
+    /// Kills the child process and returns the reason why it produced no result.
+    fn exit_reason(self, child: &mut Child) -> Failure {
         // The result is no longer needed, so kill the process in case it is still running.
         let _ = child.kill();
+        let stopped = |reason: String| interruption(format!("Jsonnet evaluation stopped: {reason}"));
         let status = match child.wait() {
             Ok(status) => status,
-            Err(error) => {
-                return format!("Jsonnet evaluation stopped: cannot get the exit status of its process: {error}");
-            }
+            Err(error) => return stopped(format!("cannot get the exit status of its process: {error}")),
         };
         match status.signal().and_then(Signal::from_named_raw) {
-            Some(Signal::XCPU) => {
-                format!("Jsonnet evaluation stopped: it did not finish within {} s of CPU time", self.processor_seconds)
-            }
-            Some(Signal::ABORT | Signal::SEGV) => {
-                format!(
-                    "Jsonnet evaluation stopped: it needs more than {} MiB of memory, or is nested too deeply",
-                    self.memory_bytes >> 20
-                )
-            }
-            _ => format!("Jsonnet evaluation stopped: its process exited with {status}"),
+            Some(Signal::XCPU) => stopped(format!("it did not finish within {} s of CPU time", self.processor_seconds)),
+            Some(Signal::ABORT | Signal::SEGV) => failure(format!(
+                "Jsonnet evaluation stopped: it needs more than {} MiB of memory, or is nested too deeply",
+                self.memory_bytes >> 20
+            )),
+            _ => stopped(format!("its process exited with {status}")),
         }
     }
 }
 
 impl Evaluator for Jsonnet {
     fn evaluate(&self, file: &File, inputs: &JsonnetInputs, imports: &mut dyn Imports) -> Result<Value, Failure> {
-        let unavailable = |error: io::Error| failure(format!("cannot start the Jsonnet evaluator: {error}"));
+        let unavailable = |error: io::Error| interruption(format!("cannot start the Jsonnet evaluator: {error}"));
         let mut process = Process::start(ARGUMENT).map_err(unavailable)?;
         let Process { child, requests: questions, responses: answers } = &mut process;
         let order = EvaluationRequest { bounds: *self, path: file.path.clone(), inputs: inputs.clone() };
@@ -114,7 +109,7 @@ impl Evaluator for Jsonnet {
             io::ErrorKind::InvalidInput => {
                 failure(format!("a Jsonnet file or import is larger than the limit of {TEXT_MAX} bytes"))
             }
-            _ => failure(self.exit_reason(&mut process.child)),
+            _ => self.exit_reason(&mut process.child),
         })??;
         serde_json::from_slice(&text)
             .map_err(|error| failure(format!("cannot parse the Jsonnet output as JSON: {error}")))
@@ -157,5 +152,9 @@ fn watch(child: &mut Child, given_up: &AtomicBool, over: &Receiver<()>) {
 }
 
 const fn failure(message: String) -> Failure {
-    Failure { place: None, message }
+    Failure { place: None, message, is_interrupted: false }
+}
+
+const fn interruption(message: String) -> Failure {
+    Failure { place: None, message, is_interrupted: true }
 }

@@ -117,6 +117,7 @@ fn jsonnet_ends_at_its_bounds() {
     ] {
         let failure = evaluate(bounds, code, is_given_up).expect_err(said);
         assert!(failure.message.contains(said), "{said}: {failure}");
+        assert_eq!(failure.is_interrupted, code == endless, "only the memory limit is the same on every attempt");
     }
     assert_eq!(evaluate(small, "{a: 6 / 2}", false), Ok(json!({"a": 3})));
 }

@@ -34,14 +34,15 @@ use std::{
 };
 
 use windlass_decide::planner::{self, RenderableApplication, RenderedSources};
-use windlass_formats::fair::FairPool;
+use windlass_formats::fair::{FairPermit, FairPool};
 use windlass_hub_state::{
     blobs::{BundleError, Bundles},
+    clock::time_of_day,
     repositories::Repositories,
 };
 use windlass_model::{cluster_values::ValueProblem, ids::Digest};
 use windlass_protocol::message::ResourceRef;
-use windlass_render::{ChartDependency, Limits, MountedTree, RenderError};
+use windlass_render::{ChartDependency, Limits, MountedTree, ProblemKind, RenderError};
 use windlass_rollout::Input;
 use windlass_source::{RemoteVersion, Remotes};
 use windlass_store::blobs::BlobLease;
@@ -58,7 +59,7 @@ use self::{
     cache::RenderCache,
     fetching::FetchedCharts,
     memo::Memo,
-    timeouts::{CancelOnDrop, Postponement, RenderTimeouts},
+    timeouts::{CancelOnDrop, Interruption, Postponement, RenderTimeouts},
     work::{Attempt, SourceInput, UnstoredBundle, Work, cache_key},
 };
 use crate::metrics::{PlannerMetrics, RenderResult};
@@ -158,11 +159,13 @@ pub struct NotRendered {
     pub(crate) is_transient: bool,
     /// Whether a chart that the render needs is not signed as the project requires.
     pub(crate) is_unverified: bool,
+    /// Whether the render did not finish, so that it shows nothing about the source.
+    pub(crate) is_interrupted: bool,
 }
 
 impl NotRendered {
     const fn new(problems: Vec<String>, is_transient: bool) -> Self {
-        Self { problems, is_transient, is_unverified: false }
+        Self { problems, is_transient, is_unverified: false, is_interrupted: false }
     }
 }
 
@@ -182,6 +185,10 @@ enum AttemptError {
     Problems(Vec<String>),
     /// This hub could not do the render. The source itself may be valid.
     Hub(String),
+    /// The render has started, and has ended for a cause other than its source.
+    Interrupted(String),
+    /// An interrupted render waits for its retry.
+    Postponed(Postponement),
 }
 
 impl AttemptError {
@@ -192,6 +199,9 @@ impl AttemptError {
         }
         if !dependencies.is_empty() {
             return Self::Dependencies(index, dependencies.into_iter().cloned().collect());
+        }
+        if error.problems.iter().any(|problem| problem.kind == ProblemKind::Interrupted) {
+            return Self::Interrupted(error.to_string());
         }
         Self::Problems(error.problems.iter().map(ToString::to_string).collect())
     }
@@ -266,7 +276,7 @@ impl Renderer {
         repositories: &Repositories,
         outputs: &[Option<Arc<[String]>>],
     ) -> Result<Rendering, NotRendered> {
-        let mut parts = SourceInput::all(application, opened, &self.surroundings.of(application));
+        let mut parts = SourceInput::all(application, opened, &self.surroundings.of(application, &self.bundles));
         for (part, output) in parts.iter_mut().zip(outputs) {
             part.environment.plugin_output.clone_from(output);
         }
@@ -275,6 +285,7 @@ impl Renderer {
         let (mut charts, mut remotes, mut round) = (FetchedCharts::default(), Vec::new(), 0);
         // The loop terminates: each round mounts the missing inputs, and their number is limited.
         loop {
+            let mask = |problem: String| parts.iter().fold(problem, |text, part| part.tree.mask_urls(text));
             match self.attempt(application, parts.clone(), &revision, round).await {
                 Ok(rendering)
                     if rendering.observed.shares.hub
@@ -293,11 +304,15 @@ impl Renderer {
                     return Ok(rendering);
                 }
                 Err(AttemptError::Problems(problems)) => {
-                    let mask = |problem: String| parts.iter().fold(problem, |text, part| part.tree.mask_urls(text));
                     return Err(problems.into_iter().map(mask).collect::<Vec<_>>().into());
                 }
-                Err(AttemptError::Hub(problem)) => {
-                    return Err(NotRendered::new(vec![problem], true));
+                Err(AttemptError::Hub(problem) | AttemptError::Interrupted(problem)) => {
+                    return Err(NotRendered::new(vec![mask(problem)], true));
+                }
+                Err(AttemptError::Postponed(Postponement { cause, until, is_transient })) => {
+                    let until = until.rfc3339();
+                    let problem = format!("{}. It is retried from {until}, or on a refresh", mask(cause));
+                    return Err(NotRendered { is_interrupted: true, ..NotRendered::new(vec![problem], is_transient) });
                 }
                 Err(AttemptError::Remotes(index, urls)) => {
                     remotes.extend(self.fetch(application, &urls, repositories, tree(&mut parts, index)?).await?);
@@ -339,30 +354,8 @@ impl Renderer {
                 WORKER_WAIT_TIMEOUT.as_secs()
             ))
         })?;
-        let (project, name) = (&application.project, application.application().to_string());
-        let rendering = Digest::of(format!("{name} {revision}").as_bytes());
-        let patience = self.timeouts.of(project, &name, &rendering).map_err(|put_off| wait(&put_off))?;
-        let running = tokio::task::spawn_blocking(move || {
-            // The thread owns the permit, so a render that has timed out occupies its worker until it really ends.
-            (work.run(), permit)
-        });
-        let (rendered, permit) = match tokio::time::timeout(patience, running).await {
-            Ok(Ok((result, permit))) => {
-                self.timeouts.ended(project, &name, &rendering);
-                (result?, permit)
-            }
-            Ok(Err(error)) => return Err(AttemptError::Hub(format!("the render task ended abnormally: {error}"))),
-            Err(_) => {
-                return Err(match self.timeouts.overran(project, &name, rendering, patience) {
-                    Some(put_off) => wait(&put_off),
-                    None => {
-                        let seconds = patience.as_secs();
-                        let problem = format!("rendering took longer than limits.render_seconds = {seconds}");
-                        AttemptError::Problems(vec![problem])
-                    }
-                });
-            }
-        };
+        let (rendered, permit) =
+            self.run_in_time(application, work, Digest::keyed(&files.0, &[is_shared.into()]), permit).await?;
         let UnstoredBundle { bundle, shared, rendering } = match rendered {
             Attempt::Known(rendering) => {
                 self.metrics.count_render(RenderResult::Cached);
@@ -380,6 +373,32 @@ impl Renderer {
             self.cache.insert(&key, shared);
         }
         Ok(Rendering { lease: Some(lease), ..rendering })
+    }
+
+    /// Runs `work` on the worker of `permit`, unless it waits for a retry. `files` identifies its trees.
+    async fn run_in_time(
+        &self,
+        application: &RenderableApplication,
+        work: Work,
+        files: Digest,
+        permit: FairPermit,
+    ) -> Result<(Attempt, FairPermit), AttemptError> {
+        let project = &application.project;
+        let key = (application.application().clone(), Digest::keyed(&work.common.0, &files.0));
+        let timeout = self.timeouts.of(project, &key).map_err(AttemptError::Postponed)?;
+        // The thread owns the permit, so a render that has timed out occupies its worker until it really ends.
+        let running = tokio::task::spawn_blocking(move || (work.run(), permit));
+        let interruption = match tokio::time::timeout(timeout, running).await {
+            Ok(Ok((Err(AttemptError::Interrupted(cause)), _))) => Interruption::Other(cause),
+            Ok(Ok((result, permit))) => {
+                self.timeouts.ended(project, &key);
+                return Ok((result?, permit));
+            }
+            Ok(Err(error)) => Interruption::Other(format!("the render task ended abnormally: {error}")),
+            Err(_) => Interruption::Timeout,
+        };
+        let now = time_of_day(&(self.surroundings.now.0)());
+        Err(AttemptError::Postponed(self.timeouts.interrupted(project, key, (interruption, timeout), now)))
     }
 
     /// Waits until the blobs of these leases are stored on a majority of hubs. Call this before proposing their
@@ -417,16 +436,6 @@ impl Renderer {
         }
         windlass_hub_core::Command::Compared { compared }
     }
-}
-
-/// Returns the error for a render that is postponed because other renders in its project were too slow.
-fn wait(Postponement { slow, wait }: &Postponement) -> AttemptError {
-    let slow = if slow.is_empty() { "other Applications in the project".to_owned() } else { slow.join(", ") };
-    let seconds = wait.as_secs().max(1);
-    AttemptError::Hub(format!(
-        "rendering is postponed for {seconds} s and will then be retried with a longer timeout. The hub had reduced \
-         the render timeout for this project, because rendering {slow} took longer than limits.render_seconds"
-    ))
 }
 
 /// Returns the tree of the source with this index, into which its remote inputs are mounted.

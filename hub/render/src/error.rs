@@ -115,6 +115,8 @@ pub enum ProblemKind {
     NeedsPlugin,
     /// The repository could not be read.
     Io,
+    /// The host stopped a child process or could not start it. The source itself may be valid.
+    Interrupted,
 }
 
 impl fmt::Display for Problem {

@@ -59,7 +59,8 @@ impl JsonnetContext<'_> {
         let (inputs, libraries) = self.options()?;
         let value = evaluator.evaluate(file, &inputs, &mut Importer { reader, libraries }).map_err(|failure| {
             let (place, line) = failure.place.unwrap_or_else(|| (file.path.clone(), 0));
-            let problem = Problem::new(ProblemKind::Syntax, failure.message).in_file(&place).at_line(line);
+            let kind = if failure.is_interrupted { ProblemKind::Interrupted } else { ProblemKind::Syntax };
+            let problem = Problem::new(kind, failure.message).in_file(&place).at_line(line);
             if place == file.path { problem } else { problem.with_context(format!("evaluating {}", file.path)) }
         })?;
         // One line of Jsonnet can produce megabytes, so charge the output to the memory limit.

@@ -64,4 +64,6 @@ pub struct Failure {
     /// The file and line of the error, if known.
     pub place: Option<(String, u32)>,
     pub message: String,
+    /// Whether the host stopped the evaluation or could not start it, so that the same code may succeed later.
+    pub is_interrupted: bool,
 }

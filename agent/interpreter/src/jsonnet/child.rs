@@ -50,9 +50,9 @@ pub(super) fn serve() -> io::Result<()> {
             frame::write(&mut stdout(), &ChildMessage::Done)?;
             frame::write_bytes(&mut stdout(), text.as_bytes(), TEXT_MAX)
         }
-        Err(Failure { place, message }) => {
-            let message = message.chars().take(MESSAGE_MAX).collect();
-            frame::write(&mut stdout(), &ChildMessage::Failed(Failure { place, message }))
+        Err(failure) => {
+            let message = failure.message.chars().take(MESSAGE_MAX).collect();
+            frame::write(&mut stdout(), &ChildMessage::Failed(Failure { message, ..failure }))
         }
     }
 }
@@ -123,7 +123,7 @@ impl<'p> Files<'p> {
         self.loaded.push((context, text.clone()));
         let value = program.load_source(context, &text.content, true, &text.path).map_err(|error| {
             let (span, message) = messages::of_loading(&error);
-            Failure { place: self.place(program, span), message }
+            Failure { place: self.place(program, span), ..failure(message) }
         })?;
         self.values.insert(text.path.clone(), value.clone());
         Ok(value)
@@ -136,7 +136,8 @@ impl<'p> Files<'p> {
             return Ok(known.clone());
         }
         let answer = request_import(&key.0, path).unwrap_or_else(|error| Err(error.to_string()));
-        let text = answer.map_err(|message| self.refuse(Failure { place: self.place(program, from), message }))?;
+        let text =
+            answer.map_err(|message| self.refuse(Failure { place: self.place(program, from), ..failure(message) }))?;
         self.found.insert(key, text.clone());
         Ok(text)
     }
@@ -163,7 +164,7 @@ impl<'p> Files<'p> {
         self.refused.take().unwrap_or_else(|| {
             let (span, message) = messages::of_evaluation(&error.kind);
             let mut spans = span.into_iter().chain(error.stack_trace.iter().rev().filter_map(messages::span));
-            Failure { place: spans.find_map(|span| self.place(program, span)), message }
+            Failure { place: spans.find_map(|span| self.place(program, span)), ..failure(message) }
         })
     }
 }

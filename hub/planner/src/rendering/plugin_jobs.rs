@@ -136,6 +136,12 @@ impl PluginJobs {
         lock(&self.jobs).insert((application.clone(), Purpose::Target), Job::new(None, true));
     }
 
+    pub(super) fn end_backoff(&self, application: &NamespacedName) {
+        if let Some(job) = lock(&self.jobs).get_mut(&(application.clone(), Purpose::Target)) {
+            job.retry_at = None;
+        }
+    }
+
     /// Returns the Applications to plan again, because a job has finished or its retry is due.
     pub(super) fn take_due(&self) -> BTreeSet<NamespacedName> {
         let (mut jobs, now) = (lock(&self.jobs), Instant::now());

@@ -214,9 +214,15 @@ impl Renderer {
         }
     }
 
-    /// Returns the Applications to plan again, because a plugin job has finished or must be retried.
-    pub(crate) fn take_due_plugin_jobs(&self) -> Vec<NamespacedName> {
-        self.plugins.iter().flat_map(|shared| shared.jobs.take_due()).collect()
+    /// Returns the Applications to plan again, because a plugin job has finished, or a job or a render must be retried.
+    pub(crate) fn take_due(&self) -> Vec<NamespacedName> {
+        self.plugins.iter().flat_map(|shared| shared.jobs.take_due()).chain(self.timeouts.take_due()).collect()
+    }
+
+    /// Lets the next render of an Application retry a failed plugin job or an interrupted render at once.
+    pub(crate) fn end_backoff(&self, application: &NamespacedName) {
+        self.timeouts.end_backoff(application);
+        self.plugins.iter().for_each(|shared| shared.jobs.end_backoff(application));
     }
 
     /// Makes the next render of an Application run its plugins again.
@@ -261,7 +267,7 @@ impl PluginWork {
         application: RenderableApplication,
         opened: Vec<OpenedSource>,
     ) -> Result<Option<Box<Self>>, NotRendered> {
-        let environment = renderer.surroundings.of(&application);
+        let environment = renderer.surroundings.of(&application, &renderer.bundles);
         let (mut calls, mut directory_ids) = (Vec::new(), Vec::new());
         for (part, own) in SourceInput::all(&application, &opened, &environment).iter().zip(&opened) {
             let SourceInput { source, environment, tree } = part;
@@ -286,6 +292,9 @@ impl PluginWork {
         let other_tools = (calls.len() > 1).then(|| {
             (build_environment::chart_inputs_digest(&environment).to_string(), &environment.kustomize_build_options)
         });
+        if environment.capabilities.is_unreadable() {
+            return Err(NotRendered::new(vec![windlass_model::cluster_apis::UNREADABLE_APIS.to_owned()], true));
+        }
         let naming = renderer.bundles.digest_key_fingerprint().map(|key| key.to_string());
         let all = (&sources, revision(opened.iter().map(|it| &it.commit)), variables, other_tools, naming);
         let mut all = serde_json::to_vec(&all).unwrap_or_default();

@@ -12,6 +12,7 @@ use windlass_hub_core::{Command, Envelope, ObjectKey, State, command::Write};
 use windlass_hub_state::{blobs::BundleLimits, sealing::Sealer};
 use windlass_model::{
     ids::{RequestId, uuid_v4},
+    jsonnet::{Evaluator, Failure, File, Imports, JsonnetInputs},
     resource::Kind,
 };
 use windlass_render::{BuildEnvironment, ClusterCapabilities, MemoryTree, Randomness, STACK_BYTES, TimeAndSeed};
@@ -98,7 +99,8 @@ impl Hub {
                 }
                 Err(AttemptError::Problems(problems)) => Err(problems),
                 Err(AttemptError::Remotes(..) | AttemptError::Dependencies(..)) => Err(Vec::new()),
-                Err(AttemptError::Hub(problem)) => panic!("{problem}"),
+                Err(AttemptError::Hub(problem) | AttemptError::Interrupted(problem)) => panic!("{problem}"),
+                Err(AttemptError::Postponed(postponement)) => panic!("{postponement:?}"),
             }
         });
         assert_eq!(shared, separate, "{:?} with {:?}", part.source, part.environment);
@@ -185,6 +187,44 @@ fn removed_data_is_looked_for_once_for_each_readable_change() {
         assert_eq!(removes_data(Digest::of(b"missing"), service), None);
     }
     assert_eq!(hub.renderer.removed_data.lock().unwrap().len(), 2);
+}
+
+/// A Jsonnet evaluator whose process is killed, or runs until the render is cancelled.
+#[derive(Debug)]
+enum Unfinished {
+    Killed,
+    Stalled,
+}
+
+impl Evaluator for Unfinished {
+    fn evaluate(&self, _: &File, _: &JsonnetInputs, imports: &mut dyn Imports) -> Result<Value, Failure> {
+        let given_up = imports.given_up().unwrap();
+        while matches!(self, Self::Stalled) && !given_up.load(std::sync::atomic::Ordering::Relaxed) {
+            std::thread::yield_now();
+        }
+        Err(Failure { place: None, message: "killed".to_owned(), is_interrupted: true })
+    }
+}
+
+#[test]
+fn an_interrupted_render_is_retried_after_a_backoff_or_a_refresh() {
+    for (evaluator, timeout, cause) in [(&Unfinished::Killed, 300, "killed"), (&Unfinished::Stalled, 0, "took longer")]
+    {
+        let (mut hub, source) = (Hub::new(), json!({"repoURL": URL, "path": "app"}));
+        hub.renderer.timeouts = Arc::new(RenderTimeouts::new(Duration::from_secs(timeout)));
+        let application = hub.application("shop", "shop", &source);
+        let mut part = part(&source, &MemoryTree::new([("app/a.jsonnet", "{}")]), 0);
+        part.environment.jsonnet = Some(evaluator);
+        let attempt = || match hub.runtime.block_on(hub.renderer.attempt(&application, vec![part.clone()], "c1", 0)) {
+            Err(AttemptError::Postponed(postponement)) => postponement,
+            _ => panic!("the render is not retried"),
+        };
+        let first = attempt();
+        assert!(first.is_transient && first.cause.contains(cause), "{first:?}");
+        assert_eq!(attempt(), first);
+        hub.renderer.end_backoff(application.application());
+        assert!(attempt().until > first.until);
+    }
 }
 
 #[test]

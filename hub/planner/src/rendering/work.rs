@@ -12,7 +12,7 @@ use windlass_decide::{
     settings,
 };
 use windlass_hub_core::app_of_apps::ApplyTargets;
-use windlass_hub_state::blobs::EncodedBundle;
+use windlass_hub_state::blobs::{BundleError, EncodedBundle};
 use windlass_model::{ids::Digest, manifest, resource::ApplicationSource, sources};
 use windlass_protocol::{agent_feature::AgentFeature, message::BundleRef};
 use windlass_render::{BuildEnvironment, EnvironmentReads, HelmSecrets, MountedTree, OwnOverride, Request, Tree as _};
@@ -132,7 +132,10 @@ impl Work {
         }
         warnings.extend(windlass_hub_core::app_of_apps::installs_argo_cd(&manifests));
         let encoded = self.renderer.bundles.encode(&manifests);
-        let bundle = encoded.map_err(|error| AttemptError::Problems(vec![error.to_string()]))?;
+        let bundle = encoded.map_err(|error| match error {
+            BundleError::TooLarge { .. } => AttemptError::Problems(vec![error.to_string()]),
+            _ => AttemptError::Interrupted(error.to_string()),
+        })?;
         metrics.peaks.observe_bundle(bundle.sizes);
         let stored = BundleRef { digest: bundle.digest, revision: self.revision.clone() };
         let observed = observe(&self.renderer, &manifests, stored, sources::join(types), namespace, warnings);
@@ -179,7 +182,11 @@ impl Work {
         let requests: Vec<_> = parts
             .map(|(SourceInput { source, environment, .. }, tree)| Request { tree, source, environment, limits })
             .collect();
-        windlass_render::render_all(&requests).map_err(|(index, error)| AttemptError::of(index, &error))
+        let rendered = windlass_render::render_all(&requests);
+        if self.parts.iter().any(|part| part.environment.capabilities.is_unreadable()) {
+            return Err(AttemptError::Hub(windlass_model::cluster_apis::UNREADABLE_APIS.to_owned()));
+        }
+        rendered.map_err(|(index, error)| AttemptError::of(index, &error))
     }
 
     /// Returns a cached result as this Application's, if its files are unchanged.
