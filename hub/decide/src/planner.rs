@@ -63,7 +63,10 @@ pub use self::{
     plans::{PlanLimits, Plans, groups, proceed},
     reachability::ReachabilityMonitor,
     renders::{ApplicationRender, Renders, SetOutcome, SetRender},
-    rerendering::{OutdatedTarget, rollback_version},
+    rerendering::{
+        OutdatedTarget, rollback_version,
+        upgrade::{LastRender, UpgradeCheck, UpgradeDecision},
+    },
     revision_sweep::RevisionSweep,
     routes::{ApplicationRoutes, Rerouted},
     tried::{SourceResolution, refreshed_revision, tried},

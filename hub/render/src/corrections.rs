@@ -1,10 +1,12 @@
-//! Changes to rendering behavior, each with the state version from which it applies.
+//! Changes to rendering behavior, each with the state version and the renderer version from which it applies.
 //!
 //! A hub must be able to render exactly as the previous Windlass version did. It needs this while hubs of two versions
 //! run together, and afterwards to determine whether the upgrade or a commit changed an Application. Every change to
 //! the output for an existing input therefore gets a variant here, and the code keeps the old behavior for when
-//! [`Corrections::has`] returns false. Nothing else is needed: after each state version increase, the hub does not
+//! [`Corrections::has`] returns false. Nothing else is needed: after either version has increased, the hub does not
 //! automatically sync Applications whose manifests changed only because of the upgrade.
+
+use windlass_model::renderer::RendererVersion::{self, HelmMethods, Release02};
 
 /// A change to how sources are rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,10 +39,12 @@ pub(crate) enum Correction {
     SopsYamlSyntax,
     /// `buildMetadata` records a `PrefixSuffixTransformer` once, and a JSON patch can replace the origin annotation.
     BuildMetadata,
+    /// `.Values`, `.Template` and `$` have Helm's methods, and `.Files.Lines` keeps a single empty line.
+    HelmMethods,
 }
 
 impl Correction {
-    const fn since(self) -> u32 {
+    const fn since(self) -> (u32, RendererVersion) {
         match self {
             Self::FinalLineBreak
             | Self::EmptyToolBlocks
@@ -53,17 +57,18 @@ impl Correction {
             | Self::QualifiedAppName
             | Self::LiteralComponents
             | Self::NullLists
-            | Self::Sops => 7,
-            Self::BuildMetadata | Self::SopsYamlSyntax => 8,
+            | Self::Sops => (7, Release02),
+            Self::BuildMetadata | Self::SopsYamlSyntax => (8, Release02),
+            Self::HelmMethods => (8, HelmMethods),
         }
     }
 }
 
-/// The set of rendering changes that are enabled, determined by the hub's state version. The default enables all of
-/// them.
+/// The set of rendering changes that are enabled, determined by the hubs' versions. The default enables all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Corrections {
     state_version: u32,
+    renderer: RendererVersion,
 }
 
 impl Default for Corrections {
@@ -76,10 +81,17 @@ impl Corrections {
     /// Returns the corrections that apply at a version of the hub's state.
     #[must_use]
     pub const fn at(state_version: u32) -> Self {
-        Self { state_version }
+        Self { state_version, renderer: RendererVersion::CURRENT }
     }
 
-    pub(crate) const fn has(self, correction: Correction) -> bool {
-        self.state_version >= correction.since()
+    /// Returns these corrections without those that are newer than `renderer`.
+    #[must_use]
+    pub const fn up_to(self, renderer: RendererVersion) -> Self {
+        Self { renderer, ..self }
+    }
+
+    pub(crate) fn has(self, correction: Correction) -> bool {
+        let (state_version, renderer) = correction.since();
+        self.state_version >= state_version && self.renderer >= renderer
     }
 }

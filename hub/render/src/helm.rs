@@ -170,7 +170,7 @@ pub fn helm_template(
         ChartLocation::Directory(tree, root) => Chart::in_directory(&mut Reader::new(tree, limits), root)?,
         ChartLocation::Archive(archive) => Chart::packed(archive).map_err(failed)?,
     };
-    Ok(template(chart, &given, options, limits)?.documents)
+    Ok(template(chart, &given, options, limits, Corrections::default())?.documents)
 }
 
 /// Returns the output of `helm template` for the chart in `root` with the given values files.
@@ -200,7 +200,8 @@ fn documents_within(
     options: &HelmOptions,
 ) -> Result<Vec<ChartDocument>, Problem> {
     reader.has_charts = true;
-    let RenderedChart { documents, steps, has_used_chance } = template(chart, given, options, reader.limits)?;
+    let RenderedChart { documents, steps, has_used_chance } =
+        template(chart, given, options, reader.limits, reader.corrections)?;
     reader.has_used_chance |= has_used_chance;
     reader.charge_steps(steps)?;
     reader.charge_bytes(documents.iter().map(|document| document.text.len()).sum())?;
@@ -305,7 +306,13 @@ struct RenderedChart {
     has_used_chance: bool,
 }
 
-fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limits) -> Result<RenderedChart, Problem> {
+fn template(
+    mut chart: Chart,
+    given: &Map,
+    options: &HelmOptions,
+    limits: &Limits,
+    corrections: Corrections,
+) -> Result<RenderedChart, Problem> {
     let version = match options.kube_version.as_str() {
         "" => KUBERNETES_VERSION,
         named => named,
@@ -342,7 +349,7 @@ fn template(mut chart: Chart, given: &Map, options: &HelmOptions, limits: &Limit
             ("Values", Value::Map(values)),
         ]);
         let Value::Map(top) = top else { return Ok(Vec::new()) };
-        let printed = engine::parse(chart, &top)?.run(session)?;
+        let printed = engine::parse(chart, &top, corrections)?.run(session)?;
         steps.set(steps.get().saturating_add(session.steps()));
         has_used_chance.set(has_used_chance.get() || session.has_used_circumstances());
         documents(chart, &printed, options)

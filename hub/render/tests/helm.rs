@@ -68,7 +68,7 @@ fn check(path: &Path, program: Option<&Path>) -> Result<(), String> {
     }
 }
 
-fn real(program: &Path, folder: &Path, arguments: &[&str]) -> Result<String, String> {
+pub(crate) fn real(program: &Path, folder: &Path, arguments: &[&str]) -> Result<String, String> {
     let fixed = ["template", "rel", "chart", "--namespace", "ns", "--kube-version", "1.34", "--include-crds"];
     let output = Command::new(program).args(fixed).args(arguments).current_dir(folder).output().expect("helm runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

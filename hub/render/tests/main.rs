@@ -9,6 +9,7 @@ mod edit;
 mod helm;
 mod kustomized_charts;
 mod linked;
+mod objects;
 mod remote;
 mod render;
 #[path = "../../../tests/harness/skip.rs"]

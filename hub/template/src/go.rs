@@ -48,7 +48,7 @@ pub use self::{
     function::{Arguments, Body, Function, Functions, Signature, Type},
     session::{Draws, Session, TimeAndSeed},
     text::Text,
-    value::{Element, GoSlice, Map, Object, Value, Width},
+    value::{Element, GoSlice, Map, NamedMap, Object, Value, Width},
 };
 pub(crate) use self::{
     builtin::url_query,

@@ -4,6 +4,7 @@
 
 mod json;
 mod toml;
+pub mod values;
 
 use windlass_formats::yaml;
 

@@ -59,7 +59,7 @@ const CONDITIONS = {
     "The latest revision was rolled back",
     "It will not be synced automatically. Fix or revert the commit or edit that failed.",
   ],
-  RenderingChanged: ["An upgrade of Windlass changed the manifests", "Review the diff, then sync."],
+  RenderingChanged: ["An upgrade of Windlass changed the manifests", "Review the change with the CLI, then sync."],
   RolloutPending: ["A change is waiting to be rolled out", ""],
   DeletionPending: ["A deletion is waiting for its rollout", ""],
   SyncPending: ["A sync is waiting to start", ""],

@@ -65,6 +65,8 @@ pub struct StatusFlags {
     pub has_invalid_spec: bool,
     /// Whether a condition has the type `PrunePending`.
     pub has_pending_prune: bool,
+    /// Whether a condition has the type `RenderingChanged`.
+    pub has_changed_rendering: bool,
     /// Whether `sync.status` is `Unknown`.
     pub is_sync_unknown: bool,
     /// Whether `operationState.phase` is `Terminating`.
@@ -74,7 +76,7 @@ pub struct StatusFlags {
 impl StatusFlags {
     pub(super) fn of(application: &ObjectRecord) -> Self {
         let (unknown, terminating) = (SyncStatus::Unknown.as_str(), OperationPhase::Terminating.as_str());
-        let markers = ["Error\"", conditions::PRUNE_PENDING, unknown, terminating];
+        let markers = ["Error\"", conditions::PRUNE_PENDING, conditions::RENDERING_CHANGED, unknown, terminating];
         let is_unusual = |status: &&str| markers.iter().any(|text| status.contains(text));
         let Some(status) = application.any_status_text().filter(is_unusual).map(members) else {
             return Self::default();
@@ -87,6 +89,7 @@ impl StatusFlags {
             has_comparison_error: types.iter().any(|name| name == conditions::COMPARISON_ERROR),
             has_invalid_spec: types.iter().any(|name| name == conditions::INVALID_SPEC_ERROR),
             has_pending_prune: types.iter().any(|name| name == conditions::PRUNE_PENDING),
+            has_changed_rendering: types.iter().any(|name| name == conditions::RENDERING_CHANGED),
             is_sync_unknown: string_at(field("sync"), &["status"]).as_deref() == Some(unknown),
             is_terminating: string_at(field("operationState"), &["phase"]).as_deref() == Some(terminating),
         }
@@ -139,6 +142,12 @@ impl ObjectRecord {
     pub fn has_annotation_where(&self, name: &str, is_wanted: impl FnOnce(&str) -> bool) -> bool {
         let annotations = self.annotations_text().filter(|all| may_contain(all, name));
         annotations.and_then(|all| string_at(all, &[name])).is_some_and(|value| is_wanted(&value))
+    }
+
+    /// Returns the unparsed members of a Cluster's `status.facts`.
+    #[must_use]
+    pub fn raw_facts(&self) -> BTreeMap<String, &RawValue> {
+        members(self.any_status_text().and_then(|status| json_at(status, &["facts"])).unwrap_or_default())
     }
 
     /// Returns whether `metadata.finalizers` lists `name`.

@@ -26,6 +26,7 @@ use windlass_model::{
     cluster_values::{PublishedValues, ValueProblem},
     ids::{Digest, NamespacedName},
     permitted::Permitted,
+    renderer::RendererVersion,
     resource::{
         self, ALLOW_UNRESOLVED_SECRETS_ANNOTATION, AppProjectSpec, ApplicationSource, ApplicationSpec, Destination,
         Kind, SETTINGS_CONFIG_MAP, SyncOperation, parse,
@@ -41,6 +42,7 @@ use super::{
     Admission, AdmissionResult,
     cluster_values::{self, ValueSources},
     receivers::Reach,
+    rerendering::upgrade::{keep_waiting, renderer_version},
     resource_denial,
     routes::ApplicationRoutes,
 };
@@ -79,6 +81,7 @@ pub struct Applications {
     build_options: Arc<str>,
     /// The state version.
     version: u32,
+    renderer: RendererVersion,
     control_namespace: String,
     values: ValueSources,
 }
@@ -107,6 +110,8 @@ pub struct RenderableApplication {
     pub requirement: Option<Digest>,
     /// The state version, which selects the rendering corrections.
     pub state_version: u32,
+    /// The renderer version, which selects the corrections that came without a state version.
+    pub renderer: RendererVersion,
     /// Whether the sources are written as `spec.sources`.
     pub has_listed_sources: bool,
     /// Whether the Application has the annotation that permits ciphertext and placeholders.
@@ -186,6 +191,7 @@ impl Applications {
             rolling,
             build_options,
             version: state.meta().version,
+            renderer: renderer_version(state),
             control_namespace: state.control_namespace().to_owned(),
             values: ValueSources::of(state),
         }
@@ -251,6 +257,7 @@ impl Applications {
             build_options,
             rules,
             state_version: self.version,
+            renderer: self.renderer,
             hub_version: self.version,
             has_listed_sources: !spec.sources.is_empty(),
             allows_unresolved_secrets: allows_unresolved_secrets(record),
@@ -362,6 +369,12 @@ impl RenderableApplication {
     #[must_use]
     pub fn routes(&self) -> Option<&ApplicationRoutes> {
         self.in_cluster.as_ref().map(|in_cluster| &in_cluster.routes)
+    }
+
+    /// Returns a copy that is rendered at another version.
+    #[must_use]
+    pub fn with_renderer(&self, renderer: RendererVersion) -> Self {
+        Self { renderer, ..self.clone() }
     }
 
     pub(crate) const fn change(&self) -> &TargetChange {
@@ -532,6 +545,7 @@ pub fn change_to_propose(state: &State, record: &ObjectRecord, mut change: Targe
     }
     projects::verification::widen_refusal_of_known_revision(state, &mut change);
     keep_failed_verification(state, record, &mut change);
+    keep_waiting(record, &mut change);
     encode_comparison_errors(state, &mut change.conditions);
     if state.is_tracked(&change.application) {
         windlass_hub_core::rollouts::keep_placement(state, &mut change);

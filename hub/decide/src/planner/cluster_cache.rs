@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     sync::Arc,
 };
 
@@ -13,7 +14,13 @@ use windlass_hub_core::{
     gating::Rolling,
     state::{HeadId, ObjectKey, ObjectRecord, State},
 };
-use windlass_model::{cluster_values::PublishedValues, ids::Digest, resource::Kind};
+use windlass_model::{
+    cluster_apis::BLOB_FACT,
+    cluster_values::PublishedValues,
+    ids::{Digest, StateRevision},
+    resource::Kind,
+    status::{API_VERSIONS_FACT, KUBERNETES_VERSION_FACT},
+};
 
 use super::{Applications, build_options};
 use crate::{
@@ -37,6 +44,8 @@ pub struct ClusterCache {
     values: BTreeMap<String, PublishedValues>,
     /// The UIDs of the Clusters whose values have changed since [`Self::take_changed_values`].
     changed_values: BTreeSet<String>,
+    /// The UIDs of the Clusters whose version or APIs have changed since [`Self::take_changed_capabilities`].
+    changed_capabilities: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -46,6 +55,8 @@ struct Cluster {
     view: ClusterView,
     limit: ClusterLimit,
     is_paused: bool,
+    /// The revision of the object, and the hash of its version and APIs.
+    capabilities: (StateRevision, u64),
 }
 
 impl ClusterCache {
@@ -75,6 +86,7 @@ impl ClusterCache {
     }
 
     fn note(&mut self, name: &str, record: &ObjectRecord) {
+        let capabilities = self.note_capabilities(name, record);
         let has_same_head = self.clusters.get(name).is_some_and(|known| known.head == record.head_id());
         if !has_same_head && record.publishes_values() {
             // The spec decides whether the values may choose an image, so their readers are planned again.
@@ -95,9 +107,31 @@ impl ClusterCache {
         let views = same.is_none_or(|known| known.view != view);
         let destinations = same.is_none_or(|known| place(&known.view) != place(&view) || known.is_paused != is_paused);
         let destinations = destinations || same.is_some_and(|known| known.limit != limit);
-        let cluster = Cluster { head: record.head_id(), uid: record.uid.clone(), view, limit, is_paused };
+        let cluster = Cluster { head: record.head_id(), uid: record.uid.clone(), view, limit, is_paused, capabilities };
         self.clusters.insert(name.to_owned(), cluster);
         self.count(views, destinations);
+    }
+
+    fn note_capabilities(&mut self, name: &str, record: &ObjectRecord) -> (StateRevision, u64) {
+        let hash = || {
+            let (facts, mut hasher) = (record.raw_facts(), DefaultHasher::new());
+            let keys = [KUBERNETES_VERSION_FACT, API_VERSIONS_FACT, BLOB_FACT];
+            keys.map(|key| facts.get(key).map(|value| value.get())).hash(&mut hasher);
+            (record.revision, hasher.finish())
+        };
+        let Some(known) = self.clusters.get_mut(name) else { return hash() };
+        if known.capabilities.0 != record.revision {
+            let (_, earlier) = std::mem::replace(&mut known.capabilities, hash());
+            if earlier != known.capabilities.1 {
+                self.changed_capabilities.insert(record.uid.clone());
+            }
+        }
+        known.capabilities
+    }
+
+    /// Returns the UIDs of the Clusters whose Kubernetes version or APIs have changed since the last call.
+    pub fn take_changed_capabilities(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.changed_capabilities)
     }
 
     fn note_values(&mut self, name: &str, record: &ObjectRecord) {
@@ -140,7 +174,9 @@ impl ClusterCache {
         credentials: Digest,
         read: impl FnOnce(&State) -> Applications,
     ) -> (Arc<Applications>, Digest) {
-        let mut text = format!("{} {}\n{}\n", self.destinations_version, state.meta().version, build_options(state));
+        let versions =
+            (self.destinations_version, state.meta().version, super::rerendering::upgrade::renderer_version(state));
+        let mut text = format!("{versions:?}\n{}\n", build_options(state));
         for (key, record) in state.objects(Kind::AppProject, None) {
             // Labels select global projects, and do not change the generation.
             text.push_str(&format!("{key} {} {} {:?}\n", record.uid, record.generation, record.labels));

@@ -121,6 +121,9 @@ impl LostBundle {
         };
         let mut candidates: Vec<_> = distinct.iter().take(SOURCES_MAX).filter_map(prepare).collect();
         // The bundle may be older than an upgrade that corrected the rendering.
+        for current in candidates.clone() {
+            candidates.extend(current.renderer.earlier().map(|renderer| current.with_renderer(renderer)));
+        }
         if let Some(version) = state.earlier_version_at(Millis(0)) {
             let mut earlier = candidates.clone();
             for render in &mut earlier {

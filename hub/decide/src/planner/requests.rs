@@ -213,7 +213,9 @@ impl RequestedSync {
         let entry = restored_entry(&application, asked).filter(|_| render.cluster_values.is_some());
         let values = entry.zip(render.cluster()).and_then(|(entry, cluster)| of_entry(&application, entry, cluster));
         let values = values.filter(|values| Some(values) != render.cluster_values.as_ref());
-        let is_as_planned = other.is_none() && earlier_version.is_none() && values.is_none();
+        // A partial sync uses the manifests that wait since an upgrade, but does not make them the target.
+        let is_partial = (sync.dry_run || !sync.resources.is_empty()) && record.status_flags().has_changed_rendering;
+        let is_as_planned = other.is_none() && earlier_version.is_none() && values.is_none() && !is_partial;
         if values.is_some() {
             render.cluster_values = values;
         }

@@ -1,4 +1,8 @@
 //! Determines whether an Application's manifests changed because of a Windlass upgrade or because of a user's change.
+//!
+//! This file covers upgrades that raise the state version, and [`upgrade`] all others.
+
+pub(super) mod upgrade;
 
 use serde_json::Value;
 use windlass_formats::{json, time::Millis};

@@ -31,7 +31,7 @@ pub use self::{
     review::{ReviewFinding, ReviewRound},
 };
 use super::{
-    ApplicationRender, Applications, Renders,
+    ApplicationRender, Applications, LastRender, Renders,
     references::{RefSnapshot, SourceTypes},
     requests,
 };
@@ -273,8 +273,16 @@ impl<S: SourceTypes> Tracker<S> {
 
     /// Makes the next pass plan an Application again, and makes requests wait for that result.
     pub fn invalidate(&mut self, name: &NamespacedName) {
-        self.planned.remove(name);
+        if let Some(seen) = self.planned.get_mut(name) {
+            seen.is_invalidated = true;
+        }
         self.retry([name.clone()]);
+    }
+
+    /// Returns what this leader knows of its last render of an Application.
+    #[must_use]
+    pub fn last_render(&self, name: &NamespacedName) -> LastRender {
+        self.planned.get(name).map(|seen| seen.last_render).unwrap_or_default()
     }
 
     /// Makes the next pass plan these Applications again.
@@ -345,7 +353,9 @@ impl<S: SourceTypes> Tracker<S> {
         Some(sources::join(commits.iter().map(String::as_str)))
     }
 
-    fn is_planned(&self, name: &NamespacedName, record: &ObjectRecord) -> bool {
+    /// Returns whether an Application's current spec has been planned, and not invalidated since.
+    #[must_use]
+    pub fn is_planned(&self, name: &NamespacedName, record: &ObjectRecord) -> bool {
         self.planned.get(name).is_some_and(|seen| seen.is_of(record))
     }
 }

@@ -9,7 +9,8 @@ use std::{
 use tokio::time::Instant;
 use windlass_decide::{
     planner::{
-        self, Applications, OutdatedTarget, PreparedApplication, RenderableApplication, SourceResolution,
+        self, Applications, OutdatedTarget, PreparedApplication, RenderableApplication, SourceResolution, UpgradeCheck,
+        UpgradeDecision,
         references::{RefSnapshot, ResolvedSources},
         tracker::{PlanOutcome, PlannedSource, RenderAttempt},
     },
@@ -30,7 +31,7 @@ use super::{
     tracked_refs::{Polled, snapshot},
     turns::lock,
 };
-use crate::rendering::{self, OpenedSource, Purpose, Renderer, SourceRef};
+use crate::rendering::{self, NotRendered, OpenedSource, Purpose, Renderer, Rendering, SourceRef};
 
 /// The time within which all pollers of a repository are expected to have read a shared reference listing.
 const SHARED_WITHIN: Duration = Duration::from_millis(150);
@@ -57,9 +58,10 @@ impl Planner {
         let state = self.replica.state();
         let read = |state: &State| repositories.applications(state);
         let (applications, context) = self.cluster_cache.applications(&state, repositories.version, read);
-        self.plan_finished_plugin_jobs(&state);
+        self.plan_due_renders(&state);
         self.plan_admitted(&state);
         self.tracker.plan_readers_of(&self.cluster_cache.take_changed_values());
+        self.tracker.plan_volatile_of(&state, &self.cluster_cache.take_changed_capabilities());
         let mut wanted = self.tracker.applications_to_plan(&state, context, self.application_index.take_changed());
         let moved = self.applications_with_new_commits(repositories).await;
         self.want_moved(&state, &mut wanted, moved);
@@ -134,9 +136,9 @@ impl Planner {
         self.admission.get_or_init(|| Arc::new(Mutex::new(Admission::new(self.replica.state()))))
     }
 
-    /// Makes this pass plan the Applications whose plugin has finished or must be retried.
-    fn plan_finished_plugin_jobs(&mut self, state: &State) {
-        let mut due = self.renderer.take_due_plugin_jobs();
+    /// Makes this pass plan the Applications whose plugin has finished, or whose render must be retried.
+    fn plan_due_renders(&mut self, state: &State) {
+        let mut due = self.renderer.take_due();
         due.retain(|name| state.object(&ObjectKey::application(name)).is_some_and(|record| !record.deleting));
         self.tracker.retry(due);
     }
@@ -265,7 +267,9 @@ impl Planner {
             // Nothing is stored that could hold back manifests which only an upgrade has changed.
             render.state_version = outdated.state_version();
         }
+        let (last, is_accepted) = (self.tracker.last_render(name), self.waiting.accepts_upgrade(name));
         Job::Render(Box::new(RenderJob {
+            upgrade: UpgradeCheck::new(&self.replica.state(), (&record, &render), last, is_accepted),
             record,
             render,
             sources,
@@ -299,6 +303,7 @@ pub(super) struct RenderJob {
     /// The Application's current target manifests.
     deployed: Option<BundleRef>,
     outdated: Option<OutdatedTarget>,
+    upgrade: UpgradeCheck,
     /// The errors of sources whose last poll failed and that use their last good commit.
     errors: Vec<String>,
     places: Vec<PlannedSource<Polled>>,
@@ -319,7 +324,7 @@ impl Job {
 }
 
 impl RenderJob {
-    async fn run(self, renderer: &Renderer) -> PlanResult {
+    async fn run(mut self, renderer: &Renderer) -> PlanResult {
         let reader = self.repositories.reader(&self.sources, &self.render.rules);
         let named = SourceRef::followed(&self.render, &self.repositories);
         let opened = match OpenedSource::all(&reader, &named, self.commits.clone()).await {
@@ -329,12 +334,16 @@ impl RenderJob {
             }
             Err(error) => return self.finish(RenderAttempt::Unreadable(error.to_string())),
         };
-        let rendering = match renderer.try_render(&self.render, &opened, &self.repositories, Purpose::Target).await {
-            Ok(Some(rendering)) => rendering,
+        let rendered = match renderer.try_render(&self.render, &opened, &self.repositories, Purpose::Target).await {
+            Ok(Some(rendering)) => self.select_version(rendering, &opened, renderer).await,
             Ok(None) => {
                 let outcome = PlanOutcome::pending(self.render.application().clone(), Arc::clone(&self.record));
                 return PlanResult::unrendered(outcome);
             }
+            Err(refused) => Err(refused),
+        };
+        let rendering = match rendered {
+            Ok(rendering) => rendering,
             Err(refused) if refused.is_unverified => {
                 return self.finish(RenderAttempt::Unverified(refused.problems.join("; ")));
             }
@@ -370,15 +379,42 @@ impl RenderJob {
 
     fn finish(self, attempt: RenderAttempt<'_>) -> PlanResult {
         let at = (self.places, rendering::revision(&self.commits));
-        let outcome = PlanOutcome::of_attempt(self.record, *self.render, at, self.errors, attempt);
+        let mut outcome = PlanOutcome::of_attempt(self.record, *self.render, at, self.errors, attempt);
+        outcome.set_upgrade_check(self.upgrade);
         PlanResult::unrendered(outcome)
+    }
+
+    /// Returns `rendering`, or the result of an earlier renderer version if only the upgrade has changed the manifests.
+    async fn select_version(
+        &mut self,
+        rendering: Rendering,
+        opened: &[OpenedSource],
+        renderer: &Renderer,
+    ) -> Result<Rendering, NotRendered> {
+        let (rendered, mut earlier) = (&rendering.observed.bundle, Vec::new());
+        for version in self.upgrade.versions_to_compare(rendered, &rendering.inputs) {
+            // Boxed, since it is rare and would otherwise enlarge the future of every Application.
+            let render = Box::new(self.render.with_renderer(version));
+            match Box::pin(renderer.render(&render, opened, &self.repositories)).await {
+                Err(refused) if refused.is_transient || refused.is_interrupted => return Err(refused),
+                result => earlier.push(result.ok()),
+            }
+        }
+        let digests: Vec<_> = earlier.iter().map(|it| Some(it.as_ref()?.observed.bundle.digest)).collect();
+        let kept = match self.upgrade.decide(rendered, &digests) {
+            UpgradeDecision::Proceed => return Ok(rendering),
+            UpgradeDecision::KeepEarlier(index) => earlier.into_iter().nth(index).flatten(),
+            UpgradeDecision::KeepUnrendered => None,
+        };
+        // The waiting manifests may depend on other inputs than the kept ones.
+        kept.map(|kept| Rendering { read: None, is_volatile: true, ..kept }).ok_or_else(|| Vec::new().into())
     }
 
     /// Renders the same commits with the behaviour of the Windlass version that rendered the current target, to find
     /// out whether the upgrade alone changed the manifests.
     async fn compare_versions(
         &self,
-        rendering: &rendering::Rendering,
+        rendering: &Rendering,
         opened: &[OpenedSource],
         renderer: &Renderer,
     ) -> Option<Rerendered> {

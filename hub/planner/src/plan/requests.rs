@@ -3,7 +3,11 @@
 //! Both must use the state of Git at the time of the request. They wait for a fresh poll while the planner continues
 //! with other work.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::time::Instant;
 use windlass_decide::{
@@ -13,7 +17,6 @@ use windlass_decide::{
         requests::{self, GitWait, RequestedSync, SyncSource},
         reviewed,
     },
-    projects::SourceRules,
     rollouts,
 };
 use windlass_hub_core::{
@@ -47,6 +50,8 @@ pub(super) struct WaitingRequests {
     /// The longest wait for an unreachable repository (`git.wait_seconds`). The first fetch of a repository may take
     /// longer, because only the poll's own timeout applies to it.
     limit: Duration,
+    /// The Applications whose waiting sync accepts the manifests that an upgrade has changed.
+    accepting: BTreeSet<NamespacedName>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,7 +93,11 @@ impl ResolvedOperation {
 
 impl WaitingRequests {
     pub(super) const fn new(limit: Duration) -> Self {
-        Self { since: BTreeMap::new(), limit }
+        Self { since: BTreeMap::new(), limit, accepting: BTreeSet::new() }
+    }
+
+    pub(super) fn accepts_upgrade(&self, application: &NamespacedName) -> bool {
+        self.accepting.contains(application)
     }
 
     /// Returns whether a wait that started at `since` has timed out, so that the last known Git state must be used.
@@ -156,7 +165,8 @@ impl Planner {
                     if hard && is_new {
                         self.renderer.refresh_plugins(&application, &record.uid);
                     }
-                    if is_new && (hard || may_await_signature(&self.replica.state(), &record)) {
+                    if is_new && (hard || record.status_flags().has_comparison_error) {
+                        self.renderer.end_backoff(&application);
                         // Planning also stores the target's manifests again if they are missing.
                         self.tracker.invalidate(&application);
                         self.watches.schedule_pass();
@@ -169,6 +179,8 @@ impl Planner {
                 self.waiting.since.insert(key, since);
             }
         }
+        let WaitingRequests { since, accepting, .. } = &mut self.waiting;
+        accepting.retain(|name| since.contains_key(&(name.clone(), RequestKind::Operation)));
     }
 
     async fn begin_operation(
@@ -303,6 +315,11 @@ impl Planner {
             }
         };
         let later = || Ok(ResolvedOperation::Later);
+        if matches!(source, SyncSource::Shown | SyncSource::Newest)
+            && !self.accept_upgrade(application, record, since)?
+        {
+            return later();
+        }
         match source {
             SyncSource::Released(bundle) => begin(bundle, None),
             SyncSource::Shown => {
@@ -326,15 +343,9 @@ impl Planner {
                 }
             }
             SyncSource::Newest => {
-                let read = self.planned_since(application, record, &own, since).await;
-                if read.is_none()
-                    && let Some(message) = self.waiting.wait(since).unplanned_message(record)
-                {
-                    return Err(message);
-                }
-                let mut read = read.into_iter().flatten();
-                let commits = own.iter().map(|source| self.commit(source, read.next().as_ref(), since));
-                let Some(commits) = commits.collect::<Result<Option<Vec<_>>, _>>()? else { return later() };
+                let Some(commits) = self.planned_commits(application, record, &own, since).await? else {
+                    return later();
+                };
                 if let Some(message) = requests::unrendered_message(&status, record) {
                     return Err(message);
                 }
@@ -343,6 +354,46 @@ impl Planner {
                 begin(requested.partial_bundle(&status, record)?, Some(commits))
             }
         }
+    }
+
+    /// Returns the newest commit of each source, or `None` until the Application has been planned after a fresh poll.
+    async fn planned_commits(
+        &mut self,
+        application: &NamespacedName,
+        record: &ObjectRecord,
+        own: &[SourceRef],
+        since: Instant,
+    ) -> Result<Option<Vec<CommitId>>, String> {
+        let read = self.planned_since(application, record, own, since).await;
+        if read.is_none()
+            && let Some(message) = self.waiting.wait(since).unplanned_message(record)
+        {
+            return Err(message);
+        }
+        let mut read = read.into_iter().flatten();
+        own.iter().map(|source| self.commit(source, read.next().as_ref(), since)).collect()
+    }
+
+    /// Makes the manifests that wait since an upgrade the target of an Application that a user syncs. Returns whether
+    /// the sync can go on.
+    fn accept_upgrade(
+        &mut self,
+        application: &NamespacedName,
+        record: &ObjectRecord,
+        since: Instant,
+    ) -> Result<bool, String> {
+        if !record.status_flags().has_changed_rendering {
+            return Ok(true);
+        }
+        if self.waiting.accepting.insert(application.clone()) {
+            self.tracker.invalidate(application);
+            self.watches.schedule_pass();
+        } else if self.tracker.is_planned(application, record) {
+            let state = self.replica.state();
+            return requests::unrendered_message(&state.status_inputs(application, &record.uid), record)
+                .map_or(Ok(true), Err);
+        }
+        self.waiting.wait(since).unplanned_message(record).map_or(Ok(false), Err)
     }
 
     /// Returns the commit of one source for a sync request, or `None` to keep waiting. `read` is the result of a poll
@@ -498,9 +549,4 @@ impl Planner {
             note_tried(&self.replica, vec![(application.clone(), tried)]).await;
         }
     }
-}
-
-/// Returns whether an Application may be blocked by a chart's signature, which can be added without a new version.
-fn may_await_signature(state: &State, record: &ObjectRecord) -> bool {
-    record.status_flags().has_comparison_error && SourceRules::named(state, record.project()).charts.is_some()
 }

@@ -5,9 +5,9 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use windlass_decide::planner::RenderableApplication;
 use windlass_hub_core::{ObjectKey, State};
-use windlass_hub_state::sealing::Sealer;
+use windlass_hub_state::{blobs::Bundles, sealing::Sealer};
 use windlass_interpreter::Jsonnet;
-use windlass_model::{ids::Digest, resource::Kind};
+use windlass_model::{ids::Digest, renderer::RendererVersion, resource::Kind};
 use windlass_protocol::message::tracking_name;
 use windlass_render::{BuildEnvironment, ClusterCapabilities, ClusterValues, Corrections, Randomness, TimeAndSeed};
 
@@ -29,7 +29,7 @@ impl fmt::Debug for EnvironmentBuilder {
 }
 
 impl EnvironmentBuilder {
-    pub(super) fn of(&self, application: &RenderableApplication) -> BuildEnvironment {
+    pub(super) fn of(&self, application: &RenderableApplication, bundles: &Bundles) -> BuildEnvironment {
         let (name, state) = (application.application(), (self.now.0)());
         let cluster = application.cluster().and_then(|uid| state.cluster(uid)).map(|record| record.name.clone());
         let chance = match self.sealer.templates() {
@@ -48,11 +48,11 @@ impl EnvironmentBuilder {
             app_namespace: application.namespace().to_owned(),
             project_name: application.project.clone(),
             kustomize_build_options: application.build_options.to_string(),
-            capabilities: application.cluster().and_then(|uid| capabilities(&state, uid)).unwrap_or_default(),
+            capabilities: capabilities(&state, application, bundles).unwrap_or_default(),
             chance,
             cluster_values: cluster_values(&state, application).unwrap_or_default(),
             jsonnet: Some(&Jsonnet::BOUNDED),
-            corrections: Corrections::at(application.state_version),
+            corrections: Corrections::at(application.state_version).up_to(application.renderer),
             is_listed_source: application.has_listed_sources,
             allows_unresolved_secrets: application.allows_unresolved_secrets,
             sops: super::sops::options(&state, &self.sealer, application),
@@ -70,10 +70,13 @@ fn cluster_values(state: &State, application: &RenderableApplication) -> Option<
 }
 
 /// Returns the Kubernetes version and APIs that a cluster's agent has reported.
-fn capabilities(state: &State, uid: &str) -> Option<ClusterCapabilities> {
-    let record = state.cluster(uid)?;
+fn capabilities(state: &State, application: &RenderableApplication, bundles: &Bundles) -> Option<ClusterCapabilities> {
+    let record = state.cluster(application.cluster()?)?;
     let cluster = Arc::clone(state.object(&ObjectKey::new(Kind::Cluster, "", record.name.as_str()))?);
-    Some(ClusterCapabilities::from_facts(move || cluster.facts().unwrap_or_default()))
+    let bundles = bundles.clone();
+    let read_blob = move |digest| serde_json::from_str(&bundles.await_detail_text(digest)?).ok();
+    let has_revealed = application.renderer >= RendererVersion::AllKinds;
+    Some(ClusterCapabilities::from_facts(move || cluster.facts().unwrap_or_default(), read_blob, has_revealed))
 }
 
 /// Returns the time that an Application's charts see, in Unix milliseconds: the start of the current `PERIOD` since its

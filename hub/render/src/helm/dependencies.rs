@@ -115,7 +115,7 @@ fn import(chart: &mut Chart) -> Result<(), String> {
     let imported = values::empty();
     for dependency in listed {
         for import in &dependency.imports {
-            let Some(table) = values::table(&all, &format!("{}.{}", dependency.name, import.child)) else { continue };
+            let Ok(table) = values::table(&all, &format!("{}.{}", dependency.name, import.child)) else { continue };
             values::take_missing(&imported, &nest_under(&import.parent, table), Null::Stays);
         }
     }

@@ -9,12 +9,18 @@ use std::{
 };
 
 use windlass_template::{
-    go::{Error, Functions, Map, ParseCache, Session, Templates, Value},
-    helm::{self, FAILURE_MARKERS},
+    go::{Error, Functions, Map, NamedMap, ParseCache, Session, Templates, Value},
+    helm::{self, FAILURE_MARKERS, values::TYPE},
 };
 
 use super::{chart::Chart, files::Files, metadata::record, values};
-use crate::error::{Problem, ProblemKind};
+use crate::{
+    corrections::{Correction, Corrections},
+    error::{Problem, ProblemKind},
+};
+
+/// The type of `.Values` before [`Correction::HelmMethods`].
+static TYPE_WITHOUT_METHODS: NamedMap = NamedMap { name: TYPE.name, methods: &[], receiver: TYPE.receiver };
 
 /// A template file and the value of `.` when it executes.
 struct Template<'c> {
@@ -28,13 +34,16 @@ struct Template<'c> {
 pub(super) struct ChartTemplates<'c> {
     templates: Templates,
     files: Vec<(String, Template<'c>)>,
+    /// The type of `.` and `.Template`.
+    root_type: Option<&'static NamedMap>,
 }
 
 /// Parses all templates. `top` contains the `Release`, `Capabilities` and `Values` objects.
-pub(super) fn parse<'c>(chart: &'c Chart, top: &Map) -> Result<ChartTemplates<'c>, Problem> {
+pub(super) fn parse<'c>(chart: &'c Chart, top: &Map, corrections: Corrections) -> Result<ChartTemplates<'c>, Problem> {
     static FUNCTIONS: LazyLock<Arc<Functions>> = LazyLock::new(|| Arc::new(helm::functions()));
     let mut found = BTreeMap::new();
-    gather(chart, "", top, &mut found);
+    let has_methods = corrections.has(Correction::HelmMethods);
+    gather(chart, "", top, has_methods, &mut found);
     let mut files: Vec<(String, Template<'c>)> = found.into_iter().collect();
     files.sort_by(|(first, _), (other, _)| order(first, other));
     let mut templates = Templates::new(Arc::clone(&FUNCTIONS));
@@ -48,7 +57,7 @@ pub(super) fn parse<'c>(chart: &'c Chart, top: &Map) -> Result<ChartTemplates<'c
         templates.parse_cached(name, text, &mut known).map_err(|error| parse_problem(name, &error))?;
     }
     templates.share();
-    Ok(ChartTemplates { templates, files })
+    Ok(ChartTemplates { templates, files, root_type: has_methods.then_some(&TYPE) })
 }
 
 impl ChartTemplates<'_> {
@@ -59,9 +68,11 @@ impl ChartTemplates<'_> {
             if crate::path::base_name(name).starts_with('_') {
                 continue;
             }
-            let about = record([("Name", name.as_str().into()), ("BasePath", template.base.as_str().into())]);
-            session.insert(&template.scope, "Template".into(), about);
-            let data = Value::Map(template.scope.clone());
+            let about = values::empty().with_type(self.root_type);
+            about.insert("Name".into(), name.as_str().into());
+            about.insert("BasePath".into(), template.base.as_str().into());
+            session.insert(&template.scope, "Template".into(), Value::Map(about));
+            let data = Value::Map(template.scope.clone().with_type(self.root_type));
             let text = self.templates.execute(name, &data, session).map_err(|error| execution_problem(&error))?;
             printed.insert(name.clone(), helm::without_no_value(text.bytes().to_vec()));
         }
@@ -77,23 +88,30 @@ fn order(first: &str, other: &str) -> Ordering {
 }
 
 /// Collects the templates of a chart and its subcharts into `found`, and returns the chart's `.` value.
-fn gather<'c>(chart: &'c Chart, above: &str, outer: &Map, found: &mut BTreeMap<String, Template<'c>>) -> Map {
+fn gather<'c>(
+    chart: &'c Chart,
+    above: &str,
+    outer: &Map,
+    has_methods: bool,
+    found: &mut BTreeMap<String, Template<'c>>,
+) -> Map {
     let is_root = above.is_empty();
     let own = if is_root { "Values".to_owned() } else { format!("Values.{}", chart.name()) };
     let from = |name: &str| outer.get(name.as_bytes()).unwrap_or(Value::Nil);
+    let own = values::table(outer, &own).unwrap_or_else(|_| values::empty());
     let subcharts = values::empty();
     let scope = record([
         ("Chart", chart.metadata.to_value(is_root)),
-        ("Files", Value::Object(Rc::new(Files::new(&chart.files)))),
+        ("Files", Value::Object(Rc::new(Files::new(&chart.files, has_methods)))),
         ("Release", from("Release")),
         ("Capabilities", from("Capabilities")),
-        ("Values", Value::Map(values::table(outer, &own).unwrap_or_else(values::empty).named("common.Values"))),
+        ("Values", Value::Map(own.with_type(Some(if has_methods { &TYPE } else { &TYPE_WITHOUT_METHODS })))),
         ("Subcharts", Value::Map(subcharts.clone())),
     ]);
     let Value::Map(scope) = scope else { return values::empty() };
     let path = chart.path(above);
     for subchart in &chart.dependencies {
-        let inner = gather(subchart, &path, &scope, found);
+        let inner = gather(subchart, &path, &scope, has_methods, found);
         subcharts.insert(subchart.name().into(), Value::Map(inner));
     }
     for file in &chart.templates {

@@ -18,39 +18,43 @@ use super::chart::File;
 
 /// The `.Files` template object: file contents by path.
 #[derive(Clone, Debug)]
-pub(super) struct Files(BTreeMap<String, Arc<[u8]>>);
+pub(super) struct Files {
+    contents: BTreeMap<String, Arc<[u8]>>,
+    /// Whether a file with only a line break has one empty line, as in Helm.
+    keeps_empty_line: bool,
+}
 
 impl Files {
-    pub(super) fn new(files: &[File]) -> Self {
-        Self(files.iter().map(|file| (file.name.clone(), Arc::clone(&file.data))).collect())
+    pub(super) fn new(files: &[File], keeps_empty_line: bool) -> Self {
+        let contents = files.iter().map(|file| (file.name.clone(), Arc::clone(&file.data))).collect();
+        Self { contents, keeps_empty_line }
     }
 
     /// Returns the files that match `pattern`. As in Helm, an invalid pattern matches all files.
     fn glob(&self, pattern: &str) -> Self {
         let glob = Glob::new(pattern, Dialect::Url).ok();
         let fits = |name: &str| glob.as_ref().is_none_or(|glob| glob.matches(name));
-        Self(
-            self.0.iter().filter(|(name, _)| fits(name)).map(|(name, data)| (name.clone(), Arc::clone(data))).collect(),
-        )
+        let matches = self.contents.iter().filter(|(name, _)| fits(name));
+        Self { contents: matches.map(|(name, data)| (name.clone(), Arc::clone(data))).collect(), ..*self }
     }
 
     /// Returns a YAML map from each file's base name to its content, encoded with `show`.
     fn as_yaml(&self, show: fn(&[u8]) -> String) -> String {
-        if self.0.is_empty() {
+        if self.contents.is_empty() {
             return "{}".to_owned();
         }
         let entry =
             |(path, data): (&String, &Arc<[u8]>)| (crate::path::base_name(path).to_owned(), Json::String(show(data)));
-        let map: JsonMap<String, Json> = self.0.iter().map(entry).collect();
+        let map: JsonMap<String, Json> = self.contents.iter().map(entry).collect();
         let text = yaml::to_yaml(&Json::Object(map));
         text.strip_suffix('\n').unwrap_or(&text).to_owned()
     }
 
     fn lines(&self, path: &str) -> Value {
-        let text = self.0.get(path).map(|data| data.strip_suffix(b"\n").unwrap_or(data));
-        match text {
+        match self.contents.get(path).map(|data| &**data) {
             None | Some([]) => Value::texts(Vec::<&str>::new()),
-            Some(text) => Value::texts(text.split(|byte| *byte == b'\n')),
+            Some(b"\n") if !self.keeps_empty_line => Value::texts(Vec::<&str>::new()),
+            Some(data) => Value::texts(data.strip_suffix(b"\n").unwrap_or(data).split(|byte| *byte == b'\n')),
         }
     }
 }
@@ -62,7 +66,7 @@ impl Object for Files {
 
     fn plain(&self) -> Value {
         let content = |data: &Arc<[u8]>| Value::Object(Rc::new(Bytes(Arc::clone(data))));
-        Value::map(self.0.iter().map(|(path, data)| (path.as_str().into(), content(data))).collect())
+        Value::map(self.contents.iter().map(|(path, data)| (path.as_str().into(), content(data))).collect())
     }
 
     fn method(&self, name: &str) -> Option<Signature> {
@@ -76,8 +80,8 @@ impl Object for Files {
 
     fn call(&self, name: &str, call: &Call<'_>, arguments: Arguments<'_>) -> Result<Value, Error> {
         let argument = arguments.text(0);
-        let found = || self.0.get(&*argument).cloned().unwrap_or_default();
-        call.session.charge_steps(self.0.len())?;
+        let found = || self.contents.get(&*argument).cloned().unwrap_or_default();
+        call.session.charge_steps(self.contents.len())?;
         Ok(match name {
             "Get" => Value::from(&*found()),
             "GetBytes" => Value::Object(Rc::new(Bytes(found()))),

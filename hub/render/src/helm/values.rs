@@ -6,6 +6,7 @@
 use serde_json::Value as Json;
 use windlass_formats::yaml::{self, DuplicateKeys};
 use windlass_template::go::{Element, Entries, GoSlice, Map, Text, Value};
+pub(super) use windlass_template::helm::values::{leaf, table};
 
 use super::{chart::Chart, metadata::mismatch};
 use crate::corrections::{Correction, Corrections};
@@ -121,23 +122,6 @@ fn copied_value(value: &Value, null: Null) -> Value {
         Value::List(list) => Value::List(GoSlice::new(list.items().iter().map(item).collect(), list.element())),
         other => other.clone(),
     }
-}
-
-/// Returns the map at a dotted path, if there is one.
-pub(super) fn table(map: &Map, path: &str) -> Option<Map> {
-    path.split('.').try_fold(map.clone(), |map, key| match map.get(key.as_bytes()) {
-        Some(Value::Map(table)) => Some(table),
-        _ => None,
-    })
-}
-
-/// Returns the value at a dotted path, unless it is a map.
-pub(super) fn leaf(map: &Map, path: &str) -> Option<Value> {
-    let (table, key) = match path.rsplit_once('.') {
-        Some((above, key)) => (table(map, above)?, key),
-        None => (map.clone(), path),
-    };
-    table.get(key.as_bytes()).filter(|value| !matches!(value, Value::Map(_)))
 }
 
 /// Returns the final values of a chart and its subcharts: the `given` values merged over the chart defaults.

@@ -31,7 +31,7 @@ impl HelmWarnings {
         let is_bool = |value: &Value| matches!(value, Value::Bool(_));
         for dependency in listed {
             let told = |what: String| self.add(format!("returned non-bool value {what} chart={}", dependency.name));
-            let tags = values::table(all, "tags").unwrap_or_else(values::empty);
+            let tags = values::table(all, "tags").unwrap_or_else(|_| values::empty());
             for tag in &dependency.tags {
                 if tags.get(tag.as_bytes()).is_some_and(|value| !is_bool(&value)) {
                     told(format!("tag={tag}"));

@@ -2,6 +2,7 @@
 //! output.
 
 use serde_json::{Value, json};
+use windlass_model::renderer::RendererVersion;
 use windlass_render::{BuildEnvironment, Corrections};
 
 use super::{environment, run_in};
@@ -26,6 +27,28 @@ fn printed(expression: &str, helm: &Value, base: &BuildEnvironment) -> [Value; 2
     let values = [("app/v/a.yaml", "x: a"), ("app/v/b.yaml", "x: b"), ("app/v/a/z.yaml", "x: z")];
     let files = [&[CHART, ("app/values.yaml", "x: default"), ("app/templates/a.yaml", &template)], values.as_slice()];
     before_and_after(&files.concat(), &json!({"path": "app", "helm": helm}), base, "/value")
+}
+
+#[test]
+fn the_methods_of_values_apply_from_their_renderer_version() {
+    for (expression, expected) in [
+        (r#"dig "x" "none" .Values.AsMap"#, ["error", "a"]),
+        (".Values.YAML | trim", ["key", "YAML: key\nx: a"]),
+        ("typeOf .", ["map[string]interface {}", "common.Values"]),
+        ("typeOf (deepCopy .Values)", ["map[string]interface {}", "common.Values"]),
+        ("typeOf (merge .Values dict)", ["common.Values", "map[string]interface {}"]),
+        (r#".Files.Lines "blank" | len"#, ["0", "1"]),
+    ] {
+        let template = format!("{HEAD}value: {{{{ {expression} | quote }}}}\n");
+        let files =
+            [CHART, ("app/values.yaml", "{x: a, YAML: key}"), ("app/blank", "\n"), ("app/templates/a.yaml", &template)];
+        let printed = [RendererVersion::Release02, RendererVersion::HelmMethods].map(|renderer| {
+            let environment = BuildEnvironment { corrections: Corrections::at(8).up_to(renderer), ..environment() };
+            run_in(&files, json!({"path": "app"}), &environment)
+                .map_or_else(|_| json!("error"), |it| it.manifests[0]["value"].clone())
+        });
+        assert_eq!(printed, expected, "{expression}");
+    }
 }
 
 #[test]

@@ -272,6 +272,9 @@ impl<'t> Executor<'t> {
             | (Type::Float, Value::Float(_))
             | (Type::Text, Value::Text(_)) => true,
             (Type::List, Value::List(list)) => list.element() == Element::Any,
+            (Type::Map, Value::Map(map)) if map.type_with_methods().is_some() => {
+                return Ok(Value::Map(map.clone().with_type(None)));
+            }
             (Type::Map, Value::Map(map)) => map.element() == Element::Any,
             (Type::Named(name), Value::Object(object)) => object.type_name() == name,
             // A named map or slice type is assignable to its underlying type.

@@ -454,6 +454,12 @@ impl<'t> Executor<'t> {
     ) -> Result<Operand, Error> {
         let has_arguments = !arguments.is_empty() || last.is_some();
         if let Value::Map(map) = &receiver.value {
+            if let Some(named) = map.type_with_methods()
+                && named.methods.iter().any(|method| method.as_bytes() == name)
+            {
+                let object = Operand::from(Value::Object((named.receiver)(map.clone())));
+                return self.field(dot, name, term, arguments, last, &object);
+            }
             return self.entry(map, name, has_arguments);
         }
         let field = lossy(name);

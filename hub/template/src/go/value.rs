@@ -180,7 +180,17 @@ impl fmt::Debug for GoSlice {
 pub struct Map {
     shared: Rc<MapStorage>,
     /// The named Go type through which this reference views the map, if any.
-    name: Option<&'static str>,
+    named: Option<&'static NamedMap>,
+}
+
+/// A named Go type whose underlying type is a map.
+#[derive(Debug)]
+pub struct NamedMap {
+    pub name: &'static str,
+    /// The names of the type's methods, which hide the entries with those keys.
+    pub methods: &'static [&'static str],
+    /// Returns the object that implements the methods for a map.
+    pub receiver: fn(Map) -> Rc<dyn Object>,
 }
 
 struct MapStorage {
@@ -197,20 +207,25 @@ impl Map {
     pub fn new(entries: Entries, element: Element) -> Self {
         let depth = entries.values().map(Value::depth).max().unwrap_or_default().saturating_add(1);
         let (entries, depth) = (RefCell::new(entries), Cell::new(depth));
-        Self { shared: Rc::new(MapStorage { entries, element, depth, none: false }), name: None }
+        Self { shared: Rc::new(MapStorage { entries, element, depth, none: false }), named: None }
     }
 
     /// Creates a nil map.
     #[must_use]
     pub fn none(element: Element) -> Self {
         let (entries, depth) = (RefCell::default(), Cell::new(1));
-        Self { shared: Rc::new(MapStorage { entries, element, depth, none: true }), name: None }
+        Self { shared: Rc::new(MapStorage { entries, element, depth, none: true }), named: None }
     }
 
-    /// Returns a reference to the same map that reports the Go type name `name`.
+    /// Returns a reference to the same map that has the Go type `named`, or else the underlying type.
     #[must_use]
-    pub fn named(&self, name: &'static str) -> Self {
-        Self { shared: Rc::clone(&self.shared), name: Some(name) }
+    pub fn with_type(self, named: Option<&'static NamedMap>) -> Self {
+        Self { named, ..self }
+    }
+
+    /// Returns the map's named type, if that has methods.
+    pub(crate) fn type_with_methods(&self) -> Option<&'static NamedMap> {
+        self.named.filter(|named| !named.methods.is_empty())
     }
 
     /// Returns whether this is a nil map.
@@ -310,7 +325,7 @@ impl Value {
             Self::Float(_) => "float64",
             Self::Text(_) => "string",
             Self::List(list) => return format!("[]{}", list.element.name()).into(),
-            Self::Map(Map { name: Some(name), .. }) => name,
+            Self::Map(Map { named: Some(named), .. }) => named.name,
             Self::Map(map) => return format!("map[string]{}", map.element().name()).into(),
             Self::Object(object) => object.type_name(),
         })

@@ -146,7 +146,7 @@ fn copied(call: &Call<'_>, value: &Value, levels: usize) -> Result<Value, Error>
         Value::Map(map) => {
             let entry = |(key, value): (&Text, &Value)| Ok((key.clone(), copied(call, value, below)?));
             let entries = map.entries().iter().map(entry).collect::<Result<_, Error>>()?;
-            Value::Map(Map::new(entries, map.element()))
+            Value::Map(Map::new(entries, map.element()).with_type(map.type_with_methods()))
         }
         other => other.clone(),
     })

@@ -14,10 +14,15 @@ use windlass_formats::{json, unified, yaml};
 use windlass_model::{
     application_status::{ApplicationStatus, ConditionView},
     manifest::{OWNER_LABEL, TRACKING_ANNOTATION},
+    sources,
     status::{SyncStatus, conditions},
 };
 
-use super::{app_path, get, overlay::overlay, source_override::SourceOverride};
+use super::{
+    app_path, get,
+    overlay::overlay,
+    source_override::{SourceOverride, at_revision},
+};
 use crate::{client::Client, failure::Failure, output::Output, view};
 
 #[derive(Args, Debug, Default)]
@@ -130,7 +135,15 @@ async fn compare(client: &Client, options: &Diff, output: &mut Output) -> Result
     }
     let found = client.get(&format!("{address}/managedresources")).await?;
     warn_withheld(&found, output);
-    Ok(match options.elsewhere.manifests(client, &key, output).await? {
+    let mut wanted = options.elsewhere.manifests(client, &key, output).await?;
+    if wanted.is_none() && !messages(&app, &[conditions::RENDERING_CHANGED]).is_empty() {
+        // The agent may not have the manifests that wait since an upgrade.
+        let sync = ApplicationStatus::of(&app).sync();
+        let revisions = sync.revisions().iter().filter_map(Value::as_str);
+        let revision = if sync.revision().is_empty() { sources::join(revisions) } else { sync.revision().to_owned() };
+        wanted = Some(at_revision(client, &key, &revision).await?);
+    }
+    Ok(match wanted {
         None => view::items(&found, &["items"]).filter_map(change).collect(),
         Some(wanted) => changes_against(&found, wanted, output),
     })

@@ -18,7 +18,8 @@ use windlass_rollout::Input;
 
 use super::SharedSnapshot;
 use crate::planner::{
-    ApplicationRender, RenderableApplication, RenderedSources, SourceResolution, allows_unresolved_secrets,
+    ApplicationRender, LastRender, RenderableApplication, RenderedSources, SourceResolution, UpgradeCheck,
+    allows_unresolved_secrets,
     references::{SourceTypes, unreadable_message},
 };
 
@@ -64,6 +65,9 @@ pub(super) struct PlannedInputs<S: SourceTypes> {
     pub(super) values_of: Option<Box<str>>,
     /// Whether the sources have failed the signature verification.
     pub(super) is_unverified: bool,
+    /// Whether a refresh or a sync has discarded the result.
+    pub(super) is_invalidated: bool,
+    pub(super) last_render: LastRender,
 }
 
 impl<S: SourceTypes> PlannedInputs<S> {
@@ -87,12 +91,15 @@ impl<S: SourceTypes> PlannedInputs<S> {
             stable_head: None,
             values_of: None,
             is_unverified: false,
+            is_invalidated: false,
+            last_render: LastRender::Unknown,
         }
     }
 
     /// Returns whether the Application is unchanged since it was planned.
     pub(super) fn is_of(&self, record: &ObjectRecord) -> bool {
-        self.uid == record.uid
+        !self.is_invalidated
+            && self.uid == record.uid
             && self.generation == record.generation
             && self.allows_unresolved_secrets == allows_unresolved_secrets(record)
             && *self.depends_on == *record.depends_on()
@@ -220,6 +227,13 @@ impl<S: SourceTypes> PlanOutcome<S> {
         if let Some(seen) = &mut self.seen {
             seen.read.take_if(|_| !remotes.iter().all(is_chart));
             seen.remotes = remotes;
+        }
+    }
+
+    /// Records the result of the render's upgrade check.
+    pub fn set_upgrade_check(&mut self, check: UpgradeCheck) {
+        if let (Some((change, SourceResolution::Commit(revision))), Some(seen)) = (&mut self.change, &mut self.seen) {
+            seen.last_render = check.finish(change, revision);
         }
     }
 

@@ -1,0 +1,132 @@
+//! Tests that an upgrade from the release deploys nothing that only its new renderer version renders.
+
+use std::os::unix::fs::symlink;
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+use windlass_model::{
+    application_status::ApplicationStatus,
+    status::conditions::{COMPARISON_ERROR, RENDERING_CHANGED},
+};
+use windlass_tests::{Binaries, GitRepo, WAIT_DEADLINE, Workdir, scenario, wait_until};
+
+use crate::{
+    fleet::{AgentOptions, Fleet, Hub, automated, same},
+    upgrade::released_hub,
+};
+
+/// An expression that the release cannot render, and one that it renders to `old`.
+const FAILING: &str = r#"dig "mode" "none" .Values.AsMap"#;
+const CHANGED: &str = r#"ternary "new" "old" (not (empty .Values.YAML))"#;
+/// The Applications that wait after the upgrade, with their expression and the value that the release has deployed.
+const WAITING: [(&str, &str, Option<&str>); 4] = [
+    ("changed-synced", CHANGED, Some("old")),
+    ("changed-edited", CHANGED, Some("old")),
+    ("failing-synced", FAILING, None),
+    ("failing-edited", FAILING, None),
+];
+
+fn write_chart(repository: &GitRepo, name: &str, expression: &str) -> Result<()> {
+    repository.write(&format!("{name}/Chart.yaml"), "{apiVersion: v2, name: shop, version: 1.0.0}")?;
+    repository.write(&format!("{name}/values.yaml"), "mode: new")?;
+    let template =
+        format!("apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: web\ndata:\n  mode: {{{{ {expression} }}}}\n");
+    repository.write(&format!("{name}/templates/a.yaml"), &template)
+}
+
+fn has_conditions(application: &Value, expected: &[&str]) -> Result<()> {
+    let found: Vec<&str> = ApplicationStatus::of(application).conditions().map(|it| it.kind()).collect();
+    ensure!(found == expected, "the conditions are {found:?}");
+    Ok(())
+}
+
+async fn deploys(fleet: &Fleet, name: &str, mode: &str) -> Result<()> {
+    fleet.first()?.look.until("configmaps", name, "web", |it| same(it, "/data/mode", mode)).await?;
+    fleet
+        .hub
+        .until(name, |it| has_conditions(it, &[]).and_then(|()| same(it, "/status/sync/status", "Synced")))
+        .await
+        .map(drop)
+}
+
+/// Renders the newest commit again, and checks that nothing new is deployed.
+async fn all_wait(fleet: &Fleet) -> Result<()> {
+    for (name, _, deployed) in WAITING {
+        fleet.hub.until(name, |it| has_conditions(it, &[RENDERING_CHANGED])).await?;
+        // The diff needs the agent, which reconnects after a restart.
+        wait_until(WAIT_DEADLINE, format!("the diff of {name}"), async || {
+            let (code, diff) = fleet.hub.windlass(&["app", "diff", name, "--hard-refresh"]).await?;
+            Ok((code == 1 && diff.contains("mode: new")).then_some(()))
+        })
+        .await?;
+        fleet.hub.until(name, |it| has_conditions(it, &[RENDERING_CHANGED])).await?;
+        let live = fleet.first()?.look.find("configmaps", name, "web").await?;
+        ensure!(live.as_ref().and_then(|it| it["data"]["mode"].as_str()) == deployed, "{name} runs {live:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn manifests_of_a_new_renderer_version_wait_for_a_sync_or_an_edit() -> Result<()> {
+    let Some(released) = released_hub() else { return Ok(()) };
+    let folder = Workdir::new("program")?;
+    let program = folder.join("windlass-hub");
+    symlink(released, &program)?;
+    scenario(async {
+        let mut fleet =
+            Fleet::start_around(Hub::start_program(program.clone()), ["east"], AgentOptions::default()).await?;
+        let repository = fleet.repository("charts")?;
+        WAITING.iter().try_for_each(|(name, expression, _)| write_chart(&repository, name, expression))?;
+        write_chart(&repository, "later", "print `old`")?;
+        repository.commit_and_push("first")?;
+        for (name, _, deployed) in WAITING.into_iter().chain([("later", "", Some("old"))]) {
+            fleet.hub.apply(&fleet.application(name, &repository, name, automated(true, true))?).await?;
+            match deployed {
+                Some(mode) => deploys(&fleet, name, mode).await?,
+                None => drop(fleet.hub.until(name, |it| has_conditions(it, &[COMPARISON_ERROR])).await?),
+            }
+        }
+
+        fleet.hub.process.kill()?;
+        std::fs::remove_file(&program)?;
+        symlink(Binaries::locate()?.path("windlass-hub")?, &program)?;
+        fleet.hub.restart().await?;
+        all_wait(&fleet).await?;
+
+        // Neither a dry run, an unrelated commit nor a new leader ends the wait, and the old manifests are healed.
+        for name in ["changed-synced", "failing-synced"] {
+            ensure!(fleet.hub.windlass(&["app", "sync", name, "--dry-run"]).await?.0 == 0);
+        }
+        repository.write("failing-synced/README.md", "An unrelated commit\n")?;
+        repository.commit_and_push("unrelated")?;
+        all_wait(&fleet).await?;
+        // Nor does a failure in between.
+        write_chart(&repository, "failing-edited", "fail `broken`")?;
+        repository.commit_and_push("broken")?;
+        fleet.hub.until("failing-edited", |it| has_conditions(it, &[COMPARISON_ERROR, RENDERING_CHANGED])).await?;
+        write_chart(&repository, "failing-edited", FAILING)?;
+        repository.commit_and_push("reverted")?;
+        fleet.hub.process.kill()?;
+        fleet.hub.restart().await?;
+        fleet.first()?.plane.kubectl(&["-n", "changed-synced", "delete", "configmap", "web"]).await?;
+        fleet.first()?.look.until("configmaps", "changed-synced", "web", |it| same(it, "/data/mode", "old")).await?;
+        all_wait(&fleet).await?;
+
+        for name in ["changed-synced", "failing-synced"] {
+            ensure!(fleet.hub.windlass(&["app", "sync", name]).await?.0 == 0, "the sync of {name} has failed");
+            deploys(&fleet, name, "new").await?;
+        }
+        // The release would render `later` as before, but a user has changed it.
+        write_chart(&repository, "later", CHANGED)?;
+        write_chart(&repository, "changed-edited", &format!("{CHANGED} | upper"))?;
+        write_chart(&repository, "failing-edited", &format!("{FAILING} | upper"))?;
+        write_chart(&repository, "created", FAILING)?;
+        repository.commit_and_push("edits")?;
+        fleet.hub.apply(&fleet.application("created", &repository, "created", automated(true, true))?).await?;
+        for (name, mode) in [("later", "new"), ("changed-edited", "NEW"), ("failing-edited", "NEW"), ("created", "new")]
+        {
+            deploys(&fleet, name, mode).await?;
+        }
+        Ok(())
+    })
+}
