@@ -306,7 +306,7 @@ fn failure(error: &ClusterError) -> AskError {
     let reason = match error {
         ClusterError::NoKind { .. } => AskFailure::NotFound,
         ClusterError::Unreachable(_) | ClusterError::Busy { .. } => AskFailure::Unavailable,
-        ClusterError::Timeout(_) => AskFailure::Timeout,
+        ClusterError::Timeout(_) | ClusterError::Stalled(_) => AskFailure::Timeout,
         ClusterError::Unreadable(_) | ClusterError::Hub => AskFailure::Invalid,
         ClusterError::Refused { code, .. } => match code {
             404 => AskFailure::NotFound,

@@ -3,25 +3,25 @@
 //! No other part of the agent uses the kube crate. Objects are passed as JSON. The engine, not this module, determines
 //! which objects to apply, heal or delete.
 
+mod discovery;
 mod embedded;
 mod exec;
 mod kubernetes;
 mod watched;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, fmt, sync::Arc, time::Duration};
 
+pub use discovery::Discovery;
 pub use embedded::EmbeddedCluster;
 pub use exec::{ExecOutput, ExecRequest, ExecSession};
 use futures::{future::BoxFuture, stream::BoxStream};
 pub use kubernetes::{ConnectError, KubernetesCluster, SecretStore, connect};
-use serde_json::{Value, json};
-use tokio::{sync::mpsc, task::AbortHandle};
-use windlass_engine::{GroupKind, Kinds, Packed, Propagation, Scope};
+use serde_json::Value;
+use tokio::{
+    sync::{mpsc, watch},
+    task::AbortHandle,
+};
+use windlass_engine::{Packed, Propagation};
 use windlass_model::manifest::{self, ResourceKey};
 
 /// The agent's interface to a Kubernetes cluster. Implementations limit their own concurrency and apply a timeout to
@@ -31,8 +31,18 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
     /// [`Freshness::Fresh`].
     fn discovery(&self, freshness: Freshness) -> BoxFuture<'_, Result<Arc<Discovery>, ClusterError>>;
 
-    /// Returns the cluster's version, platform and API versions, which the hub shows in the Cluster's `status.facts`.
+    /// Returns the cluster's version and platform, which the hub shows in the Cluster's `status.facts`.
     fn facts(&self) -> BoxFuture<'_, Result<Value, ClusterError>>;
+
+    /// Checks with one request that the API server responds. Returns whether discovery must be repeated.
+    fn probe(&self) -> BoxFuture<'_, Result<bool, ClusterError>> {
+        Box::pin(async { self.facts().await.map(|_| false) })
+    }
+
+    /// Follows the discovery results that are reported to the hub. A simulated cluster reports none.
+    fn reported_apis(&self) -> watch::Receiver<Option<Arc<Discovery>>> {
+        watch::channel(None).1
+    }
 
     /// Returns how many more requests `limits.api_requests` allows now, or `None` if that limit does not apply.
     fn free_request_slots(&self) -> Option<usize> {
@@ -144,6 +154,14 @@ pub trait ClusterPort: fmt::Debug + Send + Sync + 'static {
         filter: ObjectFilter,
         changes: mpsc::Sender<Change>,
     ) -> WatchGuard;
+}
+
+/// Returns [`ClusterPort::facts`] after an attempt to discover the cluster's APIs, so that both can be reported together.
+pub(crate) async fn read_facts(port: &dyn ClusterPort) -> Result<Value, ClusterError> {
+    let facts = port.facts().await?;
+    // The executor reports a failure, and the hub keeps the APIs that it knows.
+    let _ = port.discovery(Freshness::Cached).await;
+    Ok(facts)
 }
 
 /// Selects the objects that a watch reports. It is called for each event, so its result may change while the watch runs.
@@ -346,6 +364,9 @@ pub enum ClusterError {
     /// The API server did not respond within this many seconds.
     #[error("the API server did not respond within {0} s")]
     Timeout(u64),
+    /// A write ran out of time, but the API server still responds to reads. Contains the write's error.
+    #[error("{0}")]
+    Stalled(String),
     /// The request could not be built, or the response could not be parsed.
     #[error("invalid API server request or response: {0}")]
     Unreadable(String),
@@ -367,6 +388,7 @@ impl ClusterError {
         match self {
             Self::Refused { code, .. } | Self::Busy { code, .. } => *code,
             Self::NoKind { .. } => 404,
+            Self::Stalled(_) => 504,
             Self::Unreachable(_) | Self::Timeout(_) | Self::Unreadable(_) | Self::Hub => 0,
         }
     }
@@ -402,7 +424,7 @@ impl ClusterError {
     #[must_use]
     pub const fn is_transient(&self) -> bool {
         match self {
-            Self::Unreachable(_) | Self::Timeout(_) | Self::Busy { .. } => true,
+            Self::Unreachable(_) | Self::Timeout(_) | Self::Stalled(_) | Self::Busy { .. } => true,
             Self::Refused { code, .. } => matches!(*code, 408 | 429 | 500 | 502..=504),
             Self::NoKind { .. } | Self::Unreadable(_) | Self::Hub => false,
         }
@@ -417,88 +439,9 @@ impl ClusterError {
             | Self::NoKind { .. }
             | Self::Unreachable(_)
             | Self::Timeout(_)
+            | Self::Stalled(_)
             | Self::Unreadable(_)
             | Self::Hub => Duration::ZERO,
         }
-    }
-}
-
-/// The served resource types of a cluster, in the server's order of preference.
-#[derive(Clone, Debug, Default)]
-pub struct Discovery {
-    types: Vec<ResourceType>,
-    kinds: Arc<Kinds>,
-}
-
-impl Discovery {
-    /// Creates a discovery result. `types` is in the server's order of preference, and `unavailable` lists the API
-    /// groups whose discovery failed.
-    #[must_use]
-    pub fn new(types: Vec<ResourceType>, unavailable: BTreeSet<String>) -> Self {
-        let mut kinds = Kinds::new();
-        for served in &types {
-            let scope = if served.namespaced { Scope::Namespaced } else { Scope::Cluster };
-            kinds.insert(GroupKind::new(&*served.group, &*served.kind), scope, &*served.version);
-        }
-        for group in unavailable {
-            kinds.set_unavailable(group);
-        }
-        Self { types, kinds: Arc::new(kinds) }
-    }
-
-    /// Returns the served kinds in the form that the sync engine uses.
-    #[must_use]
-    pub const fn kinds(&self) -> &Arc<Kinds> {
-        &self.kinds
-    }
-
-    /// Returns the preferred version of each kind.
-    pub fn preferred(&self) -> impl Iterator<Item = &ResourceType> {
-        let mut seen = BTreeSet::new();
-        self.types.iter().filter(move |served| seen.insert((&served.group, &served.kind)))
-    }
-
-    /// Returns a JSON object that maps each `apiVersion` to its kinds. The kinds are omitted if the JSON would exceed
-    /// `bytes_max`.
-    #[must_use]
-    pub fn api_versions(&self, bytes_max: usize) -> Value {
-        let mut versions: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-        for served in &self.types {
-            let version = match served.group.as_str() {
-                "" => served.version.clone(),
-                group => format!("{group}/{}", served.version),
-            };
-            versions.entry(version).or_default().insert(&served.kind);
-        }
-        let all = json!(versions);
-        if all.to_string().len() <= bytes_max {
-            return all;
-        }
-        versions.values_mut().for_each(BTreeSet::clear);
-        json!(versions)
-    }
-
-    /// Returns the kind that has this plural resource name in `group`.
-    #[must_use]
-    pub fn kind_of(&self, group: &str, plural: &str) -> Option<GroupKind> {
-        let served = self.types.iter().find(|served| served.group == group && served.plural == plural)?;
-        Some(GroupKind::new(&*served.group, &*served.kind))
-    }
-
-    /// Returns the resource type for a kind in `version`, or in the preferred version if `version` is `None`.
-    ///
-    /// # Errors
-    /// Returns [`ClusterError::NoKind`] if the cluster does not serve it.
-    pub fn find(&self, group: &str, kind: &str, version: Option<&str>) -> Result<&ResourceType, ClusterError> {
-        self.types
-            .iter()
-            .find(|served| {
-                served.group == group && served.kind == kind && version.is_none_or(|version| served.version == version)
-            })
-            .ok_or_else(|| {
-                let version = version.unwrap_or("any version");
-                let api_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
-                ClusterError::NoKind { api_version, kind: kind.to_owned() }
-            })
     }
 }

@@ -71,6 +71,8 @@ pub(crate) struct Uplink {
     revocation: Option<Revocation>,
     /// The most recently read cluster facts, such as the Kubernetes version.
     facts: Option<serde_json::Value>,
+    /// The APIs that were last sent to a hub that does not support API reports.
+    apis_for_older_hub: Option<windlass_model::cluster_apis::ApiList>,
     /// The public age key, once it has been read.
     recipient: Option<String>,
     metrics: Arc<UplinkMetrics>,
@@ -136,6 +138,7 @@ impl Uplink {
             has_proven_key: false,
             revocation: None,
             facts: None,
+            apis_for_older_hub: None,
             recipient: None,
             metrics: Arc::default(),
         }

@@ -181,6 +181,17 @@ impl Backend for NodeBackend {
         self.bundles.late_details()
     }
 
+    fn complete_facts<'a>(
+        &'a self,
+        cluster: &'a str,
+        reported: (Value, Option<windlass_model::cluster_apis::ApiReport>),
+    ) -> BoxFuture<'a, Result<Value, BackendError>> {
+        Box::pin(async move {
+            let facts = self.bundles.complete_facts(&self.replica.state(), cluster, reported, None).await;
+            facts.map_err(|error| BackendError::Unavailable(error.to_string()))
+        })
+    }
+
     fn store_details(&self, details: Vec<(Digest, Vec<u8>)>) -> BoxFuture<'_, Result<Box<dyn Send>, BackendError>> {
         /// The number of concurrent writes, which share an fsync.
         const AT_ONCE: usize = 32;

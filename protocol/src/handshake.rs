@@ -52,7 +52,7 @@ pub fn hello(software: &str) -> Hello {
 }
 
 /// Returns the hello message of a peer that also unpacks compressed messages and blobs, limits its send rate, and
-/// exchanges the actions at a site. These happen outside of the session state machines.
+/// exchanges the actions at a site and API reports. These happen outside of the session state machines.
 #[must_use]
 pub fn hello_for_slow_links(software: &str) -> Hello {
     let mut hello = hello(software);
@@ -60,6 +60,7 @@ pub fn hello_for_slow_links(software: &str) -> Hello {
         .capabilities
         .extend([COMPRESSED_MESSAGES_CAPABILITY, BANDWIDTH_CAPABILITY, DOWNLOAD_CAPABILITY].map(str::to_owned));
     hello.capabilities.extend([crate::site_status::SITE_ACTIONS_CAPABILITY, ATTACHED_CAPABILITY].map(str::to_owned));
+    hello.capabilities.push(crate::message::ALL_APIS_CAPABILITY.to_owned());
     hello
 }
 

@@ -371,6 +371,8 @@ pub const JOB_CHECKS_CAPABILITY: &str = "job-checks";
 pub const CLUSTER_VALUES_CAPABILITY: &str = "cluster-values";
 /// The capability of an agent that resolves references to keys of the cluster's Secrets.
 pub const SECRET_REFERENCES_CAPABILITY: &str = "secret-references";
+/// The capability of peers that exchange an [`ApiReport`](windlass_model::cluster_apis::ApiReport) with the facts.
+pub const ALL_APIS_CAPABILITY: &str = "all-apis";
 
 /// An explicit instruction to delete an Application from a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,7 +14,10 @@ use windlass_tests::{
     Binaries, ControlPlane, GitRepo, GitServer, Process, WAIT_DEADLINE, Workdir, scenario, wait_until,
 };
 
-use crate::fleet::{Hub, automated, same};
+use crate::{
+    cluster_apis::{install_many_kinds, known_apis},
+    fleet::{Hub, automated, same},
+};
 
 /// A hub, and the directory with the agent's data and the files that are carried.
 struct Courier {
@@ -131,6 +134,7 @@ fn reports_verify_rollouts_and_complete_deletions() -> Result<()> {
         let (hub, git) = (&courier.hub, GitServer::temporary().await?);
         let repository = git.create("plants")?;
         Box::pin(enrol(&courier)).await?;
+        install_many_kinds(&plane).await?;
         let prometheus = crate::checks::prometheus(Arc::new(Mutex::new("0"))).await?;
         let mut command = Command::new(Binaries::locate()?.path("windlass-agent")?);
         command.arg("--air-gapped").arg("--data").arg(courier.files.join("data"));
@@ -153,6 +157,8 @@ fn reports_verify_rollouts_and_complete_deletions() -> Result<()> {
         courier.deliver("one").await?;
         soaked("one.report", false).await?;
         courier.run("windlass airgap import one.report").await?;
+        let apis = known_apis(hub, "plant").await?;
+        ensure!(apis.iter().any(|name| name == "early.example.com/v1/Widget"), "{apis:?}");
         courier.rollout(&first, "phase", "Succeeded").await?;
         same(&hub.settled("web", &first).await?, "/status/resources/0/name", "web")?;
         courier.run("windlass airgap export --cluster plant --full -o full").await?;

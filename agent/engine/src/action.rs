@@ -293,6 +293,9 @@ pub enum FailureReason {
     /// The API server is unreachable, overloaded or too slow. The request is retried with backoff, and the object does
     /// not count as failed.
     Unavailable,
+    /// A write ran out of time although the API server responds, usually because an admission webhook hangs. Each further
+    /// attempt takes as long, so it is retried only once.
+    TimedOut,
     /// The agent's disk did not store the resume point. Unlike any other failure of [`Work::Persist`], this does not
     /// stop self-heal.
     Disk,

@@ -413,6 +413,7 @@ fn translate(failure: Failure) -> ClusterError {
         FailureReason::AlreadyExists => (409, "AlreadyExists"),
         FailureReason::Conflict => (409, "Conflict"),
         FailureReason::Forbidden => (403, "Forbidden"),
+        FailureReason::TimedOut => return ClusterError::Stalled(failure.message),
         FailureReason::Unavailable => return ClusterError::Unreachable(failure.message),
     };
     ClusterError::Refused { code, reason: reason.to_owned(), message: failure.message }

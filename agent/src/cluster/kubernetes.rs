@@ -9,6 +9,7 @@ mod exec;
 mod list;
 mod logs;
 mod secret;
+mod slow_write;
 mod unlabelled;
 mod watch;
 
@@ -29,17 +30,14 @@ use serde::{
 };
 use serde_json::{Value, value::RawValue};
 use tokio::{
-    sync::{Mutex, Semaphore, mpsc},
+    sync::{Semaphore, mpsc},
     time::timeout,
 };
 use windlass_engine::{Metadata as _, Packed, Propagation, packed::CanonicalJson};
 use windlass_formats::{json, percent};
-use windlass_model::{
-    manifest::FIELD_MANAGER,
-    status::{API_VERSIONS_FACT, KUBERNETES_VERSION_FACT},
-};
+use windlass_model::{manifest::FIELD_MANAGER, status::KUBERNETES_VERSION_FACT};
 
-use self::list::PageEnd;
+use self::{discovery::DiscoveryCache, list::PageEnd};
 use super::{
     Change, ClusterError, ClusterPort, DeleteOptions, Deletion, Discovery, ExecRequest, ExecSession, Freshness,
     LogLines, LogRequest, ObjectFilter, ResourceType, Target, WatchGuard, Write, WriteOptions,
@@ -49,10 +47,10 @@ use crate::limits::Limits;
 const JSON_PATCH: &str = "application/json-patch+json";
 /// The User-Agent header, which identifies the agent in the cluster's audit log.
 const USER_AGENT: &str = concat!("windlass-agent/", env!("CARGO_PKG_VERSION"));
-/// The maximum size of the list of served kinds that is reported to the hub. It fits several hundred CRDs.
-const API_VERSIONS_BYTES_MAX: usize = 12 * 1024;
 /// The page size for listing names. It is large because these lists contain only metadata.
 const NAMES_PAGE: u32 = 2_000;
+
+type BuiltRequest = Result<http::Request<Vec<u8>>, kube::core::request::Error>;
 
 /// A client for a real Kubernetes cluster. Cheap to clone.
 #[derive(Clone)]
@@ -66,7 +64,7 @@ pub struct KubernetesCluster {
 /// The request limits and discovery cache that all clones of a [`KubernetesCluster`] share.
 struct ClientState {
     requests: Semaphore,
-    discovery: Mutex<Option<Arc<Discovery>>>,
+    discovery: DiscoveryCache,
     request_deadline: Duration,
     list_page: u32,
     watch_deadline: Duration,
@@ -84,7 +82,7 @@ impl KubernetesCluster {
     pub fn new(client: Client, limits: &Limits) -> Self {
         let shared = ClientState {
             requests: Semaphore::new(Limits::count(limits.api_requests)),
-            discovery: Mutex::new(None),
+            discovery: DiscoveryCache::default(),
             request_deadline: Limits::seconds(limits.api_request_seconds),
             list_page: u32::try_from(limits.list_page).unwrap_or(u32::MAX),
             watch_deadline: Limits::seconds(limits.watch_seconds),
@@ -105,6 +103,14 @@ impl KubernetesCluster {
         ClusterError: From<E>,
     {
         let _permit = self.shared.requests.acquire().await;
+        self.timed(request).await
+    }
+
+    /// Runs one request within the request timeout.
+    async fn timed<T, E>(&self, request: impl Future<Output = Result<T, E>>) -> Result<T, ClusterError>
+    where
+        ClusterError: From<E>,
+    {
         let deadline = self.shared.request_deadline;
         match timeout(deadline, request).await {
             Ok(answer) => answer.map_err(ClusterError::from),
@@ -113,22 +119,17 @@ impl KubernetesCluster {
     }
 
     /// Sends a request and parses its JSON response.
-    async fn send<T: DeserializeOwned>(
-        &self,
-        request: Result<http::Request<Vec<u8>>, kube::core::request::Error>,
-    ) -> Result<T, ClusterError> {
-        let answered = async {
-            let body = self.open(request).await?.collect_bytes().await?;
-            serde_json::from_slice(&body).map_err(|error| ClusterError::Unreadable(error.to_string()))
-        };
-        self.bounded(answered).await
+    async fn send<T: DeserializeOwned>(&self, request: BuiltRequest) -> Result<T, ClusterError> {
+        self.bounded(async { parse_body(self.open(request).await?).await }).await
     }
 
     /// Sends a request and returns the body of a successful response. The caller applies [`Self::bounded`].
-    async fn open(
-        &self,
-        request: Result<http::Request<Vec<u8>>, kube::core::request::Error>,
-    ) -> Result<Body, ClusterError> {
+    async fn open(&self, request: BuiltRequest) -> Result<Body, ClusterError> {
+        Ok(self.exchange(request).await?.1)
+    }
+
+    /// Like [`Self::open`], but also returns the status and the headers.
+    async fn exchange(&self, request: BuiltRequest) -> Result<(http::response::Parts, Body), ClusterError> {
         let mut request = request.map_err(|error| ClusterError::Unreadable(error.to_string()))?;
         request.headers_mut().insert(http::header::USER_AGENT, http::HeaderValue::from_static(USER_AGENT));
         self.impersonate(&mut request)?;
@@ -136,7 +137,7 @@ impl KubernetesCluster {
         if head.status.is_client_error() || head.status.is_server_error() {
             return Err(refusal(&head, &body.collect_bytes().await?));
         }
-        Ok(body)
+        Ok((head, body))
     }
 
     /// Adds the impersonation header to a request if this client impersonates a user.
@@ -218,7 +219,7 @@ impl KubernetesCluster {
                 .replace(&name, &post_params, manifest.to_string().into_bytes())
                 .map(|request| validated(request, options)),
         };
-        Ok(pack_live(&target.resource, self.send(request).await?))
+        Ok(pack_live(&target.resource, self.send_write(target, request).await?))
     }
 
     async fn delete_object(&self, target: &Target, options: &DeleteOptions) -> Result<Deletion, ClusterError> {
@@ -237,7 +238,7 @@ impl KubernetesCluster {
         };
         let path = collection(&target.resource, &target.namespace);
         let Ok(name) = segment(target) else { return Ok(Deletion::NotThere) };
-        match self.send::<IgnoredAny>(Request::new(path).delete(&name, &params)).await {
+        match self.send_write::<IgnoredAny>(target, Request::new(path).delete(&name, &params)).await {
             Ok(_) => Ok(Deletion::Accepted),
             Err(error) if error.is_not_found() => Ok(Deletion::NotThere),
             // Both a failed uid precondition and a concurrent change return 409. Read the object to distinguish them.
@@ -274,16 +275,16 @@ impl ClusterPort for KubernetesCluster {
     fn facts(&self) -> BoxFuture<'_, Result<Value, ClusterError>> {
         Box::pin(async {
             let version = self.bounded(self.client.apiserver_version()).await?;
-            let mut facts = serde_json::json!({
-                KUBERNETES_VERSION_FACT: version.git_version,
-                "platform": version.platform,
-            });
-            // Helm charts read these through `.Capabilities.APIVersions`.
-            if let Ok(served) = self.discover(Freshness::Cached).await {
-                json::set(&mut facts, &[API_VERSIONS_FACT], served.api_versions(API_VERSIONS_BYTES_MAX));
-            }
-            Ok(facts)
+            Ok(serde_json::json!({KUBERNETES_VERSION_FACT: version.git_version, "platform": version.platform}))
         })
+    }
+
+    fn probe(&self) -> BoxFuture<'_, Result<bool, ClusterError>> {
+        Box::pin(self.is_discovery_outdated())
+    }
+
+    fn reported_apis(&self) -> tokio::sync::watch::Receiver<Option<Arc<Discovery>>> {
+        self.shared.discovery.result.subscribe()
     }
 
     fn get<'a>(&'a self, target: &'a Target) -> BoxFuture<'a, Result<Option<Value>, ClusterError>> {
@@ -422,6 +423,10 @@ fn segment(target: &Target) -> Result<String, ClusterError> {
         });
     }
     Ok(percent::encode(name))
+}
+
+async fn parse_body<T: DeserializeOwned>(body: Body) -> Result<T, ClusterError> {
+    serde_json::from_slice(&body.collect_bytes().await?).map_err(|error| ClusterError::Unreadable(error.to_string()))
 }
 
 /// Packs an object from the API server; see [`CanonicalJson::into_live_object`].

@@ -110,6 +110,14 @@ impl Performer {
             Ok(object) => Outcome::Applied(object),
             Err(error) => {
                 let mut failure = failure(&error);
+                // An aggregated API can be down on its own. Its dry runs must not block the wave that repairs it.
+                if apply.dry_run == DryRun::Server
+                    && failure.reason == FailureReason::Unavailable
+                    && matches!(error, ClusterError::Refused { code: 500.., .. })
+                    && self.port.probe().await.is_ok()
+                {
+                    failure.reason = FailureReason::Internal;
+                }
                 if secrets::is_secret_key(&apply.key) || decryption::is_encrypted(&apply.manifest) {
                     failure.message = secrets::redact(&failure.message, &[&apply.manifest.parse()]);
                 }
@@ -396,6 +404,7 @@ pub(super) fn failure(error: &ClusterError) -> Failure {
         ClusterError::Unreachable(_) | ClusterError::Timeout(_) | ClusterError::Busy { .. } => {
             FailureReason::Unavailable
         }
+        ClusterError::Stalled(_) => FailureReason::TimedOut,
         ClusterError::Unreadable(_) | ClusterError::Hub => FailureReason::Rejected,
         ClusterError::Refused { code, reason, message } => FailureReason::of_status(*code, reason, message),
     };

@@ -1,5 +1,5 @@
 //! Probes the API server periodically. Watches alone cannot detect a server that accepts connections but never
-//! responds.
+//! responds. The probe also detects APIs that were installed or removed.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +18,8 @@ const DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct ProbeResult {
     asked_at: Millis,
-    error: Option<ClusterError>,
+    /// Whether discovery must be repeated.
+    response: Result<bool, ClusterError>,
 }
 
 impl Executor {
@@ -28,25 +29,23 @@ impl Executor {
         self.tasks.spawn(async move {
             sleep(INTERVAL).await;
             let asked_at = clock.now();
-            let error = match timeout(DEADLINE, port.facts()).await {
-                Ok(facts) => facts.err(),
-                Err(_) => Some(ClusterError::Timeout(DEADLINE.as_secs())),
-            };
-            TaskResult::Pulse(ProbeResult { asked_at, error })
+            let response = timeout(DEADLINE, port.probe()).await;
+            let response = response.unwrap_or(Err(ClusterError::Timeout(DEADLINE.as_secs())));
+            TaskResult::Pulse(ProbeResult { asked_at, response })
         });
     }
 
     pub(super) fn handle_probe(&mut self, pulse: ProbeResult) {
-        match pulse.error {
-            Some(error @ (ClusterError::Unreachable(_) | ClusterError::Timeout(_))) => {
+        match pulse.response {
+            Err(error @ (ClusterError::Unreachable(_) | ClusterError::Timeout(_))) => {
                 self.watches.record_no_response(&error, pulse.asked_at);
             }
-            Some(error) if error.is_unauthorized() => self.watches.rejected(&error, pulse.asked_at),
+            Err(error) if error.is_unauthorized() => self.watches.rejected(&error, pulse.asked_at),
             // Any other error shows that the API server is up and has authenticated the agent.
-            Some(_) | None => {
+            response => {
                 self.watches.accepted();
                 self.scan_for_orphans();
-                if self.slots.values().any(|slot| slot.reconciler.awaits_kind()) {
+                if response == Ok(true) || self.slots.values().any(|slot| slot.reconciler.awaits_kind()) {
                     self.discover(Freshness::Fresh, None, Duration::ZERO);
                 }
             }

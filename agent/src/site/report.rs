@@ -12,19 +12,22 @@ use windlass_airgap::{
 };
 use windlass_formats::json::{self, Json};
 use windlass_model::{
+    cluster_apis::ApiReport,
     ids::Digest,
     site::LOCAL_HOLD,
-    status::{API_SERVER_ERROR, DISK_ERROR, WRITES_BLOCKED},
+    status::{API_SERVER_ERROR, API_VERSIONS_FACT, DISK_ERROR, WRITES_BLOCKED},
 };
 use windlass_protocol::{
-    message::Receipt,
+    message::{Receipt, facts_fit},
     site_status::{SITE_ACTIONS_MAX, SiteInventory},
 };
 
 use super::{SigningIdentity, Site, import};
 use crate::{
     checkpoint::{Checkpoint, LastReport},
-    clock, cluster_values,
+    clock,
+    cluster::read_facts,
+    cluster_values,
     journal::{ApplicationKey, Journal, bare_status},
     journal_recorder,
     term::Term,
@@ -78,6 +81,7 @@ pub(crate) async fn write(
         created_at: clock::wall(),
         is_agent_running: site.running.is_some(),
         facts: with_agent_facts(site, term.as_ref(), cluster_facts).await?,
+        apis: served_apis(site),
         inventory: SiteInventory::new(blobs, present_layers.unwrap_or(layers)),
         export: Some(imported.map(|import| import.order).unwrap_or_default()),
         recipient,
@@ -94,6 +98,9 @@ pub(crate) async fn write(
         add_applications(&mut report, &mut journal, &site.checkpoint, acknowledged).await?;
     }
     Box::pin(add_contents(&mut report, site)).await?;
+    if !facts_fit(&report.facts) {
+        json::remove(&mut report.facts, &[API_VERSIONS_FACT]);
+    }
     Ok(SignedReport { text: report.sign(&key)?, summary: report.summary(&fingerprint) })
 }
 
@@ -123,8 +130,18 @@ async fn add_contents(report: &mut SiteReport, site: &Site) -> anyhow::Result<()
     Ok(())
 }
 
+/// Returns the cluster's facts, with the list of APIs that a hub without support for [`SiteReport::apis`] reads.
 async fn read_cluster_facts(site: &Site) -> Option<Value> {
-    timeout(FACTS_DEADLINE, site.running.as_ref()?.port.facts()).await.ok()?.ok()
+    let mut facts = timeout(FACTS_DEADLINE, read_facts(site.running.as_ref()?.port.as_ref())).await.ok()?.ok()?;
+    if let Some(apis) = served_apis(site) {
+        json::set(&mut facts, &[API_VERSIONS_FACT], json!(apis.for_older_hub()));
+    }
+    Some(facts)
+}
+
+fn served_apis(site: &Site) -> Option<ApiReport> {
+    let discovery = site.running.as_ref()?.port.reported_apis().borrow().clone()?;
+    Some(discovery.report().within_limit())
 }
 
 /// Adds the facts that a connected agent sends about itself.

@@ -3,6 +3,7 @@
 //! The protocol's state machine determines the order of events, and this module performs its network and disk actions.
 //! Status reports are sent by a separate task, so a large report never delays the hub's messages.
 
+mod apis;
 mod disk_failure;
 mod download;
 mod site;
@@ -25,7 +26,7 @@ use windlass_model::{
 use windlass_protocol::{
     handshake,
     history::{HistoryClaim, HistoryMark, RunningReport},
-    message::{AgentControl, BlobReply, DOWNLOAD_FACT, HubControl, ReceiptReply, StreamOpen},
+    message::{ALL_APIS_CAPABILITY, AgentControl, BlobReply, DOWNLOAD_FACT, HubControl, ReceiptReply, StreamOpen},
     rules::RulesDocument,
     session::{AgentAction, AgentSession, DesiredChange, rules_capability, trust_capability},
 };
@@ -34,12 +35,13 @@ use windlass_transport::{
     stream::{FrameReceiver, FrameSender},
 };
 
-use self::download::ProgressReport;
+use self::{apis::SentApis, download::ProgressReport};
 use super::{HELLO_DEADLINE, SOFTWARE, SessionEnd, Uplink, is_disk_failure, uploads::Uploads};
 use crate::{
     ask::RequestHandler,
     checkpoint::{Checkpoint, CheckpointError, Position},
     clock::{Clock, SessionTime},
+    cluster::read_facts,
     cluster_values::{self, ValuesFollower},
     executor::Command,
     identity::IdentityRecord,
@@ -76,6 +78,8 @@ struct Session<'a> {
     sent: Option<MessageHistory>,
     /// The cluster facts that were last sent in this session, and the time at which they were sent.
     sent_facts: Option<(serde_json::Value, Instant)>,
+    /// The state of API reports, if the hub supports them.
+    sent_apis: Option<SentApis>,
     connected: bool,
     /// Keeps the session in the metrics, from the moment that the hub accepts it.
     counted: Option<GaugeGuard<0>>,
@@ -144,6 +148,7 @@ pub(super) async fn run(
         received: MessageHistory::default(),
         sent: None,
         sent_facts: None,
+        sent_apis: None,
         connected: false,
         counted: None,
         connection: connection.clone(),
@@ -217,14 +222,12 @@ impl Session<'_> {
         let shared = Arc::clone(&self.uplink.shared);
         let hello_timeout = self.connection.scaled_timeout(HELLO_DEADLINE);
         let (hello_by, port) = (Instant::now() + hello_timeout, Arc::clone(&self.uplink.port));
-        let ask = || {
-            let port = Arc::clone(&port);
-            async move { timeout(FACTS_DEADLINE, port.facts()).await }
-        };
+        let ask = async || timeout(FACTS_DEADLINE, read_facts(port.as_ref())).await;
         let facts = ask();
         tokio::pin!(facts);
         let (mut unseen, mut notice) = (shared.cluster_outage.subscribe(), self.uplink.writer.notice.subscribe());
         let (mut holds, mut modes) = (shared.hold.subscribe(), shared.observes.subscribe());
+        let mut apis = port.reported_apis();
         let (mut asked, mut facts_known, mut values) = (Instant::now(), false, self.follower.values.clone());
         loop {
             if let Some(ended) = self.perform().await? {
@@ -237,6 +240,7 @@ impl Session<'_> {
                 Ok(()) = disk_error.changed(), if facts_known => self.send_facts().await?,
                 Ok(()) = modes.changed(), if facts_known => self.send_facts().await?,
                 Ok(()) = values.changed(), if facts_known => self.send_facts().await?,
+                Ok(()) = apis.changed(), if facts_known => self.send_facts().await?,
                 () = shared.repair.notified() => return self.end_for_repair().await,
                 frame = control.recv::<HubControl>() => {
                     let frame = frame?.context("the hub closed the control stream of the agent's connection")?;
@@ -276,7 +280,7 @@ impl Session<'_> {
                 () = sleep_until(self.renewal), if self.connected => {
                     self.check_periodically().await?;
                     if facts_known && asked.elapsed() >= FACTS_PERIOD {
-                        // New CRDs may have been installed.
+                        // The cluster may have been upgraded.
                         (asked, facts_known) = (Instant::now(), false);
                         facts.set(ask());
                     }
@@ -345,6 +349,7 @@ impl Session<'_> {
                     tracing::info!(hub = self.hub, node = hub, version = agreed.version, "connected to the hub");
                     self.connected = true;
                     self.sent = cursor.takes_compression.then(MessageHistory::default);
+                    self.sent_apis = agreed.has_capability(ALL_APIS_CAPABILITY).then(SentApis::default);
                     self.counted = Some(self.uplink.metrics.open_session());
                     self.time.connected(&agreed);
                     self.uplink.has_proven_key = false;
@@ -509,15 +514,18 @@ impl Session<'_> {
                 json::set(&mut facts, &["trust", "issuedBelow"], root.to_string().into());
             }
         }
+        self.add_apis_for_older_hub(&mut facts);
         // The key is long, so only hubs that receive compressed messages get it.
         if self.sent.is_some() {
             self.uplink.add_recipient(&mut facts).await;
         }
         cluster_values::add_to_facts(self.follower.values.borrow().as_ref(), &mut facts);
-        if self.sent_facts.as_ref().is_some_and(|(sent, at)| *sent == facts && at.elapsed() < FACTS_REPEAT) {
+        let is_sent = self.sent_facts.as_ref().is_some_and(|(sent, at)| *sent == facts && at.elapsed() < FACTS_REPEAT);
+        if is_sent && !self.are_apis_due() {
             return Ok(());
         }
         self.sent_facts = Some((facts.clone(), Instant::now()));
+        self.add_api_report(&mut facts);
         let mut message = AgentControl::Facts { facts: Json(facts) };
         if let Some(history) = &mut self.sent {
             message = history.pack(message);

@@ -113,6 +113,14 @@ impl ClusterPort for GatedCluster {
         self.inner.facts()
     }
 
+    fn probe(&self) -> BoxFuture<'_, Result<bool, ClusterError>> {
+        self.inner.probe()
+    }
+
+    fn reported_apis(&self) -> tokio::sync::watch::Receiver<Option<Arc<Discovery>>> {
+        self.inner.reported_apis()
+    }
+
     fn get<'a>(&'a self, target: &'a Target) -> BoxFuture<'a, Result<Option<Value>, ClusterError>> {
         self.inner.get(target)
     }

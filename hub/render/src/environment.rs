@@ -6,7 +6,6 @@ mod recorded;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use serde_json::Value;
 use windlass_model::jsonnet::Evaluator;
 
 pub use self::{capabilities::ClusterCapabilities, cluster_values::ClusterValues, recorded::EnvironmentReads};
@@ -53,15 +52,6 @@ pub struct BuildEnvironment {
     pub sops: SopsOptions,
     /// The documents that a config management plugin returned for the source. They replace the built-in tools.
     pub plugin_output: Option<Arc<[String]>>,
-}
-
-impl BuildEnvironment {
-    /// Sets the Kubernetes version and API versions from a Cluster's `status.facts`, which its agent reports.
-    #[must_use]
-    pub fn on_cluster(self, facts: &Value) -> Self {
-        let facts = facts.clone();
-        Self { capabilities: ClusterCapabilities::from_facts(move || facts), ..self }
-    }
 }
 
 /// Expands the variables in `text` with the values that `variable` returns.

@@ -94,6 +94,16 @@ pub fn plugin_call(request: &Request<'_>) -> Result<Option<PluginCall>, RenderEr
     Ok(Some(PluginCall { is_required, name, directory, variables }))
 }
 
+/// Returns the value of `KUBE_API_VERSIONS`. It omits custom kinds if no process could be started with them.
+fn api_versions_variable(names: &[String]) -> String {
+    /// Linux limits one variable, with its name, to 128 KiB.
+    const VARIABLE_BYTES_MAX: usize = 127 * 1024;
+
+    let fits = names.iter().map(|name| name.len() + 1).sum::<usize>() <= VARIABLE_BYTES_MAX;
+    let kept = names.iter().filter(|name| fits || !windlass_model::cluster_apis::is_custom_kind(name));
+    kept.map(String::as_str).collect::<Vec<_>>().join(",")
+}
+
 fn variables(
     environment: &RecordedEnvironment<'_>,
     source: &ApplicationSource,
@@ -102,7 +112,7 @@ fn variables(
     let standard = APPLICATION_VARIABLES.iter().map(|name| ((*name).to_owned(), environment.variable(name, source)));
     let mut standard: BTreeMap<String, String> = standard.filter(|(_, value)| !value.is_empty()).collect();
     standard.insert("KUBE_VERSION".to_owned(), environment.chart_kube_version(""));
-    standard.insert("KUBE_API_VERSIONS".to_owned(), environment.api_versions().join(","));
+    standard.insert("KUBE_API_VERSIONS".to_owned(), api_versions_variable(environment.api_versions()));
     let mut all: Vec<(String, String)> = standard.clone().into_iter().collect();
     let Some(plugin) = plugin else { return all };
     for Variable { name, value } in plugin.env.iter().flatten() {

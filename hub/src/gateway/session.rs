@@ -8,6 +8,7 @@
 mod admission;
 mod blobs;
 mod compression;
+mod facts;
 mod history;
 mod signatures;
 mod site_actions;
@@ -33,7 +34,7 @@ use windlass_protocol::{
     history::HistoryClaim,
     message::{
         ATTACHED_CAPABILITY, AgentControl, BlobRequest, COMPRESSED_MESSAGES_CAPABILITY, DISMISSAL_CAPABILITY,
-        ENDED_CAPABILITY, FACTS_BYTES_MAX, GoAway, HubControl, Receipt, ReceiptUpload, StreamOpen,
+        ENDED_CAPABILITY, GoAway, HubControl, Receipt, ReceiptUpload, StreamOpen,
     },
     session::{HubAction, HubSession},
 };
@@ -112,6 +113,8 @@ struct Session {
     capabilities: Vec<String>,
     /// Whether the agent accepts a deleted Application's last assignment together with its tombstone.
     takes_ended: bool,
+    /// The blob with the cluster's APIs in the facts that this session has last queued.
+    queued_apis: Option<Digest>,
     /// The history in the agent's hello. Agents of an earlier Windlass version present none.
     claim: Option<HistoryClaim>,
     /// Whether the next delta is the full state, because the agent has shown no history to compare.
@@ -177,6 +180,7 @@ pub(super) async fn serve(
         connection: connection.clone(),
         capabilities: Vec::new(),
         takes_ended: false,
+        queued_apis: None,
         claim: None,
         needs_full_state: false,
         is_history_compared: false,
@@ -454,14 +458,7 @@ impl Session {
                     let bundles = self.gateway.bundles.clone();
                     self.storing.spawn(async move { bundles.put_detail(digest, content).await });
                 }
-                HubAction::Facts(facts) if !windlass_protocol::message::facts_fit(&facts.0) => {
-                    tracing::warn!(
-                        cluster = self.cluster,
-                        limit = FACTS_BYTES_MAX,
-                        "ignored the cluster information that the agent reported, because it exceeds the size limit"
-                    );
-                }
-                HubAction::Facts(facts) => self.gateway.outbox.facts(&self.cluster, facts),
+                HubAction::Facts(facts) => Box::pin(self.record_facts(facts.0)).await?,
                 HubAction::Renew(signing_request) => {
                     let chain = Box::pin(self.renew(&signing_request)).await?;
                     streams.control.send(&HubControl::Certificate { chain }).await?;

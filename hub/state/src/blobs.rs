@@ -23,6 +23,7 @@
 
 pub mod group;
 
+mod cluster_apis;
 mod contents;
 mod details;
 mod fetch;

@@ -20,7 +20,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use windlass_encryption::Recipient;
 use windlass_formats::time::Millis;
-use windlass_model::ids::{Digest, Epoch, Generation, NamespacedName};
+use windlass_model::{
+    cluster_apis::ApiReport,
+    ids::{Digest, Epoch, Generation, NamespacedName},
+};
 use windlass_protocol::{
     history::{HistoryClaim, RunningApplication},
     message::{Detail, RECEIPT_BYTES_MAX, facts_fit},
@@ -69,6 +72,9 @@ pub struct SiteReport {
     pub generation: Generation,
     /// The value for the Cluster's `status.facts`.
     pub facts: Value,
+    /// The APIs of the cluster. Older and stopped agents omit them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub apis: Option<ApiReport>,
     pub applications: Vec<SiteStatus>,
     /// The per-resource status of Applications, by `namespace/name`.
     pub details: BTreeMap<String, Detail>,
@@ -192,6 +198,7 @@ impl SiteReport {
             ("cluster", !self.cluster.is_empty() && self.cluster.len() <= NAME_BYTES_MAX),
             ("number", self.number > 0),
             ("facts", facts_fit(&self.facts)),
+            ("apis", self.apis.as_ref().is_none_or(ApiReport::is_within_limit)),
             ("applications", self.applications.len() <= STATUSES_MAX && self.applications.iter().all(is_within_limits)),
             ("releases", self.releases.len() <= STATUSES_MAX),
             ("inventory", self.inventory.is_within_limits()),

@@ -9,6 +9,7 @@
 //! | decision | file |
 //! |---|---|
 //! | whether a project permits a kind or namespace | `permitted.rs`, on the hub and again on the agent |
+//! | which APIs charts see after an incomplete report | `cluster_apis.rs` |
 //! | how Secret values are hidden | `secrets.rs` |
 //! | whether the audit log was modified | `audit.rs` |
 //! | when sync windows block a sync | `windows.rs`, on the hub and, once its timetable has ended, on the agent |
@@ -19,6 +20,7 @@ pub mod argo_cd;
 pub mod audit;
 pub mod backup;
 pub mod chart_signatures;
+pub mod cluster_apis;
 pub mod cluster_values;
 pub mod deletion_cause;
 pub mod ids;
@@ -31,6 +33,7 @@ pub mod older_peers;
 pub mod orphans;
 pub mod permitted;
 pub mod postponed;
+pub mod renderer;
 pub mod repository_settings;
 pub mod repository_url;
 pub mod resource;

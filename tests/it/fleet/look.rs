@@ -80,6 +80,7 @@ fn path(resource: &str, namespace: &str, name: &str) -> String {
     let group = match resource {
         "deployments" => "apis/apps/v1",
         "leases" => "apis/coordination.k8s.io/v1",
+        "mutatingwebhookconfigurations" => "apis/admissionregistration.k8s.io/v1",
         "jobs" => "apis/batch/v1",
         "roles" | "rolebindings" => "apis/rbac.authorization.k8s.io/v1",
         "customresourcedefinitions" => "apis/apiextensions.k8s.io/v1",

@@ -28,6 +28,7 @@ mod recovery;
 mod run;
 mod succession;
 mod task;
+mod timeouts;
 mod undo;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -46,6 +46,9 @@ pub(crate) struct Driver {
     pub(crate) pods: Vec<Arc<Value>>,
     /// Whether deletions are postponed, as the hub does for an app-of-apps parent.
     pub(crate) postpones: bool,
+    /// The prefix of the names whose writes get no response until [`Self::time_out`] is called.
+    pub(crate) hangs: Option<&'static str>,
+    hanging: Vec<windlass_engine::ActionId>,
     /// The manifests that bundles share, by their text, as in the agent. With `None`, no bundle reuses any earlier result.
     pub(crate) loaded: Option<BTreeMap<String, Packed>>,
     started: bool,
@@ -102,6 +105,8 @@ impl Driver {
             admission: None,
             pods: Vec::new(),
             postpones: false,
+            hangs: None,
+            hanging: Vec::new(),
             loaded: Some(BTreeMap::new()),
             started: false,
         }
@@ -188,6 +193,17 @@ impl Driver {
         );
     }
 
+    /// Lets the hanging writes run out of time one by one, and returns their number.
+    pub(crate) fn time_out(&mut self) -> usize {
+        let hanging = std::mem::take(&mut self.hanging);
+        for action in &hanging {
+            let failure = Failure::new(FailureReason::TimedOut, "the webhook hangs");
+            self.reconciler.handle_outcome(*action, Outcome::Failed(failure), self.now);
+            self.turn();
+        }
+        hanging.len()
+    }
+
     /// Processes all events and actions at the current time.
     fn turn(&mut self) {
         for _ in 0..10_000 {
@@ -259,6 +275,11 @@ impl Driver {
             // Round-trip through JSON, as the agent stores it.
             let text = serde_json::to_string(point).unwrap();
             self.disk = Some(serde_json::from_str(&text).unwrap());
+        }
+        if matches!((&action.work, self.hangs), (Work::Apply(apply), Some(prefix)) if apply.key.name.starts_with(prefix))
+        {
+            self.hanging.push(action.id);
+            return true;
         }
         let outcome = match (&action.work, self.admission) {
             (Work::Apply(apply), Some(admission)) => {

@@ -36,3 +36,4 @@ mod secret_references;
 mod site_rollback;
 mod slow_scripts;
 mod time_of_day;
+mod timeouts;

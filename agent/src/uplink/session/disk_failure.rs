@@ -8,6 +8,7 @@ use windlass_protocol::message::HubControl;
 use windlass_transport::stream::FrameReceiver;
 
 use super::{FACTS_DEADLINE, HELLO_DEADLINE, Session, SessionEnd};
+use crate::cluster::read_facts;
 
 /// The time for which the session stays open, so that the error and the queued status reports reach the hub.
 const REPORT_TIME: Duration = Duration::from_secs(10);
@@ -28,7 +29,7 @@ impl Session<'_> {
             }
         }
         if self.uplink.facts.is_none() {
-            let facts = timeout(FACTS_DEADLINE, self.uplink.port.facts()).await;
+            let facts = timeout(FACTS_DEADLINE, read_facts(self.uplink.port.as_ref())).await;
             self.uplink.facts = Some(facts.ok().and_then(Result::ok).unwrap_or_else(|| serde_json::json!({})));
         }
         self.send_facts().await?;

@@ -10,10 +10,11 @@ use windlass_decide::{
 use windlass_formats::json;
 use windlass_hub_core::{ObjectKey, fleet_tokens::FLEET_TOKEN_ANNOTATION};
 use windlass_model::{
+    cluster_apis::{KnownApis, UNREADABLE_APIS},
     manifest::{self, TRACKING_ANNOTATION},
     resource::{CLUSTER_ALIAS_ANNOTATION, ClusterPhase, KUBE_SYSTEM_ANNOTATION, Kind, SECRET_TYPE_LABEL, own_server},
     sops::GROUP_ANNOTATION_PREFIX,
-    views::{ClusterRef, FactsRef},
+    views::ClusterRef,
 };
 
 use super::{
@@ -47,7 +48,7 @@ pub(super) async fn dispatch(gate: &ArgoRequest<'_>, path: &[&str], body: Body) 
             Ok(request::json(&to_argo_cluster(&cluster_create::create(gate, &gate.body(body).await?).await?)))
         }
         ("POST", [_, "rotate-auth"]) => Err(ArgoError::precondition(ADD_CLUSTER_HINT)),
-        ("GET", [id]) => find(gate, id).await.map(|cluster| request::json(&to_argo_cluster(&cluster))),
+        ("GET", [id]) => Ok(request::json(&with_all_apis(gate, &find(gate, id).await?).await?)),
         ("PUT", [id]) => {
             let (body, current) = (gate.body(body).await?, find(gate, id).await?);
             // Protobuf cannot distinguish an empty field from an absent one.
@@ -197,7 +198,7 @@ pub(super) fn to_argo_cluster(object: &Value) -> Value {
         "config": {"tlsClientConfig": {"insecure": false}},
         "connectionState": connection, "serverVersion": version,
         "info": {
-            "connectionState": connection, "serverVersion": version, "cacheInfo": {}, "apiVersions": api_versions(status.facts()),
+            "connectionState": connection, "serverVersion": version, "cacheInfo": {}, "apiVersions": KnownApis::listed_in(status.facts().as_json()).names(),
             "applicationsCount": status.assignments().unwrap_or_default(),
         },
     });
@@ -211,17 +212,18 @@ pub(super) fn to_argo_cluster(object: &Value) -> Value {
     shown
 }
 
-/// Returns the APIs that a cluster's agent has reported, each as `GROUP/VERSION` and as `GROUP/VERSION/KIND`.
-fn api_versions(facts: FactsRef<'_>) -> Vec<String> {
-    let mut all = Vec::new();
-    let reported = facts.api_versions().and_then(Value::as_object);
-    for (version, kinds) in reported.into_iter().flatten() {
-        all.push(version.clone());
-        all.extend(
-            kinds.as_array().into_iter().flatten().filter_map(Value::as_str).map(|kind| format!("{version}/{kind}")),
-        );
+/// Returns a Cluster in Argo CD's format with all of its APIs, which its facts may abbreviate.
+async fn with_all_apis(gate: &ArgoRequest<'_>, cluster: &Value) -> Result<Value, ArgoError> {
+    let mut shown = to_argo_cluster(cluster);
+    if let Some(digest) = KnownApis::blob_in(ClusterRef::new(cluster).status().facts().as_json()) {
+        let backend = std::sync::Arc::clone(&gate.api.context.backend);
+        let read = move || serde_json::from_str::<KnownApis>(&backend.detail(&digest)?).ok();
+        let Ok(Some(known)) = tokio::task::spawn_blocking(read).await else {
+            return Err(ArgoError::new(Code::Unavailable, UNREADABLE_APIS));
+        };
+        json::set(&mut shown, &["info", "apiVersions"], known.names().into());
     }
-    all
+    Ok(shown)
 }
 
 #[cfg(test)]

@@ -43,6 +43,13 @@ pub trait Backend: Send + Sync {
     /// result is dropped.
     fn store_details(&self, details: Vec<(Digest, Vec<u8>)>) -> BoxFuture<'_, Result<Box<dyn Send>, BackendError>>;
 
+    /// Returns the facts to store for the Cluster with this UID, from those that its agent has reported and its APIs.
+    fn complete_facts<'a>(
+        &'a self,
+        cluster: &'a str,
+        reported: (Value, Option<windlass_model::cluster_apis::ApiReport>),
+    ) -> BoxFuture<'a, Result<Value, BackendError>>;
+
     /// Returns the desired and live state of the objects that an Application manages in the hub's own API
     /// (app-of-apps).
     fn hub_objects<'a>(

@@ -178,6 +178,8 @@ impl ApiServer {
         let replica = &self.context.replica;
         let has_deliveries = replica.state().has(Feature::SiteDeliveries);
         KnownSite::of(&replica.state(), &header.cluster).forget_outdated_comparisons(&mut report);
+        let reported = (report.facts.take(), report.apis.take());
+        let facts = Json(self.context.backend.complete_facts(&header.cluster, reported).await?);
         let mut details = prepare_statuses(&mut report, replica.time_of_day());
         let snapshot = report.snapshot.take().filter(|_| has_deliveries).map(String::into_bytes);
         let digest = snapshot.as_deref().map(Digest::of);
@@ -188,7 +190,7 @@ impl ApiServer {
             let listed = DeliveryChange::Listed { report: header.clone(), snapshot: digest, syncs };
             replica.propose(&request.subject, &request.source, Vec::new(), listed.command(&header.cluster)).await?;
         }
-        let SiteReport { applications, created_at, recipient, facts, inventory, export, actions, .. } = report;
+        let SiteReport { applications, created_at, recipient, inventory, export, actions, .. } = report;
         let mut parts = 0_u32;
         for statuses in split_statuses(applications) {
             let command = AirGapCommand::Statuses { report: header.clone(), part: parts, statuses };
@@ -203,7 +205,6 @@ impl ApiServer {
                 replica.propose(&request.subject, &request.source, Vec::new(), command).await?;
             }
         }
-        let facts = Json(facts);
         let command = AirGapCommand::Reported { report: header, parts, created_at, recipient, facts, inventory };
         self.propose_for_site(request, command).await
     }

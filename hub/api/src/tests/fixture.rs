@@ -231,6 +231,14 @@ impl Backend for Stub {
         self.0.subscribe()
     }
 
+    fn complete_facts<'a>(
+        &'a self,
+        _: &'a str,
+        (facts, _): (Value, Option<windlass_model::cluster_apis::ApiReport>),
+    ) -> BoxFuture<'a, Result<Value, BackendError>> {
+        Box::pin(async move { Ok(facts) })
+    }
+
     fn store_details(&self, _: Vec<(Digest, Vec<u8>)>) -> BoxFuture<'_, Result<Box<dyn Send>, BackendError>> {
         let nothing: Box<dyn Send> = Box::new(());
         Box::pin(async move { Ok(nothing) })

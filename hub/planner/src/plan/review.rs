@@ -1,5 +1,5 @@
 //! Renders a slice of the planned Applications again in the background, to find the changes that nothing signals: a
-//! remote resource, a cluster's APIs, or the time that charts see. No pass waits for a review.
+//! remote resource, or the time that charts see. No pass waits for a review.
 
 use std::{sync::Arc, time::Duration};
 

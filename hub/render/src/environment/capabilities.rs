@@ -1,31 +1,66 @@
 //! The Kubernetes version and APIs of a destination cluster. Only charts and plugins read them, so a cluster's facts
-//! are parsed on first use.
+//! are parsed on first use. A list in a blob is read only for a render that is not cached.
 
 use std::{
     fmt,
-    sync::{Arc, LazyLock},
+    sync::{Arc, LazyLock, OnceLock},
 };
 
 use serde_json::Value;
 use windlass_formats::json;
+use windlass_model::{cluster_apis::KnownApis, ids::Digest, status::KUBERNETES_VERSION_FACT};
 
-type ParseFacts = Box<dyn FnOnce() -> (String, Vec<String>) + Send>;
+type ParseFacts = Box<dyn FnOnce() -> ParsedFacts + Send>;
+type ReadBlob = Box<dyn Fn(Digest) -> Option<KnownApis> + Send + Sync>;
 
 /// The values of Helm's `.Capabilities` for one cluster. Cheap to clone.
 #[derive(Clone)]
-pub struct ClusterCapabilities(Arc<LazyLock<(String, Vec<String>), ParseFacts>>);
+pub struct ClusterCapabilities(Arc<LazyLock<ParsedFacts, ParseFacts>>);
+
+struct ParsedFacts {
+    kube_version: String,
+    apis: ServedApis,
+}
+
+enum ServedApis {
+    Listed(Vec<String>),
+    InBlob { digest: Digest, has_revealed: bool, read: ReadBlob, names: OnceLock<Option<Vec<String>>> },
+}
 
 impl ClusterCapabilities {
     #[must_use]
     pub fn new(kube_version: &str, api_versions: &[&str]) -> Self {
-        let known = (kube_version.to_owned(), api_versions.iter().map(|version| (*version).to_owned()).collect());
+        let apis = ServedApis::Listed(api_versions.iter().map(|version| (*version).to_owned()).collect());
+        let known = ParsedFacts { kube_version: kube_version.to_owned(), apis };
         Self::lazy(Box::new(move || known))
     }
 
-    /// Returns the capabilities in a Cluster's `status.facts`. `facts` is called when they are first read.
+    /// Returns the capabilities in a Cluster's `status.facts`. `facts` and `read_blob` are called when they are first
+    /// needed. `has_revealed` is whether charts see the APIs that only an upgrade has revealed.
     #[must_use]
-    pub fn from_facts(facts: impl FnOnce() -> Value + Send + 'static) -> Self {
-        Self::lazy(Box::new(move || parse(&facts())))
+    pub fn from_facts(
+        facts: impl FnOnce() -> Value + Send + 'static,
+        read_blob: impl Fn(Digest) -> Option<KnownApis> + Send + Sync + 'static,
+        has_revealed: bool,
+    ) -> Self {
+        Self::lazy(Box::new(move || {
+            let facts = facts();
+            let apis = match KnownApis::blob_in(&facts) {
+                Some(digest) => {
+                    ServedApis::InBlob { digest, has_revealed, read: Box::new(read_blob), names: OnceLock::new() }
+                }
+                None => ServedApis::Listed(KnownApis::listed_in(&facts).names()),
+            };
+            ParsedFacts { kube_version: Self::kube_version_in(&facts).to_owned(), apis }
+        }))
+    }
+
+    /// Returns the Kubernetes version in a Cluster's `status.facts`. Simulated clusters have no numeric version, so
+    /// charts get Helm's default.
+    #[must_use]
+    pub fn kube_version_in(facts: &Value) -> &str {
+        let version = json::text(facts, &[KUBERNETES_VERSION_FACT]);
+        if version.trim_start_matches('v').starts_with(|first: char| first.is_ascii_digit()) { version } else { "" }
     }
 
     fn lazy(parse: ParseFacts) -> Self {
@@ -35,13 +70,37 @@ impl ClusterCapabilities {
     /// Returns the Kubernetes version, which is empty if it is unknown.
     #[must_use]
     pub fn kube_version(&self) -> &str {
-        &LazyLock::force(&self.0).0
+        &self.0.kube_version
     }
 
-    /// Returns the API versions that the cluster serves, both as `apps/v1` and as `apps/v1/Deployment`.
+    /// Returns the API versions that the cluster serves, both as `apps/v1` and as `apps/v1/Deployment`. Check
+    /// [`Self::is_unreadable`] before using a result that depends on them.
     #[must_use]
     pub fn api_versions(&self) -> &[String] {
-        &LazyLock::force(&self.0).1
+        match &self.0.apis {
+            ServedApis::Listed(names) => names,
+            ServedApis::InBlob { digest, has_revealed, read, names } => {
+                let select = if *has_revealed { KnownApis::names } else { KnownApis::names_before_upgrade };
+                names.get_or_init(|| read(*digest).as_ref().map(select)).as_deref().unwrap_or_default()
+            }
+        }
+    }
+
+    /// Returns whether [`Self::api_versions`] has failed to read its blob.
+    #[must_use]
+    pub fn is_unreadable(&self) -> bool {
+        let apis = LazyLock::get(&self.0).map(|facts| &facts.apis);
+        matches!(apis, Some(ServedApis::InBlob { names, .. }) if names.get() == Some(&None))
+    }
+
+    /// Returns a string that is equal only for equal capabilities. It reads no blob.
+    pub(super) fn fingerprint(&self) -> String {
+        match &self.0.apis {
+            ServedApis::Listed(names) => format!("{:?} {names:?}", self.kube_version()),
+            ServedApis::InBlob { digest, has_revealed, .. } => {
+                format!("{:?} {digest} {has_revealed}", self.kube_version())
+            }
+        }
     }
 }
 
@@ -55,17 +114,4 @@ impl fmt::Debug for ClusterCapabilities {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_struct("ClusterCapabilities").finish_non_exhaustive()
     }
-}
-
-fn parse(facts: &Value) -> (String, Vec<String>) {
-    let version = json::text(facts, &["kubernetesVersion"]);
-    // Simulated clusters have no numeric version, so charts get Helm's default.
-    let is_numeric = version.trim_start_matches('v').starts_with(|first: char| first.is_ascii_digit());
-    let versions = facts.get("apiVersions").and_then(Value::as_object).into_iter().flatten();
-    let served = versions.flat_map(|(version, kinds)| {
-        let kinds = kinds.as_array().into_iter().flatten().filter_map(Value::as_str);
-        let with_kind = kinds.map(move |kind| format!("{version}/{kind}"));
-        std::iter::once(version.clone()).chain(with_kind)
-    });
-    (if is_numeric { version } else { "" }.to_owned(), served.collect())
 }

@@ -95,7 +95,7 @@ impl BuildEnvironment {
     /// digest and [`Self::common_digest`] are equal.
     #[must_use]
     pub fn digest_of_reads(&self, reads: EnvironmentReads) -> Digest {
-        let capabilities = || (self.capabilities.kube_version(), self.capabilities.api_versions());
+        let capabilities = || self.capabilities.fingerprint();
         let all = (
             reads.has_any(EnvironmentReads::RELEASE_NAME).then_some(&self.app_name),
             reads.has_any(EnvironmentReads::INSTANCE_NAME).then(|| self.instance_name()),

@@ -21,7 +21,7 @@ pub struct ReferencedBlobs {
     pub revision: u64,
     /// Digests of bundle indexes. The manifests that they list are referenced indirectly.
     pub bundles: BTreeSet<Digest>,
-    /// Digests of detailed status reports from agents.
+    /// Digests of detailed status reports and lists of APIs from agents.
     pub details: BTreeSet<Digest>,
 }
 
@@ -31,7 +31,7 @@ impl ReferencedBlobs {
         Self {
             revision: state.meta().revision.0,
             bundles: state.bundles().collect(),
-            details: state.details().collect(),
+            details: state.details().chain(super::cluster_apis::referenced(state)).collect(),
         }
     }
 }

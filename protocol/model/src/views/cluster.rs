@@ -1,14 +1,9 @@
 //! The view of a Cluster.
 
-use serde_json::Value;
-
 use super::{MetadataRef, OpenEnum, view};
 use crate::{
     resource::{ClusterPhase, OBSERVING_FACT},
-    status::{
-        API_SERVER_ERROR, API_VERSIONS_FACT, DISK_ERROR, KUBERNETES_VERSION_FACT, LEASE_WARNING, TRANSPORT_FACT,
-        WRITES_BLOCKED,
-    },
+    status::{API_SERVER_ERROR, DISK_ERROR, KUBERNETES_VERSION_FACT, LEASE_WARNING, TRANSPORT_FACT, WRITES_BLOCKED},
 };
 
 view! {
@@ -88,8 +83,6 @@ view! {
     /// The facts that an agent reports about itself and its cluster. Agents write them with the same constants.
     pub struct FactsRef<'a> {
         kubernetes_version: &'a str = KUBERNETES_VERSION_FACT,
-        /// Returns a map from each `GROUP/VERSION` to its kinds.
-        api_versions: Option<&'a Value> = API_VERSIONS_FACT,
         /// Returns the transport of the connection. Agents that report none support only QUIC.
         transport: &'a str = TRANSPORT_FACT,
         api_server_error: &'a str = API_SERVER_ERROR,

@@ -8,7 +8,7 @@
 //!
 //! Only an invalid manifest fails the sync. A rejection that depends on the cluster's state (quotas, webhooks, ports)
 //! may be resolved by the time the resource is applied. Pruning is then postponed, unless it would resolve the
-//! conflict.
+//! conflict. A dry run that runs out of time ends those that could hang too, because the sync may repair the webhook.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(super) struct DryRunProgress {
     /// The indexes of the tasks that still need a dry run.
-    open: BTreeSet<usize>,
+    pub(super) open: BTreeSet<usize>,
     /// The indexes of the tasks whose dry run is in flight.
     in_flight: BTreeSet<usize>,
 }
@@ -199,6 +199,10 @@ impl Runner<'_> {
             }
             FailureReason::Unavailable => {
                 operation.trial.open.insert(index);
+            }
+            FailureReason::TimedOut => {
+                task.was_rejected_in_dry_run = true;
+                operation.skip_dry_runs_after_timeout(task);
             }
             FailureReason::Internal if task.attempts < RESOURCE_RETRIES_MAX => {
                 task.attempts += 1;

@@ -139,10 +139,8 @@ impl Runner<'_> {
     fn settle_failed(&mut self, task: &mut Task, failure: Failure, dry_run: bool, now: Millis) {
         let kind = GroupKind::of(&task.key);
         let again = task.attempts < RESOURCE_RETRIES_MAX;
-        if task.replacing.as_deref() != Some(RECREATE) {
-            // The previous object was not deleted, so the deletion must be requested again.
-            task.replacing = None;
-        }
+        // The previous object was not deleted, so the deletion must be requested again.
+        task.replacing.take_if(|replacing| replacing != RECREATE);
         if matches!(task.work, TaskWork::Namespace(_)) {
             // Another client may have created the namespace. Without the owner label, no watch would report that.
             self.cache.invalidate(&task.key);
@@ -165,6 +163,7 @@ impl Runner<'_> {
                 task.message = failure.message;
                 task.not_before = now.plus(retries::WRITE.delay(task.attempts));
             }
+            FailureReason::TimedOut => self.settle_timeout(task, failure.message),
             FailureReason::Postponed if task.is_prune() => self.postpone_prune(task, &failure.message),
             FailureReason::NotYet if !dry_run => {
                 self.wait_behind(task, wave_after_others(task, self.operations.tasks()), &failure.message, now);

@@ -239,7 +239,10 @@ impl Runner<'_> {
             "Sync operation blocked by sync window".clone_into(&mut operation.message);
             return OperationStep::Wait;
         }
-        "one or more tasks are running".clone_into(&mut operation.message);
+        operation.message = operation.timeout_message().unwrap_or_else(|| "one or more tasks are running".to_owned());
+        if operation.yields_after_timeout() {
+            return OperationStep::Wait;
+        }
         let (mut changed, mut waits) = (false, None);
         for index in pending {
             self.await_data_move(operation, index, now);

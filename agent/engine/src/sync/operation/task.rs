@@ -53,6 +53,8 @@ pub(super) struct Task {
     pub(super) is_refused: bool,
     /// Whether the cluster rejected the dry run for a reason that may or may not persist, such as a quota.
     pub(super) was_rejected_in_dry_run: bool,
+    /// Whether a write has run out of time.
+    pub(super) has_timed_out: bool,
     /// The live object's UID and `resourceVersion` when the request was sent, or `None` if it did not exist.
     pub(super) before: Option<(String, String)>,
     /// The last check of whether this hook's containers have started.
@@ -141,6 +143,7 @@ impl Task {
             is_cleaned_up: false,
             is_refused: false,
             was_rejected_in_dry_run: false,
+            has_timed_out: false,
             before: None,
             start_check: None,
             needs_confirmation: false,

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{
+    cluster_apis::KnownApis,
     manifest,
     resource::{CONTROL_NAMESPACE, IN_CLUSTER_NAME, IN_CLUSTER_SERVER, Kind, SETTINGS_CONFIG_MAP},
     views::ClusterRef,
@@ -56,7 +57,7 @@ pub(super) async fn render(
         return Err(Failure::usage(message).into());
     };
     let path = path.iter().map(|name| name.to_string_lossy()).collect::<Vec<_>>().join("/");
-    let environment = hub_environment(client, &app).await;
+    let environment = hub_environment(client, &app).await?;
     let rendered = rendered(&app, &root, &path, &environment).await;
     let rendered = rendered.with_context(|| format!("{} cannot be rendered", directory.display()))?;
     for warning in &rendered.warnings {
@@ -103,16 +104,28 @@ async fn rendered(app: &Value, root: &Path, path: &str, environment: &BuildEnvir
 
 /// Returns the build environment that the hub would use for the Application. Settings and cluster details that the user
 /// may not read are left out.
-async fn hub_environment(client: &Client, app: &Value) -> BuildEnvironment {
+async fn hub_environment(client: &Client, app: &Value) -> Result<BuildEnvironment> {
     let namespace = client.control_namespace().await.unwrap_or(CONTROL_NAMESPACE);
     let settings = client::path(Kind::ConfigMap, Some(namespace), Some(SETTINGS_CONFIG_MAP));
     let settings = client.find(&settings).await.ok().flatten().unwrap_or_default();
     let options = json::text(&settings, &["data", "kustomize.buildOptions"]).to_owned();
     let cluster = cluster(client, app.get("spec").unwrap_or(&Value::Null)).await.unwrap_or_default();
-    let facts = ClusterRef::new(&cluster).status().facts().as_json();
+    let capabilities = capabilities(client, &cluster).await?;
     let published = windlass_model::cluster_values::PublishedValues::of_cluster(&cluster);
     let cluster_values = windlass_render::ClusterValues { published, is_air_gapped: false };
-    BuildEnvironment { kustomize_build_options: options, cluster_values, ..environment(app) }.on_cluster(facts)
+    Ok(BuildEnvironment { kustomize_build_options: options, cluster_values, capabilities, ..environment(app) })
+}
+
+/// Returns the Kubernetes version and APIs of a Cluster. Only Argo CD's API returns a list that the facts abbreviate.
+async fn capabilities(client: &Client, cluster: &Value) -> Result<windlass_render::ClusterCapabilities> {
+    let facts = ClusterRef::new(cluster).status().facts().as_json();
+    let mut names = KnownApis::listed_in(facts).names();
+    if KnownApis::blob_in(facts).is_some() {
+        let mut shown = client.get(&format!("/api/v1/clusters/{}?id.type=name", manifest::name(cluster))).await?;
+        names = serde_json::from_value(json::remove(&mut shown, &["info", "apiVersions"]).unwrap_or_default())?;
+    }
+    let version = windlass_render::ClusterCapabilities::kube_version_in(facts);
+    Ok(windlass_render::ClusterCapabilities::new(version, &names.iter().map(String::as_str).collect::<Vec<_>>()))
 }
 
 /// Returns the Application's destination Cluster, or `None` if it cannot be found or read.

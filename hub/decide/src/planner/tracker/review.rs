@@ -1,10 +1,10 @@
 //! Selects the planned Applications that are rendered again in the background, and evaluates the results.
 //!
-//! Nothing signals a change of a remote resource, of a cluster's APIs or of the time. An Application that reads one of
-//! them is *volatile*. Such a change can move a resource between Applications, and belongs in one rollout. So a review
+//! Nothing signals a change of a remote resource or of the time. An Application that reads one of them, or its
+//! cluster's APIs, is *volatile*. Such a change can move a resource between Applications, and belongs in one rollout. So a review
 //! never proposes anything: if one volatile Application differs, the next pass plans all volatile ones together.
 
-use std::{ops::Bound, time::Duration};
+use std::{collections::BTreeSet, ops::Bound, time::Duration};
 
 use windlass_hub_core::state::{ObjectKey, ObjectRecord, State};
 use windlass_model::ids::{Digest, NamespacedName};
@@ -120,6 +120,14 @@ impl<S: SourceTypes> Tracker<S> {
     pub fn plan_volatile(&mut self) {
         let volatile = self.planned.iter().filter(|(_, seen)| seen.stable_head.is_none());
         let volatile: Vec<NamespacedName> = volatile.map(|(name, _)| name.clone()).collect();
+        self.retry(volatile);
+    }
+
+    /// Makes the next pass plan the volatile Applications of the Clusters with these UIDs.
+    pub fn plan_volatile_of(&mut self, state: &State, clusters: &BTreeSet<String>) {
+        let names = clusters.iter().flat_map(|uid| state.assignments_of(uid)).map(|(name, _)| name);
+        let volatile = names.filter(|name| self.planned.get(*name).is_some_and(|seen| seen.stable_head.is_none()));
+        let volatile: Vec<NamespacedName> = volatile.cloned().collect();
         self.retry(volatile);
     }
 
