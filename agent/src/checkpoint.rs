@@ -60,6 +60,7 @@ pub(crate) struct Checkpoint {
 
 #[derive(Debug)]
 struct Inner {
+    record_key: windlass_engine::RecordKey,
     store: Store,
     blobs: BlobFiles,
     stamp: Mutex<StampParts>,
@@ -177,8 +178,10 @@ impl Checkpoint {
         let store = Store::open(&folder.join(DATABASE), cache_bytes)?;
         // The store's lock keeps a second process from creating another key.
         let key = key.map_or_else(|| CheckpointKey::in_folder(folder), Ok)?;
+        let record_key = key.records;
         let blobs = BlobFiles::open(&folder.join("blobs"), key)?;
         let inner = Inner {
+            record_key,
             store,
             blobs,
             stamp: Mutex::default(),
@@ -189,6 +192,11 @@ impl Checkpoint {
         let checkpoint = Self { inner: Arc::new(inner) };
         checkpoint.load_stamp()?;
         Ok(checkpoint)
+    }
+
+    /// Returns the key for the records on the applied objects. It lasts as long as the key for the stored manifests.
+    pub(crate) fn record_key(&self) -> windlass_engine::RecordKey {
+        self.inner.record_key
     }
 
     /// Runs `work` on a blocking thread, so that disk I/O does not stall async tasks.

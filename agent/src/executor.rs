@@ -445,7 +445,12 @@ impl Executor {
                     self.discover(Freshness::Fresh, None, Duration::ZERO);
                 }
                 for (key, slot) in self.slots.iter_mut().filter(|(key, _)| key.0 == application) {
-                    slot.reconciler.handle_refresh();
+                    // Watches keep the live objects current, and `app wait` requests a refresh for every commit.
+                    if hard {
+                        slot.reconciler.handle_refresh()
+                    } else {
+                        slot.reconciler.handle_retry()
+                    }
                     self.dirty.insert(key.clone());
                 }
             }
@@ -467,8 +472,9 @@ impl Executor {
             let customizations = Arc::new(Customizations::new(&self.rules.settings));
             let scripts = self.shared.scripts().with(Arc::clone(&customizations));
             *self.shared.scripts.lock().unwrap_or_else(PoisonError::into_inner) = scripts.clone();
-            let (settings, extension) = (self.environment.settings.clone(), Arc::new(scripts));
-            self.environment = Arc::new(Environment { settings, customizations, extension });
+            let extension = Arc::new(scripts);
+            self.environment =
+                Arc::new(Environment { customizations, extension, ..Environment::clone(&self.environment) });
         }
         for (key, slot) in &mut self.slots {
             if is_customized_otherwise {

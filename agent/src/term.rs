@@ -134,13 +134,14 @@ impl TermRunner {
         let shared = Arc::new(shared);
         let (commands, received) = mpsc::channel(COMMANDS);
         let settings = Settings { looks_at_pods: true, prune_delay: PRUNE_DELAY, ..Settings::default() };
+        let record_key = Some(self.checkpoint.record_key());
         let (mut executor, changes) = Executor::new(
             Arc::clone(&self.port),
             self.checkpoint.clone(),
             Arc::clone(&self.identity),
             Arc::clone(&shared),
             self.config.limits.clone(),
-            Environment { settings, extension: Arc::new(shared.scripts()), ..Environment::default() },
+            Environment { settings, extension: Arc::new(shared.scripts()), record_key, ..Environment::default() },
         );
         executor.restore(restored);
         // The tasks end with this call, also when the caller drops it.

@@ -299,6 +299,9 @@ pub struct ReportedResources {
     /// Those of both lists that an unverified revision may have taken over.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub taken_over: Vec<ResourceKey>,
+    /// The resources with edits that wait for a manual sync, each with its [`ResourceStatus::unapplied`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unapplied: Vec<(ResourceKey, Box<str>)>,
 }
 
 impl ReportedResources {
@@ -315,7 +318,8 @@ impl ReportedResources {
         };
         let from = |origin| known.clone().filter(|it| it.origin == Some(origin)).map(ResourceStatus::key).collect();
         let (created, taken_over) = (from(ResourceOrigin::Created), from(ResourceOrigin::MayBeTakenOver));
-        Self { desired: keys(false), extraneous: keys(true), created, taken_over }
+        let unapplied = resources.iter().filter_map(|it| Some((it.key(), it.unapplied.clone()?))).collect();
+        Self { desired: keys(false), extraneous: keys(true), created, taken_over, unapplied }
     }
 
     /// Returns whether no resource is listed.

@@ -1,6 +1,7 @@
 //! Tests upgrading from the latest released version: hubs are replaced one by one under load, and released agents work
 //! with the new hub.
 
+mod lost_edits;
 pub(crate) mod older_hub;
 mod parents;
 mod rendering;

@@ -169,6 +169,8 @@ pub enum DryRun {
     No,
     /// The API server validates the request but stores nothing.
     Server,
+    /// Like `Server`, but nothing waits for the result, so the caller limits the rate of these requests.
+    Background,
 }
 
 /// How the API server treats unknown and duplicate fields.

@@ -23,7 +23,7 @@
 //! | which operations a local hold blocks | `sync/decide/local_hold.rs`; `agent/src/hold.rs` stores the hold |
 //! | what an observed cluster's agent does instead of syncing | `sync/decide/observe_mode.rs`; `hub/core/src/cluster_modes/observe.rs` stops older agents |
 //! | the order in which resources are applied | `order.rs`, `sync/operation/run.rs` |
-//! | whether an object differs from its manifest | `diff.rs` |
+//! | whether a resource is in sync | `sync/verdict.rs`, from the record in `applied.rs` and the fields that `diff.rs` finds |
 //! | which Application tracks an object | `tracking.rs` |
 //! | which fields are taken over from other managers | `takeover.rs` |
 //! | which settings apply to a kind | `customizations.rs` |
@@ -41,6 +41,7 @@
 //! | when a new agent Pod takes over, and when it is Ready | `writer/trial.rs` |
 
 pub mod action;
+pub mod applied;
 pub mod customizations;
 pub mod diff;
 pub mod discovery;
@@ -75,6 +76,7 @@ pub use self::{
     action::{
         Action, ActionId, Apply, ApplyMode, DryRun, Failure, FailureReason, LiveChange, Outcome, Propagation, Work,
     },
+    applied::RecordKey,
     customizations::Customizations,
     discovery::{GroupKind, Kinds, Scope},
     extension::{Extension, NoExtension},

@@ -9,9 +9,9 @@ use windlass_model::manifest::{self, OWNER_LABEL, ResourceKey};
 /// Prefixes of the annotations that control a sync.
 const CONTROL_PREFIXES: [&str; 3] = ["argocd.argoproj.io/", "helm.sh/", "windlass.io/"];
 
-/// Returns whether an annotation belongs to Argo CD, Helm or Windlass.
+/// Returns whether an annotation of Argo CD, Helm or Windlass is read without parsing its object.
 pub(crate) fn is_control_annotation(key: &str) -> bool {
-    CONTROL_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+    CONTROL_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) && key != manifest::APPLIED_ANNOTATION
 }
 
 /// The identity and control metadata of an object. No method parses anything, and a missing string is "".

@@ -64,6 +64,7 @@ fn strip_metadata(object: &mut Value) {
         }
         if let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut) {
             annotations.remove(LAST_APPLIED_ANNOTATION);
+            annotations.remove(manifest::APPLIED_ANNOTATION);
         }
     }
 }

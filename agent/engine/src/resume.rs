@@ -21,7 +21,7 @@ use windlass_protocol::message::{BundleRef, Cascade, Operation, OperationReport,
 
 pub(crate) use self::inventory::InventoryMap;
 pub use self::inventory::SavedInventory;
-use crate::{order::Phase, scope::SharedKey, site::SiteReleases, status::ResourceList};
+use crate::{applied::Fingerprint, order::Phase, scope::SharedKey, site::SiteReleases, status::ResourceList};
 
 /// The maximum number of per-resource sync results to store. They are written with every resume point.
 pub const RESULTS_KEPT_MAX: usize = 500;
@@ -39,8 +39,11 @@ pub struct ResumePoint {
     /// The per-resource results of the last finished operation, up to [`RESULTS_KEPT_MAX`].
     #[serde(skip_serializing_if = "ResourceList::is_empty")]
     pub results: ResourceList<SyncResultResource>,
-    /// The fields that the API server stored differently from the applied manifests.
-    pub baselines: Vec<Baseline>,
+    /// The baselines that cannot be derived from the live objects. The name `baselines` was used for approximate ones.
+    #[serde(rename = "exactBaselines", skip_serializing_if = "Vec::is_empty")]
+    pub baselines: Vec<(SharedKey, Baseline)>,
+    /// Whether [`Baseline::assumed`] has been set for the resources of the applied bundle.
+    pub has_assumed_manifests: bool,
     /// The bundle of the last successful full sync.
     pub applied: Option<BundleRef>,
     /// The ID of the last requested operation that was started, so that it is not started again.
@@ -371,16 +374,28 @@ pub enum Cause {
     End(Phase),
 }
 
-/// The fields of one resource that the API server stored differently from the manifest, for example because of a
-/// mutating webhook. They are not reported as drift.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+/// The differences between one resource and its manifest that are not drift.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
 pub struct Baseline {
-    pub key: ResourceKey,
-    /// The digest of the manifest that was applied.
-    pub sent: Digest,
-    /// The digest of each field's live value, by JSON pointer.
-    pub fields: BTreeMap<String, Digest>,
+    /// The sorted fingerprints of the differences that the API server made, for example by a default or a webhook.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accepted: Vec<Fingerprint>,
+    /// Whether an autoscaler outside the Application controlled the replica count at the last apply.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_scaled: bool,
+    /// The manifests whose dry runs have contributed to `accepted`, newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tested: Vec<Fingerprint>,
+    /// The manifest that counts as applied to an object without a record, until a comparison confirms that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub assumed: Option<Fingerprint>,
+    /// The drift that the last write did not remove.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lasting: Option<Fingerprint>,
+    /// Whether the baseline follows from the object's record and `managedFields`, so that it need not be saved.
+    #[serde(skip)]
+    pub is_derived: bool,
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use windlass_formats::time::Millis;
 
 use crate::{
+    applied::RecordKey,
     customizations::Customizations,
     extension::{Extension, NoExtension},
 };
@@ -16,11 +17,19 @@ pub struct Environment {
     /// The resource settings from `argocd-cm`, as sent by the hub.
     pub customizations: Arc<Customizations>,
     pub extension: Arc<dyn Extension>,
+    /// The key for the records of the last apply. The default is no secret, and is meant for simulations. With `None`,
+    /// objects get no record, which suits the hub's own API: it stores manifests as they are.
+    pub record_key: Option<RecordKey>,
 }
 
 impl Default for Environment {
     fn default() -> Self {
-        Self { settings: Settings::default(), customizations: Arc::default(), extension: Arc::new(NoExtension) }
+        Self {
+            settings: Settings::default(),
+            customizations: Arc::default(),
+            extension: Arc::new(NoExtension),
+            record_key: Some(RecordKey::default()),
+        }
     }
 }
 
@@ -56,8 +65,6 @@ pub struct Settings {
     /// Whether the engine lists the Pods of unhealthy workloads to report the cause. Simulations without Pods disable
     /// this.
     pub looks_at_pods: bool,
-    /// The maximum number of differing fields that are recorded for one resource.
-    pub differences_max: usize,
 }
 
 impl Default for Settings {
@@ -75,7 +82,6 @@ impl Default for Settings {
             prune_budget: 5,
             prune_percent: 50,
             looks_at_pods: false,
-            differences_max: 20,
         }
     }
 }

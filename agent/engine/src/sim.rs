@@ -273,7 +273,7 @@ impl SimulatedCluster {
             return Ok(Outcome::Gone);
         }
         let mut object = (*live).clone();
-        for annotation in [TRACKING_ANNOTATION, hook::RUN_ANNOTATION] {
+        for annotation in [TRACKING_ANNOTATION, manifest::APPLIED_ANNOTATION, hook::RUN_ANNOTATION] {
             json::remove(&mut object, &["metadata", "annotations", annotation]);
         }
         json::remove(&mut object, &["metadata", "labels", OWNER_LABEL]);
@@ -332,7 +332,7 @@ impl SimulatedCluster {
     }
 
     fn write(&mut self, key: &ResourceKey, object: Value, dry_run: DryRun) -> Arc<Value> {
-        if dry_run == DryRun::Server {
+        if dry_run != DryRun::No {
             return Arc::new(object);
         }
         let before = self.store.version;

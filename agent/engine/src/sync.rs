@@ -20,7 +20,8 @@
 //! |---|---|---|
 //! | `record` | `Record` | the resume point, and whether it must be saved |
 //! | `schedule` | `Schedule` | actions in flight, the next poll, and the API server's backoff |
-//! | `bundles` | `Bundles` | manifests, and their comparison with the cluster (`compare`) |
+//! | `bundles` | `Bundles` | manifests, and their comparison with the cluster (`compare`, `verdict`) |
+//! | `baselines` | `Baselines` | the differences that the API server makes to manifests |
 //! | `live_cache` | `LiveCache` | live objects with their `facts`, and the inventory |
 //! | `observe` | `Observer` | API discovery, and requests for live objects |
 //! | `pods`, `endpoints` | `PodChecks` | the Pods of unhealthy workloads and of Services |
@@ -49,7 +50,7 @@
 //! | `freeze` | the syncs, prunes and deletions that a freeze blocks |
 //! | `site_request` | the syncs and confirmations that a user requests at an air-gapped site |
 //! | `dependencies` | waiting for other Applications |
-//! | `report` | the Application's status |
+//! | `report`, `remarks` | the Application's status |
 //! | `managed`, `diff_view` | desired and live objects for diffs |
 //!
 //! # Paths that delete
@@ -67,6 +68,7 @@
 
 mod argo_cd;
 mod baseline_health;
+mod baselines;
 mod bundles;
 mod compare;
 mod decide;
@@ -95,6 +97,7 @@ mod postponed;
 mod pruning;
 mod reconciler;
 mod record;
+mod remarks;
 mod report;
 mod restarts;
 mod rollback;
@@ -103,6 +106,7 @@ mod site_checks;
 mod site_request;
 mod site_rollback;
 mod time_of_day;
+mod verdict;
 mod view;
 mod walk;
 

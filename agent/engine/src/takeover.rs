@@ -32,6 +32,9 @@ const TOOLS: [&str; 10] = [
     FIELD_MANAGER,
 ];
 
+/// The field managers of other programs with which users edit objects: `oc`, k9s, Lens and web consoles.
+const EDITORS: [&str; 5] = ["oc", "k9s", "node-fetch", "Mozilla", "dashboard"];
+
 /// The label that Argo CD uses for tracking, instead of or in addition to its annotation.
 const ARGO_LABEL: &str = "app.kubernetes.io/instance";
 /// The annotation that distinguishes the objects of several Argo CD installations.
@@ -41,12 +44,26 @@ const ARGO_INSTALLATION: &str = "argocd.argoproj.io/installation-id";
 /// such fields. The patch fails if the object has changed since it was read.
 #[must_use]
 pub fn takeover(live: &Value, desired: &Value) -> Option<Value> {
+    let (entries, annotations) = match with_former_fields(live, desired) {
+        Some(entries) => (entries, json!({LAST_APPLIED_ANNOTATION: null})),
+        None => (without_shared_fields(live)?, json!({})),
+    };
+    Some(json!({"metadata": {
+        "uid": text(live, &["metadata", "uid"]),
+        "resourceVersion": text(live, &["metadata", "resourceVersion"]),
+        "managedFields": entries,
+        "annotations": annotations,
+    }}))
+}
+
+/// Returns the `managedFields` in which Windlass has the fields of the other tools, or `None` if they have none.
+fn with_former_fields(live: &Value, desired: &Value) -> Option<Vec<Value>> {
     let entries = json::at(live, &["metadata", "managedFields"])?.as_array()?;
-    let mut ours = entries.iter().filter(is_whole).filter(is_ours);
-    if ours.clone().any(|entry| applies(&entry)) {
+    let mut ours = entries.iter().filter(|entry| is_whole(entry) && is_ours(entry));
+    if ours.clone().any(applies) {
         // A list with duplicate keys was merged on the client, which created a separate Update entry. Its fields would
         // not be removed when they are removed from Git.
-        let was_merged = ours.any(|entry| !applies(&entry));
+        let was_merged = ours.any(|entry| !applies(entry));
         let is_applied_over = entries.iter().any(|entry| text(entry, &["manager"]) == KUBECTL_APPLY);
         if is_applied_over {
             // A user has since run `kubectl apply`. Take over those fields, so that the ones that are not in Git are
@@ -62,18 +79,38 @@ pub fn takeover(live: &Value, desired: &Value) -> Option<Value> {
         "manager": FIELD_MANAGER, "operation": "Apply", "apiVersion": version, "fieldsType": "FieldsV1", "fieldsV1": fields,
     });
     kept.push(&ours);
-    Some(json!({"metadata": {
-        "uid": text(live, &["metadata", "uid"]),
-        "resourceVersion": text(live, &["metadata", "resourceVersion"]),
-        "managedFields": kept,
-        "annotations": {LAST_APPLIED_ANNOTATION: null},
-    }}))
+    Some(kept.into_iter().cloned().collect())
+}
+
+/// Returns the `managedFields` in which no user shares a field with Windlass, or `None` if none does. A user who sets a value
+/// before it is committed shares the field, which would then stay when it is removed from Git.
+pub(crate) fn without_shared_fields(live: &Value) -> Option<Vec<Value>> {
+    let is_user = |entry: &Value| is_whole(entry) && is_manual(entry);
+    entries(live).find(|entry| is_user(entry))?;
+    let applied = entries(live).find(|entry| is_whole(entry) && is_ours(entry) && applies(entry))?;
+    let mut ours = applied.get("fieldsV1")?.clone();
+    // Removing the replica count from Git hands it to an autoscaler, and must not reset it.
+    leave(&mut ours, &["f:spec", "f:replicas"]);
+    let mut all: Vec<Value> = entries(live).cloned().collect();
+    let users = all.iter_mut().filter(|entry| is_user(entry));
+    users.filter_map(|entry| entry.get_mut("fieldsV1")).for_each(|fields| subtract(fields, &ours));
+    (!all.iter().eq(entries(live))).then_some(all)
+}
+
+/// Removes the fields of `other` from the `fieldsV1` set `fields`.
+fn subtract(fields: &mut Value, other: &Value) {
+    let Value::Object(fields) = fields else { return };
+    fields.retain(|key, below| {
+        let Some(other) = other.get(key) else { return true };
+        subtract(below, other);
+        !is_empty(below)
+    });
 }
 
 /// Returns whether a live object has fields to take over. A sync takes them if it [`migrates`] and the manifest has no duplicate list
 /// keys: such a manifest is merged on the client, which needs the last-applied annotation.
 pub(crate) fn is_possible(live: &Value) -> bool {
-    takeover(live, &Value::Null).is_some()
+    with_former_fields(live, &Value::Null).is_some()
 }
 
 /// Returns whether Windlass may take over other tools' fields. `ClientSideApplyMigration=false` disables this.
@@ -86,18 +123,17 @@ pub(crate) fn migrates(desired: &impl Metadata, options: &SyncOptions) -> bool {
 #[must_use]
 pub fn inherited(live: &Value, desired: &Value) -> Option<Value> {
     let entries = json::at(live, &["metadata", "managedFields"])?.as_array()?;
-    if entries.iter().any(|entry| is_ours(&entry)) {
+    if entries.iter().any(is_ours) {
         return None;
     }
     let version = version(entries)?;
-    let last = manifest::annotation(live, LAST_APPLIED_ANNOTATION).and_then(|text| serde_json::from_str(text).ok());
-    let last = last.map(normalize::into_desired);
+    let last = annotated_manifest(live);
     let former = entries.iter().filter(|entry| is_former(entry, version));
     let wanted: Vec<Value> = former
         .filter_map(|entry| match (&last, entry.get("fieldsV1")?) {
             // A manager that uses Update also owns defaulted fields, so keep only the fields of its last applied
             // manifest.
-            (Some(last), fields) if !applies(&entry) => Some(within(fields, last)),
+            (Some(last), fields) if !applies(entry) => Some(within(fields, last)),
             (_, fields) => Some(fields.clone()),
         })
         .collect();
@@ -110,6 +146,35 @@ pub fn inherited(live: &Value, desired: &Value) -> Option<Value> {
     }
     leave(&mut fields, &["f:metadata", "f:annotations", &format!("f:{ARGO_INSTALLATION}")]);
     Some(fields)
+}
+
+fn annotated_manifest(live: &Value) -> Option<Value> {
+    serde_json::from_str(manifest::annotation(live, LAST_APPLIED_ANNOTATION)?).ok().map(normalize::into_desired)
+}
+
+/// Returns the manifest in the last-applied annotation, unless a tool that does not update it has deployed the object too.
+pub(crate) fn last_applied(live: &Value) -> Option<Value> {
+    let updates_it = |entry: &Value| {
+        !applies(entry) && ["kubectl", "argocd"].iter().any(|it| text(entry, &["manager"]).starts_with(it))
+    };
+    annotated_manifest(live).filter(|_| entries(live).filter(|entry| is_tool(entry)).all(updates_it))
+}
+
+/// Returns whether the object's deployment tools have all used server-side apply.
+pub(crate) fn is_applied_server_side(live: &Value) -> bool {
+    let mut tools = entries(live).filter(|entry| is_whole(entry) && is_tool(entry)).peekable();
+    tools.peek().is_some() && tools.all(applies)
+}
+
+/// Returns a manifest without the metadata that Argo CD adds when it applies it.
+pub(crate) fn without_tracking(mut manifest: Value, instance_label: Option<&str>) -> Value {
+    json::remove(&mut manifest, &["metadata", "namespace"]);
+    let marks = [("annotations", manifest::TRACKING_ANNOTATION), ("annotations", ARGO_INSTALLATION)];
+    for (field, key) in marks.into_iter().chain([("labels", ARGO_LABEL)]).chain(instance_label.map(|it| ("labels", it)))
+    {
+        json::set(&mut manifest, &["metadata", field, key], Value::Null);
+    }
+    manifest
 }
 
 /// Returns the subset of a `fieldsV1` set that is present in `object`.
@@ -149,28 +214,43 @@ fn is_empty(fields: &Value) -> bool {
     fields.as_object().is_none_or(Map::is_empty)
 }
 
-fn is_whole(entry: &&Value) -> bool {
+fn is_whole(entry: &Value) -> bool {
     text(entry, &["subresource"]).is_empty()
 }
 
-fn applies(entry: &&Value) -> bool {
+fn applies(entry: &Value) -> bool {
     text(entry, &["operation"]) == "Apply"
 }
 
-fn is_ours(entry: &&Value) -> bool {
+pub(crate) fn is_ours(entry: &Value) -> bool {
     text(entry, &["manager"]) == FIELD_MANAGER
 }
 
-fn is_tool(entry: &&Value) -> bool {
+fn is_tool(entry: &Value) -> bool {
     TOOLS.contains(&text(entry, &["manager"]))
+}
+
+/// Returns whether a user's edit has made the entry. Windlass makes an update for `windlass app patch-resource`.
+pub(crate) fn is_manual(entry: &Value) -> bool {
+    let manager = text(entry, &["manager"]);
+    manager.starts_with("kubectl") || EDITORS.contains(&manager) || (is_ours(entry) && !applies(entry))
+}
+
+pub(crate) fn is_controller(entry: &Value) -> bool {
+    !is_manual(entry) && !is_tool(entry)
+}
+
+/// Returns the entries of an object's `managedFields`.
+pub(crate) fn entries(live: &Value) -> impl Iterator<Item = &Value> {
+    json::at(live, &["metadata", "managedFields"]).and_then(Value::as_array).into_iter().flatten()
 }
 
 /// Returns the API version of the first deployment tool's entry. Field sets of different versions cannot be merged.
 fn version(entries: &[Value]) -> Option<&str> {
-    entries.iter().filter(is_whole).find(is_tool).map(|entry| text(entry, &["apiVersion"]))
+    entries.iter().find(|entry| is_whole(entry) && is_tool(entry)).map(|entry| text(entry, &["apiVersion"]))
 }
 
-fn is_former(entry: &&Value, version: &str) -> bool {
+fn is_former(entry: &Value, version: &str) -> bool {
     is_whole(entry) && is_tool(entry) && text(entry, &["apiVersion"]) == version
 }
 

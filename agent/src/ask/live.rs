@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_engine::{Packed, sync::ManagedObject, takeover::takeover};
+use windlass_engine::{Packed, normalize::stable, sync::ManagedObject, takeover::takeover};
 use windlass_formats::json;
 use windlass_interpreter::Scripts;
 use windlass_model::{ids::NamespacedName, live_object::LiveObject, manifest::ResourceKey, secrets};
@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// The maximum number of dry-run applies per response. Further objects are returned without a predicted state.
+/// The maximum number of dry-run applies per response. The states of further objects are predicted locally.
 const PREDICTIONS_MAX: usize = 200;
 
 /// The objects to return for one request for live objects.
@@ -80,7 +80,7 @@ impl RequestHandler {
         json::text(&target, &["apiVersion"]).rsplit('/').next().unwrap_or_default().clone_into(&mut managed.version);
         let predicted = match found.dry_run(&managed, &target).await {
             Ok(predicted) => predicted,
-            Err(error) if is_inconclusive(&error, &live, &target) => overlaid(live, &target),
+            Err(error) if is_inconclusive(&error, &live, &target) => merge::predict(&live, &target),
             Err(error) => {
                 let is_rejected = matches!(error, ClusterError::Refused { .. } | ClusterError::NoKind { .. });
                 let reason = if is_rejected { AskFailure::Invalid } else { AskFailure::Unavailable };
@@ -94,18 +94,13 @@ impl RequestHandler {
     }
 }
 
-fn overlaid(mut live: Value, target: &Value) -> Value {
-    merge::overlay(&mut live, target);
-    live
-}
-
 impl Live {
     pub(super) async fn write(self, writer: &mut ResponseWriter<'_>) -> Result<(), AskError> {
         let mut predictions = 0;
         for managed in &self.objects {
-            let predict = managed.modified && managed.withheld.is_empty() && predictions < PREDICTIONS_MAX;
+            let predict = managed.modified && managed.withheld.is_empty();
             predictions += usize::from(predict);
-            let object = self.object(managed, predict).await?;
+            let object = self.object(managed, predict.then_some(predictions <= PREDICTIONS_MAX)).await?;
             writer.line(line(&object)?).await?;
         }
         for object in &self.owned {
@@ -114,10 +109,11 @@ impl Live {
         Ok(())
     }
 
-    async fn object(&self, managed: &ManagedObject, predict: bool) -> Result<LiveObject, AskError> {
-        let predicted = match &managed.target {
-            Some(target) if predict => self.predicted(managed, &target.parse()).await,
-            _ => None,
+    /// Returns the states of one object. `prediction` is whether a dry run may predict it, or `None` if it is in sync.
+    async fn object(&self, managed: &ManagedObject, prediction: Option<bool>) -> Result<LiveObject, AskError> {
+        let predicted = match managed.target.as_ref().zip(prediction) {
+            Some((target, may_dry_run)) => self.predicted(managed, target.parse(), may_dry_run).await,
+            None => None,
         };
         // A jq expression can take a second.
         let (managed, scripts) = (managed.clone(), self.scripts.clone());
@@ -125,17 +121,20 @@ impl Live {
         shown.map_err(|error| AskError::new(AskFailure::Unavailable, format!("cannot compare a resource: {error}")))
     }
 
-    /// Returns the predicted state of an object after a sync. If the dry run fails, the manifest is merged locally.
-    async fn predicted(&self, managed: &ManagedObject, target: &Value) -> Option<Value> {
-        match self.dry_run(managed, target).await {
-            Ok(predicted) => Some(predicted),
-            Err(error) => {
-                // Only the status code is logged: the message may quote a Secret.
-                tracing::debug!(object = %managed.key, code = error.code(), "the dry-run apply failed; predicting \
-                     the result locally by merging the manifest into the live resource");
-                managed.live.as_ref().map(|live| overlaid(live.parse(), target))
-            }
+    /// Returns the predicted state of an object after a sync. Without a dry run, the manifest is merged locally.
+    async fn predicted(&self, managed: &ManagedObject, mut target: Value, may_dry_run: bool) -> Option<Value> {
+        let live = managed.live.as_ref().map(Packed::parse);
+        live.iter().for_each(|live| managed.keep_selector_keys(&mut target, live));
+        // Only the status code is logged: the message may quote a Secret.
+        let log = |error: &ClusterError| tracing::debug!(object = %managed.key, code = error.code(), "the dry-run apply failed");
+        let tried = if may_dry_run { self.dry_run(managed, &target).await.inspect_err(log).ok() } else { None };
+        let Some(live) = live else { return tried };
+        let mut predicted = tried.unwrap_or_else(|| merge::predict(&live, &target));
+        if stable(&predicted) == stable(&live) {
+            // The edit adds a value that the API server does not store, such as `hostNetwork: false`.
+            merge::with_defaults(&mut predicted, &live, &target);
         }
+        Some(predicted)
     }
 
     /// Returns the state of an object after a sync, from a server-side dry run.

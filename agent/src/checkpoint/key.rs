@@ -1,7 +1,7 @@
 //! The key that encrypts the manifests in the checkpoint, and the places where it is stored.
 //!
 //! The key never comes from a hub, so an agent that restarts while no hub is reachable can still self-heal. If the key
-//! is lost, the agent fetches the manifests again.
+//! is lost, the agent fetches the manifests again, and treats every object as one without a record of its last apply.
 
 use std::{
     fmt,
@@ -17,6 +17,7 @@ use ring::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     rand::{SecureRandom as _, SystemRandom},
 };
+use windlass_engine::RecordKey;
 use windlass_model::ids::Digest;
 use windlass_transport::secret_files;
 
@@ -30,8 +31,12 @@ const FILE_NAME: &str = "checkpoint.key";
 /// The delay between attempts to read the key from the identity Secret.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 
-/// A ChaCha20-Poly1305 key.
-pub(crate) struct CheckpointKey(Box<LessSafeKey>);
+/// The keys that are derived from the agent's key material.
+pub(crate) struct CheckpointKey {
+    /// The ChaCha20-Poly1305 key for the stored manifests.
+    cipher: Box<LessSafeKey>,
+    pub(super) records: RecordKey,
+}
 
 impl fmt::Debug for CheckpointKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -79,7 +84,8 @@ impl CheckpointKey {
         let bytes = blake3::derive_key("windlass agent checkpoint contents v1", material);
         let key = UnboundKey::new(&CHACHA20_POLY1305, &bytes)
             .map_err(|_| io::Error::other("cannot derive the key that encrypts the agent's stored manifests"))?;
-        Ok(Self(Box::new(LessSafeKey::new(key))))
+        let records = RecordKey(blake3::derive_key("windlass agent applied records v1", material));
+        Ok(Self { cipher: Box::new(LessSafeKey::new(key)), records })
     }
 
     /// Returns the key in the data folder. A missing or truncated key file is replaced.
@@ -104,7 +110,7 @@ impl CheckpointKey {
         let nonce = random::<NONCE_LEN>()?;
         let mut encrypted = Vec::with_capacity(content.len().saturating_add(CHACHA20_POLY1305.tag_len() + NONCE_LEN));
         encrypted.extend_from_slice(content);
-        self.0
+        self.cipher
             .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(address.0), &mut encrypted)
             .map_err(|_| io::Error::other("the manifest is too large to encrypt"))?;
         encrypted.extend_from_slice(&nonce);
@@ -115,7 +121,7 @@ impl CheckpointKey {
     pub(super) fn decrypt(&self, address: Digest, mut encrypted: Vec<u8>) -> Option<Vec<u8>> {
         let (ciphertext, nonce) = encrypted.split_last_chunk_mut::<NONCE_LEN>()?;
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let length = self.0.open_in_place(nonce, Aad::from(address.0), ciphertext).ok()?.len();
+        let length = self.cipher.open_in_place(nonce, Aad::from(address.0), ciphertext).ok()?.len();
         encrypted.truncate(length);
         Some(encrypted)
     }

@@ -110,13 +110,17 @@ enum Lists {
 fn last_applied(live: &Value) -> Value {
     let noted = manifest::annotation(live, LAST_APPLIED).and_then(|text| serde_json::from_str(text).ok());
     noted.unwrap_or_else(|| {
-        let entries = json::at(live, &["metadata", "managedFields"]).and_then(Value::as_array).into_iter().flatten();
-        let is_ours = |entry: &&Value| {
-            json::text(entry, &["manager"]) == FIELD_MANAGER && json::text(entry, &["operation"]) == "Apply"
-        };
-        let fields = entries.filter(is_ours).find_map(|entry| entry.get("fieldsV1"));
-        fields.map_or(Value::Null, |fields| covered(live, fields))
+        let entries = json::at(live, &["metadata", "managedFields"]).and_then(Value::as_array);
+        entries.and_then(|entries| applied_fields(entries)).map_or(Value::Null, |fields| covered(live, fields))
     })
+}
+
+/// Returns the field set of Windlass's server-side apply among the entries of `managedFields`.
+fn applied_fields(entries: &[Value]) -> Option<&Value> {
+    let is_ours = |entry: &&Value| {
+        json::text(entry, &["manager"]) == FIELD_MANAGER && json::text(entry, &["operation"]) == "Apply"
+    };
+    entries.iter().rev().find(is_ours)?.get("fieldsV1")
 }
 
 /// Returns the part of an object that a `fieldsV1` field set selects.
@@ -149,13 +153,24 @@ fn covered(object: &Value, fields: &Value) -> Value {
 /// does. `patch` comes from [`windlass_engine::takeover::takeover`].
 pub(crate) fn without_former(object: &mut Value, live: &Value, patch: &Value, desired: &Value) {
     let entries = json::at(patch, &["metadata", "managedFields"]).and_then(Value::as_array);
-    if let Some(fields) = entries.and_then(|entries| entries.last()?.get("fieldsV1")) {
+    if let Some(fields) = entries.and_then(|entries| applied_fields(entries)) {
         remove_gone("", object, &covered(live, fields), desired);
     }
 }
 
+/// Returns the approximate result of applying a manifest, for when no dry run is possible.
+pub(crate) fn predict(live: &Value, desired: &Value) -> Value {
+    let mut object = live.clone();
+    remove_gone("", &mut object, &last_applied(live), desired);
+    if let Some(patch) = windlass_engine::takeover::takeover(live, desired) {
+        without_former(&mut object, live, &patch, desired);
+    }
+    overlay(&mut object, desired);
+    object
+}
+
 /// Overlays the fields of `desired` on `object`. Lists are replaced as a whole.
-pub(crate) fn overlay(object: &mut Value, desired: &Value) {
+fn overlay(object: &mut Value, desired: &Value) {
     match (object, desired) {
         (Value::Object(object), Value::Object(desired)) => {
             for (name, value) in desired {

@@ -106,6 +106,9 @@ impl Performer {
     }
 
     pub(super) async fn apply(&self, apply: Apply<Packed>, budget: &WriteBudget) -> Outcome<Packed> {
+        if apply.dry_run == DryRun::Background {
+            budget.pace().await;
+        }
         match self.try_apply(&apply, budget).await {
             Ok(object) => Outcome::Applied(object),
             Err(error) => {
@@ -131,7 +134,7 @@ impl Performer {
     async fn try_apply(&self, apply: &Apply<Packed>, budget: &WriteBudget) -> Result<Packed, ClusterError> {
         let target = self.target(&apply.key, Some(apply.manifest.group_version().1))?;
         let options =
-            WriteOptions { dry_run: apply.dry_run == DryRun::Server, strict: apply.validation == Validation::Strict };
+            WriteOptions { dry_run: apply.dry_run != DryRun::No, strict: apply.validation == Validation::Strict };
         let mut refusal = None;
         if apply.mode == ApplyMode::ServerSide && !apply.takes_over && !apply.may_be_scaled {
             let _room = budget.reserve(apply.manifest.text_len()).await;

@@ -1,6 +1,13 @@
 //! Limits the memory of the writes in progress, across all Applications. A write that waits keeps only its packed manifest.
+//! Also limits the rate of the dry runs that no sync waits for.
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+
+/// The interval between background dry runs. Five per second check 1,000 resources in a few minutes, and are a small load for
+/// admission webhooks.
+const BACKGROUND_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The memory budget in bytes for each of the two classes of writes, small and large. A write that needs more runs
 /// alone in its class.
@@ -15,12 +22,19 @@ const COPIES: usize = 4;
 pub(super) struct WriteBudget {
     small: Semaphore,
     large: Semaphore,
+    background: Mutex<()>,
 }
 
 impl WriteBudget {
     pub(super) fn new() -> Self {
         let class = || Semaphore::new(usize::try_from(CLASS_BYTES).unwrap_or(Semaphore::MAX_PERMITS));
-        Self { small: class(), large: class() }
+        Self { small: class(), large: class(), background: Mutex::default() }
+    }
+
+    /// Waits for the turn of a background dry run.
+    pub(super) async fn pace(&self) {
+        let _turn = self.background.lock().await;
+        tokio::time::sleep(BACKGROUND_INTERVAL).await;
     }
 
     /// Waits until there is room to write an object of this size in memory. The room is reserved until the result is dropped.

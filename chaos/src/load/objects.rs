@@ -35,6 +35,9 @@ pub(super) struct ObjectOptions {
     /// Number of commits, whose mean is reported
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..))]
     commits: u16,
+    /// Request a refresh after each commit, as `windlass app wait` does
+    #[arg(long)]
+    refresh: bool,
     /// Use this disposable cluster instead of a simulated one. The namespace windlass-load remains in it afterwards
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
@@ -70,6 +73,10 @@ pub(super) async fn measure(hubs: GroupOptions, options: &ObjectOptions, benchma
         let watch = SyncWatch::start(fixture.group.api(), SET).await?;
         let commit = commit_objects(&fixture, options.objects, value)?;
         fixture.send_webhook().await?;
+        if options.refresh {
+            let path = format!("/api/v1/applications/{SET}-{}?refresh=normal", cluster_name(0));
+            fixture.group.api().get(0, &path).await?;
+        }
         watch.wait(1, &commit, Instant::now()).await?;
         wait_for_quiet(&fixture.group).await?;
     }

@@ -45,15 +45,18 @@ pub(crate) async fn compare(
     let label = owner_label(&assignment.tracking_name);
     let resume = state.parent(application).filter(|parent| parent.uid == record.uid);
     let resume = resume.and_then(|parent| serde_json::from_str(&parent.resume).ok());
-    let environment = Environment { extension: Arc::new(Scripts::default()), ..Environment::default() };
+    let environment =
+        Environment { extension: Arc::new(Scripts::default()), record_key: None, ..Environment::default() };
     let mut machine = Reconciler::new(without_sync(assignment), resume, Arc::new(environment));
     machine.handle_kinds(port::kinds());
     machine.handle_rules(ApplicationRules {
         skip_reconcile: false,
         ..rules::of_application(state, application, calendar::moment(state))
     });
+    // Each manifest may request a dry run, whose refusal makes every difference count.
+    let actions_max = ACTIONS_MAX + manifests.len();
     machine.handle_desired(target.digest, Ok(manifests));
-    for _ in 0..ACTIONS_MAX {
+    for _ in 0..actions_max {
         let Some(action) = machine.poll_action(Millis(0)) else { break };
         let outcome = match action.work {
             Work::Observe { kind, keys, .. } => {

@@ -98,7 +98,8 @@ impl ParentSync {
                 .ok()
         });
         let label = owner_label(&assignment.tracking_name);
-        let (scripts, environment) = jq.environment(&Environment::default(), Scripts::default());
+        let (scripts, environment) =
+            jq.environment(&Environment { record_key: None, ..Environment::default() }, Scripts::default());
         let mut reconciler = Reconciler::new(part::permit(assignment), resume, environment);
         reconciler.handle_kinds(port::kinds());
         Self {

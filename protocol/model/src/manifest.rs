@@ -12,6 +12,8 @@ use windlass_formats::json;
 pub const ROUTE_ANNOTATION: &str = "windlass.io/route";
 /// Argo CD's tracking annotation, which names the Application that applied a resource.
 pub const TRACKING_ANNOTATION: &str = "argocd.argoproj.io/tracking-id";
+/// The annotation with which an agent records the manifest that it last applied to an object.
+pub const APPLIED_ANNOTATION: &str = "windlass.io/applied";
 /// The label that lets agents filter their watches cheaply. It never proves that an Application owns a resource.
 pub const OWNER_LABEL: &str = "windlass.io/owner";
 /// The field manager name that Windlass uses for server-side apply.

@@ -234,6 +234,9 @@ pub struct ResourceStatus {
     /// Windlass only: how the Application got the resource, if no verified revision contains it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<ResourceOrigin>,
+    /// Windlass only: the keyed digest of the manifest, if the resource has edits that wait for a manual sync.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unapplied: Option<Box<str>>,
     #[serde(skip_serializing_if = "is_zero")]
     pub sync_wave: i64,
     /// The last operation's message for the resource. For an error, it is the API server's message.

@@ -1,4 +1,4 @@
-//! Tests the diff on objects that a real API server has defaulted.
+//! Tests the approximate comparison on objects that a real API server has defaulted.
 //!
 //! A freshly applied object must show no difference, and changing a field that Git sets must show exactly that field.
 
@@ -50,8 +50,10 @@ async fn play(port: &dyn ClusterPort, manifest: &Value, random: &mut Random) -> 
     let (desired, options) = (normalize::desired(manifest), WriteOptions { dry_run: false, strict: true });
     let sent = prepare(manifest, &key, "shop");
     let live = port.write(&target, Write::Apply(&sent), options).await?;
-    let difference = diff::compare(&desired, &live, None, 20);
-    ensure!(difference.is_empty(), "as applied: {}", difference.describe());
+    let differences = |live: &Value| -> Vec<String> {
+        diff::compare(&desired, live, None, diff::Precision::Approximate).into_iter().map(|it| it.pointer).collect()
+    };
+    ensure!(differences(&live).is_empty(), "as applied: {:?}", differences(&live));
     let mut places = Vec::new();
     leaves(&desired, String::new(), &mut places);
     let mut taken = 0;
@@ -69,7 +71,7 @@ async fn play(port: &dyn ClusterPort, manifest: &Value, random: &mut Random) -> 
             Err(ClusterError::Refused { code: 400 | 422, .. }) => continue,
             Err(error) => return Err(error.into()),
         };
-        let found: Vec<String> = diff::compare(&desired, &edited, None, 20).fields.into_keys().collect();
+        let found = differences(&edited);
         // Changing the merge key (name or port) of a list element makes the whole element differ.
         let element = place.rsplit_once('/').map(|(element, _)| element);
         let element = element.filter(|element| element.ends_with(|last: char| last.is_ascii_digit()));

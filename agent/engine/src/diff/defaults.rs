@@ -1,7 +1,7 @@
 //! The default values that the API server sets for fields that a manifest omits.
 //!
-//! After a create or replace, Windlass also owns the defaulted fields, so ownership cannot distinguish them from fields
-//! that were removed from Git. A field with its default value is not a difference, because removing it would only
+//! A tool that creates or replaces an object also owns the defaulted fields, so ownership cannot distinguish them from
+//! fields that were removed from Git. A field with its default value is not a difference, because removing it would only
 //! restore the default.
 
 use std::sync::LazyLock;
@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use serde_json::{Map, Value};
 use windlass_model::manifest;
 
-use super::PathSegment;
+use super::walk::PathSegment;
 
 /// The API server's default values for one kind.
 #[derive(Clone, Copy, Debug)]
@@ -70,8 +70,7 @@ fn is_latest(image: &str) -> bool {
 }
 
 /// The defaults of Kubernetes 1.36 by group and kind, structured like the objects. The single element of a list applies
-/// to all elements. Defaults that are missing here are recorded when an object is applied
-/// ([`crate::resume::Baseline`]).
+/// to all elements.
 static TABLE: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(include_str!("defaults.json")).expect("defaults.json is valid JSON, which the tests verify")
 });

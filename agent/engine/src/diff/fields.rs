@@ -6,7 +6,7 @@
 use serde_json::{Map, Value};
 use windlass_model::manifest::FIELD_MANAGER;
 
-use crate::takeover::KUBECTL_APPLY;
+use crate::takeover::{KUBECTL_APPLY, entries};
 
 /// A node in the `fieldsV1` tree of one field manager. It contains `None` if the manager owns nothing at this path.
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,7 +20,12 @@ impl<'a> OwnedFields<'a> {
 
     /// Returns the node of the child field `key`.
     pub(super) fn child(self, key: &str) -> Self {
-        Self(self.0.and_then(|map| map.get(&format!("f:{key}"))).and_then(Value::as_object))
+        self.step(&format!("f:{key}"))
+    }
+
+    /// Returns the node under a key of the `fieldsV1` format, such as `f:spec`.
+    pub(super) fn step(self, key: &str) -> Self {
+        Self(self.0.and_then(|map| map.get(key)).and_then(Value::as_object))
     }
 
     /// Returns the names of the child fields that the manager owns, fully or in part.
@@ -53,6 +58,22 @@ impl<'a> OwnedFields<'a> {
     }
 }
 
+/// One entry of `managedFields`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FieldManager<'a> {
+    pub(super) entry: &'a Value,
+    pub(super) fields: OwnedFields<'a>,
+}
+
+pub(super) fn managers(live: &Value) -> impl Iterator<Item = FieldManager<'_>> {
+    entries(live).map(|entry| FieldManager { entry, fields: OwnedFields(fields(entry)) })
+}
+
+/// Returns the fields that Windlass set with server-side apply.
+pub(super) fn applied_by_us(live: &Value) -> OwnedFields<'_> {
+    OwnedFields(entries(live).find(|entry| is_ours(entry, "Apply")).and_then(fields))
+}
+
 /// Returns the fields that Windlass owns through server-side apply or, if it never applied the object, through updates.
 pub(super) fn owned_by_us(live: &Value) -> OwnedFields<'_> {
     let by = |operation: &str| entries(live).find(|entry| is_ours(entry, operation)).and_then(fields);
@@ -74,8 +95,8 @@ pub(super) fn is_applied(live: &Value, pointer: &str) -> bool {
 
 /// Returns the field sets of the named field manager, for `managedFieldsManagers`.
 pub(super) fn owned_by<'a>(live: &'a Value, manager: &str) -> Vec<OwnedFields<'a>> {
-    let named = entries(live).filter(|entry| entry.get("manager").and_then(Value::as_str) == Some(manager));
-    named.filter_map(fields).map(|map| OwnedFields(Some(map))).collect()
+    let named = managers(live).filter(|it| it.entry.get("manager").and_then(Value::as_str) == Some(manager));
+    named.map(|it| it.fields).collect()
 }
 
 /// Returns whether a `managedFields` entry other than Windlass's server-side apply owns the field at `pointer`.
@@ -89,11 +110,6 @@ fn has(map: &Map<String, Value>, pointer: &str) -> bool {
         place = place.child(&step.replace("~1", "/").replace("~0", "~"));
         place.is_known()
     })
-}
-
-fn entries(live: &Value) -> impl Iterator<Item = &Value> {
-    let list = windlass_formats::json::at(live, &["metadata", "managedFields"]).and_then(Value::as_array);
-    list.into_iter().flatten()
 }
 
 fn is_ours(entry: &Value, operation: &str) -> bool {

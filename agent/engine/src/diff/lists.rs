@@ -1,121 +1,115 @@
 //! Compares lists, which are merged by key, merged as sets, or atomic.
 //!
-//! If Windlass has applied the object before, its `managedFields` entry gives the list type. Otherwise a table of the
-//! built-in types gives the merge keys. All other lists are atomic.
+//! The `managedFields` of a list give its type. If no manager owns the list, a table of the built-in types gives the merge
+//! keys, and all other lists are atomic.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use super::{DiffWalker, PathSegment, fields::OwnedFields};
+use super::{
+    fields::OwnedFields,
+    pointer_step,
+    walk::{DiffWalker, Owners, PathSegment},
+};
 
 impl<'a> DiffWalker<'a> {
-    pub(super) fn list(
-        &mut self,
-        key: &'a str,
-        desired: &'a [Value],
-        live: &'a [Value],
-        owned: OwnedFields<'a>,
-        depth: usize,
-    ) {
-        if self.is_verbatim() {
-            self.atomic(key, desired, live, depth);
-            return;
+    pub(super) fn list(&mut self, key: &'a str, desired: &'a [Value], live: &'a [Value], owners: Owners<'a>) {
+        let may_merge = !(self.is_exact && owners.is_atomic);
+        if may_merge && let Some(keys) = self.keys_of(key, &owners) {
+            let [wanted, found] = [desired, live].map(|items| unique_identities(items, &keys));
+            if let Some((wanted, found)) = wanted.zip(found) {
+                return self.keyed(&keys, (desired, &wanted), (live, &found), &owners);
+            }
         }
-        match self.keys_of(key, desired, live, owned) {
-            Some(keys) => self.keyed(&keys, desired, live, owned, depth),
-            None if is_set(key, owned, desired) => self.set(desired, live, owned),
-            None => self.atomic(key, desired, live, depth),
+        let has_members = owners.all.iter().any(|fields| fields.members().next().is_some());
+        let is_set = has_members || (key == "finalizers" && !owners.all.iter().any(|fields| fields.is_known()));
+        if may_merge && is_set {
+            return self.set(desired, live, &owners);
+        }
+        let owners = owners.into_atomic();
+        if desired.len() != live.len() {
+            return self.note(Some(&Value::from(desired)), Some(&Value::from(live)), &owners);
+        }
+        for (index, (item, found)) in desired.iter().zip(live).enumerate().filter(|(_, (item, found))| item != found) {
+            self.under(PathSegment::Index(index), |walk| walk.field(key, item, Some(found), owners.clone()));
         }
     }
 
-    /// Returns the merge keys of a list. Returns `None` if the list is not keyed, or if an element has a duplicate or
-    /// missing key.
-    fn keys_of(&self, key: &str, desired: &[Value], live: &[Value], owned: OwnedFields<'_>) -> Option<Vec<String>> {
-        let learnt = owned.elements().next().map(|(key, _)| key.keys().cloned().collect::<Vec<_>>());
-        if owned.is_known() && learnt.is_none() {
-            return None;
+    /// Returns the merge keys of a list, or `None` if it is not keyed.
+    fn keys_of(&self, key: &str, owners: &Owners<'_>) -> Option<Vec<String>> {
+        if owners.all.iter().any(|fields| fields.is_known()) {
+            let (keys, _) = owners.all.iter().find_map(|fields| fields.elements().next())?;
+            return Some(keys.into_iter().map(|(key, _)| key).collect());
         }
-        let known = || {
-            let entry = KEYED
-                .iter()
-                .find(|(list, parent, _)| *list == key && (parent.is_empty() || self.has_parent(parent)))?;
-            Some(entry.2.iter().map(|key| (*key).to_owned()).collect())
-        };
-        let keys = learnt.or_else(known)?;
-        let unique = |list: &[Value]| {
-            let mut seen = BTreeSet::new();
-            list.iter().all(|item| identity(item, &keys).is_some_and(|identity| seen.insert(identity)))
-        };
-        (unique(desired) && unique(live)).then_some(keys)
+        let has_parent =
+            |parent: &str| self.path.iter().any(|it| matches!(it, PathSegment::Key(key) if *key == parent));
+        let entry = KEYED.iter().find(|(list, parent, _)| *list == key && (parent.is_empty() || has_parent(parent)))?;
+        Some(entry.2.iter().map(|key| (*key).to_owned()).collect())
     }
 
-    fn has_parent(&self, parent: &str) -> bool {
-        self.path.iter().any(|step| matches!(step, PathSegment::Key(key) if *key == parent))
-    }
-
+    /// Compares two lists by key. Each comes with the identities of its elements.
     fn keyed(
         &mut self,
         keys: &[String],
-        desired: &'a [Value],
-        live: &'a [Value],
-        owned: OwnedFields<'a>,
-        depth: usize,
+        (desired, wanted): (&'a [Value], &[String]),
+        (live, found): (&'a [Value], &[String]),
+        owners: &Owners<'a>,
     ) {
-        for (index, item) in desired.iter().enumerate() {
-            let wanted = identity(item, keys);
-            let found = live.iter().find(|live| identity(live, keys) == wanted);
-            let below = owned
-                .elements()
-                .find(|(key, _)| identity(&Value::Object(key.clone()), keys) == wanted)
-                .map(|(_, below)| below)
-                .unwrap_or_default();
-            self.under(PathSegment::Index(index), |walk| match (item, found) {
-                (Value::Object(item), Some(Value::Object(found))) => walk.object(item, found, below, depth + 1),
-                _ => walk.note(None),
-            });
-        }
-        // Find the elements that Windlass owns but the manifest no longer contains.
-        for (key, _) in owned.elements() {
-            let lost = identity(&Value::Object(key), keys);
-            if desired.iter().any(|item| identity(item, keys) == lost) {
-                continue;
-            }
-            if let Some((index, item)) = live.iter().enumerate().find(|(_, item)| identity(item, keys) == lost) {
-                self.under(PathSegment::Index(index), |walk| walk.note(Some(item)));
+        for (index, (item, name)) in desired.iter().zip(wanted).enumerate() {
+            let stored = live.iter().zip(found).find(|(_, other)| *other == name).map(|(stored, _)| stored);
+            if stored != Some(item) {
+                let owners = owners.child(|fields| owned_element(fields, keys, name));
+                self.under(PathSegment::Index(index), |walk| match (item, stored) {
+                    (Value::Object(item), Some(Value::Object(stored))) => walk.object(item, stored, owners),
+                    _ => walk.note(Some(item), None, &owners),
+                });
             }
         }
+        for (index, (item, name)) in live.iter().zip(found).enumerate() {
+            if !wanted.contains(name) && owned_element(owners.applied, keys, name).is_known() {
+                self.under(PathSegment::Index(index), |walk| walk.note_leftover(item));
+            }
+        }
+        self.order(wanted, found);
     }
 
-    fn set(&mut self, desired: &'a [Value], live: &'a [Value], owned: OwnedFields<'a>) {
-        for (index, item) in desired.iter().enumerate() {
-            if !live.contains(item) {
-                self.under(PathSegment::Index(index), |walk| walk.note(None));
+    fn set(&mut self, desired: &'a [Value], live: &'a [Value], owners: &Owners<'a>) {
+        for (index, item) in desired.iter().enumerate().filter(|(_, item)| !live.contains(item)) {
+            self.under(PathSegment::Index(index), |walk| walk.note(Some(item), None, &Owners::default()));
+        }
+        for (index, item) in live.iter().enumerate().filter(|(_, item)| !desired.contains(item)) {
+            if owners.applied.members().any(|member| member == *item) {
+                self.under(PathSegment::Index(index), |walk| walk.note_leftover(item));
             }
         }
-        for member in owned.members() {
-            if !desired.contains(&member)
-                && let Some((index, item)) = live.iter().enumerate().find(|(_, item)| **item == member)
-            {
-                self.under(PathSegment::Index(index), |walk| walk.note(Some(item)));
-            }
-        }
+        self.order(desired, live);
     }
 
-    /// Compares an atomic list element by element, allowing for fields that the API server has defaulted.
-    fn atomic(&mut self, key: &'a str, desired: &'a [Value], live: &'a [Value], depth: usize) {
-        if desired.len() != live.len() {
-            if !(live.is_empty() && desired.iter().all(|item| self.is_absent(key, item))) {
-                self.note(None);
-            }
+    /// Records a difference if the elements that both lists contain are in another order. No manager owns the order.
+    fn order<T: Clone + PartialEq + Into<Value>>(&mut self, desired: &[T], live: &[T]) {
+        if !self.is_exact || desired == live {
             return;
         }
-        for (index, (item, found)) in desired.iter().zip(live).enumerate() {
-            self.under(PathSegment::Index(index), |walk| {
-                walk.field(key, Some(item), Some(found), OwnedFields::default(), depth + 1)
-            });
+        let shared = |list: &[T], other: &[T]| list.iter().filter(|it| other.contains(it)).cloned().collect::<Value>();
+        let (desired, live) = (shared(desired, live), shared(live, desired));
+        if desired != live {
+            self.note(Some(&desired), Some(&live), &Owners::default());
         }
     }
+}
+
+/// Returns the fields of the list element with this identity.
+pub(super) fn owned_element<'a>(list: OwnedFields<'a>, keys: &[String], name: &str) -> OwnedFields<'a> {
+    let mut elements = list.elements();
+    let found = elements.find(|(key, _)| identity(&Value::Object(key.clone()), keys).as_deref() == Some(name));
+    found.map(|(_, fields)| fields).unwrap_or_default()
+}
+
+/// Returns the identity of each element, or `None` if one has a duplicate or missing key.
+pub(super) fn unique_identities(items: &[Value], keys: &[String]) -> Option<Vec<String>> {
+    let identities: Vec<String> = items.iter().map(|item| identity(item, keys)).collect::<Option<_>>()?;
+    (identities.iter().collect::<BTreeSet<_>>().len() == items.len()).then_some(identities)
 }
 
 /// A duplicate merge key in a keyed list. Server-side apply rejects such a list.
@@ -150,7 +144,7 @@ fn find_duplicate_keys(value: &Value, pointer: &mut String, found: &mut Vec<Dupl
         Value::Object(map) => {
             for (name, value) in map {
                 pointer.push('/');
-                pointer.push_str(&name.replace('~', "~0").replace('/', "~1"));
+                pointer.push_str(&pointer_step(name));
                 let key = value.as_array().and_then(|items| first_duplicate_key(name, items));
                 found.extend(key.map(|key| DuplicateKey { list: pointer.clone(), key }));
                 find_duplicate_keys(value, pointer, found);
@@ -182,10 +176,7 @@ fn first_duplicate_key(list: &str, items: &[Value]) -> Option<String> {
 /// Returns a list's merge keys from the built-in table, if every element has a unique key. The simulated cluster uses
 /// this.
 pub(crate) fn list_keys(list: &str, items: &[Value]) -> Option<Vec<String>> {
-    let keys = known_keys(list, items)?;
-    let mut seen = BTreeSet::new();
-    let unique = items.iter().all(|item| identity(item, &keys).is_some_and(|identity| seen.insert(identity)));
-    unique.then_some(keys)
+    known_keys(list, items).filter(|keys| unique_identities(items, keys).is_some())
 }
 
 fn known_keys(list: &str, items: &[Value]) -> Option<Vec<String>> {
@@ -215,11 +206,6 @@ fn identity(item: &Value, keys: &[String]) -> Option<String> {
     }
     // The protocol alone does not identify an element.
     identity.keys().any(|key| key != "protocol").then(|| Value::Object(identity).to_string())
-}
-
-fn is_set(key: &str, owned: OwnedFields<'_>, desired: &[Value]) -> bool {
-    let scalars = desired.iter().all(|item| !item.is_object() && !item.is_array());
-    scalars && (owned.members().next().is_some() || (!owned.is_known() && key == "finalizers"))
 }
 
 /// The keyed lists of Kubernetes 1.36 (`+listMapKey`), as (list name, required ancestor or "", merge keys).

@@ -1,16 +1,23 @@
 //! Tests of the comparison. Each case without drift is paired with a case that has drift.
 
 use serde_json::json;
+use windlass_model::manifest;
 
 use super::*;
-use crate::extension::NoExtension;
+use crate::{extension::NoExtension, normalize};
 
-fn differences(desired: Value, live: Value) -> Vec<String> {
-    compare(&normalize::desired(&desired), &live, None, 10).fields.into_keys().collect()
+fn differences(desired: &Value, live: &Value, precision: Precision) -> Vec<String> {
+    let found = compare(&normalize::desired(desired), live, None, precision);
+    let mut pointers: Vec<String> = found.into_iter().map(|it| it.pointer).collect();
+    pointers.sort();
+    pointers
 }
 
+/// Checks the approximate comparison, and that the exact one misses nothing that it finds.
 fn check(desired: Value, live: Value, expected: &[&str]) {
-    assert_eq!(differences(desired, live), expected);
+    assert_eq!(differences(&desired, &live, Precision::Approximate), expected);
+    let exact = differences(&desired, &live, Precision::Exact);
+    assert!(expected.iter().all(|pointer| exact.iter().any(|it| it == pointer)), "{exact:?}");
 }
 
 fn container(extra: Value) -> Value {
@@ -141,33 +148,47 @@ fn aggregated_roles_have_no_rules_of_their_own() {
 }
 
 #[test]
-fn predictions_are_compared_exactly() {
-    let live = json!({"metadata": {"name": "a", "resourceVersion": "5", "generation": 2}, "spec": {"a": 1, "b": [1]}});
-    let mut predicted = live.clone();
-    predicted["metadata"]["resourceVersion"] = json!("6");
-    assert!(compare(&json!({}), &live, Some(&predicted), 10).is_empty());
-    predicted["spec"]["b"][0] = json!(2);
-    let found = compare(&json!({}), &live, Some(&predicted), 10);
-    assert_eq!(found.fields.into_keys().collect::<Vec<_>>(), ["/spec/b/0"]);
+fn only_the_exact_comparison_finds_what_the_api_server_may_have_caused() {
+    let names = |names: [&str; 2]| json!({"initContainers": names.map(|name| json!({"name": name}))});
+    for (desired, live, pointer) in [
+        (json!({"privileged": false}), json!({}), "/spec/privileged"),
+        (json!({"value": "1.10"}), json!({"value": "1.1"}), "/spec/value"),
+        (json!({"tls": [{"host": "a"}]}), json!({"tls": [{"host": "a", "secretName": "s"}]}), "/spec/tls/0/secretName"),
+        (names(["a", "b"]), names(["b", "a"]), "/spec/initContainers"),
+        (json!({"a/b~": []}), json!({}), "/spec/a~1b~0"),
+    ] {
+        let (desired, live) = (json!({"spec": desired}), json!({"spec": live}));
+        assert_eq!(differences(&desired, &live, Precision::Exact), [pointer]);
+        assert_eq!(differences(&desired, &live, Precision::Approximate), [""; 0]);
+    }
+    let [desired, live] = [u64::MAX, u64::MAX - 1].map(|count| json!({"spec": {"count": count}}));
+    check(desired, live, &["/spec/count"]);
 }
 
 #[test]
-fn known_changes_of_the_api_server_are_no_drift() {
-    let (desired, live) = (json!({"spec": {"url": "HTTP://X"}}), json!({"spec": {"url": "http://x"}}));
-    let first = compare(&desired, &live, None, 10);
-    assert!(!first.is_empty());
-    let known = first.fields.clone();
-    assert!(first.without(&known).is_empty());
-    let changed = compare(&desired, &json!({"spec": {"url": "http://evil"}}), None, 10);
-    assert!(!changed.without(&known).is_empty());
+fn managed_fields_show_whether_an_addition_changes_an_atomic_value() {
+    let live = |fields: Value| {
+        let entry = json!({"manager": "other", "operation": "Update", "fieldsV1": {"f:spec": fields}});
+        json!({"metadata": {"managedFields": [entry]}, "spec": {"map": {"a": 1, "b": 2}, "list": [{"id": 1}, {"id": 2}]}})
+    };
+    let desired = json!({"spec": {"map": {"a": 1}, "list": [{"id": 1}]}});
+    let atomic = live(json!({"f:map": {}, "f:list": {}}));
+    assert_eq!(differences(&desired, &atomic, Precision::Exact), ["/spec/list", "/spec/map/b"]);
+    let merged = live(json!({"f:map": {"f:b": {}}, "f:list": {r#"k:{"id":2}"#: {".": {}}}}));
+    assert_eq!(differences(&desired, &merged, Precision::Exact), [""; 0]);
 }
 
 #[test]
-fn differences_are_bounded_and_pointers_escaped() {
-    let desired = json!({"a/b": 1, "c~d": 2, "e": 3});
-    let found = compare(&desired, &json!({}), None, 2);
-    assert!(found.truncated);
-    assert_eq!(found.fields.into_keys().collect::<Vec<_>>(), ["/a~1b", "/c~0d"]);
+fn a_partial_write_restores_drift_and_leaves_out_edits() {
+    let item = |name: &str| (format!("k:{}", json!({"name": name})), json!({".": {}, "f:name": {}, "f:value": {}}));
+    let owned = json!({"f:spec": {"f:tls": {}, "f:old": {}, "f:env": Value::from_iter([item("A"), item("B")])}});
+    let env = |names: [&str; 2], value: &str| names.map(|name| json!({"name": name, "value": value}));
+    let spec = json!({"replicas": 9, "old": false, "tls": [{"secretName": "s"}], "env": env(["A", "B"], "1.1")});
+    let desired = json!({"spec": {"replicas": 2, "new": false, "tls": [{}], "env": env(["B", "A"], "1.10")}});
+    let mut expected = spec.clone();
+    expected["replicas"] = json!(2);
+    assert_eq!(without_unapplied_edits(&desired, &with_owned(json!({"spec": spec}), owned)).unwrap()["spec"], expected);
+    assert_eq!(without_unapplied_edits(&desired, &json!({"spec": spec})), None);
 }
 
 #[test]
@@ -183,7 +204,7 @@ fn ignored_fields_are_left_out() {
     let mut live = json!({"spec": {"replicas": 9, "paused": true, "x": 1}, "metadata": {"managedFields": [
         {"manager": "scaler", "operation": "Update", "fieldsV1": {"f:spec": {"f:paused": {}}}}]}});
     ignored.strip(&mut desired, &mut live, &NoExtension).unwrap();
-    assert!(compare(&desired, &live, None, 10).is_empty());
+    assert!(compare(&desired, &live, None, Precision::Exact).is_empty());
     assert!(rules.of(&key("", "Secret", "other")).is_empty());
     let jq = IgnoreRules::new(&[json!({"group": "", "kind": "Secret", "jqPathExpressions": [".data"]})]);
     let ignored = jq.of(&key("", "Secret", "s"));

@@ -127,7 +127,10 @@ proptest! {
             edit(object.get_mut("spec").unwrap(), &path, change);
         }
         let (narrow_desired, narrow_live) = parse_for_comparison(&Packed::of(&desired), &Packed::of(&live));
-        prop_assert_eq!(diff::compare(&narrow_desired, &narrow_live, None, 20), diff::compare(&desired, &live, None, 20));
+        for precision in [diff::Precision::Exact, diff::Precision::Approximate] {
+            let pointers = |desired, live| diff::compare(desired, live, None, precision).into_iter().map(|it| it.pointer).collect::<Vec<_>>();
+            prop_assert_eq!(pointers(&narrow_desired, &narrow_live), pointers(&desired, &live));
+        }
     }
 }
 

@@ -11,21 +11,24 @@ use std::{
     sync::Arc,
 };
 
-use windlass_model::{ids::Digest, manifest::ResourceKey};
+use windlass_model::{ids::Digest, manifest::ResourceKey, secret_references::REFERENCES_ANNOTATION};
 use windlass_protocol::message::BundleRef;
 
 use super::{
-    compare::{Comparison, Criteria},
+    baselines::Baselines,
+    compare::{Comparer, Comparison},
     inputs::Inputs,
     live_cache::LiveCache,
     record::Record,
+    verdict::Criteria,
 };
 use crate::{
     diff::IgnoreRules,
     discovery::{GroupKind, Kinds, Scope},
+    metadata::Metadata as _,
     options::SyncOptions,
     packed::Packed,
-    scope,
+    scope::{self, ResolvedManifest},
 };
 
 /// The bundles of one Application.
@@ -63,6 +66,7 @@ impl Bundles {
             record.running.as_ref().map(|running| &running.bundle),
             record.delete_hook_bundle.as_ref().filter(|_| record.is_deleting()),
             self.kept_while_waiting(inputs, record),
+            record.applied.as_ref().filter(|_| owes_assumption(inputs, record)),
         ];
         bundles.into_iter().flatten().map(|bundle| bundle.digest).collect()
     }
@@ -195,21 +199,21 @@ impl Bundles {
     pub(super) fn compare(
         &mut self,
         inputs: &Inputs,
-        record: &Record,
+        record: &mut Record,
         kinds: &Kinds,
-        cache: &LiveCache,
+        (cache, baselines): (&LiveCache, &mut Baselines),
         changed: &BTreeSet<ResourceKey>,
     ) -> bool {
         let Inputs { assignment, environment, .. } = inputs;
-        let options = SyncOptions::new(&assignment.policy.sync_options);
-        let criteria = Criteria {
-            ignore: &self.ignore,
-            extension: &*environment.extension,
-            differences_max: environment.settings.differences_max,
-            options: &options,
-        };
+        let assumed = self.bundle_to_assume(inputs, record);
+        let criteria = criteria(&self.ignore, inputs);
+        let mut comparer = Comparer { cache, baselines, criteria: &criteria };
         for comparison in self.comparisons.values_mut().chain(&mut self.replaced) {
-            comparison.update(changed, cache, &criteria);
+            comparison.update(changed, &mut comparer);
+        }
+        // Other bundles share manifests with the applied one, which must count as applied before they are compared.
+        if assumed.is_some_and(|digest| !self.manifests.contains_key(&digest)) {
+            return false;
         }
         let destination = scope::ResolveContext {
             namespace: &assignment.namespace,
@@ -220,7 +224,7 @@ impl Bundles {
         };
         let mut has_new_bundle = false;
         let needed = self.needed(inputs, record);
-        for &digest in &needed {
+        for digest in assumed.into_iter().chain(needed.iter().copied()) {
             if self.comparisons.contains_key(&digest) {
                 continue;
             }
@@ -228,13 +232,54 @@ impl Bundles {
             let earlier = self.replaced.as_ref().or_else(|| self.comparisons.values().next());
             let share = |key: ResourceKey| cache.share_key(key);
             let resolved = scope::resolve_packed_bundle(manifests, &destination, earlier.map(|it| &it.placed), &share);
+            if assumed == Some(digest) {
+                // The values of a Secret with references change without a new bundle.
+                let is_fixed =
+                    |item: &&Arc<ResolvedManifest>| item.manifest.control_annotation(REFERENCES_ANNOTATION).is_none();
+                for item in resolved.items.values().filter(is_fixed) {
+                    comparer.baselines.edit(&item.key, |it| it.assumed = Some(criteria.fingerprint(&item.manifest)));
+                }
+                record.edit_lazily().has_assumed_manifests = true;
+            }
             let customizations = Arc::clone(&environment.customizations);
-            let comparison = Comparison::new(resolved, customizations, earlier, cache, &criteria);
+            let comparison = Comparison::new(resolved, customizations, earlier, &mut comparer);
             self.comparisons.insert(digest, comparison);
             has_new_bundle = true;
         }
+        if assumed.is_some() {
+            self.unload_unneeded(inputs, record);
+        }
         self.replaced.take_if(|_| needed.iter().all(|digest| self.manifests.contains_key(digest)));
         has_new_bundle
+    }
+
+    /// Returns the applied bundle, if its manifests have yet to be recorded as applied to the objects without a record.
+    fn bundle_to_assume(&self, inputs: &Inputs, record: &mut Record) -> Option<Digest> {
+        if !owes_assumption(inputs, record) {
+            return None;
+        }
+        let current = [&inputs.assignment.target, &inputs.assignment.released];
+        let is_retried = |digest: Digest| current.into_iter().flatten().any(|bundle| bundle.digest == digest);
+        let applied = record.applied.as_ref().map(|applied| applied.digest);
+        let applied = applied.filter(|digest| !self.has_failed_to_load(*digest) || is_retried(*digest));
+        record.edit_lazily().has_assumed_manifests = applied.is_none();
+        applied
+    }
+
+    pub(super) fn criteria<'a>(&'a self, inputs: &'a Inputs) -> Criteria<'a> {
+        criteria(&self.ignore, inputs)
+    }
+
+    pub(super) fn needs_dry_runs(&self) -> bool {
+        self.dry_runs(true).next().is_some()
+    }
+
+    /// Returns the manifests that need a dry run, with their bundle and whether a sync waits for it.
+    pub(super) fn dry_runs(&self, with_queued: bool) -> impl Iterator<Item = (Digest, &ResolvedManifest, bool)> {
+        self.comparisons.iter().flat_map(move |(digest, comparison)| {
+            let needed = comparison.dry_runs().take_while(move |(_, is_urgent)| *is_urgent || with_queued);
+            needed.map(|(item, is_urgent)| (*digest, item, is_urgent))
+        })
     }
 
     /// Returns the comparisons of all loaded bundles.
@@ -262,6 +307,23 @@ impl Bundles {
             };
             is_match(&ResourceKey { namespace: namespace.to_owned(), ..key.clone() })
         }))
+    }
+}
+
+/// Returns whether the applied bundle may have been deployed without records, by an earlier version or another tool.
+fn owes_assumption(inputs: &Inputs, record: &Record) -> bool {
+    let keeps_records = inputs.environment.record_key.is_some() && !inputs.rules.observes;
+    keeps_records && !record.has_assumed_manifests && !record.is_deleting()
+}
+
+fn criteria<'a>(ignore: &'a IgnoreRules, inputs: &'a Inputs) -> Criteria<'a> {
+    Criteria {
+        ignore,
+        extension: &*inputs.environment.extension,
+        options: SyncOptions::new(&inputs.assignment.policy.sync_options),
+        record_key: inputs.environment.record_key,
+        instance_label: inputs.environment.customizations.instance_label(),
+        is_observed: inputs.rules.observes,
     }
 }
 

@@ -5,30 +5,26 @@ use std::{
     sync::Arc,
 };
 
-use serde_json::Value;
-use windlass_model::{
-    ids::Digest,
-    manifest::{self, ResourceKey},
-};
+use windlass_model::manifest::ResourceKey;
 
 use super::{
+    baselines::Baselines,
     live_cache::{CacheLookup, LiveCache},
     live_objects::KnownPresence,
+    verdict::{Criteria, ResourceCheck},
     walk::lookup_sorted,
 };
 use crate::{
+    applied::Fingerprint,
     customizations::Customizations,
-    diff::{self, Difference, IgnoreRules, IgnoredFields},
     discovery::GroupKind,
-    extension::Extension,
-    metadata::Metadata as _,
     neighbours::may_own_data,
-    options::SyncOptions,
-    packed::{self, Packed},
     scope::{ResolvedBundle, ResolvedManifest, SharedKey},
-    takeover,
-    tracking::{self, Owner},
+    tracking::Owner,
 };
+
+/// The maximum number of differing fields that are named for one resource.
+const FIELDS_NAMED_MAX: usize = 20;
 
 static SYNCED: ResourceComparison = ResourceComparison::Synced;
 
@@ -39,6 +35,9 @@ pub(super) struct Comparison {
     customizations: Arc<Customizations>,
     /// The results of the items in `placed` that are not in sync. Every item is compared when the comparison is created.
     unsynced: BTreeMap<ResourceKey, ResourceComparison>,
+    remarks: BTreeMap<SharedKey, Remark>,
+    /// The resources that need a dry run. Each key follows a flag that is false if its result is unknown until then.
+    dry_runs: BTreeSet<(bool, SharedKey)>,
     /// The resources that wait for a jq result, or behind one that does.
     postponed: BTreeSet<ResourceKey>,
     /// The sorted keys of the resources whose deletion may destroy data. Every decision reads them.
@@ -71,29 +70,71 @@ pub(super) enum UnknownReason {
     IgnoreFailed,
     /// The result of a jq expression is not ready.
     Postponed,
+    /// The dry run that the comparison needs has not finished.
+    DryRun,
 }
 
-impl ResourceComparison {
-    /// Returns whether the live object matches the manifest except for Windlass's tracking metadata, as it does after a
-    /// migration from another tool.
-    pub(super) fn differs_only_in_tracking(&self) -> bool {
-        let Self::Different(difference) = self else { return false };
-        difference.fields.keys().all(|pointer| tracking_pointers().contains(pointer))
+/// The way in which a live object differs from its manifest.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Difference {
+    /// The JSON pointers of the first differing fields. Empty if only the record shows that the manifest has changed.
+    pub(super) fields: String,
+    /// Whether only Windlass's tracking metadata is missing.
+    pub(super) is_only_tracking: bool,
+    /// Whether the last write did not remove the difference, so that self-heal must not repeat it.
+    pub(super) has_survived_write: bool,
+    /// Whether a write that no user requested must leave out the resource's unapplied edits.
+    pub(super) keeps_unapplied_edits: bool,
+}
+
+/// A finding about a resource that starts no sync and blocks none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Remark {
+    /// The manifest with this fingerprint counts as applied, but the object lacks a part of it.
+    Unapplied(Fingerprint, Difference),
+    /// The API server stores other values than the manifest has, for example because of a mutating webhook.
+    Altered(Difference),
+    Approximate(Doubt),
+}
+
+/// The reason why a resource was compared without the dry run that it needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    Observed,
+    /// The manifest counts as applied, so its dry run is not urgent.
+    Queued,
+    /// The dry run failed with this message. The flag is whether the manifest counts as applied.
+    Failed(String, bool),
+}
+
+impl Difference {
+    pub(super) fn of<'a>(pointers: impl Iterator<Item = &'a str>) -> Self {
+        let pointers: BTreeSet<&str> = pointers.collect();
+        let more = (pointers.len() > FIELDS_NAMED_MAX).then_some("...");
+        let named: Vec<&str> = pointers.into_iter().take(FIELDS_NAMED_MAX).chain(more).collect();
+        Self { fields: named.join(", "), ..Self::default() }
     }
 }
 
-/// Returns the JSON pointers of the tracking annotation and the owner label.
-fn tracking_pointers() -> [String; 2] {
-    let pointer = |field: &str, key: &str| format!("/metadata/{field}/{}", key.replace('/', "~1"));
-    [pointer("annotations", manifest::TRACKING_ANNOTATION), pointer("labels", manifest::OWNER_LABEL)]
+impl Remark {
+    /// Returns whether the resource has or may have unapplied edits, which only a user's sync writes.
+    pub(super) const fn needs_manual_sync(&self) -> bool {
+        matches!(self, Self::Unapplied(..) | Self::Approximate(Doubt::Queued | Doubt::Failed(_, true)))
+    }
 }
 
-/// The settings that affect a comparison.
-pub(super) struct Criteria<'a> {
-    pub(super) ignore: &'a IgnoreRules,
-    pub(super) extension: &'a dyn Extension,
-    pub(super) differences_max: usize,
-    pub(super) options: &'a SyncOptions,
+impl ResourceComparison {
+    /// Returns whether the live object matches the manifest except for Windlass's tracking metadata.
+    pub(super) const fn differs_only_in_tracking(&self) -> bool {
+        matches!(self, Self::Different(Difference { is_only_tracking: true, .. }))
+    }
+}
+
+/// The live state and the rules with which resources are compared.
+pub(super) struct Comparer<'a> {
+    pub(super) cache: &'a LiveCache,
+    pub(super) baselines: &'a mut Baselines,
+    pub(super) criteria: &'a Criteria<'a>,
 }
 
 impl Comparison {
@@ -103,42 +144,83 @@ impl Comparison {
         placed: ResolvedBundle,
         customizations: Arc<Customizations>,
         earlier: Option<&Self>,
-        cache: &LiveCache,
-        criteria: &Criteria<'_>,
+        comparer: &mut Comparer<'_>,
     ) -> Self {
-        let mut postponed = BTreeSet::new();
         let no_items = BTreeMap::new();
         let before = lookup_sorted(earlier.map_or(&no_items, |it| &it.placed.items), placed.keys());
-        let items = placed.items.values().zip(before).zip(cache.find_all(placed.keys()));
-        let unsynced = items.filter_map(|((item, before), known)| {
+        let items = placed.items.values().zip(before).zip(comparer.cache.find_all(placed.keys()));
+        let changed = items.filter(|((item, before), known)| {
             let key: &ResourceKey = &item.key;
-            let is_autoscaled = placed.autoscaled.contains(key);
-            let had_in_sync =
-                |it: &Self| it.placed.autoscaled.contains(key) == is_autoscaled && !it.unsynced.contains_key(key);
-            let is_unchanged = before.is_some_and(|before| Arc::ptr_eq(before, item) || before == item);
-            if is_unchanged && earlier.is_some_and(had_in_sync) && matches!(known, CacheLookup::Live(_)) {
-                return None;
-            }
-            let verdict = verdict_in_turn(item, is_autoscaled, cache, criteria, &mut postponed);
-            (verdict != ResourceComparison::Synced).then(|| (key.clone(), verdict))
+            let had_in_sync = |it: &Self| {
+                it.placed.autoscaled.contains(key) == placed.autoscaled.contains(key)
+                    && !it.unsynced.contains_key(key)
+                    && !it.remarks.contains_key(key)
+            };
+            let is_unchanged = before.is_some_and(|before| Arc::ptr_eq(before, item) || before == *item);
+            !(is_unchanged && earlier.is_some_and(had_in_sync) && matches!(known, CacheLookup::Live(_)))
         });
-        let unsynced = unsynced.collect();
-        let with_data = placed.items.keys().filter(|key| may_own_data(key)).cloned().collect();
-        Self { placed, customizations, unsynced, postponed, with_data, presence: KnownPresence::default() }
+        let changed: Vec<Arc<ResolvedManifest>> = changed.map(|((item, _), _)| Arc::clone(item)).collect();
+        let mut comparison = Self {
+            with_data: placed.items.keys().filter(|key| may_own_data(key)).cloned().collect(),
+            placed,
+            customizations,
+            unsynced: BTreeMap::new(),
+            remarks: BTreeMap::new(),
+            dry_runs: BTreeSet::new(),
+            postponed: BTreeSet::new(),
+            presence: KnownPresence::default(),
+        };
+        changed.iter().for_each(|item| comparison.compare(item, comparer));
+        comparison
     }
 
     /// Compares the `changed` resources again. They must include the postponed ones.
-    pub(super) fn update(&mut self, changed: &BTreeSet<ResourceKey>, cache: &LiveCache, criteria: &Criteria<'_>) {
+    pub(super) fn update(&mut self, changed: &BTreeSet<ResourceKey>, comparer: &mut Comparer<'_>) {
         self.postponed.clear();
         for key in changed {
-            if let Some(item) = self.placed.items.get(key) {
-                let is_autoscaled = self.placed.autoscaled.contains(key);
-                match verdict_in_turn(item, is_autoscaled, cache, criteria, &mut self.postponed) {
-                    ResourceComparison::Synced => self.unsynced.remove(key),
-                    verdict => self.unsynced.insert(key.clone(), verdict),
-                };
+            if let Some(item) = self.placed.items.get(key).cloned() {
+                self.compare(&item, comparer);
             }
         }
+    }
+
+    /// Compares one resource, or adds it to `postponed` once a jq result is not ready.
+    fn compare(&mut self, item: &ResolvedManifest, comparer: &mut Comparer<'_>) {
+        let (key, extension): (&ResourceKey, _) = (&item.key, comparer.criteria.extension);
+        let is_ready = || !extension.has_postponed();
+        let result = is_ready().then(|| comparer.verdict(item, self.placed.autoscaled.contains(key)));
+        let (verdict, remark) = result.filter(|_| is_ready()).unwrap_or_else(|| {
+            self.postponed.insert(key.clone());
+            let message = "not compared yet, because the project's jqPathExpressions are slow; simplify them";
+            (ResourceComparison::Unknown(UnknownReason::Postponed, message.to_owned()), None)
+        });
+        let is_awaited = matches!(verdict, ResourceComparison::Unknown(UnknownReason::DryRun, _));
+        let is_queued = matches!(remark, Some(Remark::Approximate(Doubt::Queued | Doubt::Failed(..))));
+        for (has_result, is_needed) in [(false, is_awaited), (true, is_queued)] {
+            let entry = (has_result, Arc::clone(&item.key));
+            if is_needed {
+                self.dry_runs.insert(entry)
+            } else {
+                self.dry_runs.remove(&entry)
+            };
+        }
+        match remark {
+            Some(remark) => self.remarks.insert(Arc::clone(&item.key), remark),
+            None => self.remarks.remove(key),
+        };
+        match verdict {
+            ResourceComparison::Synced => self.unsynced.remove(key),
+            verdict => self.unsynced.insert(key.clone(), verdict),
+        };
+    }
+
+    pub(super) const fn remarks(&self) -> &BTreeMap<SharedKey, Remark> {
+        &self.remarks
+    }
+
+    /// Returns the resources that need a dry run, and whether a sync waits for it. Those come first.
+    pub(super) fn dry_runs(&self) -> impl Iterator<Item = (&ResolvedManifest, bool)> {
+        self.dry_runs.iter().filter_map(|(has_result, key)| Some((&**self.placed.items.get(key)?, !has_result)))
     }
 
     pub(super) const fn postponed(&self) -> &BTreeSet<ResourceKey> {
@@ -192,109 +274,24 @@ impl Comparison {
     }
 }
 
-/// Returns the result of [`verdict`], or adds the resource to `postponed` once a jq result is not ready.
-fn verdict_in_turn(
-    item: &ResolvedManifest,
-    is_autoscaled: bool,
-    cache: &LiveCache,
-    criteria: &Criteria<'_>,
-    postponed: &mut BTreeSet<ResourceKey>,
-) -> ResourceComparison {
-    let is_ready = || !criteria.extension.has_postponed();
-    is_ready().then(|| verdict(item, is_autoscaled, cache, criteria)).filter(|_| is_ready()).unwrap_or_else(|| {
-        postponed.insert(ResourceKey::clone(&item.key));
-        let message = "not compared yet, because the project's jqPathExpressions are slow; simplify them";
-        ResourceComparison::Unknown(UnknownReason::Postponed, message.to_owned())
-    })
-}
-
-/// Compares one manifest with its live object. Ignored fields, and changes that the API server made when it stored the
-/// manifest, are not differences.
-pub(super) fn verdict(
-    item: &ResolvedManifest,
-    is_autoscaled: bool,
-    cache: &LiveCache,
-    criteria: &Criteria<'_>,
-) -> ResourceComparison {
-    if item.is_forbidden {
-        return ResourceComparison::Missing;
-    }
-    let live = match cache.find(&item.key) {
-        CacheLookup::Live(live) => live,
-        CacheLookup::Absent => return ResourceComparison::Missing,
-        CacheLookup::Unknown => {
-            let reason = cache.error(&GroupKind::of(&item.key));
-            return ResourceComparison::Unknown(
-                UnknownReason::Unread,
-                reason.unwrap_or("the resource has not been read from the cluster yet").to_owned(),
-            );
+impl Comparer<'_> {
+    fn verdict(&mut self, item: &ResolvedManifest, is_autoscaled: bool) -> (ResourceComparison, Option<Remark>) {
+        let live = match self.cache.find(&item.key) {
+            _ if item.is_forbidden => return (ResourceComparison::Missing, None),
+            CacheLookup::Live(live) => live,
+            CacheLookup::Absent => return (ResourceComparison::Missing, None),
+            CacheLookup::Unknown => {
+                let reason = self.cache.error(&GroupKind::of(&item.key));
+                let reason = reason.unwrap_or("the resource has not been read from the cluster yet");
+                return (ResourceComparison::Unknown(UnknownReason::Unread, reason.to_owned()), None);
+            }
+        };
+        if let Owner::Other(other) = &live.owner {
+            return (ResourceComparison::Shared(other.clone()), None);
         }
-    };
-    if let Owner::Other(other) = &live.owner {
-        return ResourceComparison::Shared(other.clone());
+        match self.criteria.pair(item, is_autoscaled, &live.object, Some(live)) {
+            Ok(pair) => ResourceCheck { item, live, criteria: self.criteria, baselines: self.baselines, pair }.run(),
+            Err(error) => (ResourceComparison::Unknown(UnknownReason::IgnoreFailed, error), None),
+        }
     }
-    let mut ignored = criteria.ignore.of(&item.key);
-    if is_autoscaled {
-        ignored.pointers.push(diff::REPLICAS.to_owned());
-    }
-    let (desired, parsed) = match parse_pair(&item.manifest, &live.object, &ignored, criteria.extension) {
-        Ok(pair) => pair,
-        Err(error) => return ResourceComparison::Unknown(UnknownReason::IgnoreFailed, error),
-    };
-    let difference = difference(&desired, &parsed, criteria);
-    let known = cache.baseline(&item.key).filter(|(sent, _)| *sent == sent_digest(&item.manifest));
-    let difference = match known {
-        Some((_, fields)) => difference.without(fields),
-        None => difference,
-    };
-    let mut difference = difference;
-    if known.is_some_and(|(_, fields)| fields.contains_key(diff::REPLICAS)) {
-        // An autoscaler outside this Application controlled the replica count at the last apply, and keeps changing it.
-        difference.fields.remove(diff::REPLICAS);
-    }
-    let [tracking, owner] = tracking_pointers();
-    if tracking::tracked_by(&live.object).is_none() {
-        difference.fields.insert(tracking, Digest::of(b""));
-    }
-    // The label is needed to find an object after the checkpoint is lost, so it is restored. An object that Windlass
-    // never wrote is not changed just to add it.
-    if live.object.owner_label().is_none() && is_written_by_us(&live.object.parse_fields(&["metadata"])) {
-        difference.fields.insert(owner, Digest::of(b""));
-    }
-    if difference.is_empty() { ResourceComparison::Synced } else { ResourceComparison::Different(difference) }
-}
-
-/// Parses a manifest and its live object for a comparison, without their ignored fields.
-pub(super) fn parse_pair(
-    desired: &Packed,
-    live: &Packed,
-    ignored: &IgnoredFields,
-    extension: &dyn Extension,
-) -> Result<(Value, Value), String> {
-    if ignored.is_empty() {
-        return Ok(packed::parse_for_comparison(desired, live));
-    }
-    let (mut desired, mut live) = (desired.parse(), live.parse());
-    ignored.strip(&mut desired, &mut live, extension)?;
-    Ok((desired, live))
-}
-
-fn difference(desired: &Value, live: &Value, criteria: &Criteria<'_>) -> Difference {
-    let inherited = takeover::migrates(desired, criteria.options).then(|| takeover::inherited(live, desired)).flatten();
-    match inherited {
-        Some(inherited) => diff::compare_inherited(desired, live, &inherited, criteria.differences_max),
-        None => diff::compare(desired, live, None, criteria.differences_max),
-    }
-}
-
-/// Returns whether `managedFields` has an entry for the Windlass field manager.
-fn is_written_by_us(live: &Value) -> bool {
-    let entries = windlass_formats::json::at(live, &["metadata", "managedFields"]).and_then(Value::as_array);
-    let ours = |entry: &Value| windlass_formats::json::text(entry, &["manager"]) == manifest::FIELD_MANAGER;
-    entries.is_some_and(|entries| entries.iter().any(ours))
-}
-
-/// Returns the digest that identifies a manifest in a baseline.
-pub(super) fn sent_digest(manifest: &Packed) -> Digest {
-    Digest::of(manifest.text().as_bytes())
 }

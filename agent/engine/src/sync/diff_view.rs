@@ -1,10 +1,14 @@
 //! Builds the diff view of a resource: its desired, live and predicted state, with Secret values masked.
 
 use serde_json::Value;
-use windlass_model::{live_object::LiveObject, secrets};
+use windlass_formats::json;
+use windlass_model::{live_object::LiveObject, manifest::APPLIED_ANNOTATION, secrets};
 
 use super::managed::{DesiredManifest, ManagedObject};
 use crate::{extension::Extension, packed::Packed};
+
+/// The predicted record of a resource whose write changes no other field.
+const CHANGED_RECORD: &str = "(the resource differs from its manifest, but a sync changes no other field)";
 
 impl ManagedObject {
     /// Returns the resource's diff view, with Secret values masked. `predicted` is the result of a dry-run apply;
@@ -13,11 +17,15 @@ impl ManagedObject {
     pub fn shown(&self, predicted: Option<&Value>, extension: &dyn Extension) -> LiveObject {
         let (target, live) = (self.target.as_ref().map(DesiredManifest::parse), self.live.as_ref().map(Packed::parse));
         let normalized = live.as_ref().map(|live| self.normalized(live, extension));
-        let predicted = target.as_ref().map(|target| match (predicted, &normalized) {
+        let mut predicted = target.as_ref().map(|target| match (predicted, &normalized) {
             (Some(predicted), _) => self.normalized(predicted, extension),
             (None, Some(normalized)) => normalized.clone(),
             (None, None) => target.clone(),
         });
+        if let Some(predicted) = predicted.as_mut().filter(|it| self.modified && normalized.as_ref() == Some(it)) {
+            // An empty diff would contradict the status.
+            json::set(predicted, &["metadata", "annotations", APPLIED_ANNOTATION], Value::from(CHANGED_RECORD));
+        }
         let mut object = LiveObject {
             key: self.key.clone(),
             target,

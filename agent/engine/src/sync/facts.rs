@@ -23,6 +23,9 @@ pub(super) struct LiveFacts {
     pub(super) has_replicas: bool,
     /// Another tool owns fields that a sync would take over.
     pub(super) can_be_taken_over: bool,
+    /// A user also owns fields that Windlass has applied.
+    pub(super) has_shared_fields: bool,
+    pub(super) has_selector: bool,
 }
 
 impl LiveFacts {
@@ -34,6 +37,8 @@ impl LiveFacts {
                 == "Delete",
             has_replicas: live.pointer(diff::REPLICAS).is_some(),
             can_be_taken_over: takeover::is_possible(live),
+            has_shared_fields: takeover::without_shared_fields(live).is_some(),
+            has_selector: !diff::selector_keys(live).is_empty(),
         }
     }
 

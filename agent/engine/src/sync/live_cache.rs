@@ -8,7 +8,6 @@ use std::{
 use windlass_formats::time::Millis;
 use windlass_model::{
     argo_cd::Component,
-    ids::Digest,
     manifest::ResourceKey,
     status::{Health, HealthStatus},
 };
@@ -21,6 +20,7 @@ use super::{
 };
 use crate::{
     action::ActionId,
+    diff::SelectorHistory,
     discovery::GroupKind,
     extension::Extension,
     health::{self, HealthSource},
@@ -28,7 +28,7 @@ use crate::{
     metadata::Metadata as _,
     neighbours::may_hold_data,
     packed::Packed,
-    resume::{Baseline, InventoryItem, InventoryMap, SavedInventory},
+    resume::{InventoryItem, InventoryMap, SavedInventory},
     retries,
     scope::{ResolvedManifest, SharedKey},
     tracking::{self, Owner},
@@ -45,7 +45,6 @@ pub(super) struct LiveCache {
     inventory_changed: bool,
     /// A counter that is incremented whenever the set of objects to observe may have changed.
     version: u64,
-    baselines: BTreeMap<ResourceKey, StoredFields>,
     /// The keys of the objects that changed since the comparisons were last updated.
     changed: BTreeSet<ResourceKey>,
     /// The hooks that have a hook finalizer.
@@ -60,14 +59,12 @@ pub(super) struct LiveCache {
 /// The maximum number of deleted UIDs to remember. More deletions are not expected between a write and its response.
 const GONE_MAX: usize = 1_000;
 
-/// The digest of an applied manifest, and the digests of the fields that the API server stored differently.
-pub(super) type StoredFields = (Digest, BTreeMap<String, Digest>);
-
 /// A cached live object with its health and owner.
 #[derive(Debug)]
 pub(super) struct Live {
     pub(super) object: Packed,
     pub(super) facts: LiveFacts,
+    pub(super) selectors: SelectorHistory,
     pub(super) health: Option<(Health, HealthSource)>,
     pub(super) owner: Owner,
     /// Whether the object has been healthy before. If so, a sync wave waits for its generic `Ready` condition.
@@ -108,29 +105,13 @@ struct Request {
 }
 
 impl LiveCache {
-    pub(super) fn new(inventory: &[InventoryItem], baselines: Vec<Baseline>) -> Self {
-        let baselines = baselines.into_iter().map(|it| (it.key, (it.sent, it.fields))).collect();
-        Self { inventory: InventoryMap::new(inventory), baselines, ..Self::default() }
+    pub(super) fn new(inventory: &[InventoryItem]) -> Self {
+        Self { inventory: InventoryMap::new(inventory), ..Self::default() }
     }
 
-    /// Returns the inventory and the baselines, as a resume point stores them.
-    pub(super) fn to_saved(&self) -> (SavedInventory, Vec<Baseline>) {
-        let baselines = self.baselines.iter();
-        let baselines =
-            baselines.map(|(key, (sent, fields))| Baseline { key: key.clone(), sent: *sent, fields: fields.clone() });
-        (self.inventory.to_saved(), baselines.collect())
-    }
-
-    pub(super) fn baseline(&self, key: &ResourceKey) -> Option<&StoredFields> {
-        self.baselines.get(key)
-    }
-
-    /// Records the fields that the API server stored differently from the manifest, or that there are none.
-    pub(super) fn set_baseline(&mut self, key: &ResourceKey, baseline: Option<StoredFields>) {
-        match baseline {
-            Some(baseline) => self.baselines.insert(key.clone(), baseline),
-            None => self.baselines.remove(key),
-        };
+    /// Returns the inventory as a resume point stores it.
+    pub(super) fn to_saved(&self) -> SavedInventory {
+        self.inventory.to_saved()
     }
 
     /// Returns whether deleting the resource may delete data.
@@ -209,6 +190,11 @@ impl LiveCache {
                 self.inventory_changed = true;
             }
         }
+    }
+
+    /// Makes the next comparison include a resource whose object has not changed.
+    pub(super) fn mark_changed(&mut self, key: &ResourceKey) {
+        self.changed.insert(key.clone());
     }
 
     pub(super) fn take_changed(&mut self) -> BTreeSet<ResourceKey> {
@@ -389,6 +375,14 @@ impl LiveCache {
         }
     }
 
+    /// Ends the backoff of the kinds that could not be listed.
+    pub(super) fn retry_failed(&mut self) {
+        for watch in self.kinds.values_mut().filter(|watch| watch.error.is_some()) {
+            watch.retry_at = Millis(0);
+            self.version += 1;
+        }
+    }
+
     /// Requests a kind again. The response to a request in progress is discarded, because it may be outdated already.
     pub(super) fn observe_again(&mut self, kind: &GroupKind) {
         self.forget(Some(kind));
@@ -490,7 +484,9 @@ impl LiveCache {
         let parsed = object.parse();
         let (health, facts) = (health::assess(&parsed, context.extension), LiveFacts::of(&parsed));
         let ready = health.as_ref().is_some_and(|(health, _)| health.status == HealthStatus::Healthy);
-        let was_ready = ready || self.live.get(&key).is_some_and(|known| known.was_ready);
+        let previous = self.live.get(&key);
+        let was_ready = ready || previous.is_some_and(|known| known.was_ready);
+        let selectors = SelectorHistory::of(&parsed, previous.map(|known| (&known.selectors, || known.object.parse())));
         let shared = self.share_key(key.clone());
         match &owner {
             Owner::Ours => {
@@ -510,7 +506,10 @@ impl LiveCache {
         } else {
             self.held.remove(&key);
         }
-        self.live.insert(shared, Live { object, facts, health, owner, was_ready, component: Component::of(&parsed) });
+        self.live.insert(
+            shared,
+            Live { object, facts, selectors, health, owner, was_ready, component: Component::of(&parsed) },
+        );
     }
 
     /// Assesses the health of all cached objects again, after the health checks have changed.
@@ -557,9 +556,6 @@ impl LiveCache {
     /// Removes the cached objects that are neither owned by this Application nor `needed`.
     pub(super) fn retain(&mut self, needed: impl Fn(&ResourceKey) -> bool) {
         self.live.retain(|key, live| live.owner == Owner::Ours || needed(key));
-        // A resource in the inventory may not have been read yet, so keep its baseline.
-        let (live, inventory) = (&self.live, &self.inventory);
-        self.baselines.retain(|key, _| live.contains_key(key) || inventory.contains_key(key));
     }
 }
 

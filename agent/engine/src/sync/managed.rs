@@ -6,12 +6,13 @@ use serde_json::Value;
 use windlass_model::manifest::ResourceKey;
 
 use super::{
-    compare::ResourceComparison,
+    compare::{Remark, ResourceComparison},
     namespace::{self, NewNamespace},
     view::View,
 };
 use crate::{
-    diff::{self, IgnoredFields},
+    applied::RecordKey,
+    diff::{self, IgnoredFields, SelectorHistory},
     extension::Extension,
     hook::{self, Role},
     metadata::Metadata as _,
@@ -58,6 +59,7 @@ pub struct ManagedObject {
     /// The reason why the live object is not shown; empty if it is shown.
     pub withheld: String,
     ignored: IgnoredFields,
+    selectors: Option<(SelectorHistory, RecordKey)>,
 }
 
 impl fmt::Debug for ManagedObject {
@@ -72,6 +74,13 @@ impl ManagedObject {
     pub fn withhold(&mut self, reason: String) -> bool {
         (self.live, self.ours, self.modified, self.withheld) = (None, false, !self.hook, reason);
         self.target.is_some()
+    }
+
+    /// Adds the selector keys of controllers to a manifest, as a sync does.
+    pub fn keep_selector_keys(&self, manifest: &mut Value, live: &Value) {
+        if let Some((selectors, key)) = &self.selectors {
+            selectors.keep(manifest, live, key.record(live).as_ref());
+        }
     }
 
     /// Returns the object as it is compared: without `status`, server-managed metadata and ignored fields. A jq
@@ -93,7 +102,9 @@ pub(super) fn collect(view: View<'_>) -> BTreeMap<ResourceKey, ManagedObject> {
     let comparison = target.and_then(|target| view.bundles.comparison(target.digest));
     for (key, item) in comparison.into_iter().flat_map(|comparison| &comparison.placed.items) {
         let verdict = comparison.and_then(|comparison| comparison.verdict(key));
-        let modified = !matches!(verdict, None | Some(ResourceComparison::Synced | ResourceComparison::Unknown(..)));
+        let remark = comparison.and_then(|comparison| comparison.remarks().get(key));
+        let modified = matches!(remark, Some(Remark::Unapplied(..)))
+            || !matches!(verdict, None | Some(ResourceComparison::Synced | ResourceComparison::Unknown(..)));
         let tracking_name = Some(view.inputs.assignment.tracking_name.clone());
         let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name };
         all.insert(
@@ -157,5 +168,6 @@ fn managed_one(
         modified,
         withheld: String::new(),
         ignored,
+        selectors: live.map(|live| live.selectors.clone()).zip(view.inputs.environment.record_key),
     }
 }

@@ -64,7 +64,8 @@ pub(super) fn has_metadata(live: &Value, labels: &[(String, String)], annotation
     let entries = at(live, &["metadata", "managedFields"]).and_then(Value::as_array);
     let ours = |entry: &&Value| windlass_formats::json::text(entry, &["manager"]) == manifest::FIELD_MANAGER;
     // Tracking metadata may remain from when the Namespace was a manifest in the bundle.
-    let is_mark = |key: &str| [manifest::TRACKING_ANNOTATION, manifest::OWNER_LABEL].contains(&key);
+    let is_mark =
+        |key: &str| [manifest::TRACKING_ANNOTATION, manifest::APPLIED_ANNOTATION, manifest::OWNER_LABEL].contains(&key);
     let has_obsolete_keys = |field: &str, wanted: &[(String, String)]| {
         let set = entries
             .into_iter()

@@ -261,11 +261,12 @@ impl Observer {
     }
 }
 
-/// Returns whether all live objects needed to sync this bundle have been read. Kinds that cannot be read do not block
+/// Returns whether all live objects needed to sync this bundle have been read and compared. Kinds that cannot be read do not block
 /// the sync.
 pub(super) fn is_ready(view: View<'_>, record: &Record, digest: Digest) -> bool {
     let Some(comparison) = view.bundles.comparison(digest) else { return false };
-    (view.cache.has_all(comparison) || are_read(view.cache, comparison.placed.keys()))
+    (record.is_deleting() || comparison.dry_runs().next().is_none_or(|(_, is_awaited)| !is_awaited))
+        && (view.cache.has_all(comparison) || are_read(view.cache, comparison.placed.keys()))
         && are_read(view.cache, view.cache.inventory_keys())
         && DueHooks::of(record).select(comparison).all(|hook| is_read(view.cache, &hook.key))
         && namespace_to_create(view.inputs).is_none_or(|key| is_read(view.cache, &key))

@@ -9,6 +9,7 @@
 //! | `dry_run` | the dry run before the first change |
 //! | `run` | running the tasks wave by wave, and retrying an attempt |
 //! | `issue`, `outcome` | the request for a task, and the handling of its result |
+//! | `prediction` | the baselines from the responses to writes and from dry runs |
 //! | `prunes` | planning and issuing prunes |
 //! | `hooks` | starting, evaluating and deleting hooks |
 //! | `succession` | replacing the running operation |
@@ -23,6 +24,7 @@ mod hooks;
 mod issue;
 mod outcome;
 mod plan;
+mod prediction;
 mod prunes;
 mod recovery;
 mod run;
@@ -43,9 +45,11 @@ use windlass_protocol::message::{BundleRef, OperationReport, SyncResultResource}
 
 use self::{
     dry_run::DryRunProgress,
+    prediction::WriteResponse,
     task::{Stage, Task, TaskState, TaskWork},
 };
 use super::{
+    baselines::Baselines,
     bundles::Bundles,
     inputs::Inputs,
     live_cache::{LiveCache, PlannedWrites},
@@ -58,7 +62,6 @@ use super::{
 };
 use crate::{
     action::Action,
-    packed::Packed,
     resume::{Cause, RESULTS_KEPT_MAX, ResumePoint, RunningPoint, StopReason},
     scope::SharedKey,
     status::{ListEntry, ResourceList},
@@ -84,8 +87,8 @@ pub(super) struct Operations {
     results: Vec<ListEntry<SyncResultResource>>,
     /// The attempt count and next retry time for each hook whose finalizer could not be removed.
     finalizer_retries: BTreeMap<ResourceKey, (u32, Millis)>,
-    /// The applied manifests and their results, while their baselines wait for a jq result.
-    postponed_baselines: BTreeMap<ResourceKey, (Packed, Packed)>,
+    /// The responses to writes, until their baselines are recorded. That can wait for a jq result.
+    responses: BTreeMap<SharedKey, WriteResponse>,
 }
 
 /// The parts that running an operation reads and changes.
@@ -97,6 +100,7 @@ pub(super) struct Runner<'a> {
     pub(super) operations: &'a mut Operations,
     pub(super) record: &'a mut Record,
     pub(super) cache: &'a mut LiveCache,
+    pub(super) baselines: &'a mut Baselines,
     pub(super) observer: &'a mut Observer,
     pub(super) schedule: &'a mut Schedule,
 }
@@ -155,7 +159,7 @@ impl Operations {
             site_sync: None,
             results: results.into_iter().map(ListEntry::full).collect(),
             finalizer_retries: BTreeMap::new(),
-            postponed_baselines: BTreeMap::new(),
+            responses: BTreeMap::new(),
         }
     }
 

@@ -12,6 +12,7 @@ use windlass_protocol::message::Assignment;
 
 use super::{
     argo_cd,
+    baselines::Baselines,
     bundles::Bundles,
     decide::{Decider, Decisions},
     deletion::{Deleter, Deletion, DeletionStep},
@@ -52,6 +53,7 @@ pub struct Reconciler {
     schedule: Schedule,
     bundles: Bundles,
     cache: LiveCache,
+    baselines: Baselines,
     observer: Observer,
     pods: PodChecks,
     restarts: RestartChecks,
@@ -72,7 +74,7 @@ impl Reconciler {
         let mut record = Record::new(resume.filter(|point| point.uid == assignment.uid), &assignment.uid);
         let point = record.edit_lazily();
         let inventory = mem::take(&mut point.inventory);
-        let cache = LiveCache::new(&inventory, mem::take(&mut point.baselines));
+        let (cache, baselines) = (LiveCache::new(&inventory), Baselines::new(mem::take(&mut point.baselines)));
         let results = mem::take(&mut point.results);
         let mut site = SiteRollbacks::default();
         let inputs = Inputs::new(site.effective_assignment(&mut record, assignment), environment);
@@ -81,6 +83,7 @@ impl Reconciler {
             schedule: Schedule::default(),
             bundles: Bundles::new(&inputs),
             cache,
+            baselines,
             observer: Observer::default(),
             pods: PodChecks::default(),
             restarts: RestartChecks::default(),
@@ -112,8 +115,8 @@ impl Reconciler {
     /// Returns the next action that a part requests.
     fn next_action(&mut self, now: Millis) -> Option<Action> {
         self.begin_poll(now);
+        self.runner().note_responses();
         // Other Applications need even a skipped Application's manifests to decide whether they may prune.
-        self.runner().note_postponed_baselines();
         self.update_comparisons();
         if self.is_skipped() || self.inputs.awaits_scripts() {
             // The outcomes of earlier actions must still be saved.
@@ -151,6 +154,9 @@ impl Reconciler {
                     return self.poll_pods(now);
                 }
                 continue;
+            }
+            if let Some(action) = self.runner().poll_prediction(now) {
+                return Some(action);
             }
             // A hook keeps its finalizer until its result is saved.
             if !self.record.has_disk_error()
@@ -241,6 +247,7 @@ impl Reconciler {
             Purpose::Task { sequence, index, dry_run } => {
                 self.runner().settle_task(action, (sequence, index), dry_run, outcome, now);
             }
+            Purpose::Prediction { key, bundle, .. } => self.runner().settle_prediction(&key, bundle, outcome, now),
             Purpose::Trial { sequence, .. }
             | Purpose::HookPods { sequence, .. }
             | Purpose::HookCleanup { sequence, .. }
@@ -289,7 +296,10 @@ impl Reconciler {
         self.record.save_if(self.cache.take_inventory_changed() && !self.operations.is_running());
         let mut changed = self.cache.take_changed();
         changed.extend(self.bundles.comparisons().flat_map(|comparison| comparison.postponed()).cloned());
-        let has_new_bundle = self.bundles.compare(&self.inputs, &self.record, kinds, &self.cache, &changed);
+        let has_new_bundle =
+            self.bundles.compare(&self.inputs, &mut self.record, kinds, (&self.cache, &mut self.baselines), &changed);
+        let is_idle = self.bundles.dry_runs(true).all(|(_, item, _)| self.baselines.failure(&item.key).is_some());
+        self.record.save_if(self.baselines.take_save(is_idle));
         if has_new_bundle {
             self.observer.rescan();
             self.cache.retain(|key| {
@@ -297,6 +307,10 @@ impl Reconciler {
                     || self.bundles.comparisons().any(|comparison| comparison.desires(key))
                     || self.operations.task_objects().any(|(planned, _)| **planned == *key)
             });
+            let (bundles, inventory) = (&self.bundles, self.cache.inventory());
+            let count = bundles.comparisons().map(|it| it.placed.items.len()).fold(inventory.len(), usize::max);
+            self.baselines
+                .retain(count, |key| inventory.contains_key(key) || bundles.comparisons().any(|it| it.has(key)));
         }
         self.decisions.note_settled(view_of!(self), &changed, has_new_bundle);
     }
@@ -366,8 +380,9 @@ impl Reconciler {
     }
 
     const fn runner(&mut self) -> Runner<'_> {
-        let Self { inputs, bundles, pods, pruning, operations, record, cache, observer, schedule, .. } = self;
-        Runner { inputs, bundles, pods, pruning, operations, record, cache, observer, schedule }
+        let Self { inputs, bundles, pods, pruning, operations, record, cache, baselines, observer, schedule, .. } =
+            self;
+        Runner { inputs, bundles, pods, pruning, operations, record, cache, baselines, observer, schedule }
     }
 
     /// Returns `None` unless the Application is being deleted.

@@ -13,7 +13,7 @@ use windlass_protocol::message::{OperationReport, SyncResultResource};
 
 use super::{
     baseline_health,
-    compare::{Comparison, ResourceComparison},
+    compare::{Comparison, Remark, ResourceComparison, UnknownReason},
     decide::{Decisions, ON_HOLD},
     deletion::Deletion,
     facts,
@@ -23,7 +23,7 @@ use super::{
     operation::{self, Operations},
     placement,
     record::Record,
-    rollback,
+    remarks, rollback,
     schedule::Schedule,
     site_rollback::{self, SiteRollbacks, SyncProgress},
     view::{View, unhealthy_message},
@@ -153,7 +153,8 @@ impl Reporter<'_> {
         let namespace_key = namespace::key(&self.view.inputs.assignment.namespace);
         let mut lines: Vec<KeyedLine<'_>> = Vec::with_capacity(comparison.placed.items.len());
         for ((item, verdict), known) in comparison.items().zip(self.view.cache.find_all(comparison.placed.keys())) {
-            lines.push((&*item.key, self.desired_line(item, verdict, known, failed.get(&*item.key).copied())));
+            let (remark, failure) = (comparison.remarks().get(&item.key), failed.get(&*item.key).copied());
+            lines.push((&*item.key, self.desired_line(item, (verdict, remark), known, failure)));
         }
         for (key, extra) in self.extra_lines(comparison, results) {
             lines.push((key, ListEntry::full(extra)));
@@ -173,12 +174,14 @@ impl Reporter<'_> {
     fn desired_line(
         &self,
         item: &ResolvedManifest,
-        verdict: &ResourceComparison,
+        (verdict, remark): (&ResourceComparison, Option<&Remark>),
         known: CacheLookup<'_>,
         failure: Option<&str>,
     ) -> ListEntry<ResourceStatus> {
         let key: &ResourceKey = &item.key;
+        let unapplied = remark.and_then(remarks::unapplied_manifest);
         let status = match verdict {
+            ResourceComparison::Synced if unapplied.is_some() => SyncStatus::OutOfSync,
             ResourceComparison::Synced => SyncStatus::Synced,
             ResourceComparison::Missing | ResourceComparison::Different(_) | ResourceComparison::Shared(_) => {
                 SyncStatus::OutOfSync
@@ -190,10 +193,12 @@ impl Reporter<'_> {
             (None, _) if item.is_forbidden => item.denied.clone().unwrap_or_default(),
             // The differing keys would confirm a guess at the values.
             (None, ResourceComparison::Different(_)) if self.is_unmanaged_secret(key) => UNMANAGED_SECRET.to_owned(),
-            (None, ResourceComparison::Different(difference)) => format!("differs: {}", difference.describe()),
+            (None, ResourceComparison::Different(difference)) => remarks::describe_difference(difference),
             (None, ResourceComparison::Shared(other)) => format!("part of application {other}"),
             (None, ResourceComparison::Unknown(_, reason)) => reason.clone(),
-            (None, ResourceComparison::Synced | ResourceComparison::Missing) => String::new(),
+            (None, ResourceComparison::Synced | ResourceComparison::Missing) => {
+                remark.map(remarks::describe).unwrap_or_default()
+            }
         };
         let health = self.view.health_of(item, known);
         let (origin, sync_wave) = (lost_takeovers::origin(self.record, key), order::wave(&item.manifest));
@@ -204,7 +209,7 @@ impl Reporter<'_> {
         let was_unhealthy =
             health.as_ref().is_some_and(|health| baseline_health::was_unhealthy(self.record, key, health.status));
         let line = line(key, &item.version, status, message);
-        ListEntry::full(ResourceStatus { health, was_unhealthy, origin, sync_wave, ..line })
+        ListEntry::full(ResourceStatus { health, was_unhealthy, origin, unapplied, sync_wave, ..line })
     }
 
     /// Returns the statuses of the hooks and of the resources to prune, with the messages of their last sync.
@@ -339,6 +344,7 @@ impl Reporter<'_> {
         conditions.extend(self.unfollowed_secrets());
         let Some(comparison) = comparison else { return conditions };
         conditions.extend(comparison.placed.conditions.iter().cloned());
+        conditions.extend(remarks::conditions(comparison, &self.view.inputs.assignment.application.name));
         for item in comparison.placed.items.values() {
             if let Some(denied) = &item.denied {
                 conditions.push(Condition::new(conditions::INVALID_SPEC_ERROR, denied.clone()));
@@ -353,6 +359,7 @@ impl Reporter<'_> {
                     );
                     conditions.push(Condition::new(conditions::SHARED_RESOURCE_WARNING, text));
                 }
+                ResourceComparison::Unknown(UnknownReason::DryRun, _) => {}
                 ResourceComparison::Unknown(_, reason) if self.view.cache.error(&GroupKind::of(key)).is_some() => {
                     conditions.push(Condition::new(conditions::COMPARISON_ERROR, format!("{}: {reason}", key.kind)));
                 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use windlass_formats::{backoff::Backoff, time::Millis};
-use windlass_model::manifest::ResourceKey;
+use windlass_model::{ids::Digest, manifest::ResourceKey};
 
 use super::job_checks::JobRequest;
 use crate::{
     action::{Action, ActionId, Failure, FailureReason, Outcome, Work},
     discovery::GroupKind,
     packed::Packed,
+    scope::SharedKey,
     settings::Settings,
 };
 
@@ -26,6 +27,8 @@ pub(super) enum Purpose {
     Task { sequence: u64, index: usize, dry_run: bool },
     /// A dry run of a task before the operation's first change.
     Trial { sequence: u64, index: usize },
+    /// A dry run that the comparison of a manifest in this bundle needs.
+    Prediction { key: SharedKey, bundle: Digest, is_urgent: bool },
     /// Listing the Pods of a running hook.
     HookPods { sequence: u64, index: usize },
     /// Deleting a finished hook.

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 use windlass_engine::{diff, normalize};
 
 fn differences(manifest: &Value, live: &Value) -> Vec<String> {
-    diff::compare(&normalize::desired(manifest), live, None, 100).fields.into_keys().collect()
+    let found = diff::compare(&normalize::desired(manifest), live, None, diff::Precision::Approximate);
+    found.into_iter().map(|it| it.pointer).collect()
 }
 
 /// Manifests, and the objects that a real API server stored after creating and replacing them.

@@ -348,7 +348,7 @@ impl Driver {
         };
         self.works.push(work.clone());
         let failed = if matches!(outcome, Outcome::Failed(_)) { " failed" } else { "" };
-        let is_trial = matches!(work, Work::Apply(apply) if apply.dry_run == DryRun::Server);
+        let is_trial = matches!(work, Work::Apply(apply) if apply.dry_run != DryRun::No);
         let log = if is_trial { &mut self.tried } else { &mut self.log };
         log.push(format!("{verb} {key}{failed}"));
     }

@@ -20,7 +20,7 @@ const LONG: Millis = Millis(600_000);
 const CLAIM: &str = "PersistentVolumeClaim";
 
 /// Restarts the agent with nothing but its last status report. `meanwhile` runs while no agent does.
-fn lose_checkpoint(driver: &mut Driver, epoch: u64, meanwhile: impl FnOnce(&mut Driver)) {
+pub(crate) fn lose_checkpoint(driver: &mut Driver, epoch: u64, meanwhile: impl FnOnce(&mut Driver)) {
     let status = driver.status();
     let resources = ReportedResources::of(&status.resources);
     let last =

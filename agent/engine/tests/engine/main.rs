@@ -10,6 +10,7 @@ mod deletion_causes;
 mod dependencies;
 mod driver;
 mod dry_run;
+mod exact_writes;
 mod failure;
 mod freeze;
 mod full_disk;

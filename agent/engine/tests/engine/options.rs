@@ -274,7 +274,6 @@ fn server_defaults_are_no_drift_with_any_write_method() {
             assert_eq!(driver.status().sync, SyncStatus::Synced, "{options:?}: {:?}", driver.status().resources);
             assert_eq!(driver.writes(), ["apply Secret default/s"], "{options:?}");
         }
-        assert!(driver.disk.as_ref().unwrap().baselines.iter().all(|it| !it.fields.contains_key("/data/a")));
     }
 }
 
@@ -306,7 +305,7 @@ fn duplicate_keys_are_reported_and_a_wrongly_merged_list_is_out_of_sync() {
     driver.run(MINUTE);
     let status = driver.status();
     assert_eq!(status.sync, SyncStatus::OutOfSync);
-    assert_eq!(status.resources[0].message, format!("differs: {list}/0/value, {list}/1/value"));
+    assert!(status.resources[0].message.starts_with(&format!("differs: {list}/0/value, {list}/1/value. ")));
     driver.admission = None;
     driver.sync(|_| {});
     driver.run(MINUTE);

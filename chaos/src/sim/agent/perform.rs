@@ -93,7 +93,7 @@ impl World {
             }
             Work::Apply(apply) => {
                 let Some(agent) = self.agents.get_mut(name) else { return Outcome::Done };
-                if apply.dry_run == DryRun::Server {
+                if apply.dry_run != DryRun::No {
                     return Outcome::Applied(apply.manifest);
                 }
                 let finding = if is_alive { written(&self.history, agent, key) } else { Ok(()) };

@@ -37,7 +37,7 @@ impl ApiServer {
         allowed.map_err(|denied| Failure::new(FailureReason::Rejected, denied.to_string()))?;
         let mut query = format!("fieldManager={FIELD_MANAGER}");
         query.push_str(if apply.validation == Validation::Strict { "&fieldValidation=Strict" } else { "" });
-        query.push_str(if apply.dry_run == DryRun::Server { "&dryRun=All" } else { "" });
+        query.push_str(if apply.dry_run == DryRun::No { "" } else { "&dryRun=All" });
         let bytes = Bytes::from(apply.manifest.to_string());
         let is_merged =
             SETTINGS_SECRETS.iter().any(|name| *key == self.context.replica.state().control_key(Kind::Secret, *name));

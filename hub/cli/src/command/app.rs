@@ -35,6 +35,7 @@ use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{
     application::{can_replace_operation, is_operating},
+    application_status::ApplicationStatus,
     resource::Kind,
     views::ClusterRef,
 };
@@ -133,6 +134,9 @@ pub(crate) struct ListApps {
     /// List only Applications that deploy to this cluster (name or server URL)
     #[arg(short, long, value_name = "CLUSTER")]
     cluster: Option<String>,
+    /// List only Applications with a condition of one of these types, such as UnappliedEdits (comma-separated)
+    #[arg(long, value_name = "TYPE", value_delimiter = ',')]
+    condition: Vec<String>,
 }
 
 /// The Applications that a command acts on, given by name, label selector or project.
@@ -230,7 +234,7 @@ impl ListApps {
         }
     }
 
-    /// Returns whether the Application passes the project, repository, path and cluster filters. `destinations`
+    /// Returns whether the Application passes the filters. `destinations`
     /// contains the name and URLs of the `--cluster` value.
     fn matches_filters(&self, app: &Value, destinations: Option<&[String]>) -> bool {
         let empty = Value::Null;
@@ -244,7 +248,10 @@ impl ListApps {
             let written = ["name", "server"].map(|field| json::text(spec, &["destination", field]));
             names.iter().any(|name| written.contains(&name.as_str()))
         };
+        let mut conditions = ApplicationStatus::of(app).conditions();
         in_projects(&self.project, app)
+            && (self.condition.is_empty()
+                || conditions.any(|it| self.condition.iter().any(|wanted| wanted == it.kind())))
             && source("repoURL", &self.repo)
             && source("path", &self.path)
             && destinations.is_none_or(destination)

@@ -35,6 +35,11 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         next_step: "[Upgrade the agent](../how-to/upgrade.md#older-agents).",
     },
     CatalogueEntry {
+        name: conditions::APPROXIMATE_COMPARISON,
+        meaning: "Some resources were [compared](sync.md#comparison) without a dry run, so a small difference may be missed.",
+        next_step: "Wait for the dry runs, or resolve the cause that the message names. A sync makes the result exact.",
+    },
+    CatalogueEntry {
         name: conditions::COMPARISON_ERROR,
         meaning: "The desired and live state cannot be compared. The source cannot be read or rendered, the cluster \
                   cannot be read, or the agent is disconnected.",
@@ -176,6 +181,12 @@ pub const APPLICATION_CONDITIONS: &[CatalogueEntry] = &[
         meaning: "The project's changes take longer to render than its [turn](limits.md#shares-of-projects), and continue \
                   in the background. An ApplicationSet with slow generators has this condition too.",
         next_step: "Wait, or make the project's charts and generators faster.",
+    },
+    CatalogueEntry {
+        name: conditions::UNAPPLIED_EDITS,
+        meaning: "Resources lack edits that Git has had since before the agent's upgrade or the cutover. Self-heal does not \
+                  deploy them.",
+        next_step: "[Review the edits, and sync](../how-to/upgrade.md#deploy-edits-that-never-arrived).",
     },
     CatalogueEntry {
         name: conditions::UNSUPPORTED_WARNING,

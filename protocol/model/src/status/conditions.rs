@@ -6,6 +6,8 @@ pub const AGENT_PENDING: &str = "AgentPending";
 pub const AGENT_UPGRADE_REQUIRED: &str = "AgentUpgradeRequired";
 /// Windlass only: the agent can sync the Application, but lacks a safeguard that newer agents have.
 pub const AGENT_VERSION_WARNING: &str = "AgentVersionWarning";
+/// Windlass only: resources were compared without the dry run that an exact result needs.
+pub const APPROXIMATE_COMPARISON: &str = "ApproximateComparison";
 /// The desired and live state cannot be compared, because the source cannot be read or rendered, or the cluster cannot
 /// be read.
 pub const COMPARISON_ERROR: &str = "ComparisonError";
@@ -61,6 +63,8 @@ pub const SYNC_ERROR: &str = "SyncError";
 pub const SYNC_PENDING: &str = "SyncPending";
 /// Windlass only: the hub renders the project's changes in the background, because they take longer than its turn.
 pub const THROTTLED: &str = "Throttled";
+/// Windlass only: resources lack edits of a revision that counts as synced, and wait for a manual sync or their next change.
+pub const UNAPPLIED_EDITS: &str = "UnappliedEdits";
 /// Windlass only: the spec uses a field or option that Windlass ignores.
 pub const UNSUPPORTED_WARNING: &str = "UnsupportedWarning";
 /// Windlass only: a revision is not deployed, because it has not passed the project's signature verification.

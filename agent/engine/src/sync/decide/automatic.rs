@@ -15,8 +15,13 @@ use crate::{
     metadata::Metadata as _,
     resume::{Attempt, Cause, StopReason},
     sync::{
-        compare::ResourceComparison, dependencies, namespace, observe, placement, pruning, rollback, view::view_of,
+        compare::{Comparison, Difference, ResourceComparison},
+        dependencies,
+        live_cache::CacheLookup,
+        namespace, observe, placement, pruning, rollback,
+        view::view_of,
     },
+    tracking::Owner,
 };
 
 impl Decider<'_> {
@@ -78,6 +83,7 @@ impl Decider<'_> {
                 && self.record.applied.as_ref().is_none_or(|applied| applied.digest != released.digest)
                 && self.cache.orphans(comparison).any(|(key, _)| self.record.spared.contains(key));
             let is_owed = spares
+                || (!has_changes && self.has_resource_to_track(comparison, &released))
                 || self.needs_sync_without_diff(&released)
                 || placement::needs_sync(view_of!(self), self.record, comparison);
             if has_changes || !prunable.is_empty() || is_owed {
@@ -125,7 +131,7 @@ impl Decider<'_> {
         let drifted = comparison
             .unsynced()
             .filter(|(key, verdict)| heals || (matches!(verdict, ResourceComparison::Different(_)) && follows(key)))
-            .filter(|(_, verdict)| matches!(verdict, ResourceComparison::Missing | ResourceComparison::Different(_)))
+            .filter(|(_, verdict)| is_healable(verdict))
             .map(|(key, _)| key)
             .filter(|key| succeeded || self.decisions.settled.contains(*key))
             .filter(|key| is_writable(key));
@@ -147,6 +153,18 @@ impl Decider<'_> {
         if !keys.is_empty() {
             self.begin(Cause::Heal(keys), bundle, now);
         }
+    }
+
+    /// Returns whether a new bundle has a resource that matches its manifest, but must be tracked so that it can be pruned
+    /// later. As in Argo CD, a CRD alone starts no sync.
+    fn has_resource_to_track(&self, comparison: &Comparison, released: &BundleRef) -> bool {
+        let is_untracked = |(key, known): (&ResourceKey, CacheLookup<'_>)| {
+            matches!(known, CacheLookup::Live(live) if live.owner == Owner::Nobody)
+                && key.kind != "CustomResourceDefinition"
+        };
+        !self.inputs.rules.observes
+            && self.record.applied.as_ref().is_none_or(|applied| applied.digest != released.digest)
+            && self.cache.find_each(comparison.placed.keys()).any(is_untracked)
     }
 
     /// Returns whether the released bundle needs a sync even if no resource differs. After a failed or superseded sync,
@@ -215,6 +233,14 @@ impl Decider<'_> {
         }
         (point.applied, point.placement_change) = (Some(released), None);
     }
+}
+
+/// Returns whether a write can remove the difference.
+const fn is_healable(verdict: &ResourceComparison) -> bool {
+    matches!(
+        verdict,
+        ResourceComparison::Missing | ResourceComparison::Different(Difference { has_survived_write: false, .. })
+    )
 }
 
 /// Returns whether a comparison result makes the resource OutOfSync.

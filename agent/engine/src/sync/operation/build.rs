@@ -133,6 +133,7 @@ impl Runner<'_> {
             adopted: &self.record.adopted,
             only: Some(&only).filter(|only| !only.is_empty()),
             requested: requested.filter(|_| !operation.resumed),
+            is_manual: requested.is_some() && !is_of_release(&running.cause),
             changes: &running.changes,
             approved: self.inputs.is_prune_approved(&running.bundle)
                 || crate::sync::site_request::is_prune_approved(self.record)

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use windlass_formats::time::Millis;
-use windlass_model::{deletion_cause::DeletionReason, manifest::ResourceKey};
+use windlass_formats::{json, time::Millis};
+use windlass_model::{deletion_cause::DeletionReason, ids::Digest, manifest::ResourceKey};
 
 use super::{
     Runner,
@@ -14,6 +14,7 @@ use crate::{
     action::{Apply, ApplyMode, DryRun, Failure, Validation, Work},
     diff::{self, WriteMethod},
     discovery::GroupKind,
+    metadata::Metadata as _,
     options::SyncOptions,
     packed::Packed,
     prepare,
@@ -146,9 +147,20 @@ impl Runner<'_> {
     /// Builds the write request for a task from the resource's and the operation's sync options.
     pub(super) fn issue_apply(&self, task: &Task, manifest: &Packed) -> Apply {
         let options = self.inputs.sync_options(self.record);
+        let bundle = self.record.running.as_ref().map(|running| running.bundle.digest);
+        self.build_apply(task, manifest, (self.mode(task, manifest, &options), &options), bundle)
+    }
+
+    /// Builds a write request. `bundle` is the one that is being synced, or `None` for the dry run of a comparison.
+    pub(super) fn build_apply(
+        &self,
+        task: &Task,
+        manifest: &Packed,
+        (mode, options): (ApplyMode, &SyncOptions),
+        bundle: Option<Digest>,
+    ) -> Apply {
         // A hook is always recreated, so it inherits nothing from the previous object.
         let known = self.cache.get(&task.key).filter(|_| !task.is_hook());
-        let mode = self.mode(task, manifest, &options);
         let validation =
             if options.is(manifest, "Validate", "false") { Validation::Ignore } else { Validation::Strict };
         let parsed = manifest.parse();
@@ -162,21 +174,19 @@ impl Runner<'_> {
         };
         let mut object = prepare::into_prepared(parsed, &task.key, &self.inputs.assignment.tracking_name);
         let respects = options.is(manifest, "RespectIgnoreDifferences", "true");
-        let is_autoscaled = self.is_autoscaled(&task.key);
+        let comparison = bundle.and_then(|digest| self.bundles.comparison(digest));
+        let is_autoscaled = comparison.is_some_and(|comparison| comparison.placed.autoscaled.contains(&*task.key));
         // Most writes take no value from the live object, and do not parse it.
-        let reads_live =
-            respects || is_autoscaled || mode == ApplyMode::Replace || task.key.kind == "PersistentVolumeClaim";
-        let live = known.filter(|live| reads_live || live.facts.has_replicas).map(|live| live.object.parse());
+        let reads_live = respects
+            || is_autoscaled
+            || task.keeps_unapplied_edits
+            || mode == ApplyMode::Replace
+            || task.key.kind == "PersistentVolumeClaim";
+        let live = known.filter(|live| reads_live || live.facts.has_replicas || live.facts.has_selector);
+        let live = live.map(|live| live.object.parse());
         let live = live.as_ref();
-        if let Some(live) = live.filter(|_| respects) {
-            self.bundles.ignore_rules().of(&task.key).respect(
-                &mut object,
-                live,
-                writing,
-                &*self.inputs.environment.extension,
-            );
-        }
-        if let Some(live) = live {
+        let has_kept_keys = self.finish_content(task, manifest, &mut object, live, (writing, respects));
+        if let Some(live) = live.filter(|_| bundle.is_some()) {
             self.keep_size(&task.key, &mut object, live);
         }
         if let Some(live) = live.filter(|_| is_autoscaled) {
@@ -188,12 +198,48 @@ impl Runner<'_> {
             _ => {}
         }
         let takes_over = mode == ApplyMode::ServerSide
-            && known.is_some_and(|live| live.facts.can_be_taken_over)
-            && takeover::migrates(manifest, &options)
+            && known.is_some_and(|live| live.facts.can_be_taken_over || (live.facts.has_shared_fields && !respects))
+            && takeover::migrates(manifest, options)
             && !is_doubled;
+        if let Some(live) = known.filter(|_| has_kept_keys && !takes_over) {
+            // The write must not undo a controller's newer change of those keys.
+            json::set(&mut object, &["metadata", "resourceVersion"], Value::from(live.object.resource_version()));
+        }
         let may_merge = !options.is(manifest, "ServerSideApply", "true");
         let may_be_scaled = !is_autoscaled && live.is_some_and(|live| diff::changes_replicas(&object, live, writing));
         Apply { may_merge, may_be_scaled, takes_over, ..new_apply(&task.key, Arc::new(object), mode, validation) }
+    }
+
+    /// Adds the record to the object of a write, and the live values that the write must keep. Returns whether those
+    /// include selector keys.
+    fn finish_content(
+        &self,
+        task: &Task,
+        manifest: &Packed,
+        object: &mut Value,
+        live: Option<&Value>,
+        (writing, respects): (WriteMethod, bool),
+    ) -> bool {
+        let environment = &self.inputs.environment;
+        let mut content = manifest.text();
+        if let Some(live) = live.filter(|_| respects) {
+            let whole = object.clone();
+            self.bundles.ignore_rules().of(&task.key).respect(object, live, writing, &*environment.extension);
+            if *object != whole {
+                // The record must not claim the ignored values, which count once their rule is removed.
+                content = object.to_string().into();
+            }
+        }
+        let Some(key) = environment.record_key.filter(|_| matches!(task.work, TaskWork::Apply { .. })) else {
+            return false;
+        };
+        let applied = live.filter(|_| writing == WriteMethod::Apply).zip(self.cache.get(&task.key));
+        let partial = applied.filter(|_| task.keeps_unapplied_edits);
+        match partial.and_then(|(live, _)| diff::without_unapplied_edits(object, live)) {
+            Some(partial) => *object = partial,
+            None => key.stamp(object, key.fingerprint(content.as_bytes())),
+        }
+        applied.is_some_and(|(live, known)| known.selectors.keep(object, live, key.record(live).as_ref()))
     }
 
     fn mode(&self, task: &Task, manifest: &Packed, options: &SyncOptions) -> ApplyMode {
@@ -203,20 +249,9 @@ impl Runner<'_> {
         let contains_others = matches!(&*task.key.kind, "Namespace" | "CustomResourceDefinition");
         if task.replacing.as_deref() == Some(RECREATE) || (replace && force && !contains_others) {
             ApplyMode::Recreate(deletion_cause::new(self.inputs, self.record, DeletionReason::Recreate))
-        } else if replace {
-            ApplyMode::Replace
-        } else if options.is(manifest, "ServerSideApply", "false") {
-            ApplyMode::ClientSide
         } else {
-            ApplyMode::ServerSide
+            declared_mode(manifest, options)
         }
-    }
-
-    /// Returns whether a HorizontalPodAutoscaler in the same bundle targets the resource.
-    fn is_autoscaled(&self, key: &ResourceKey) -> bool {
-        let digest = self.record.running.as_ref().map(|running| running.bundle.digest);
-        let comparison = digest.and_then(|digest| self.bundles.comparison(digest));
-        comparison.is_some_and(|comparison| comparison.placed.autoscaled.contains(key))
     }
 
     /// Returns whether the operation was requested with `--force`.
@@ -232,6 +267,17 @@ impl Runner<'_> {
         let forced = self.is_forced() || self.inputs.sync_options(self.record).is(manifest, "Force", "true");
         let is_fixed = IMMUTABLE_FIELD_PHRASES.iter().any(|words| failure.message.contains(words));
         forced && !contains_others && task.replacing.as_deref() != Some(RECREATE) && is_fixed
+    }
+}
+
+/// Returns the write method that the sync options select for a resource that is not recreated.
+pub(super) fn declared_mode(manifest: &Packed, options: &SyncOptions) -> ApplyMode {
+    if options.is(manifest, "Replace", "true") {
+        ApplyMode::Replace
+    } else if options.is(manifest, "ServerSideApply", "false") {
+        ApplyMode::ClientSide
+    } else {
+        ApplyMode::ServerSide
     }
 }
 

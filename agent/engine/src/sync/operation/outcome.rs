@@ -1,16 +1,15 @@
 //! Applies the outcomes of an operation's actions to its tasks and to the live object cache.
 
 use windlass_formats::time::Millis;
-use windlass_model::manifest::ResourceKey;
 
 use super::{
     RESOURCE_RETRIES_MAX, Runner,
+    prediction::WriteResponse,
     prunes::MOVED_MESSAGE,
     task::{RECREATE, Task, TaskState, TaskWork},
 };
 use crate::{
     action::{ActionId, Failure, FailureReason, Outcome},
-    diff,
     discovery::GroupKind,
     metadata::Metadata as _,
     normalize,
@@ -18,7 +17,7 @@ use crate::{
     packed::Packed,
     retries,
     status::resource_name,
-    sync::{compare, namespace},
+    sync::namespace,
     tracking,
 };
 
@@ -96,44 +95,16 @@ impl Runner<'_> {
         }
         task.state = TaskState::Applied;
         task.was_written = true;
-        let applied = match &task.work {
-            TaskWork::Apply { manifest, .. } => Some(manifest.clone()),
-            TaskWork::Namespace(_) | TaskWork::Hook { .. } | TaskWork::Prune => None,
-        };
-        if let Some(manifest) = applied {
-            self.note_baseline(&task.key, &manifest, &object);
+        if let (TaskWork::Apply { .. }, Some(running)) = (&task.work, &self.record.running) {
+            let (bundle, is_partial) = (running.bundle.digest, task.keeps_unapplied_edits);
+            self.operations
+                .responses
+                .insert(task.key.clone(), WriteResponse { bundle, object: object.clone(), is_partial });
         }
         self.cache.insert(object, &self.inputs.assessment(&*self.operations));
-    }
-
-    /// Records the baselines that have waited for a jq result. Call this before comparing their resources.
-    pub(in crate::sync) fn note_postponed_baselines(&mut self) {
-        for (key, (manifest, object)) in std::mem::take(&mut self.operations.postponed_baselines) {
-            self.note_baseline(&key, &manifest, &object);
-        }
-    }
-
-    /// Records the fields that the API server stored differently from the manifest, so that they are not reported as
-    /// drift.
-    fn note_baseline(&mut self, key: &ResourceKey, manifest: &Packed, object: &Packed) {
-        let ignored = self.bundles.ignore_rules().of(key);
-        let Ok((desired, live)) = compare::parse_pair(manifest, object, &ignored, &*self.inputs.environment.extension)
-        else {
-            if self.inputs.awaits_scripts() {
-                self.operations.postponed_baselines.insert(key.clone(), (manifest.clone(), object.clone()));
-            }
-            return;
-        };
-        let mut difference = diff::compare(&desired, &live, None, self.inputs.environment.settings.differences_max);
-        // The API server cannot merge lists with duplicate keys correctly, so differences in them remain drift.
-        let doubled = diff::duplicate_keys(&desired);
-        difference.fields.retain(|pointer, _| !doubled.iter().any(|list| list.contains_pointer(pointer)));
-        if object.kind() == "Secret" && object.api_version() == "v1" {
-            // Digests of Secret values are not stored, because the values could be guessed from them.
-            difference.fields.retain(|pointer, _| !pointer.starts_with("/data"));
-        }
-        let has_baseline = !difference.is_empty() && !difference.truncated;
-        self.cache.set_baseline(key, has_baseline.then(|| (compare::sent_digest(manifest), difference.fields)));
+        // The cache may already have a newer version, which was compared without this baseline.
+        self.cache.mark_changed(&task.key);
+        self.note_responses();
     }
 
     fn settle_failed(&mut self, task: &mut Task, failure: Failure, dry_run: bool, now: Millis) {

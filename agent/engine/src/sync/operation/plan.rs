@@ -15,7 +15,7 @@ use crate::{
     packed::Packed,
     settings::Settings,
     sync::{
-        compare::{Comparison, ResourceComparison, UnknownReason},
+        compare::{Comparison, Remark, ResourceComparison, UnknownReason},
         live_cache::{CacheLookup, LiveCache},
         namespace::{self, NewNamespace},
     },
@@ -56,6 +56,8 @@ pub(super) struct TaskPlanner<'a> {
     pub(super) only: Option<&'a BTreeSet<ResourceKey>>,
     /// The requested operation, if this is its first attempt.
     pub(super) requested: Option<&'a RequestedOperation>,
+    /// Whether a user has requested the sync, which then writes unapplied edits too.
+    pub(super) is_manual: bool,
     /// The resources that earlier attempts of this operation changed or tried to change.
     pub(super) changes: &'a BTreeSet<ResourceKey>,
     /// Whether a user approved pruning many resources for this bundle.
@@ -112,12 +114,20 @@ impl TaskPlanner<'_> {
         let compared = self.comparison.items().zip(self.cache.find_all(self.comparison.placed.keys()));
         let applies = compared.filter(|((item, _), _)| self.includes(&item.key)).map(|((item, verdict), known)| {
             let key: &ResourceKey = &item.key;
-            let synced = *verdict == ResourceComparison::Synced;
-            let in_sync = synced && !self.rewrites(key, &item.manifest) && !self.takes_over(&known, &item.manifest);
+            let remark = self.comparison.remarks().get(key);
+            let is_applied_now = self.is_manual && matches!(remark, Some(Remark::Unapplied(..)));
+            let synced = *verdict == ResourceComparison::Synced && !is_applied_now;
+            let is_rewritten = match remark.is_some_and(Remark::needs_manual_sync) {
+                true => self.is_manual,
+                false => self.rewrites(key, &item.manifest) || self.takes_over(&known, &item.manifest),
+            };
+            let in_sync = synced && !is_rewritten;
             let work = TaskWork::Apply { manifest: item.manifest.clone(), in_sync };
             let wave = order::wave(&item.manifest);
             let mut task = Task::new(Arc::clone(&item.key), Arc::clone(&item.version), Phase::Sync, wave, work);
             task.images = item.images.to_vec();
+            task.keeps_unapplied_edits =
+                !self.is_manual && matches!(verdict, ResourceComparison::Different(it) if it.keeps_unapplied_edits);
             task.is_settled = in_sync && matches!(known, CacheLookup::Live(live) if live.owner == Owner::Ours);
             let was_changed = self.changes.contains(key);
             task.changes = !synced || was_changed;
@@ -151,15 +161,16 @@ impl TaskPlanner<'_> {
         requested.force || is("Replace") || (!is("RespectIgnoreDifferences") && !self.ignore.of(key).is_empty())
     }
 
-    /// Returns whether a resource that is in sync must be written anyway, to take over another tool's fields.
+    /// Returns whether a resource that is in sync must be written anyway, to track it or to take over another tool's fields.
     fn takes_over(&self, known: &CacheLookup<'_>, manifest: &Packed) -> bool {
         let CacheLookup::Live(live) = known else { return false };
         let is = |option: &str, value: &str| self.options.is(manifest, option, value);
         let applies = || !is("Replace", "true") && !is("ServerSideApply", "false") && !is("ApplyOutOfSyncOnly", "true");
-        live.facts.can_be_taken_over
-            && applies()
-            && takeover::migrates(manifest, self.options)
-            && diff::duplicate_keys(&manifest.parse()).is_empty()
+        tracking::tracked_by(&live.object).is_none()
+            || (live.facts.can_be_taken_over
+                && applies()
+                && takeover::migrates(manifest, self.options)
+                && diff::duplicate_keys(&manifest.parse()).is_empty())
     }
 
     /// Fails the task if another Application tracks the resource and `FailOnSharedResource=true` is set.

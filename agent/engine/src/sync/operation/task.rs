@@ -46,6 +46,8 @@ pub(super) struct Task {
     /// Whether the resource's health can fail the operation. This is true if the operation changes more than its
     /// tracking metadata.
     pub(super) affects_result: bool,
+    /// Whether the write only corrects drift, and leaves out the edits that wait for a manual sync.
+    pub(super) keeps_unapplied_edits: bool,
     /// Whether the cleanup of this hook is finished, either by deleting it or by giving up.
     pub(super) is_cleaned_up: bool,
     /// Whether Windlass itself denies the task, for example because of the project. As in Argo CD, the whole sync then
@@ -140,6 +142,7 @@ impl Task {
             is_unchanged: false,
             changes: false,
             affects_result: false,
+            keeps_unapplied_edits: false,
             is_cleaned_up: false,
             is_refused: false,
             was_rejected_in_dry_run: false,

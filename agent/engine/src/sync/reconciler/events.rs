@@ -16,13 +16,14 @@ use windlass_protocol::{
 use super::Reconciler;
 use crate::{
     action::LiveChange,
+    applied::Fingerprint,
     discovery::{GroupKind, Kinds},
     metadata::Metadata as _,
     packed::Packed,
     settings::Environment,
     sync::{
-        deletion::Deletion, dependencies::DependencyStatuses, hub_restore, lost_takeovers, placement, site_rollback,
-        time_of_day::TimeOfDay, view::view_of,
+        baselines::Baselines, deletion::Deletion, dependencies::DependencyStatuses, hub_restore, lost_takeovers,
+        placement, site_rollback, time_of_day::TimeOfDay, view::view_of,
     },
     tracking,
 };
@@ -66,6 +67,12 @@ impl Reconciler {
         if self.inputs.rules.is_withheld {
             hub_restore::update(view_of!(self), &mut self.record);
         }
+        if rules.observes != self.inputs.rules.observes {
+            // Another tool writes the objects of an observed cluster, so no baseline stays complete.
+            self.baselines = Baselines::default();
+            self.record.edit_lazily().has_assumed_manifests = false;
+            self.bundles.discard_comparisons();
+        }
         self.cache.set_argo_cd_namespace(rules.argo_cd_namespace.clone());
         self.inputs.rules = rules;
         if is_blank {
@@ -77,6 +84,12 @@ impl Reconciler {
             self.cache.intend(last.resources.keys().cloned());
             hub_restore::recall_kept(&mut self.record, &last);
             self.history.recall(&last);
+            for (key, manifest) in &last.resources.unapplied {
+                self.baselines.edit(&self.cache.share_key(key.clone()), |it| it.assumed = Fingerprint::parse(manifest));
+            }
+            // The hub sends the manifests of no other bundle.
+            let mut sent = self.inputs.assignment.target.iter().chain(&self.inputs.assignment.released);
+            self.record.edit().has_assumed_manifests = !sent.any(|bundle| Some(bundle.digest) == last.applied);
             self.operations.recall(&self.inputs, &mut self.record, *last);
         }
         is_new
@@ -209,6 +222,14 @@ impl Reconciler {
     /// Lists all observed kinds again, so that every resource is compared with fresh data.
     pub fn handle_refresh(&mut self) {
         self.cache.forget(None);
+        self.pods.recheck_services();
+    }
+
+    /// Repeats the lists and dry runs that have failed, and the reads that no watch keeps current. Unlike
+    /// [`Self::handle_refresh`], its cost does not depend on the number of resources.
+    pub fn handle_retry(&mut self) {
+        self.cache.retry_failed();
+        self.baselines.retry_failed();
         self.pods.recheck_services();
     }
 

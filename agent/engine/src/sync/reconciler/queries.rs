@@ -35,10 +35,9 @@ impl Reconciler {
     /// reconciler requests saving through [`Work::Persist`].
     #[must_use]
     pub fn resume_point(&self) -> ResumePoint {
-        let (inventory, baselines) = self.cache.to_saved();
         ResumePoint {
-            inventory,
-            baselines,
+            inventory: self.cache.to_saved(),
+            baselines: self.baselines.to_saved(),
             results: self.operations.saved_results(),
             ..ResumePoint::clone(&self.record)
         }

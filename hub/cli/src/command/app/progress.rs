@@ -18,8 +18,9 @@ use crate::{
 };
 
 /// The condition types that never keep an Application from a state. Any other type may, also one from a newer hub.
-const HARMLESS_CONDITIONS: [&str; 7] = [
+const HARMLESS_CONDITIONS: [&str; 8] = [
     conditions::AGENT_VERSION_WARNING,
+    conditions::APPROXIMATE_COMPARISON,
     conditions::EXCLUDED_RESOURCE_WARNING,
     conditions::ORPHANED_RESOURCE_WARNING,
     conditions::REPEATED_RESOURCE_WARNING,

@@ -1,0 +1,61 @@
+//! Builds the manifest with which self-heal corrects drift without deploying an edit that waits for a manual sync.
+//!
+//! A manager that changes a field takes it from Windlass. The result therefore has the live value of every field that
+//! Windlass still owns, and the manifest's value of every other field.
+
+use serde_json::{Map, Value};
+use windlass_model::manifest;
+
+use super::{
+    approximate,
+    fields::{self, OwnedFields},
+    lists::{owned_element, unique_identities},
+    walk::PathSegment,
+};
+
+/// Returns the manifest with its unapplied edits reverted, or `None` if Windlass has never applied the object.
+pub(crate) fn without_unapplied_edits(desired: &Value, live: &Value) -> Option<Value> {
+    let applied = Some(fields::applied_by_us(live)).filter(|applied| !applied.is_leaf())?;
+    let mut restored = restore("", desired, live, applied);
+    windlass_formats::json::remove(&mut restored, &["metadata", "annotations", manifest::APPLIED_ANNOTATION]);
+    Some(restored)
+}
+
+/// The recursion is bounded by the nesting limit of the parser that read `live`.
+fn restore(name: &str, desired: &Value, live: &Value, owned: OwnedFields<'_>) -> Value {
+    match live {
+        _ if owned.is_leaf() => live.clone(),
+        Value::Object(live) => {
+            let is_unapplied = |key: &str, value: &Value| {
+                !live.contains_key(key)
+                    && approximate::may_be_dropped(&[PathSegment::Key(name), PathSegment::Key(key)], value)
+            };
+            let wanted = desired.as_object().into_iter().flatten().filter(|(key, value)| !is_unapplied(key, value));
+            let mut restored: Map<String, Value> = wanted.map(|(key, value)| (key.clone(), value.clone())).collect();
+            for (key, value) in owned.keys().filter_map(|key| live.get_key_value(key)) {
+                let desired = desired.get(key).unwrap_or(&Value::Null);
+                restored.insert(key.clone(), restore(key, desired, value, owned.child(key)));
+            }
+            Value::Object(restored)
+        }
+        Value::Array(live) => restore_list(desired, live, owned).unwrap_or_else(|| desired.clone()),
+        _ => live.clone(),
+    }
+}
+
+fn restore_list(desired: &Value, live: &[Value], owned: OwnedFields<'_>) -> Option<Value> {
+    let keys: Vec<String> = owned.elements().next()?.0.into_iter().map(|(key, _)| key).collect();
+    let desired = desired.as_array()?;
+    let (wanted, found) = (unique_identities(desired, &keys)?, unique_identities(live, &keys)?);
+    let mut items: Vec<(Option<usize>, Value)> = Vec::new();
+    for (item, name) in desired.iter().zip(&wanted) {
+        let (position, owned) = (found.iter().position(|other| other == name), owned_element(owned, &keys, name));
+        let stored = position.and_then(|position| live.get(position)).filter(|_| owned.is_known());
+        items.push((position, stored.map_or_else(|| item.clone(), |stored| restore("", item, stored, owned))));
+    }
+    // The order may be an unapplied edit too, but only the manifest has a position for a deleted element.
+    if items.iter().all(|(position, _)| position.is_some()) {
+        items.sort_by_key(|(position, _)| *position);
+    }
+    Some(items.into_iter().map(|(_, item)| item).collect())
+}

@@ -1,0 +1,126 @@
+//! What is known about how the API server stores the manifests of one Application.
+//!
+//! A manifest with `cpu: 0.5` is stored as `500m`. The response to a write or a dry run shows that difference, and the
+//! resource's baseline then accepts it. Every other difference is drift or an edit.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use windlass_formats::time::Millis;
+use windlass_model::manifest::ResourceKey;
+
+use crate::{applied::Fingerprint, resume::Baseline, scope::SharedKey};
+
+/// The number of dry-run manifests that one baseline remembers: those of the target, released and applied bundles.
+const TESTED_MAX: usize = 3;
+/// The number of dry runs after which the baselines are saved, so that a restart repeats few.
+const DRY_RUNS_PER_SAVE: usize = 100;
+
+/// The baselines of one Application's resources.
+#[derive(Debug, Default)]
+pub(super) struct Baselines {
+    /// The baselines that have any content.
+    known: BTreeMap<SharedKey, Baseline>,
+    /// The resources that this process has written or found in sync. Their baselines explain everything that the API
+    /// server did, so no further difference needs a dry run.
+    complete: BTreeSet<SharedKey>,
+    failures: BTreeMap<SharedKey, DryRunFailure>,
+    unsaved_dry_runs: usize,
+}
+
+/// A dry run that gave no result.
+#[derive(Clone, Debug)]
+pub(super) struct DryRunFailure {
+    /// Whether the agent may not write the resource.
+    pub(super) is_forbidden: bool,
+    pub(super) message: String,
+    pub(super) retry_at: Millis,
+}
+
+impl Baselines {
+    pub(super) fn new(saved: Vec<(SharedKey, Baseline)>) -> Self {
+        Self { known: saved.into_iter().collect(), ..Self::default() }
+    }
+
+    /// Returns the baselines that a resume point stores. The others follow from the objects' `managedFields`.
+    pub(super) fn to_saved(&self) -> Vec<(SharedKey, Baseline)> {
+        let saved = self.known.iter().filter(|(_, baseline)| !baseline.is_derived);
+        saved.map(|(key, baseline)| (Arc::clone(key), baseline.clone())).collect()
+    }
+
+    pub(super) fn get(&self, key: &ResourceKey) -> Option<&Baseline> {
+        self.known.get(key)
+    }
+
+    /// Returns whether the baseline accepts every difference that the API server makes to this manifest.
+    pub(super) fn explains(&self, key: &ResourceKey, manifest: Fingerprint) -> bool {
+        self.complete.contains(key) || self.get(key).is_some_and(|baseline| baseline.tested.contains(&manifest))
+    }
+
+    pub(super) fn failure(&self, key: &ResourceKey) -> Option<&DryRunFailure> {
+        self.failures.get(key)
+    }
+
+    /// Changes a baseline, and drops it if it is empty afterwards.
+    pub(super) fn edit(&mut self, key: &SharedKey, change: impl FnOnce(&mut Baseline)) {
+        let mut baseline = self.known.remove(key).unwrap_or_default();
+        change(&mut baseline);
+        if baseline != (Baseline { is_derived: baseline.is_derived, ..Baseline::default() }) {
+            self.known.insert(Arc::clone(key), baseline);
+        }
+    }
+
+    /// Records that the cluster has this manifest, so that any later difference is drift or a new edit.
+    pub(super) fn confirm(&mut self, key: &SharedKey, manifest: Fingerprint) {
+        self.complete.insert(Arc::clone(key));
+        self.failures.remove(key);
+        if self.get(key).is_some_and(|baseline| baseline.assumed == Some(manifest)) {
+            self.edit(key, |baseline| baseline.assumed = None);
+        }
+    }
+
+    /// Replaces a baseline with the one from the response to a write.
+    pub(super) fn note_write(&mut self, key: &SharedKey, manifest: Fingerprint, baseline: Baseline) {
+        self.edit(key, |known| *known = baseline);
+        self.confirm(key, manifest);
+    }
+
+    /// Records that the API server has answered the dry run of a manifest.
+    pub(super) fn note_dry_run(&mut self, key: &SharedKey, manifest: Fingerprint) {
+        self.failures.remove(key);
+        self.unsaved_dry_runs += 1;
+        self.edit(key, |baseline| {
+            baseline.tested.insert(0, manifest);
+            baseline.tested.truncate(TESTED_MAX);
+            baseline.is_derived = false;
+        });
+    }
+
+    pub(super) fn note_failure(&mut self, key: &SharedKey, failure: DryRunFailure) {
+        self.failures.insert(Arc::clone(key), failure);
+    }
+
+    pub(super) fn retry_failed(&mut self) {
+        self.failures.values_mut().for_each(|failure| failure.retry_at = Millis(0));
+    }
+
+    /// Returns whether the results of dry runs must be saved now. `is_idle` is whether no further one is due.
+    pub(super) const fn take_save(&mut self, is_idle: bool) -> bool {
+        let is_due = self.unsaved_dry_runs >= if is_idle { 1 } else { DRY_RUNS_PER_SAVE };
+        if is_due {
+            self.unsaved_dry_runs = 0;
+        }
+        is_due
+    }
+
+    /// Drops the baselines of resources that are not needed, once there are more than `count`.
+    pub(super) fn retain(&mut self, count: usize, is_needed: impl Fn(&ResourceKey) -> bool) {
+        if self.complete.len().max(self.known.len()).max(self.failures.len()) > count {
+            self.known.retain(|key, _| is_needed(key));
+            self.complete.retain(|key| is_needed(key));
+            self.failures.retain(|key, _| is_needed(key));
+        }
+    }
+}

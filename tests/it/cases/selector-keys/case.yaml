@@ -1,0 +1,26 @@
+title: A selector keeps the keys of controllers, and loses those that a user added or that Git removed
+steps:
+- commit: first
+- operation: Succeeded
+- kubectl: [patch, service, web, --field-manager=canary-controller, --type=merge, -p, '{"spec":{"selector":{"track":"a"}}}']
+- kubectl:
+  - patch
+  - validatingwebhookconfiguration
+  - selector-keys
+  - --field-manager=admissionsenforcer
+  - -p
+  - '{"webhooks":[{"name":"check.example.com","namespaceSelector":{"matchLabels":{"checked":"yes"},"matchExpressions":[{"key":"control-plane","operator":"DoesNotExist"}]}}]}'
+- commit: second
+- operation: Succeeded
+- expect:
+  - {get: service/web, path: .spec.selector, is: '{"app":"web","tier":"front","track":"a"}'}
+  - {get: validatingwebhookconfiguration/selector-keys, path: .metadata.labels.version, is: "2"}
+  - {get: validatingwebhookconfiguration/selector-keys, path: ".webhooks[0].namespaceSelector.matchExpressions[*].key", is: control-plane}
+  - {get: application/selector-keys, path: .status.sync.status, is: Synced}
+- kubectl: [patch, service, web, --type=merge, -p, '{"spec":{"selector":{"debug":"yes"}}}']
+- expect:
+  - {get: service/web, path: .spec.selector, is: '{"app":"web","tier":"front","track":"a"}'}
+- commit: third
+- expect:
+  - {get: service/web, path: .spec.selector, is: '{"app":"web","track":"a"}'}
+  - {get: application/selector-keys, path: .status.sync.status, is: Synced}
