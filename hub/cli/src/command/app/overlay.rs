@@ -20,13 +20,13 @@ pub(super) fn overlay(last: &Value, wanted: &Value, live: &Value) -> Value {
 
 fn maps(last: &Map<String, Value>, wanted: &Map<String, Value>, live: &Map<String, Value>) -> Value {
     let mut result = live.clone();
-    result.retain(|key, _| wanted.contains_key(key) || !last.contains_key(key));
+    let sets = |manifest: &Map<String, Value>, key: &str| manifest.get(key).is_some_and(|value| !value.is_null());
+    result.retain(|key, _| sets(wanted, key) || !sets(last, key));
     for (key, value) in wanted.iter().filter(|(_, value)| !value.is_null()) {
         let last = last.get(key).unwrap_or(&Value::Null);
         let live = live.get(key).unwrap_or(&Value::Null);
-        // The API server often drops empty values, so do not report them as additions.
-        let nothing = live.is_null() && is_empty(value);
-        if !nothing {
+        // A field that both manifests have and the object lacks is one that the API server drops, such as an empty list.
+        if !live.is_null() || last != value {
             result.insert(key.clone(), overlay(last, value, live));
         }
     }
@@ -53,23 +53,11 @@ fn lists(last: &[Value], wanted: &[Value], live: &[Value]) -> Value {
             !is_in(wanted) && !is_in(last)
         })
     };
-    let mut result: Vec<Value> = merged.chain(live.iter().filter(is_foreign).cloned()).collect();
-    if let Some(key) = key {
-        // Keep the live order, and put new entries last.
-        let place = |entry: &Value| live.iter().position(|other| other.get(*key) == entry.get(*key));
-        result.sort_by_key(|entry| place(entry).unwrap_or(usize::MAX));
+    let mut result: Vec<Value> = merged.collect();
+    for (index, entry) in live.iter().enumerate().filter(|(_, entry)| is_foreign(entry)) {
+        result.insert(index.min(result.len()), entry.clone());
     }
     Value::Array(result)
-}
-
-fn is_empty(value: &Value) -> bool {
-    match value {
-        Value::Object(map) => map.is_empty(),
-        Value::Array(list) => list.is_empty(),
-        Value::String(text) => text.is_empty(),
-        Value::Null => true,
-        Value::Bool(_) | Value::Number(_) => false,
-    }
 }
 
 /// The merge keys by which Kubernetes matches list entries, such as containers, volume mounts and ports.
@@ -90,6 +78,13 @@ mod tests {
         let expected = json!({"spec": {"replicas": 2, "policy": "Always",
             "containers": [{"name": "side"}, {"name": "a", "image": "x:2", "pull": "Always"}]}});
         assert_eq!(overlay(&last, &wanted, &live), expected);
-        assert_eq!(overlay(&Value::Null, &json!({"a": [], "b": [1]}), &json!({})), json!({"b": [1]}));
+        assert_eq!(overlay(&json!({"a": []}), &json!({"a": [], "b": [1]}), &json!({})), json!({"b": [1]}));
+    }
+
+    #[test]
+    fn a_new_order_an_empty_value_and_null_are_changes() {
+        let last = json!({"env": [{"name": "a"}, {"name": "b"}], "tls": ["a"]});
+        let wanted = json!({"env": [{"name": "b"}, {"name": "a"}], "tls": null, "selector": {}});
+        assert_eq!(overlay(&last, &wanted, &last), json!({"env": [{"name": "b"}, {"name": "a"}], "selector": {}}));
     }
 }
