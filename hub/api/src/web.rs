@@ -31,6 +31,7 @@ pub(super) const FILES: &[(&str, &str)] = embedded![
     "lib/diff.js",
     "lib/dom.js",
     "lib/editor.js",
+    "lib/exact-json.js",
     "lib/favourites.js",
     "lib/filter.js",
     "lib/kind-icons.js",

@@ -1,5 +1,6 @@
 // The client for the hub's public API. All requests of the web UI go through this module.
 
+import { parseExact } from "./exact-json.js";
 import { redraw } from "./view.js";
 import { messageOf } from "./words.js";
 
@@ -81,6 +82,9 @@ async function send(method, path, options) {
  * @template [Body=unknown] @param {string} method @param {string} path @param {Options} options @returns {Promise<Body>}
  */
 const call = async (method, path, options = {}) => (await send(method, path, options)).json();
+
+/** Like `call`, for a response that can contain manifests. @type {typeof call} */
+const callExact = async (method, path, options = {}) => parseExact(await (await send(method, path, options)).text());
 
 /**
  * Parses a stream of JSON lines, and yields the complete lines of each received chunk.
@@ -178,14 +182,7 @@ export const getList = (kind, scope) => call("GET", pathOf(kind, scope));
  * Fetches an object for editing. Integers that are too large for a `number` are parsed as `BigInt`, so that saving preserves them.
  * @param {Kind} kind @param {ObjectName} objectName @returns {Promise<Api.Objects[Kind]>}
  */
-export async function getExact(kind, objectName) {
-  /** @param {string} _ @param {unknown} value @param {{source?: string}} [context] */
-  const exact = (_, value, context) =>
-    Number.isInteger(value) && !Number.isSafeInteger(value) && context?.source && /^-?\d+$/.test(context.source)
-      ? BigInt(context.source)
-      : value;
-  return JSON.parse(await (await send("GET", pathOf(kind, objectName), {})).text(), exact);
-}
+export const getExact = (kind, objectName) => callExact("GET", pathOf(kind, objectName));
 
 /** @param {Kind} kind @param {Api.Manifest} body */
 export function create(kind, body) {
@@ -241,7 +238,7 @@ export const remove = (kind, objectName) => call("DELETE", pathOf(kind, objectNa
  * @param {Options} [options]
  * @returns {Promise<Api.Subresources[Method][Part]>}
  */
-export const subresource = (method, kind, objectName, part, options) => call(method, `${pathOf(kind, objectName)}/${part}`, options);
+export const subresource = (method, kind, objectName, part, options) => callExact(method, `${pathOf(kind, objectName)}/${part}`, options);
 
 /**
  * Returns the Applications that an ApplicationSet would generate.
@@ -296,7 +293,7 @@ export const hubStatus = () => call("GET", `${WINDLASS_API}/hubstatus`);
 export const notificationDeliveries = (query) => call("GET", `${WINDLASS_API}/notificationdeliveries`, { query });
 
 /** @param {{repoURL: string, revision: string, base: string}} spec @returns {Promise<{status: Api.Plan}>} */
-export const plan = (spec) => call("POST", `${WINDLASS_API}/plans`, { body: { spec } });
+export const plan = (spec) => callExact("POST", `${WINDLASS_API}/plans`, { body: { spec } });
 
 /** Tests the connection to a repository, and throws if it fails. @param {Api.RepositoryCheckSpec} spec */
 export async function checkRepository(spec) {

@@ -2,6 +2,7 @@
 
 import { diff, folded } from "./diff.js";
 import { h } from "./dom.js";
+import { parseExact } from "./exact-json.js";
 import { count } from "./words.js";
 import { yamlLines } from "./yaml.js";
 
@@ -59,7 +60,7 @@ export function manifestDiffs(versions, legend, unchangedMessage) {
 }
 
 /** Parses one of the states in an `Api.ResourceDiff`. @param {string} state @returns {Api.Manifest | null} */
-export const parseState = (state) => JSON.parse(state);
+export const parseState = (state) => parseExact(state);
 
 /** Renders the changes that a sync would make. @param {Api.ResourceDiff[]} resources */
 export function syncDiff(resources) {
