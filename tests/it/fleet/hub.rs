@@ -98,6 +98,11 @@ impl Hub {
         wait_until_ready(&mut self.process, &self.client).await
     }
 
+    /// Returns a client that is authenticated as the administrator.
+    pub(crate) fn client(&self) -> Client {
+        self.client.clone()
+    }
+
     /// Applies one object with `kubectl apply`.
     pub(crate) async fn apply(&self, object: &Value) -> Result<()> {
         self.kubectl.apply(&object.to_string()).await.map(drop)

@@ -1,0 +1,91 @@
+//! The deliberate exceptions: all ways in which Windlass may differ from a plain server-side apply.
+
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::{Value, json};
+
+use super::server::text;
+
+/// The only fields in which Windlass's object may differ from the oracle's.
+const IGNORED_FIELDS: [&str; 24] = [
+    // Windlass's marks, and the owner of a generated Application.
+    "/metadata/annotations/argocd.argoproj.io~1tracking-id",
+    "/metadata/annotations/windlass.io~1administrator-spec",
+    "/metadata/annotations/windlass.io~1applied",
+    "/metadata/annotations/windlass.io~1generators",
+    "/metadata/annotations/windlass.io~1parent",
+    "/metadata/annotations/windlass.io~1parent-project",
+    "/metadata/labels/windlass.io~1owner",
+    "/metadata/ownerReferences",
+    // The identity and history of one object. The items of a list lack their type.
+    "/apiVersion",
+    "/kind",
+    "/metadata/name",
+    "/metadata/namespace",
+    "/metadata/uid",
+    "/metadata/resourceVersion",
+    "/metadata/generation",
+    "/metadata/creationTimestamp",
+    "/metadata/managedFields",
+    // The values that the API server allocates. So is the `nodePort` of each port.
+    "/spec/clusterIP",
+    "/spec/clusterIPs",
+    "/spec/healthCheckNodePort",
+    // The fields that controllers and kubectl write.
+    "/status",
+    "/metadata/annotations/deployment.kubernetes.io~1revision",
+    "/metadata/annotations/deprecated.daemonset.template.generation",
+    "/metadata/annotations/kubectl.kubernetes.io~1last-applied-configuration",
+];
+
+/// Returns the manifest that the oracle applies.
+///
+/// - A null field is not set, as in an update with `kubectl apply`. A server-side apply would store some nulls.
+/// - A Secret's `stringData` is part of its `data`. A server-side apply would never remove such a key.
+pub(super) fn as_applied(manifest: &Value) -> Value {
+    let mut manifest = without_nulls(manifest);
+    if let Some(Value::Object(texts)) = manifest.as_object_mut().and_then(|fields| fields.remove("stringData")) {
+        texts.iter().for_each(|(key, value)| manifest["data"][key] = json!(STANDARD.encode(text(value))));
+    }
+    remove_empty_metadata(&mut manifest);
+    manifest
+}
+
+/// Returns an object without the [`IGNORED_FIELDS`].
+pub(super) fn comparable(mut object: Value) -> Value {
+    let is_headless = object["spec"]["clusterIP"] == "None";
+    for pointer in IGNORED_FIELDS.into_iter().filter(|pointer| !(is_headless && pointer.starts_with("/spec/clusterIP")))
+    {
+        remove(&mut object, pointer);
+    }
+    for index in 0..object["spec"]["ports"].as_array().map_or(0, Vec::len) {
+        remove(&mut object, &format!("/spec/ports/{index}/nodePort"));
+    }
+    remove_empty_metadata(&mut object);
+    object
+}
+
+fn remove(object: &mut Value, pointer: &str) {
+    let (parent, field) = pointer.rsplit_once('/').unwrap_or_default();
+    if let Some(Value::Object(fields)) = object.pointer_mut(parent) {
+        fields.remove(&field.replace("~1", "/"));
+    }
+}
+
+/// Removes empty labels and annotations, to which Windlass adds its marks.
+fn remove_empty_metadata(object: &mut Value) {
+    for pointer in ["/metadata/labels", "/metadata/annotations"] {
+        if object.pointer(pointer).and_then(Value::as_object).is_some_and(serde_json::Map::is_empty) {
+            remove(object, pointer);
+        }
+    }
+}
+
+fn without_nulls(value: &Value) -> Value {
+    match value {
+        Value::Object(fields) => {
+            fields.iter().filter(|(_, it)| !it.is_null()).map(|(name, it)| (name.clone(), without_nulls(it))).collect()
+        }
+        Value::Array(items) => items.iter().map(without_nulls).collect(),
+        other => other.clone(),
+    }
+}

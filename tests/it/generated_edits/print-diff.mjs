@@ -1,0 +1,25 @@
+// Prints the diff that the web UI renders for a response of the hub. diffs.rs runs it.
+// Usage: node print-diff.mjs sync|rollout FILE
+
+import { readFileSync } from "node:fs";
+import { setFlagsFromString } from "node:v8";
+import { parseExact } from "../../../hub/ui/lib/exact-json.js";
+import { manifestDiffs, syncDiff } from "../../../hub/ui/lib/manifest.js";
+
+/** Returns the lines of the removed and added text in virtual DOM content. */
+function changedLines(content) {
+  if (Array.isArray(content)) return content.flatMap(changedLines);
+  if (!content?.tag) return [];
+  return ["del", "ins"].includes(content.tag) ? content.children : changedLines(content.children);
+}
+
+// Node.js 20 needs this flag to give a reviver the source text, as browsers do.
+if (process.version.startsWith("v20.")) setFlagsFromString("--harmony-json-parse-with-source");
+
+const [view, file] = process.argv.slice(2);
+const response = parseExact(readFileSync(file, "utf8"));
+const resources = view === "sync" ? response : response.status.groups.flatMap((group) => group.resources);
+for (const resource of resources) {
+  const content = view === "sync" ? syncDiff([resource]) : manifestDiffs([{ ...resource, title: resource.name }], "", "");
+  console.log(["", `===== ${resource.name} =====`, ...changedLines(content)].join("\n"));
+}
