@@ -23,7 +23,7 @@ use crate::{
     hook::{self, Role},
     metadata::Metadata as _,
     normalize,
-    order::Phase,
+    order::{self, Phase},
     packed::Packed,
     prepare,
 };
@@ -43,6 +43,8 @@ pub struct ResolvedManifest {
     pub version: Arc<str>,
     /// The normalized manifest with its final namespace, but without tracking metadata.
     pub manifest: Packed,
+    /// The sync wave, which every status report lists.
+    pub wave: i64,
     /// The container images of a workload, for the sync result.
     pub images: Box<[String]>,
     /// The reason why the manifest must not be applied, such as a project restriction or a missing namespace.
@@ -230,6 +232,7 @@ fn resolve_manifest(
         key: share(key.clone()),
         version: version.into(),
         manifest: packed.repack(&object),
+        wave: order::wave(packed),
         images: workload_images(&key, &object),
         source: (denied.is_none() && warning.is_none()).then(|| packed.clone()),
         denied,

@@ -201,7 +201,7 @@ impl Reporter<'_> {
             }
         };
         let health = self.view.health_of(item, known);
-        let (origin, sync_wave) = (lost_takeovers::origin(self.record, key), order::wave(&item.manifest));
+        let (origin, sync_wave) = (lost_takeovers::origin(self.record, key), item.wave);
         if status == SyncStatus::Synced && message.is_empty() && health.is_none() && origin.is_none() && sync_wave == 0
         {
             return ListEntry::Unchanged { key: Arc::clone(&item.key), version: Arc::clone(&item.version) };

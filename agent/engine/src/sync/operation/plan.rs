@@ -123,8 +123,7 @@ impl TaskPlanner<'_> {
             };
             let in_sync = synced && !is_rewritten;
             let work = TaskWork::Apply { manifest: item.manifest.clone(), in_sync };
-            let wave = order::wave(&item.manifest);
-            let mut task = Task::new(Arc::clone(&item.key), Arc::clone(&item.version), Phase::Sync, wave, work);
+            let mut task = Task::new(Arc::clone(&item.key), Arc::clone(&item.version), Phase::Sync, item.wave, work);
             task.images = item.images.to_vec();
             task.keeps_unapplied_edits =
                 !self.is_manual && matches!(verdict, ResourceComparison::Different(it) if it.keeps_unapplied_edits);
