@@ -23,7 +23,7 @@ const LATE_KINDS: [&str; 10] = [
     "trespass-by-parent",
 ];
 /// A seed with which each of those kinds has something to do in its first turn.
-const LATE_SEED: u64 = 9;
+const LATE_SEED: u64 = 2;
 
 fn play_story(seed: u64, kinds: &[&str], duration: Duration) -> Result<Report> {
     let report = play(&Options {

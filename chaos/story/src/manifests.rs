@@ -140,7 +140,9 @@ impl Manifests {
     }
 
     fn template(&self, spec: &Spec, tenant: &str, cluster: &str, own: &str) -> Value {
-        let ignored = json!([{"group": "apps", "kind": "Deployment", "jsonPointers": ["/spec/replicas"]}]);
+        // Under a rule, the agent finds a removed field in `managedFields`, which the simulated clusters lack.
+        let ignored =
+            json!([{"group": "apps", "kind": "Deployment", "name": "web", "jsonPointers": ["/spec/replicas"]}]);
         let dependency = self.layout.has_database.then(|| format!("database-{cluster}"));
         let labels = json!({"labels": {"edition": spec.namespace_label.to_string()}});
         let template = json!({

@@ -125,7 +125,7 @@ impl Plant {
     /// Waits until the cluster has the release that it must run, and the agent shows its final health.
     pub(crate) fn settle(&mut self, world: &mut World) -> Result<()> {
         let Some(release) = world.history.plant().site.running().cloned() else { return Ok(()) };
-        let start = Instant::now();
+        let (start, mut was_settled) = (Instant::now(), false);
         loop {
             world.tick()?;
             self.collect_writes(world);
@@ -144,9 +144,11 @@ impl Plant {
                 [_, _, health, applied, _] => *health == release.health() && release.commit.starts_with(applied),
                 _ => false,
             };
-            if is_written && status.lines().any(is_settled) {
+            // A report that directly follows the first such status can still have the previous health.
+            let is_settled = is_written && status.lines().any(is_settled);
+            if is_settled && std::mem::replace(&mut was_settled, true) {
                 return Ok(());
-            } else if is_late {
+            } else if is_late && !is_settled {
                 record(world, PlantEvent::Stalled(status.into_owned()));
                 return Ok(());
             }

@@ -15,7 +15,7 @@ use crate::{kubernetes::Kubernetes, machines::Machine, views::text};
 /// The data directories of the two replicas.
 const REPLICAS: [&str; 2] = ["first", "second"];
 /// The files that the replicas of an agent share through a Secret, and that therefore outlive a Pod.
-const IDENTITY: [&str; 2] = ["identity.json", "age.key"];
+const IDENTITY: [&str; 3] = ["identity.json", "age.key", "checkpoint.key"];
 
 /// A cluster and its agent. Only one replica runs, except during a failover.
 #[derive(Debug)]

@@ -2,7 +2,7 @@
 
 use super::{Promise, Record, Timing, Violation};
 use crate::{
-    blueprint::{Field, Slot, is_broken},
+    blueprint::{Blueprint, Field, Slot, is_broken},
     history::{Condition, Event, History, Request, Verb},
 };
 
@@ -60,8 +60,13 @@ fn is_blameless(history: &History, slot: &Slot, start: usize, end: usize) -> boo
     let is_wanted = history.blueprint(history.version_at(end)).and_then(|it| it.wanted(&own)).as_deref() == broken;
     let is_unchanged =
         !history.between(start, end).any(|event| matches!(event, Event::Wrote { slot, .. } if *slot == own));
+    // The failure applies if the rollout gives another Application a file with which the tenant has failed.
+    let worker = history.value(&slot.with(Field::Worker), start);
+    let mut workers = history.blueprint(history.version_at(end)).into_iter().flat_map(Blueprint::slots);
+    let spreads_worker = workers
+        .any(|it| it.field == Field::Worker && history.value(&it, start).is_some_and(|other| Some(other) != worker));
     history.on_since(&Condition::Observed(slot.cluster.clone()), end).is_some_and(|since| since < start)
-        || (has_failed && broken.is_some() && is_wanted && is_unchanged)
+        || (has_failed && broken.is_some() && is_wanted && is_unchanged && !spreads_worker)
 }
 
 #[cfg(test)]

@@ -35,7 +35,9 @@ fn check(record: &Record<'_>) -> Option<Violation> {
             return Some(Violation::of_tenant(tenant, format!("{tenant} is Healthy, but runs {image}")));
         }
         let blueprint = history.blueprint(history.version_of(&view.commit)?).filter(|_| view.sync == "Synced")?;
-        let field = [Field::Web, Field::Settings, Field::Claim, Field::Worker].into_iter().find(|field| {
+        // In observe mode, the comparison is approximate and may miss a small edit.
+        let worker = (!history.is_on(&Condition::Observed(slot.cluster.clone()), now)).then_some(Field::Worker);
+        let field = [Field::Web, Field::Settings, Field::Claim].into_iter().chain(worker).find(|field| {
             blueprint.rendered(&slot.with(*field)).is_some_and(|wanted| running(*field) != Some(&wanted))
         })?;
         Some(Violation::of_tenant(
