@@ -26,7 +26,7 @@ const FIRST_STEP_SIZE: usize = 20;
 /// The number of edits in each other Application.
 const BATCH_SIZE: usize = 100;
 /// The files that an agent in a Pod keeps in its identity Secret.
-const IDENTITY: [&str; 2] = ["identity.json", "age.key"];
+const IDENTITY: [&str; 3] = ["identity.json", "age.key", "checkpoint.key"];
 
 const LOST: &str = "lost edits";
 
@@ -92,6 +92,12 @@ impl<'a> Installation<'a> {
         for (index, batch) in test.batches.iter().enumerate() {
             let mut application = batch.application(&test.repository, NAME, &json!({"name": NAME, "namespace": NAME}));
             application["metadata"]["labels"] = json!({"step": if index < FIRST_STEP_SIZE { "first" } else { "rest" }});
+            // A rule for another field must not hide an edit. All copies have this annotation, and no edit changes it.
+            if index % 2 == 0 {
+                let pointer = "/metadata/annotations/argocd.argoproj.io~1ignore-healthcheck";
+                application["spec"]["ignoreDifferences"] =
+                    json!([{"group": "*", "kind": "*", "jsonPointers": [pointer]}]);
+            }
             test.hub().set_up(&application).await?;
         }
         Ok(test)

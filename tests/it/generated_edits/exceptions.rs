@@ -41,10 +41,14 @@ const IGNORED_FIELDS: [&str; 24] = [
 ///
 /// - A null field is not set, as in an update with `kubectl apply`. A server-side apply would store some nulls.
 /// - A Secret's `stringData` is part of its `data`. A server-side apply would never remove such a key.
+/// - An empty `clusterIP` is not set. The API server treats both alike.
 pub(super) fn as_applied(manifest: &Value) -> Value {
     let mut manifest = without_nulls(manifest);
     if let Some(Value::Object(texts)) = manifest.as_object_mut().and_then(|fields| fields.remove("stringData")) {
         texts.iter().for_each(|(key, value)| manifest["data"][key] = json!(STANDARD.encode(text(value))));
+    }
+    if manifest["spec"]["clusterIP"] == "" {
+        remove(&mut manifest, "/spec/clusterIP");
     }
     remove_empty_metadata(&mut manifest);
     manifest
