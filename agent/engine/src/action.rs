@@ -123,14 +123,26 @@ pub struct Apply<O = Arc<Value>> {
     /// Whether another tool owns fields of the object, so that the caller must send the patch from [`crate::takeover`]
     /// first.
     pub takes_over: bool,
+    /// The fields that have left Git and that users own, for that patch.
+    pub reclaimed: Option<Arc<Value>>,
 }
 
 impl Apply {
     /// Packs the manifest, to save memory while the write is queued.
     #[must_use]
     pub fn pack(self) -> Apply<Packed> {
-        let Self { key, manifest, mode, dry_run, validation, may_merge, may_be_scaled, takes_over } = self;
-        Apply { key, manifest: Packed::of(&manifest), mode, dry_run, validation, may_merge, may_be_scaled, takes_over }
+        let Self { key, manifest, mode, dry_run, validation, may_merge, may_be_scaled, takes_over, reclaimed } = self;
+        Apply {
+            key,
+            manifest: Packed::of(&manifest),
+            mode,
+            dry_run,
+            validation,
+            may_merge,
+            may_be_scaled,
+            takes_over,
+            reclaimed,
+        }
     }
 }
 

@@ -64,7 +64,7 @@ pub(crate) enum DifferenceKind {
     Unowned,
     /// Windlass owns the field, but the manifest does not set it.
     Leftover,
-    /// Another deployment tool owns the field, and the manifest does not set it. Only a takeover removes it.
+    /// Another deployment tool or a user owns the field, and the manifest does not set it. Only a takeover removes it.
     Inherited,
     /// A user has added the key to a selector.
     ManualSelectorKey,
@@ -82,10 +82,19 @@ pub fn compare(desired: &Value, live: &Value, inherited: Option<&Value>, precisi
     };
     let by_kubectl = fields::kubectl_applied_fields(live);
     if by_kubectl.is_known() {
-        let added = walk(by_kubectl, DifferenceKind::Inherited);
-        found.extend(added.into_iter().filter(|it| it.kind == DifferenceKind::Inherited));
+        found.extend(walk(by_kubectl, DifferenceKind::Inherited).into_iter().filter(is_inherited));
     }
     found
+}
+
+/// Returns the live fields in the `fieldsV1` set `fields` that the manifest does not set.
+pub(crate) fn leftovers(desired: &Value, live: &Value, fields: &Value, precision: Precision) -> Vec<FieldDifference> {
+    let found = DiffWalker::run(desired, live, OwnedFields::of(fields), DifferenceKind::Inherited, precision);
+    found.into_iter().filter(is_inherited).collect()
+}
+
+fn is_inherited(difference: &FieldDifference) -> bool {
+    difference.kind == DifferenceKind::Inherited
 }
 
 /// Escapes a key as one step of a JSON pointer.

@@ -69,7 +69,8 @@ fn strip_metadata(object: &mut Value) {
     }
 }
 
-/// Removes null fields recursively. As with kubectl, null in a manifest means "not set".
+/// Removes null fields recursively. As with kubectl, null in a manifest means "not set". In Helm values it removes a
+/// chart's default, so it stays.
 fn drop_nulls(value: &mut Value, depth: usize) {
     if depth > DEPTH_MAX {
         return;
@@ -77,12 +78,17 @@ fn drop_nulls(value: &mut Value, depth: usize) {
     match value {
         Value::Object(map) => {
             map.retain(|_, value| !value.is_null());
-            map.values_mut().for_each(|value| drop_nulls(value, depth + 1));
+            let fields =
+                map.iter_mut().filter(|(name, value)| !(HELM_VALUES.contains(&name.as_str()) && value.is_object()));
+            fields.for_each(|(_, value)| drop_nulls(value, depth + 1));
         }
         Value::Array(items) => items.iter_mut().for_each(|value| drop_nulls(value, depth + 1)),
         _ => {}
     }
 }
+
+/// The fields with Helm values in the resources of Argo CD, and of Flux and most operators.
+const HELM_VALUES: [&str; 2] = ["valuesObject", "values"];
 
 /// The maximum nesting depth that is normalized and compared field by field. No Kubernetes type is nested this deeply.
 pub(crate) const DEPTH_MAX: usize = 100;

@@ -390,6 +390,9 @@ pub struct Baseline {
     /// The manifest that counts as applied to an object without a record, until a comparison confirms that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub assumed: Option<Fingerprint>,
+    /// The `fieldsV1` set of the fields that Git has set since the last write, and that users own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reclaimed: Option<Arc<serde_json::Value>>,
     /// The drift that the last write did not remove.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lasting: Option<Fingerprint>,

@@ -41,13 +41,15 @@ const ARGO_LABEL: &str = "app.kubernetes.io/instance";
 const ARGO_INSTALLATION: &str = "argocd.argoproj.io/installation-id";
 
 /// Returns the merge patch that transfers other tools' fields to Windlass before an apply, or `None` if there are no
-/// such fields. The patch fails if the object has changed since it was read.
+/// such fields. `reclaimed` is a set of users' fields to transfer too. The patch fails if the object has changed since it
+/// was read.
 #[must_use]
-pub fn takeover(live: &Value, desired: &Value) -> Option<Value> {
-    let (entries, annotations) = match with_former_fields(live, desired) {
+pub fn takeover(live: &Value, desired: &Value, reclaimed: Option<&Value>) -> Option<Value> {
+    let (mut entries, annotations) = match with_former_fields(live, desired) {
         Some(entries) => (entries, json!({LAST_APPLIED_ANNOTATION: null})),
-        None => (without_shared_fields(live)?, json!({})),
+        None => (reclaimed.map(|_| entries(live).cloned().collect())?, json!({})),
     };
+    reclaimed.into_iter().for_each(|fields| reclaim(&mut entries, fields, manifest::api_version(live)));
     Some(json!({"metadata": {
         "uid": text(live, &["metadata", "uid"]),
         "resourceVersion": text(live, &["metadata", "resourceVersion"]),
@@ -75,26 +77,39 @@ fn with_former_fields(live: &Value, desired: &Value) -> Option<Vec<Value>> {
     let version = version(entries)?;
     let (former, mut kept): (Vec<&Value>, Vec<&Value>) = entries.iter().partition(|entry| is_former(entry, version));
     let fields = joined(former.into_iter().filter_map(|entry| entry.get("fieldsV1")), desired);
-    let ours = json!({
-        "manager": FIELD_MANAGER, "operation": "Apply", "apiVersion": version, "fieldsType": "FieldsV1", "fieldsV1": fields,
-    });
+    let ours = applied_entry(version, &fields);
     kept.push(&ours);
     Some(kept.into_iter().cloned().collect())
 }
 
-/// Returns the `managedFields` in which no user shares a field with Windlass, or `None` if none does. A user who sets a value
-/// before it is committed shares the field, which would then stay when it is removed from Git.
-pub(crate) fn without_shared_fields(live: &Value) -> Option<Vec<Value>> {
-    let is_user = |entry: &Value| is_whole(entry) && is_manual(entry);
-    entries(live).find(|entry| is_user(entry))?;
-    let applied = entries(live).find(|entry| is_whole(entry) && is_ours(entry) && applies(entry))?;
-    let mut ours = applied.get("fieldsV1")?.clone();
-    // Removing the replica count from Git hands it to an autoscaler, and must not reset it.
-    leave(&mut ours, &["f:spec", "f:replicas"]);
-    let mut all: Vec<Value> = entries(live).cloned().collect();
-    let users = all.iter_mut().filter(|entry| is_user(entry));
-    users.filter_map(|entry| entry.get_mut("fieldsV1")).for_each(|fields| subtract(fields, &ours));
-    (!all.iter().eq(entries(live))).then_some(all)
+fn applied_entry(version: &str, fields: &Value) -> Value {
+    json!({"manager": FIELD_MANAGER, "operation": "Apply", "apiVersion": version, "fieldsType": "FieldsV1", "fieldsV1": fields})
+}
+
+/// Returns the set of a manifest's fields that users own, joined with a `known` set. Returns `None` if it is empty.
+pub(crate) fn manual_fields(live: &Value, desired: &Value, known: Option<&Value>) -> Option<Value> {
+    let users = entries(live).filter(|entry| is_whole(entry) && is_manual(entry));
+    let found: Vec<Value> = users.filter_map(|entry| Some(within(entry.get("fieldsV1")?, desired))).collect();
+    // Without a manifest, the replica count is left out: removing it from Git hands it to an autoscaler.
+    Some(joined(found.iter().chain(known), &Value::Null)).filter(|fields| !is_empty(fields))
+}
+
+/// Returns the part of a `fieldsV1` set that a manifest does not set, or `None` if it sets all of it.
+pub(crate) fn removed_fields(fields: &Value, desired: &Value) -> Option<Value> {
+    let mut removed = fields.clone();
+    subtract(&mut removed, &within(fields, desired));
+    Some(removed).filter(|removed| !is_empty(removed))
+}
+
+/// Moves a set of fields from the entries of users to that of Windlass.
+fn reclaim(entries: &mut Vec<Value>, fields: &Value, version: &str) {
+    let users = entries.iter_mut().filter(|entry| is_whole(entry) && is_manual(entry));
+    users.filter_map(|entry| entry.get_mut("fieldsV1")).for_each(|owned| subtract(owned, fields));
+    let ours = entries.iter_mut().find(|entry| is_whole(entry) && is_ours(entry) && applies(entry));
+    match (ours.and_then(|entry| entry.get_mut("fieldsV1")), fields) {
+        (Some(Value::Object(ours)), Value::Object(fields)) => join(ours, fields),
+        _ => entries.push(applied_entry(version, fields)),
+    }
 }
 
 /// Removes the fields of `other` from the `fieldsV1` set `fields`.
@@ -230,10 +245,10 @@ fn is_tool(entry: &Value) -> bool {
     TOOLS.contains(&text(entry, &["manager"]))
 }
 
-/// Returns whether a user's edit has made the entry. Windlass makes an update for `windlass app patch-resource`.
+/// Returns whether a user's edit has made the entry.
 pub(crate) fn is_manual(entry: &Value) -> bool {
     let manager = text(entry, &["manager"]);
-    manager.starts_with("kubectl") || EDITORS.contains(&manager) || (is_ours(entry) && !applies(entry))
+    manager.starts_with("kubectl") || EDITORS.contains(&manager)
 }
 
 pub(crate) fn is_controller(entry: &Value) -> bool {
@@ -305,13 +320,13 @@ mod tests {
             entry("kubectl-edit", "Update", &spec("f:b")),
             entry("helm", "Update", &spec("f:c")),
         ]);
-        let patch = takeover(&object, &json!({"spec": {"replicas": 2}})).unwrap();
+        let patch = takeover(&object, &json!({"spec": {"replicas": 2}}), None).unwrap();
         let entries = patch["metadata"]["managedFields"].as_array().unwrap();
         assert_eq!(entries.len(), 2);
         assert_eq!(entries[1]["fieldsV1"], json!({"f:spec": {"f:a": {}, "f:c": {}, "f:replicas": {}}}));
         assert_eq!((&patch["metadata"]["resourceVersion"], &entries[1]["operation"]), (&json!("7"), &json!("Apply")));
         // A replica count that Git does not set gets no owner, so it keeps its value.
-        let patch = takeover(&object, &json!({"spec": {}})).unwrap();
+        let patch = takeover(&object, &json!({"spec": {}}), None).unwrap();
         assert_eq!(patch["metadata"]["managedFields"][1]["fieldsV1"]["f:spec"], json!({"f:a": {}, "f:c": {}}));
     }
 
@@ -325,11 +340,11 @@ mod tests {
             object["spec"] = env(names)["spec"].clone();
             object
         };
-        let patch = takeover(&merged(&["a", "a", "b"]), &env(&["b"])).unwrap();
+        let patch = takeover(&merged(&["a", "a", "b"]), &env(&["b"]), None).unwrap();
         let both = json!({"f:spec": {"f:env": {"a": {}, "b": {}}}});
         assert_eq!(patch["metadata"]["managedFields"][0]["fieldsV1"], both);
-        assert_eq!(takeover(&merged(&["a", "b"]), &env(&["b"])), None);
-        assert_eq!(takeover(&merged(&["a", "a", "b"]), &env(&["a", "a"])), None);
+        assert_eq!(takeover(&merged(&["a", "b"]), &env(&["b"]), None), None);
+        assert_eq!(takeover(&merged(&["a", "a", "b"]), &env(&["a", "a"]), None), None);
     }
 
     #[test]
@@ -375,10 +390,10 @@ mod tests {
     fn own_fields_and_manual_changes_are_not_taken_over() {
         let fields = json!({"f:spec": {}});
         let ours = entry(FIELD_MANAGER, "Apply", &fields);
-        assert_eq!(takeover(&live(&[ours, entry("helm", "Update", &fields)]), &json!({})), None);
+        assert_eq!(takeover(&live(&[ours, entry("helm", "Update", &fields)]), &json!({}), None), None);
         for person in ["kubectl-edit", "kubectl-create", "kubectl-replace"] {
-            assert_eq!(takeover(&live(&[entry(person, "Update", &fields)]), &json!({})), None);
+            assert_eq!(takeover(&live(&[entry(person, "Update", &fields)]), &json!({}), None), None);
         }
-        assert_eq!(takeover(&json!({}), &json!({})), None);
+        assert_eq!(takeover(&json!({}), &json!({}), None), None);
     }
 }

@@ -80,7 +80,9 @@ impl RequestHandler {
         json::text(&target, &["apiVersion"]).rsplit('/').next().unwrap_or_default().clone_into(&mut managed.version);
         let predicted = match found.dry_run(&managed, &target).await {
             Ok(predicted) => predicted,
-            Err(error) if is_inconclusive(&error, &live, &target) => merge::predict(&live, &target),
+            Err(error) if is_inconclusive(&error, &live, &target) => {
+                merge::predict(&live, &target, managed.reclaimed.as_deref())
+            }
             Err(error) => {
                 let is_rejected = matches!(error, ClusterError::Refused { .. } | ClusterError::NoKind { .. });
                 let reason = if is_rejected { AskFailure::Invalid } else { AskFailure::Unavailable };
@@ -129,7 +131,7 @@ impl Live {
         let log = |error: &ClusterError| tracing::debug!(object = %managed.key, code = error.code(), "the dry-run apply failed");
         let tried = if may_dry_run { self.dry_run(managed, &target).await.inspect_err(log).ok() } else { None };
         let Some(live) = live else { return tried };
-        let mut predicted = tried.unwrap_or_else(|| merge::predict(&live, &target));
+        let mut predicted = tried.unwrap_or_else(|| merge::predict(&live, &target, managed.reclaimed.as_deref()));
         if stable(&predicted) == stable(&live) {
             // The edit adds a value that the API server does not store, such as `hostNetwork: false`.
             merge::with_defaults(&mut predicted, &live, &target);
@@ -160,7 +162,7 @@ impl Live {
         let mut predicted = self.port.write(&place, Write::Apply(target), options).await?;
         // A sync first takes over the fields that another tool applied, so include that in the prediction.
         if let Some(live) = &live
-            && let Some(patch) = takeover(live, target)
+            && let Some(patch) = takeover(live, target, managed.reclaimed.as_deref())
         {
             merge::without_former(&mut predicted, live, &patch, target);
             if let Some(made) = self.made(&place, target).await {

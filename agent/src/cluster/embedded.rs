@@ -207,6 +207,7 @@ impl ClusterPort for EmbeddedCluster {
                 may_merge: true,
                 may_be_scaled: false,
                 takes_over: false,
+                reclaimed: None,
             };
             let work = match write {
                 Write::Apply(object) => apply(ApplyMode::ServerSide, object),

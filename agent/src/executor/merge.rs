@@ -159,10 +159,10 @@ pub(crate) fn without_former(object: &mut Value, live: &Value, patch: &Value, de
 }
 
 /// Returns the approximate result of applying a manifest, for when no dry run is possible.
-pub(crate) fn predict(live: &Value, desired: &Value) -> Value {
+pub(crate) fn predict(live: &Value, desired: &Value, reclaimed: Option<&Value>) -> Value {
     let mut object = live.clone();
     remove_gone("", &mut object, &last_applied(live), desired);
-    if let Some(patch) = windlass_engine::takeover::takeover(live, desired) {
+    if let Some(patch) = windlass_engine::takeover::takeover(live, desired, reclaimed) {
         without_former(&mut object, live, &patch, desired);
     }
     overlay(&mut object, desired);

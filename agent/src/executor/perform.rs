@@ -184,7 +184,7 @@ impl Performer {
             ApplyMode::ServerSide => {
                 if apply.takes_over && !options.dry_run {
                     let live = self.port.get_whole(target).await?;
-                    if let Some(patch) = live.and_then(|live| takeover(&live, object)) {
+                    if let Some(patch) = live.and_then(|live| takeover(&live, object, apply.reclaimed.as_deref())) {
                         self.port.write(target, Write::Merge(&patch), WriteOptions::default()).await?;
                     }
                 }
@@ -235,7 +235,7 @@ impl Performer {
                     && json::text(scaled, &["name"]) == target.name
             })
         };
-        if !found.iter().any(scales) {
+        if !found.iter().any(|autoscaler| !autoscaler.is_terminating() && scales(autoscaler)) {
             return Ok(None);
         }
         let Some(live) = self.port.get(target).await? else { return Ok(None) };

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use windlass_decide::rules;
 use windlass_engine::{
-    Environment, Failure, FailureReason, Outcome, Reconciler, Work, prepare::owner_label, sync::ManagedObject,
+    Environment, Failure, FailureReason, Outcome, Reconciler, ResumePoint, Work, prepare::owner_label,
+    sync::ManagedObject,
 };
 use windlass_formats::time::Millis;
 use windlass_hub_core::{ObjectKey, State, app_of_apps};
@@ -44,7 +45,9 @@ pub(crate) async fn compare(
     let assignment = record.assignment(application);
     let label = owner_label(&assignment.tracking_name);
     let resume = state.parent(application).filter(|parent| parent.uid == record.uid);
-    let resume = resume.and_then(|parent| serde_json::from_str(&parent.resume).ok());
+    let resume = resume.and_then(|parent| serde_json::from_str::<ResumePoint>(&parent.resume).ok());
+    // Only the target's manifests are loaded, and every difference from them is shown.
+    let resume = resume.map(|point| ResumePoint { has_assumed_manifests: true, ..point });
     let environment =
         Environment { extension: Arc::new(Scripts::default()), record_key: None, ..Environment::default() };
     let mut machine = Reconciler::new(without_sync(assignment), resume, Arc::new(environment));

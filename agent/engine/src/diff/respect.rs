@@ -7,6 +7,7 @@ use windlass_model::manifest;
 use super::{
     fields::{self, OwnedFields},
     ignore::{IgnoredFields, has_key, remove, remove_owned, selected},
+    lists::unique_identities,
 };
 use crate::{
     extension::Extension,
@@ -30,6 +31,7 @@ impl IgnoredFields {
     /// field that another manager owns is omitted. If omitting a field would reset it, the live value is sent, even if
     /// the field is no longer in Git.
     pub fn respect(&self, manifest: &mut Value, live: &Value, writing: WriteMethod, extension: &dyn Extension) {
+        let live = &aligned(live, manifest);
         // Errors are ignored here because the comparison has already reported them.
         let select = |object: &Value| -> Vec<String> {
             self.expressions.iter().flat_map(|it| selected(it, object, extension).unwrap_or_default()).collect()
@@ -57,6 +59,32 @@ impl IgnoredFields {
                 }
             }
         }
+    }
+}
+
+/// Returns the live value with the named elements of each list at their positions in the manifest, so that one JSON pointer
+/// selects the same element in both. An element that only the manifest has is null.
+fn aligned(live: &Value, manifest: &Value) -> Value {
+    match (live, manifest) {
+        (Value::Object(live), Value::Object(_)) => {
+            let align = |(key, value): (&String, &Value)| {
+                (key.clone(), aligned(value, manifest.get(key).unwrap_or(&Value::Null)))
+            };
+            live.iter().map(align).collect()
+        }
+        (Value::Array(live), Value::Array(wanted)) => {
+            let keys = ["name".to_owned()];
+            let Some((found, names)) = unique_identities(live, &keys).zip(unique_identities(wanted, &keys)) else {
+                let padded = wanted.iter().chain(std::iter::repeat(&Value::Null));
+                return live.iter().zip(padded).map(|(item, wanted)| aligned(item, wanted)).collect();
+            };
+            let find = |name: &String| live.get(found.iter().position(|other| other == name)?);
+            let shared =
+                wanted.iter().zip(&names).map(|(item, name)| find(name).map_or(Value::Null, |it| aligned(it, item)));
+            let others = live.iter().zip(&found).filter(|(_, name)| !names.contains(name));
+            shared.chain(others.map(|(item, _)| item.clone())).collect()
+        }
+        _ => live.clone(),
     }
 }
 

@@ -262,3 +262,12 @@ fn respected_fields_are_never_reverted() {
         assert_eq!(manifest, expected);
     }
 }
+
+#[test]
+fn a_respected_field_keeps_the_value_of_its_own_element() {
+    let ignored = IgnoredFields { pointers: vec!["/env/1/value".to_owned()], ..IgnoredFields::default() };
+    let env = |pairs: &[(&str, &str)]| json!({"env": pairs.iter().map(|(name, value)| json!({"name": name, "value": value})).collect::<Value>()});
+    let mut manifest = env(&[("NEW", "1"), ("TOKEN", "git"), ("B", "b")]);
+    ignored.respect(&mut manifest, &env(&[("TOKEN", "live"), ("B", "b")]), WriteMethod::Apply, &NoExtension);
+    assert_eq!(manifest, env(&[("NEW", "1"), ("TOKEN", "live"), ("B", "b")]));
+}

@@ -131,7 +131,7 @@ impl<'a> DiffWalker<'a> {
             PathSegment::Index(index) => format!("/{index}"),
         };
         let pointer: String = self.path.iter().map(step).collect();
-        let [desired, live] = [desired, live].map(|value| value.unwrap_or(&Value::Null));
+        let [desired, live] = [desired, live].map(|value| value.map(Value::to_string).unwrap_or_default());
         let digest = Digest::of(format!("{pointer}\0{desired}\0{live}").as_bytes());
         self.found.push(FieldDifference { pointer, digest, kind });
     }
@@ -152,7 +152,7 @@ impl<'a> DiffWalker<'a> {
             (Value::Array(desired), Some(Value::Array(live))) => return self.list(key, desired, live, owners),
             (_, Some(live)) => self.is_same_scalar(desired, live),
             // Windlass adds labels and annotations, so a dry run cannot show that empty ones are dropped.
-            (_, None) if self.is_exact => desired.is_null() || (self.is_in_metadata() && is_empty(desired)),
+            (_, None) if self.is_exact => self.is_in_metadata() && is_empty(desired),
             (_, None) => approximate::may_be_dropped(&self.path, desired),
         };
         if !is_same {
@@ -168,11 +168,13 @@ impl<'a> DiffWalker<'a> {
         }
         self.removed(desired, live, owners.applied);
         let is_policy_spec = self.is_network_policy && matches!(self.path.as_slice(), [PathSegment::Key("spec")]);
-        for (key, value) in live.iter().filter(|(key, value)| !desired.contains_key(*key) && !value.is_null()) {
+        for (key, value) in live.iter().filter(|(key, _)| !desired.contains_key(*key)) {
             let is_difference = match self.is_exact {
                 _ if is_policy_spec && prepare::POLICY_RULES.contains(&key.as_str()) => !is_empty(value),
                 true => owners.is_atomic,
-                false => approximate::is_significant_addition(&self.path, key, self.is_network_policy),
+                false => {
+                    !value.is_null() && approximate::is_significant_addition(&self.path, key, self.is_network_policy)
+                }
             };
             if is_difference {
                 let owners = owners.child(|fields| fields.child(key));
@@ -197,7 +199,7 @@ impl<'a> DiffWalker<'a> {
             (false, _) => approximate::is_unset(key, live) || self.defaults.has(&self.path, live, beside),
             // A dry run does not take fields over, so it cannot show that removing one only restores its default.
             (true, DifferenceKind::Inherited) => is_empty(live) || self.defaults.has(&self.path, live, beside),
-            (true, _) => live.is_null(),
+            (true, _) => false,
         };
         match live {
             _ if is_ignored => {}

@@ -207,8 +207,11 @@ impl Bundles {
         let Inputs { assignment, environment, .. } = inputs;
         let assumed = self.bundle_to_assume(inputs, record);
         let criteria = criteria(&self.ignore, inputs);
-        let mut comparer = Comparer { cache, baselines, criteria: &criteria };
-        for comparison in self.comparisons.values_mut().chain(&mut self.replaced) {
+        let mut comparer = Comparer { cache, baselines, criteria: &criteria, is_released: false };
+        let released = assignment.released.as_ref().map(|released| released.digest);
+        let current = self.comparisons.iter_mut().map(|(digest, comparison)| (Some(*digest) == released, comparison));
+        for (is_released, comparison) in current.chain(self.replaced.iter_mut().map(|replaced| (false, replaced))) {
+            comparer.is_released = is_released;
             comparison.update(changed, &mut comparer);
         }
         // Other bundles share manifests with the applied one, which must count as applied before they are compared.
@@ -242,6 +245,7 @@ impl Bundles {
                 record.edit_lazily().has_assumed_manifests = true;
             }
             let customizations = Arc::clone(&environment.customizations);
+            comparer.is_released = Some(digest) == released;
             let comparison = Comparison::new(resolved, customizations, earlier, &mut comparer);
             self.comparisons.insert(digest, comparison);
             has_new_bundle = true;
@@ -312,8 +316,7 @@ impl Bundles {
 
 /// Returns whether the applied bundle may have been deployed without records, by an earlier version or another tool.
 fn owes_assumption(inputs: &Inputs, record: &Record) -> bool {
-    let keeps_records = inputs.environment.record_key.is_some() && !inputs.rules.observes;
-    keeps_records && !record.has_assumed_manifests && !record.is_deleting()
+    !inputs.rules.observes && !record.has_assumed_manifests && !record.is_deleting()
 }
 
 fn criteria<'a>(ignore: &'a IgnoreRules, inputs: &'a Inputs) -> Criteria<'a> {

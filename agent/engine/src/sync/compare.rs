@@ -135,6 +135,8 @@ pub(super) struct Comparer<'a> {
     pub(super) cache: &'a LiveCache,
     pub(super) baselines: &'a mut Baselines,
     pub(super) criteria: &'a Criteria<'a>,
+    /// Whether the agent may apply the bundle that is being compared.
+    pub(super) is_released: bool,
 }
 
 impl Comparison {
@@ -290,7 +292,10 @@ impl Comparer<'_> {
             return (ResourceComparison::Shared(other.clone()), None);
         }
         match self.criteria.pair(item, is_autoscaled, &live.object, Some(live)) {
-            Ok(pair) => ResourceCheck { item, live, criteria: self.criteria, baselines: self.baselines, pair }.run(),
+            Ok(pair) => {
+                let (criteria, is_released) = (self.criteria, self.is_released);
+                ResourceCheck { item, live, criteria, baselines: self.baselines, pair, is_released }.run()
+            }
             Err(error) => (ResourceComparison::Unknown(UnknownReason::IgnoreFailed, error), None),
         }
     }

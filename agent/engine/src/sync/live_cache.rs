@@ -30,7 +30,7 @@ use crate::{
     packed::Packed,
     resume::{InventoryItem, InventoryMap, SavedInventory},
     retries,
-    scope::{ResolvedManifest, SharedKey},
+    scope::{self, ResolvedManifest, SharedKey},
     tracking::{self, Owner},
 };
 
@@ -47,6 +47,8 @@ pub(super) struct LiveCache {
     version: u64,
     /// The keys of the objects that changed since the comparisons were last updated.
     changed: BTreeSet<ResourceKey>,
+    /// The workloads whose autoscalers were deleted since then.
+    unscaled: Vec<ResourceKey>,
     /// The hooks that have a hook finalizer.
     held: BTreeSet<ResourceKey>,
     /// The UIDs of recently deleted objects, so that a late response to an earlier write does not restore them in the
@@ -195,6 +197,12 @@ impl LiveCache {
     /// Makes the next comparison include a resource whose object has not changed.
     pub(super) fn mark_changed(&mut self, key: &ResourceKey) {
         self.changed.insert(key.clone());
+    }
+
+    /// Returns the workloads whose autoscalers were deleted since the last call.
+    pub(super) fn take_unscaled(&mut self) -> Vec<ResourceKey> {
+        self.changed.extend(self.unscaled.iter().cloned());
+        std::mem::take(&mut self.unscaled)
     }
 
     pub(super) fn take_changed(&mut self) -> BTreeSet<ResourceKey> {
@@ -535,6 +543,8 @@ impl LiveCache {
     }
 
     fn remove(&mut self, key: &ResourceKey, context: &AssessmentContext<'_>) {
+        let autoscaler = self.object(key).filter(|_| key.kind == "HorizontalPodAutoscaler");
+        self.unscaled.extend(autoscaler.and_then(|autoscaler| scope::autoscaled(&autoscaler.parse())));
         self.live.remove(key);
         self.held.remove(key);
         self.changed.insert(key.clone());

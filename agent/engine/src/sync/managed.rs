@@ -1,11 +1,12 @@
 //! The desired and live state of each resource of an Application, for diffs in the CLI and the web UI.
 
-use std::{collections::BTreeMap, fmt};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde_json::Value;
 use windlass_model::manifest::ResourceKey;
 
 use super::{
+    baselines::Baselines,
     compare::{Remark, ResourceComparison},
     namespace::{self, NewNamespace},
     view::View,
@@ -58,6 +59,8 @@ pub struct ManagedObject {
     pub modified: bool,
     /// The reason why the live object is not shown; empty if it is shown.
     pub withheld: String,
+    /// The `fieldsV1` set of the users' fields that a sync takes over.
+    pub reclaimed: Option<Arc<Value>>,
     ignored: IgnoredFields,
     selectors: Option<(SelectorHistory, RecordKey)>,
 }
@@ -96,7 +99,7 @@ impl ManagedObject {
 }
 
 /// Returns every resource that is in the target bundle or managed by the Application.
-pub(super) fn collect(view: View<'_>) -> BTreeMap<ResourceKey, ManagedObject> {
+pub(super) fn collect(view: View<'_>, baselines: &Baselines) -> BTreeMap<ResourceKey, ManagedObject> {
     let mut all = BTreeMap::new();
     let target = view.inputs.assignment.target.as_ref();
     let comparison = target.and_then(|target| view.bundles.comparison(target.digest));
@@ -107,10 +110,9 @@ pub(super) fn collect(view: View<'_>) -> BTreeMap<ResourceKey, ManagedObject> {
             || !matches!(verdict, None | Some(ResourceComparison::Synced | ResourceComparison::Unknown(..)));
         let tracking_name = Some(view.inputs.assignment.tracking_name.clone());
         let target = DesiredManifest { manifest: item.manifest.clone(), tracking_name };
-        all.insert(
-            ResourceKey::clone(key),
-            managed_one(view, key, item.version.to_string(), Some(target), modified, false),
-        );
+        let managed = managed_one(view, key, item.version.to_string(), Some(target), modified, false);
+        let reclaimed = baselines.get(key).and_then(|baseline| baseline.reclaimed.clone());
+        all.insert(ResourceKey::clone(key), ManagedObject { reclaimed, ..managed });
     }
     for (item, phases) in comparison.into_iter().flat_map(|comparison| &comparison.placed.hooks) {
         if !item.key.name.is_empty() && phases.iter().any(|phase| phase.is_of_sync()) {
@@ -167,6 +169,7 @@ fn managed_one(
         hook,
         modified,
         withheld: String::new(),
+        reclaimed: None,
         ignored,
         selectors: live.map(|live| live.selectors.clone()).zip(view.inputs.environment.record_key),
     }

@@ -294,6 +294,9 @@ impl Reconciler {
         let Some(kinds) = self.observer.kinds() else { return };
         // During an operation, the planned resources are already saved, and the rest is saved when it finishes.
         self.record.save_if(self.cache.take_inventory_changed() && !self.operations.is_running());
+        for key in self.cache.take_unscaled() {
+            self.baselines.edit(&self.cache.share_key(key), |baseline| baseline.is_scaled = false);
+        }
         let mut changed = self.cache.take_changed();
         changed.extend(self.bundles.comparisons().flat_map(|comparison| comparison.postponed()).cloned());
         let has_new_bundle =

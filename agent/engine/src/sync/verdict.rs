@@ -7,6 +7,8 @@
 //! 5. The object has no record, and its manifest counts as applied: the differences are unapplied edits or drift.
 //! 6. The object is OutOfSync.
 
+use std::sync::Arc;
+
 use serde_json::Value;
 use windlass_formats::json;
 use windlass_model::{manifest, secrets};
@@ -73,10 +75,11 @@ impl Criteria<'_> {
     ) -> Result<Pair, String> {
         let mut ignored = self.ignore.of(&item.key);
         ignored.pointers.extend(is_autoscaled.then(|| diff::REPLICAS.to_owned()));
-        let (mut desired, mut parsed) = match ignored.is_empty() {
-            true => packed::parse_for_comparison(&item.manifest, object),
-            false => (item.manifest.parse(), object.parse()),
-        };
+        let (mut desired, mut parsed) =
+            match ignored.is_empty() && live.is_none_or(|live| !live.facts.has_manual_fields) {
+                true => packed::parse_for_comparison(&item.manifest, object),
+                false => (item.manifest.parse(), object.parse()),
+            };
         let record = self.record_key.and_then(|key| key.record(&parsed));
         let is_written_by_us = takeover::entries(&parsed).any(takeover::is_ours);
         ignored.strip(&mut desired, &mut parsed, self.extension)?;
@@ -113,7 +116,12 @@ impl Pair {
 
     /// Returns the differences that the baseline accepts, and the others.
     fn split(&self, precision: Precision, baseline: Option<&Baseline>) -> (Vec<FieldDifference>, Vec<FieldDifference>) {
-        self.differences(precision).into_iter().partition(|difference| {
+        let mut found = self.differences(precision);
+        let reclaimed = baseline.and_then(|baseline| baseline.reclaimed.as_deref());
+        found.extend(
+            reclaimed.into_iter().flat_map(|fields| diff::leftovers(&self.desired, &self.live, fields, precision)),
+        );
+        found.into_iter().partition(|difference| {
             baseline.is_some_and(|baseline| {
                 (baseline.is_scaled && difference.pointer == diff::REPLICAS)
                     || baseline.accepted.binary_search(&self.key.fingerprint(difference.digest.0)).is_ok()
@@ -123,7 +131,8 @@ impl Pair {
 
     fn accept(&self, differences: &[FieldDifference], baseline: &mut Baseline) {
         baseline.is_scaled |= differences.iter().any(|difference| difference.pointer == diff::REPLICAS);
-        let storable = differences.iter().filter(|it| !(self.has_exposed_data && it.pointer.starts_with("/data")));
+        let is_exposed = |pointer: &str| self.has_exposed_data && pointer.starts_with("/data");
+        let storable = differences.iter().filter(|it| it.pointer != diff::REPLICAS && !is_exposed(&it.pointer));
         baseline.accepted.extend(storable.map(|difference| self.key.fingerprint(difference.digest.0)));
         baseline.accepted.sort_unstable();
         baseline.accepted.dedup();
@@ -187,6 +196,8 @@ pub(super) struct ResourceCheck<'a> {
     pub(super) criteria: &'a Criteria<'a>,
     pub(super) baselines: &'a mut Baselines,
     pub(super) pair: Pair,
+    /// Whether the agent may apply the manifest's bundle.
+    pub(super) is_released: bool,
 }
 
 impl ResourceCheck<'_> {
@@ -194,6 +205,9 @@ impl ResourceCheck<'_> {
         let Some((difference, remark)) = self.compare() else {
             return (ResourceComparison::Unknown(UnknownReason::DryRun, AWAITS_DRY_RUN.to_owned()), None);
         };
+        if difference.is_none() || self.pair.recorded == Some(self.pair.manifest) {
+            self.note_manual_fields();
+        }
         let marks = self.missing_marks();
         let verdict = match difference {
             Some(difference) => ResourceComparison::Different(difference),
@@ -268,6 +282,23 @@ impl ResourceCheck<'_> {
         });
         let fields = altered.iter().map(|difference| difference.pointer.as_str());
         (None, (!altered.is_empty()).then(|| Remark::Altered(Difference::of(fields))))
+    }
+
+    /// Remembers the fields of the deployed manifest that users have set too. Server-side apply would keep those when they
+    /// are removed from Git.
+    fn note_manual_fields(&mut self) {
+        let applies = self.criteria.record_key.is_some() && self.is_released && !self.criteria.is_observed;
+        if applies
+            && self.live.facts.has_manual_fields
+            && takeover::migrates(&self.item.manifest, &self.criteria.options)
+        {
+            let Pair { desired, live, .. } = &self.pair;
+            self.baselines.edit(&self.item.key, |baseline| {
+                baseline.reclaimed =
+                    takeover::manual_fields(live, desired, baseline.reclaimed.as_deref()).map(Arc::new);
+                baseline.is_derived &= baseline.reclaimed.is_none();
+            });
+        }
     }
 
     fn difference(&self, fields: &[FieldDifference]) -> Difference {

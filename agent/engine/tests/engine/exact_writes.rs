@@ -260,3 +260,35 @@ fn a_removed_record_is_not_drift() {
     driver.run(LONG);
     assert_eq!(driver.writes(), [WRITE]);
 }
+
+#[test]
+fn the_replica_count_returns_to_git_when_the_autoscaler_is_pruned() {
+    let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
+    let autoscaler = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler", "metadata": {"name": "web"},
+        "spec": {"scaleTargetRef": target, "maxReplicas": 9}});
+    let mut driver = deployed(&[web(json!({})), autoscaler]);
+    edit(&mut driver, "kube-controller-manager", json!({"spec": {"replicas": 8}}));
+    driver.release(&[web(json!({}))]);
+    driver.run(LONG);
+    assert_eq!(driver.live("Deployment", "web").unwrap()["spec"]["replicas"], 2);
+}
+
+#[test]
+fn a_null_in_helm_values_is_an_edit() {
+    let mut driver = deployed(&[web(json!({"values": {"a": 1}}))]);
+    let mut edited = web(json!({"values": {"a": 1}}));
+    edited["spec"]["template"]["spec"]["values"]["b"] = Value::Null;
+    driver.release(&[edited]);
+    driver.run(LONG);
+    assert_eq!(pod_spec(&driver)["values"], json!({"a": 1, "b": null}));
+}
+
+#[test]
+fn a_selector_key_from_a_webhook_is_no_drift_after_a_replace() {
+    let mut driver = Driver::new(Some(ALL));
+    driver.assignment.policy.sync_options = vec!["Replace=true".to_owned()];
+    driver.admission = Some(|object| object["spec"]["template"]["spec"]["nodeSelector"]["pool"] = json!("a"));
+    driver.release(&[web(json!({"nodeSelector": {"disk": "ssd"}}))]);
+    driver.run(LONG);
+    assert_eq!((driver.writes().len(), driver.status().sync), (1, SyncStatus::Synced));
+}

@@ -79,6 +79,7 @@ impl RequestedJob<'_> {
             may_merge: false,
             may_be_scaled: false,
             takes_over: false,
+            reclaimed: None,
         })
     }
 }

@@ -197,8 +197,10 @@ impl Runner<'_> {
             (ApplyMode::Replace, Some(live)) => prepare::keep_cluster_assigned_fields(&mut object, live),
             _ => {}
         }
+        let reclaimed = self.baselines.get(&task.key).and_then(|baseline| baseline.reclaimed.as_ref());
+        let reclaimed = reclaimed.and_then(|fields| takeover::removed_fields(fields, &manifest.parse())).map(Arc::new);
         let takes_over = mode == ApplyMode::ServerSide
-            && known.is_some_and(|live| live.facts.can_be_taken_over || (live.facts.has_shared_fields && !respects))
+            && known.is_some_and(|live| live.facts.can_be_taken_over || reclaimed.is_some())
             && takeover::migrates(manifest, options)
             && !is_doubled;
         if let Some(live) = known.filter(|_| has_kept_keys && !takes_over) {
@@ -207,7 +209,13 @@ impl Runner<'_> {
         }
         let may_merge = !options.is(manifest, "ServerSideApply", "true");
         let may_be_scaled = !is_autoscaled && live.is_some_and(|live| diff::changes_replicas(&object, live, writing));
-        Apply { may_merge, may_be_scaled, takes_over, ..new_apply(&task.key, Arc::new(object), mode, validation) }
+        Apply {
+            may_merge,
+            may_be_scaled,
+            takes_over,
+            reclaimed,
+            ..new_apply(&task.key, Arc::new(object), mode, validation)
+        }
     }
 
     /// Adds the record to the object of a write, and the live values that the write must keep. Returns whether those
@@ -230,16 +238,18 @@ impl Runner<'_> {
                 content = object.to_string().into();
             }
         }
-        let Some(key) = environment.record_key.filter(|_| matches!(task.work, TaskWork::Apply { .. })) else {
+        if !matches!(task.work, TaskWork::Apply { .. }) {
             return false;
-        };
+        }
         let applied = live.filter(|_| writing == WriteMethod::Apply).zip(self.cache.get(&task.key));
         let partial = applied.filter(|_| task.keeps_unapplied_edits);
-        match partial.and_then(|(live, _)| diff::without_unapplied_edits(object, live)) {
-            Some(partial) => *object = partial,
-            None => key.stamp(object, key.fingerprint(content.as_bytes())),
+        match (partial.and_then(|(live, _)| diff::without_unapplied_edits(object, live)), environment.record_key) {
+            (Some(partial), _) => *object = partial,
+            (None, Some(key)) => key.stamp(object, key.fingerprint(content.as_bytes())),
+            (None, None) => {}
         }
-        applied.is_some_and(|(live, known)| known.selectors.keep(object, live, key.record(live).as_ref()))
+        let applied = applied.zip(environment.record_key);
+        applied.is_some_and(|((live, known), key)| known.selectors.keep(object, live, key.record(live).as_ref()))
     }
 
     fn mode(&self, task: &Task, manifest: &Packed, options: &SyncOptions) -> ApplyMode {
@@ -292,6 +302,7 @@ pub(super) fn new_apply(key: &ResourceKey, manifest: Arc<Value>, mode: ApplyMode
         may_merge: true,
         may_be_scaled: false,
         takes_over: false,
+        reclaimed: None,
     }
 }
 

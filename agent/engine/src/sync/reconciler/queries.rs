@@ -60,7 +60,7 @@ impl Reconciler {
     /// copied. Live objects that the project does not permit are omitted.
     #[must_use]
     pub fn managed(&self) -> BTreeMap<ResourceKey, ManagedObject> {
-        managed::collect(view_of!(self))
+        managed::collect(view_of!(self), &self.baselines)
     }
 
     /// Returns whether the target or released bundle contains a resource that matches `is_such`. Returns `None` if

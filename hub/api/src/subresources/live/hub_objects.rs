@@ -84,6 +84,7 @@ impl ApiServer {
             may_merge: false,
             may_be_scaled: false,
             takes_over: false,
+            reclaimed: None,
         };
         let tried = self.apply_for(application, key, &apply).await;
         tried

@@ -17,6 +17,7 @@ fn apply(manifest: Value, mode: ApplyMode) -> Apply {
         may_merge: false,
         may_be_scaled: false,
         takes_over: false,
+        reclaimed: None,
     }
 }
 

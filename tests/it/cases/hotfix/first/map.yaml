@@ -1,4 +1,4 @@
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: settings}
-data: {color: blue}
+data: {color: blue, size: "1"}

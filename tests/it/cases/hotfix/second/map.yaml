@@ -1,4 +1,4 @@
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: settings}
-data: {color: blue, debug: "yes"}
+data: {color: blue, size: "1", debug: "yes"}
